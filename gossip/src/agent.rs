@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use grapevine_net::sockets::{self, Datagrams};
+use grapevine_net::task;
 use grapevine_protocol::Moment;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -162,7 +163,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     });
     let handle = Handle::new(Arc::clone(&shared));
     handle.set_producer_info(config.producer);
-    tokio::spawn(Driver::new(shared, socket, listener, config.seeds, state).run());
+    task::spawn(Driver::new(shared, socket, listener, config.seeds, state).run());
     Ok(handle)
 }
 

@@ -23,6 +23,7 @@ pub struct Turn<'a, D: Disk> {
 
 impl<D: Disk> Turn<'_, D> {
     /// Runs `answer` on the part of the topic that has the message in flight.
+    #[inline] // for each FIN
     fn answer(
         &mut self,
         mut answer: impl FnMut(&mut Topic<D>, Now, &mut Wakes) -> Result<(), Unanswered>,

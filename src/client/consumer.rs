@@ -5,9 +5,9 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_net::task::Tasks;
 use grapevine_protocol::{ChannelName, TopicName};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
@@ -58,7 +58,7 @@ pub struct Consumer {
     flow: Arc<Flow>,
     stopper: Stopper,
     /// Tasks that end with the consumer.
-    _tasks: JoinSet<()>,
+    _tasks: Tasks<()>,
 }
 
 /// Stops a consumer.
@@ -95,11 +95,11 @@ impl Consumer {
         let place = Arc::new(place);
         let (flow, inbox) = (Arc::clone(&place.flow), Arc::clone(&place.inbox));
         let mut keeper =
-            Keeper { place, nodes, links: JoinSet::new(), losses: watch::Sender::new(()) };
+            Keeper { place, nodes, links: Tasks::default(), losses: watch::Sender::new(()) };
         if keeper.place.subscription.must_reach_nodes {
             keeper.reach_all().await?;
         }
-        let mut tasks = JoinSet::new();
+        let mut tasks = Tasks::default();
         tasks.spawn(keeper.run(lookups?));
         let stopper = Stopper(Arc::new(stop));
         Ok(Self { taken: VecDeque::new(), inbox, flow, stopper, _tasks: tasks })
@@ -186,7 +186,7 @@ struct Keeper {
     place: Arc<Place>,
     nodes: Nodes,
     /// Running connections. Each returns its node's address.
-    links: JoinSet<(String, End)>,
+    links: Tasks<(String, End)>,
     /// Signals that a connection was lost.
     losses: watch::Sender<()>,
 }
@@ -194,7 +194,7 @@ struct Keeper {
 impl Keeper {
     /// Connects to all named nodes at the same time.
     async fn reach_all(&mut self) -> Result<(), ClientError> {
-        let mut opening = JoinSet::new();
+        let mut opening = Tasks::default();
         for address in self.nodes.take_due(self.place.flow.now()) {
             let place = Arc::clone(&self.place);
             opening.spawn(async move { (place.open(&address).await, address) });
@@ -210,7 +210,7 @@ impl Keeper {
     /// Runs until the consumer was stopped and all connections are closed.
     async fn run(mut self, lookups: Vec<Lookup>) {
         let (found, mut finds) = mpsc::channel(FOUND_MAX);
-        let mut watching = JoinSet::new();
+        let mut watching = Tasks::default();
         for (index, lookup) in lookups.into_iter().enumerate() {
             let options = Arc::clone(&self.place.dialer.options);
             let topic = self.place.subscription.topic.clone();

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use grapevine_net::task;
 use grapevine_protocol::TopicName;
 use grapevine_protocol::frame::{self, Frame};
 use parking_lot::Mutex;
@@ -162,7 +163,7 @@ impl Producer {
         let queue = &self.0.queue;
         if !queue.add(publish) {
             let (address, options) = (Arc::clone(&self.0.address), self.0.options.clone());
-            tokio::spawn(run(address, options, Task(Arc::clone(queue))));
+            task::spawn(run(address, options, Task(Arc::clone(queue))));
         }
         answered.await.unwrap_or_else(|_| {
             Err(ClientError::unexpected(&self.0.address, "the runtime of its connection has ended"))

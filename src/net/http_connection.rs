@@ -11,11 +11,11 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
 use crate::http_client::{HttpError, Limits};
 use crate::sockets;
+use crate::task::Tasks;
 
 /// The server of a connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -32,7 +32,7 @@ pub(super) struct HttpConnection {
     pub(super) requests: SendRequest<Full<Bytes>>,
     /// The task that reads and writes. It ends with this value, since a dropped set aborts its
     /// tasks.
-    _driver: JoinSet<Result<(), hyper::Error>>,
+    _driver: Tasks<Result<(), hyper::Error>>,
 }
 
 impl Server {
@@ -85,7 +85,7 @@ impl HttpConnection {
         // Writes `Content-Type` as Go does. Some servers accept no other form.
         builder.title_case_headers(true);
         let (requests, connection) = builder.handshake(TokioIo::new(stream)).await?;
-        let mut driver = JoinSet::new();
+        let mut driver = Tasks::default();
         driver.spawn(connection);
         Ok(Self { requests, _driver: driver })
     }

@@ -1,6 +1,7 @@
 //! The network layer of NSQ programs.
 //!
 //! - [`sockets`]: listening and connecting, as Go does it for nsqd.
+//! - [`task`]: starting tasks.
 //! - [`tls`]: certificates to trust, and to show.
 //! - [`Packed`]: snappy or deflate around any stream.
 //! - [`HttpClient`]: one request to an NSQ server.
@@ -17,6 +18,7 @@ mod http_pool;
 mod pem;
 mod snappy;
 pub mod sockets;
+pub mod task;
 pub mod tls;
 mod trust;
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
-use tokio::task::JoinSet;
+
+use crate::task::Tasks;
 
 /// Silence after which a peer is probed, and the time between two probes.
 ///
@@ -161,7 +162,7 @@ async fn connect_any(
     let patience = PATIENCE.min(limit / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX));
     let mut failed = io::ErrorKind::NotFound.into();
     let mut left = addresses.into_iter();
-    let mut trying = JoinSet::new();
+    let mut trying = Tasks::default();
     loop {
         if let Some(address) = left.next() {
             trying.spawn(connect_one(own, address));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{DeadLetter, PublishError, dead_topic};
+use grapevine_net::task;
 use grapevine_protocol::documents::LetterView;
 use grapevine_protocol::{ChannelName, MessageId};
 use grapevine_storage::Batch;
@@ -47,7 +48,7 @@ pub(super) async fn run(registry: Arc<Registry>) {
 async fn move_letters(registry: &Arc<Registry>, topic: &Arc<Topic>) -> io::Result<()> {
     loop {
         let looked = Arc::clone(topic);
-        let letters = tokio::task::spawn_blocking(move || looked.dead_letters());
+        let letters = task::blocking(move || looked.dead_letters());
         let letters = letters.await.map_err(io::Error::other)??;
         if letters.is_empty() {
             return Ok(());
@@ -121,7 +122,7 @@ async fn store(
     dead.keep_letters(&mut batch).await?;
     topic.bury(letters);
     let noting = Arc::clone(dead);
-    let noted = tokio::task::spawn_blocking(move || noting.note_letters(&notes)).await;
+    let noted = task::blocking(move || noting.note_letters(&notes)).await;
     if let Err(error) = noted.map_err(io::Error::other).flatten() {
         warn!(topic = %dead.name(), %error, "cannot note where dead letters come from");
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use grapevine_gossip::{Handle, Producer, agent};
-use grapevine_net::sockets;
+use grapevine_net::{sockets, task};
 use tracing::warn;
 
 use super::listeners::Taken;
@@ -66,7 +66,7 @@ impl Membership<'_> {
         }
         let gossip = self.join(config, taken).await?;
         if let Some(file) = key_file {
-            tokio::spawn(file.watch(gossip.clone()));
+            task::spawn(file.watch(gossip.clone()));
         }
         Ok(gossip)
     }

@@ -9,11 +9,11 @@ use std::task::{Context, Poll};
 
 use grapevine_broker::ConsumerId;
 use grapevine_net::sockets;
+use grapevine_net::task::Tasks;
 use grapevine_protocol::{ClientError, ClientSettings, frame};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{debug, error, info};
 
 use super::client::Client;
@@ -85,11 +85,11 @@ impl Listener {
         room: Room,
         mut stop: watch::Receiver<bool>,
         mut serve: impl FnMut(Transport, String) -> S,
-    ) -> JoinSet<()>
+    ) -> Tasks<()>
     where
         S: Future<Output = ()> + Send + 'static,
     {
-        let mut connections = JoinSet::new();
+        let mut connections = Tasks::default();
         let mut accepting = sockets::Accepting::at(self.address());
         loop {
             let has_room = connections.len() < room.connections_max;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_gossip::{Handle, Producer};
+use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::VERSION;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -71,7 +71,7 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
         http_port: http_port.or(options.http_address.port()).unwrap_or(0),
     };
     let (stop, stopped) = watch::channel(false);
-    let mut serving = JoinSet::new();
+    let mut serving = Tasks::default();
     serving.spawn({
         let port = Port { name: "HTTP", address: options.http_address.clone(), listener: http };
         let (server, stopped) = (server.clone(), stopped.clone());
@@ -91,7 +91,7 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
         }
     });
     serving.spawn(learn(gossip.clone(), server.startup));
-    let watching = auth_file.map(|file| tokio::spawn(file.watch()));
+    let watching = auth_file.map(|file| task::spawn(file.watch()));
     let reason = stopping.wait().await;
     info!(reason, "stopping");
     stop.send_replace(true);

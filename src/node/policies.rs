@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use grapevine_broker::Policies;
+use grapevine_net::task;
 use grapevine_storage::DataPath;
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
@@ -217,7 +218,7 @@ impl PolicyFile {
         loop {
             looks.tick().await;
             let registry = Arc::clone(&registry);
-            let looked = tokio::task::spawn_blocking(move || {
+            let looked = task::blocking(move || {
                 self.look(&registry);
                 self
             });

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use grapevine_broker::{ConsumerId, FileOptions, IdSource, PublishError, Settings, StoredTopic};
+use grapevine_net::task;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     CacheBudget, DataPath, DirDisk, LogOptions, Mode, OlderBuilds, Reserve, TopicFiles,
@@ -270,7 +271,7 @@ impl Registry {
         }
         let topic = self.create_topic(name, channels)?;
         let (registry, created) = (Arc::clone(self), Arc::clone(&topic));
-        tokio::spawn(async move {
+        task::spawn(async move {
             for channel in registry.cluster.channels_at_lookupds(created.name()).await {
                 created.create_channel(&channel);
             }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use grapevine_broker::{IdSource, Settings};
 use grapevine_gossip::{Handle, Producer};
+use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::{Limits, ServerSettings, VERSION};
 use grapevine_storage::DataPath;
 use rustls::ServerConfig;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 use super::auth::Authenticator;
@@ -165,7 +165,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
         options: Arc::clone(&options),
     });
     let known_as = producer(&options, &listeners, &node.hostname);
-    let mut serving = JoinSet::new();
+    let mut serving = Tasks::default();
     // Probes must be answered during a long start, or a supervisor ends it again and again.
     serve_http(&node, &mut listeners, tls.server.clone(), &stopped, &mut serving);
     if !load(&registry, import_limits(&options), &mut stopping).await? {
@@ -222,13 +222,14 @@ async fn load(
     stopping: &mut Stopping,
 ) -> Result<bool, StartError> {
     let loading = Arc::clone(registry);
-    let mut loaded = tokio::task::spawn_blocking(move || {
+    let loaded = task::blocking(move || {
         import::take_over(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         loading.load_wishes().map_err(StartError::Load)?;
         let highest_id = loading.load().map_err(StartError::Load)?;
         loading.load_chapters().map_err(StartError::Load)?;
         Ok(highest_id)
     });
+    let mut loaded = std::pin::pin!(loaded);
     let loaded = tokio::select! {
         loaded = &mut loaded => loaded,
         reason = stopping.wait() => {
@@ -262,7 +263,7 @@ fn serve_http(
     listeners: &mut Listeners,
     tls: Option<Arc<ServerConfig>>,
     stopped: &watch::Receiver<bool>,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut Tasks<()>,
 ) {
     if let Some(listener) = listeners.http.take() {
         info!(address = listener.address(), "HTTP: listening");
@@ -285,7 +286,7 @@ fn serve(
     tls: Option<Arc<ServerConfig>>,
     auth: Option<Arc<Authenticator>>,
     stopped: &watch::Receiver<bool>,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut Tasks<()>,
 ) {
     let options = &node.options;
     if let Some(listener) = listeners.tcp {
@@ -309,8 +310,8 @@ fn keep(
     auth: Option<Arc<Authenticator>>,
     policy_file: Option<PolicyFile>,
     sync_timeout: Duration,
-) -> JoinSet<()> {
-    let mut tasks = JoinSet::new();
+) -> Tasks<()> {
+    let mut tasks = Tasks::default();
     if let Some(auth) = auth {
         tasks.spawn(auth.watch());
     }
@@ -334,8 +335,8 @@ fn keep(
 async fn shut_down(
     registry: &Arc<Registry>,
     gossip: &Handle,
-    serving: &mut JoinSet<()>,
-    mut keeping: JoinSet<()>,
+    serving: &mut Tasks<()>,
+    mut keeping: Tasks<()>,
 ) {
     replication::hand_over(registry).await;
     registry.exit();
@@ -343,7 +344,7 @@ async fn shut_down(
     let (writing, saving) = (Arc::clone(registry), Arc::clone(registry));
     let closing = async {
         // Not after the clients: the node may be killed while it waits for them.
-        let written = tokio::task::spawn_blocking(move || writing.write_logs());
+        let written = task::blocking(move || writing.write_logs());
         let closed = tokio::time::timeout(CLOSE_TIME_MAX, async {
             while serving.join_next().await.is_some() {}
             while registry.has_clients() {
@@ -354,7 +355,7 @@ async fn shut_down(
             warn!("some clients did not end in time; what they held comes again after the restart");
         }
         keeping.shutdown().await;
-        let saved = tokio::task::spawn_blocking(move || saving.save_all()).await;
+        let saved = task::blocking(move || saving.save_all()).await;
         if let Err(error) = written.await.and(saved) {
             error!(%error, "cannot store the topics");
         }

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_net::sockets;
+use grapevine_net::{sockets, task};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -54,7 +54,7 @@ pub(crate) async fn run(node: Arc<Node>, mut stopped: watch::Receiver<bool>) {
         };
         let asked = Arc::clone(&node);
         // Blocking: takes the lock of each topic and, with percentiles, adds up its histograms.
-        let gathered = tokio::task::spawn_blocking(move || gather(&asked, reported));
+        let gathered = task::blocking(move || gather(&asked, reported));
         let packets;
         (packets, reported) = match gathered.await {
             Ok(gathered) => gathered,

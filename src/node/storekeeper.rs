@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_net::task;
 use tracing::error;
 
 use super::health::Task;
@@ -25,7 +26,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
     loop {
         tokio::time::sleep(ROUND).await;
         let registry = Arc::clone(&registry);
-        let round = tokio::task::spawn_blocking(move || {
+        let round = task::blocking(move || {
             let saved_ids = save_ids(&registry, saved_ids);
             if registry.health.lacks_room() {
                 registry.reserve.give_up();
@@ -96,7 +97,7 @@ pub(crate) async fn run_syncs(registry: Arc<Registry>, sync_timeout: Duration) {
             () = registry.sync_wanted.notified() => {}
         }
         let syncing = Arc::clone(&registry);
-        let synced = tokio::task::spawn_blocking(move || {
+        let synced = task::blocking(move || {
             let mut topics = syncing.all_topics();
             topics.retain(|topic| topic.unsynced_messages() > 0);
             for_each(&topics, |topic| {

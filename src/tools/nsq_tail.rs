@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use clap::{ArgAction, Parser};
 use grapevine_client::{Consumer, Delivery, Stopper};
+use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::{ChannelName, TopicName};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
-use tokio::task::JoinSet;
 
 use super::command_line::{Checked, EXIT_PIPE, Sources, block_on, fail, print, read, stopped};
 use crate::config::values::{boolean, integer};
@@ -76,7 +76,7 @@ async fn run(flags: Flags) -> Result<(), ExitCode> {
         .map_err(|error| invalid("channel", &flags.channel, error))?;
     let is_over = Arc::new(AtomicBool::new(false));
     let output = Arc::new(Mutex::new(()));
-    let (mut tails, mut stoppers) = (JoinSet::new(), Vec::new());
+    let (mut tails, mut stoppers) = (Tasks::default(), Vec::new());
     for name in &flags.topics {
         let topic = TopicName::new(name).map_err(|error| invalid("topic", name, error))?;
         let subscription = flags.sources.subscription(topic.clone(), channel.clone(), "nsq_tail");
@@ -154,7 +154,7 @@ impl Tail {
     /// Writes in another thread, so that a slow reader does not delay the connections.
     async fn print(&self, lines: Vec<u8>) -> Result<(), ExitCode> {
         let _turn = self.output.lock().await;
-        let printed = tokio::task::spawn_blocking(move || print(&lines)).await;
+        let printed = task::blocking(move || print(&lines)).await;
         printed.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
 }

@@ -4,13 +4,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_net::task::Tasks;
 use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, tls};
 use grapevine_protocol::read_go_json;
 use http::Method;
 use rustls::ClientConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// Maximum size of an answer. `/stats` of a node with a million channels is not longer.
@@ -178,7 +178,7 @@ impl Servers {
         path: &str,
         mut done: impl FnMut(usize),
     ) -> Vec<Result<T, Unanswered>> {
-        let mut asking = JoinSet::new();
+        let mut asking = Tasks::default();
         let mut answers: Vec<Option<_>> = addresses.iter().map(|_| None).collect();
         let mut waiting = addresses.iter().cloned().enumerate();
         let mut count = 0;

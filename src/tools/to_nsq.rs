@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use clap::{ArgAction, Parser};
 use grapevine_client::{ClientError, Producer};
+use grapevine_net::task::Tasks;
 use grapevine_protocol::TopicName;
 use memchr::memchr;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use super::command_line::{self, Checked, client_option, client_options, fail, log, user_agent};
 use super::secret::SecretFlag;
@@ -154,7 +154,7 @@ async fn publish_to_all(
     if let [node] = nodes {
         return publish(node, topic, records).await;
     }
-    let mut publishing = JoinSet::new();
+    let mut publishing = Tasks::default();
     for node in nodes {
         let (node, topic, records) = (node.clone(), topic.clone(), records.to_vec());
         publishing.spawn(async move { publish(&node, &topic, &records).await });

@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use grapevine_net::sockets;
+use grapevine_net::task::Tasks;
 use tokio::net::UdpSocket;
-use tokio::task::JoinSet;
 
 use super::Config;
 
@@ -64,7 +64,7 @@ fn meant_for_others(sources: &[IpAddr]) -> Option<IpAddr> {
 
 /// The addresses of all seeds whose names are resolved in time.
 async fn seeds(names: &[String]) -> Vec<SocketAddr> {
-    let mut asking = JoinSet::new();
+    let mut asking = Tasks::default();
     for name in names {
         let name = name.clone();
         asking.spawn(async move { sockets::resolve(&name).await.unwrap_or_default() });

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_net::sockets::{self, Datagrams};
+use grapevine_net::task;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -157,7 +158,7 @@ impl Driver {
         let (sender, frames) = mpsc::unbounded_channel();
         self.streams.insert(conn, sender);
         let (events, shared) = (self.events.clone(), Arc::clone(&self.shared));
-        tokio::spawn(async move {
+        task::spawn(async move {
             match shared.sides.keep(stream).await {
                 Some(stream) => stream::accept(conn, stream, frames, events).await,
                 None => stream::end(conn, events).await,
@@ -179,7 +180,7 @@ impl Driver {
                 Output::Connect { conn, to } => {
                     let (sender, frames) = mpsc::unbounded_channel();
                     self.streams.insert(conn, sender);
-                    tokio::spawn(stream::open(conn, to, frames, self.events.clone()));
+                    task::spawn(stream::open(conn, to, frames, self.events.clone()));
                 }
                 Output::Write(conn, frame) => {
                     if let Some(sender) = self.streams.get(&conn) {
@@ -215,7 +216,7 @@ impl Driver {
 
     fn resolve(&self, seed: usize) {
         let (events, name) = (self.events.clone(), self.seeds.get(seed).cloned());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let name = name.unwrap_or_default();
             let lookup = tokio::time::timeout(RESOLVE_MAX, sockets::resolve(&name));
             let found = lookup.await.unwrap_or_else(|late| Err(late.into()));
@@ -241,10 +242,10 @@ impl Driver {
 
     fn persist(&self, epoch: u64) {
         let (events, state) = (self.events.clone(), self.state.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 let state = state.clone();
-                match tokio::task::spawn_blocking(move || state.write_epoch(epoch)).await {
+                match task::blocking(move || state.write_epoch(epoch)).await {
                     Ok(Ok(())) => break,
                     Ok(Err(error)) => tracing::error!(%error, "cannot write the gossip epoch"),
                     Err(error) => tracing::error!(%error, "cannot write the gossip epoch"),

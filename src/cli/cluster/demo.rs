@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grapevine_client::{Options, Producer};
+use grapevine_net::task::Tasks;
 use grapevine_protocol::{ChannelName, TopicName};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use self::consumer::consume;
 use self::tally::{BATCH_LEN, Tally};
@@ -55,7 +55,7 @@ pub(super) async fn run(nodes: &mut [LocalNode], duration: Duration) -> io::Resu
     let producer = |node: &LocalNode| Producer::new(&node.tcp().to_string(), Options::default());
     let producers: Vec<_> = nodes.iter().map(producer).collect();
     // Dropping the set at the end of this function stops its tasks.
-    let mut tasks = JoinSet::new();
+    let mut tasks = Tasks::default();
     let consuming = consume(topic.clone(), channel, lookups, Arc::clone(&tally), is_ready);
     tasks.spawn(async { drop(consuming.await) });
     tasks.spawn(publish(producers.clone(), topic.clone(), Arc::clone(&tally), prefers));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use grapevine_net::task;
 use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info};
@@ -84,7 +85,7 @@ impl AuthFile {
         loop {
             looks.tick().await;
             let file = Arc::clone(&self);
-            let looked = tokio::task::spawn_blocking(move || file.look()).await;
+            let looked = task::blocking(move || file.look()).await;
             if let Err(error) = looked {
                 error!(path = %self.path.display(), %error, "cannot look at the auth file");
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use grapevine_gossip::Handle;
 use grapevine_gossip::envelope::Keyring;
+use grapevine_net::task;
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info};
 
@@ -41,7 +42,7 @@ impl KeyFile {
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             looks.tick().await;
-            let looked = tokio::task::spawn_blocking(move || (self.look(), self)).await;
+            let looked = task::blocking(move || (self.look(), self)).await;
             let Ok((changed, file)) = looked else { return };
             self = file;
             if let Some(keys) = changed {

@@ -7,6 +7,7 @@ use axum::response::Response;
 use grapevine_admin::lookup::topic_and_channel;
 use grapevine_admin::{ApiError, Query, json};
 use grapevine_broker::dead_topic;
+use grapevine_net::task;
 use grapevine_protocol::documents::{LetterView, LettersDocument};
 use grapevine_protocol::{ChannelName, MessageId};
 use tracing::error;
@@ -89,7 +90,7 @@ fn letters_of(
 async fn blocking(
     work: impl FnOnce() -> std::io::Result<Response> + Send + 'static,
 ) -> Result<Response, ApiError> {
-    let done = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::INTERNAL_ERROR)?;
+    let done = task::blocking(work).await.map_err(|_| ApiError::INTERNAL_ERROR)?;
     done.map_err(|error| {
         error!(%error, "cannot read or move dead letters");
         ApiError::INTERNAL_ERROR

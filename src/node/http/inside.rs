@@ -7,6 +7,7 @@ use axum::response::Response;
 use data_encoding::BASE64;
 use grapevine_admin::{ApiError, Query, empty, json};
 use grapevine_broker::{Part, PeekLimits, Seen, Target};
+use grapevine_net::task;
 use grapevine_protocol::MessageId;
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
 use jiff::Timestamp;
@@ -43,7 +44,7 @@ pub(super) async fn peek(
         body_bytes_max: limit(&query, "bytes", BODY_BYTES, "INVALID_ARG_BYTES")?,
     };
     // `peek` may read files.
-    let looked = tokio::task::spawn_blocking(move || {
+    let looked = task::blocking(move || {
         let mut messages = Vec::new();
         for (name, part) in wanted {
             let Some(seen) = topic.peek(&channel, part, limits)? else { return Ok(None) };
@@ -70,7 +71,7 @@ pub(super) async fn seek(
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let to = query.require("to", "MISSING_ARG_TO")?;
     let target = place(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?;
-    let moved = tokio::task::spawn_blocking(move || topic.seek(&channel, target));
+    let moved = task::blocking(move || topic.seek(&channel, target));
     match moved.await.map_err(|_| ApiError::INTERNAL_ERROR)? {
         Ok(true) => Ok(empty()),
         Ok(false) => Err(CHANNEL_NOT_FOUND),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::{Api, ApiError, Routes, plain};
+use grapevine_net::task;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::sync::Semaphore;
@@ -33,7 +34,7 @@ async fn scrape(State(page): State<Page>, headers: HeaderMap) -> Result<Response
     let format = Format::wanted_by(&accepts.collect::<Vec<_>>().join(","));
     let turn = page.turn.acquire_owned().await.map_err(|_| ApiError::INTERNAL_ERROR)?;
     // A file system that hangs must not hold up a thread that serves clients.
-    let written = tokio::task::spawn_blocking(move || {
+    let written = task::blocking(move || {
         let text = (page.write)(format);
         drop(turn);
         text

@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::{ApiError, BodyError, Query, Remote, discard, json, read_body, text};
+use grapevine_net::task;
 use grapevine_protocol::documents::{ErrorDocument, PolicyDocument};
 use http::StatusCode;
 
@@ -42,7 +43,7 @@ pub(super) async fn change(
     };
     let origin = format!("{} at {}", remote.0, node.options.broadcast_address);
     let registry = Arc::clone(&node.registry);
-    let taken = tokio::task::spawn_blocking(move || registry.set_policies(new, &origin)).await;
+    let taken = task::blocking(move || registry.set_policies(new, &origin)).await;
     match taken.map_err(|_| ApiError::INTERNAL_ERROR)? {
         Ok(()) => Ok(text(node.registry.policies.document().text)),
         Err(error) => Ok(refusal(StatusCode::BAD_REQUEST, &error)),

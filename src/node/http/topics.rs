@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::lookup::topic_and_channel;
 use grapevine_admin::{ApiError, Query, empty};
+use grapevine_net::task;
 use grapevine_protocol::{ChannelName, TopicName};
 
 use super::inside::{place, refusal};
@@ -54,8 +55,7 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
         return Ok(empty());
     };
     let target = place(from, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_FROM"))?;
-    let created =
-        tokio::task::spawn_blocking(move || topic.create_channel_at(&channel, target)).await;
+    let created = task::blocking(move || topic.create_channel_at(&channel, target)).await;
     created.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| refusal(&error))?;
     Ok(empty())
 }

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_net::task::Tasks;
 use grapevine_net::{HttpClient, Limits};
 use grapevine_protocol::{ChannelName, LookupIdentity, PeerInfo, TopicName, VERSION, read_go_json};
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use self::peer::Peer;
@@ -74,7 +74,7 @@ impl Lookupds {
         let me = Arc::new(introduction(&options, hostname));
         let answer_bytes_max = usize::try_from(options.max_body_size).unwrap_or(usize::MAX);
         let mut addresses = options.live.watch_nsqlookupd_tcp_addresses();
-        let mut peers: BTreeMap<String, JoinSet<()>> = BTreeMap::new();
+        let mut peers: BTreeMap<String, Tasks<()>> = BTreeMap::new();
         loop {
             let wanted: BTreeSet<String> = addresses.borrow_and_update().iter().cloned().collect();
             let ended: Vec<String> =
@@ -90,7 +90,7 @@ impl Lookupds {
                 self.standings.want(&address);
                 let (me, lookupds) = (Arc::clone(&me), Arc::clone(&self));
                 peers.entry(address.clone()).or_insert_with(|| {
-                    let mut task = JoinSet::new();
+                    let mut task = Tasks::default();
                     task.spawn(Peer { address, me, answer_bytes_max, lookupds }.run());
                     task
                 });
@@ -174,7 +174,7 @@ impl Lookupds {
             warn!(%topic, "too many new topics at once; nsqlookupds are not asked for channels");
             return BTreeSet::new();
         }
-        let mut asking = JoinSet::new();
+        let mut asking = Tasks::default();
         for address in addresses {
             let name = utf8_percent_encode(topic.as_str(), NON_ALPHANUMERIC);
             let url = format!("http://{address}/channels?topic={name}");

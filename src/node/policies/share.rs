@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_gossip::side::{self, Side};
-use grapevine_net::sockets;
+use grapevine_net::{sockets, task};
 use rand::seq::IteratorRandom as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -38,14 +38,14 @@ pub(in crate::node) async fn run(registry: Arc<Registry>, mut streams: mpsc::Rec
     loop {
         let calls = tokio::select! {
             Some(stream) = streams.recv() => {
-                tokio::spawn(within(Arc::clone(&registry), accept(Arc::clone(&registry), stream)));
+                task::spawn(within(Arc::clone(&registry), accept(Arc::clone(&registry), stream)));
                 continue;
             }
             _ = rounds.tick() => 1,
             () = registry.policies.changed.notified() => TOLD_MAX,
         };
         for address in some_members(&registry, calls) {
-            tokio::spawn(within(Arc::clone(&registry), call(Arc::clone(&registry), address)));
+            task::spawn(within(Arc::clone(&registry), call(Arc::clone(&registry), address)));
         }
     }
 }
@@ -66,7 +66,7 @@ async fn within(registry: Arc<Registry>, exchange: impl Future<Output = io::Resu
         Ok(_) => return,
         Err(error) => return debug!(%error, "no exchange of policies"),
     };
-    let taken = tokio::task::spawn_blocking(move || registry.adopt_policies(theirs));
+    let taken = task::blocking(move || registry.adopt_policies(theirs));
     if let Ok(Err(error)) = taken.await {
         warn!(%error, "another node has policies that this build cannot read");
     }

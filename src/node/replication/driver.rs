@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use grapevine_broker::KnownChapter;
 use grapevine_gossip::NodeId;
+use grapevine_net::task;
 use grapevine_replication::{Chapter, Input, Leaving, Output, SPAN_BYTES_MAX};
 use grapevine_storage::{ChapterDir, Cursor, Span};
 use tokio::net::TcpStream;
@@ -39,7 +40,7 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
             }
             () = driver.registry.replication.has_work.notified() => {}
             Some(stream) = accepted.recv() => {
-                tokio::spawn(streams::accept(Arc::clone(&driver.registry), stream));
+                task::spawn(streams::accept(Arc::clone(&driver.registry), stream));
             }
             () = tokio::time::sleep_until(wake_at) => driver.wake(),
         }
@@ -398,5 +399,5 @@ fn write_state(
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    task::blocking(work).await.map_err(io::Error::other)?
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_gossip::agent;
+use grapevine_net::task;
 use grapevine_replication::{Input, Member};
 
 use super::streams;
@@ -39,7 +40,7 @@ pub(super) fn look(registry: &Arc<Registry>) {
     replication.tell(registry.clock.moment(), Input::Members(members));
     for member in others {
         if replication.state.lock().streams.begin_opening(member.node) {
-            tokio::spawn(streams::open(Arc::clone(registry), member.node, member.address));
+            task::spawn(streams::open(Arc::clone(registry), member.node, member.address));
         }
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{StoredTopic, Waited, WhichLog};
+use grapevine_net::task;
 use grapevine_storage::{Cursor, DirDisk};
 
 use super::served::Served;
@@ -60,7 +61,7 @@ pub(super) async fn sync_through<T: Syncable>(of: &Arc<T>, through: Cursor) -> i
     }
     let of = Arc::clone(of);
     // Keeps the lock, so that a failure is recorded even if the publisher is gone by then.
-    let syncing = tokio::task::spawn_blocking(move || {
+    let syncing = task::blocking(move || {
         let end = of.core().lock().end().offset;
         let result = of.core().sync(WhichLog::Main, &of.owner());
         waited.ended(end, of.core().lock().end().offset, &result);

@@ -1,5 +1,6 @@
 //! Stops the bench early, on Ctrl-C or SIGTERM.
 
+use grapevine_net::task;
 use tokio::sync::watch;
 
 use super::Broken;
@@ -15,7 +16,7 @@ impl Halt {
     pub(super) fn at_signals() -> Self {
         let (call, called) = watch::channel(false);
         let first = stopped();
-        tokio::spawn(async move {
+        task::spawn(async move {
             first.await;
             let second = stopped();
             call.send_replace(true);

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grapevine_client::{Consumer, Delivery, Options, Stopper, Subscription};
+use grapevine_net::task::Tasks;
 use parking_lot::Mutex;
 use rand::RngExt as _;
-use tokio::task::JoinSet;
 
 use super::command_line::{log, stopped};
 use destinations::Destinations;
@@ -228,7 +228,7 @@ where
         }
     }
     let stoppers: Vec<_> = consumers.iter().map(Consumer::stopper).collect();
-    let mut running = JoinSet::new();
+    let mut running = Tasks::default();
     for consumer in consumers {
         running.spawn(handle_all(consumer, at_once, handle.clone()));
     }
@@ -242,7 +242,7 @@ async fn handle_all<F>(mut consumer: Consumer, at_once: usize, handle: impl Fn(D
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let mut handling = JoinSet::new();
+    let mut handling = Tasks::default();
     while let Some(message) = consumer.next().await {
         while handling.try_join_next().is_some() {}
         if handling.len() >= at_once {

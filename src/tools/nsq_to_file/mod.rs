@@ -25,11 +25,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_client::Consumer;
+use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::TopicsDocument;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{interval, timeout};
 
 use self::archive::{Archive, mend_leftovers};
@@ -74,7 +74,7 @@ async fn run(settings: Arc<Settings>) -> ExitCode {
     let mut stopped = std::pin::pin!(stopped());
     let mut hangups = signal(SignalKind::hangup()).expect("the runtime listens for signals");
     let orders = watch::Sender::new(Orders::default());
-    let (mut known, mut topics) = (HashSet::new(), JoinSet::new());
+    let (mut known, mut topics) = (HashSet::new(), Tasks::default());
     let (found, mut finds) = mpsc::channel(FOUND_MAX);
     let _finding = find_topics(&settings, &found);
     let mut code = None;
@@ -121,8 +121,8 @@ fn is_wanted(settings: &Settings, topic: &TopicName) -> bool {
 
 /// Starts to send topics to `found`: those of the flags once, or those of the lookups at every
 /// refresh.
-fn find_topics(settings: &Settings, found: &mpsc::Sender<TopicName>) -> JoinSet<()> {
-    let mut tasks = JoinSet::new();
+fn find_topics(settings: &Settings, found: &mpsc::Sender<TopicName>) -> Tasks<()> {
+    let mut tasks = Tasks::default();
     if !settings.topics.is_empty() {
         let (topics, found) = (settings.topics.clone(), found.clone());
         tasks.spawn(async move { send(topics, &found).await });
@@ -170,7 +170,7 @@ async fn archive(
     let channel = settings.channel.clone();
     let failed = |why: &dyn Display| format!("[{topic}/{}] {why}", settings.channel);
     let (files, name) = (Arc::clone(&settings.files), topic.clone());
-    let files = spawn_blocking(move || Archive::new(files, &name)).await;
+    let files = task::blocking(move || Archive::new(files, &name)).await;
     let files = files.map_err(|panic| failed(&panic))?.map_err(|error| failed(&error))?;
     let subscription = settings.sources.subscription(topic.clone(), channel, "nsq_to_file");
     let timeout = Some(subscription.options.msg_timeout).filter(|timeout| !timeout.is_zero());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use grapevine_client::{Consumer, Delivery};
+use grapevine_net::task;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
@@ -113,7 +114,7 @@ impl Topic {
     /// Then finishes the messages that are on the device.
     async fn work(&mut self, work: Work) -> Result<(), FileError> {
         let mut writer = self.writer.take().expect("no work is under way");
-        let done = tokio::task::spawn_blocking(move || {
+        let done = task::blocking(move || {
             let result = writer.work(work, &Now::read());
             (writer, result)
         });

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::response::Response;
 use grapevine_admin::pages::Frame;
 use grapevine_admin::{Events, Presence, plain};
+use grapevine_net::task;
 use http::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
@@ -51,7 +52,7 @@ pub(super) fn stream(visit: Visit, subject: Subject, client: Presence) -> Respon
         return plain(StatusCode::SERVICE_UNAVAILABLE, why);
     };
     let (events, response) = Events::open(client);
-    tokio::spawn(serve(visit, subject, events, place));
+    task::spawn(serve(visit, subject, events, place));
     response
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grapevine_admin::nsqadmin::Past;
+use grapevine_net::task;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -93,7 +94,7 @@ impl Looks {
     fn remembered(&self, subject: &Subject) -> Arc<tokio::sync::Mutex<Option<Look>>> {
         let mut subjects = self.subjects.lock();
         if subjects.is_empty() {
-            tokio::spawn(forget(Arc::downgrade(&self.subjects)));
+            task::spawn(forget(Arc::downgrade(&self.subjects)));
         }
         if !subjects.contains_key(subject) && subjects.len() >= SUBJECTS_MAX {
             let oldest = subjects.iter().min_by_key(|(_, remembered)| remembered.used);

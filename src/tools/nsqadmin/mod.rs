@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use grapevine_admin::lookup::LookupSource;
 use grapevine_admin::{Api, CONNECTIONS_MAX, Remote, Routes, plain, serve_connection};
+use grapevine_net::task::{self, Tasks};
 use grapevine_net::tls::{self, Authorities, Believed, Identity, PemFile, Versions};
 use grapevine_net::{Limits, sockets};
 use grapevine_protocol::VERSION;
 use http::StatusCode;
 use rustls::ClientConfig;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
 pub(super) use self::flags::NsqadminOptions;
@@ -83,7 +83,7 @@ async fn serve(options: NsqadminOptions) -> Result<(), String> {
 
     let (stop, stopping) = watch::channel(false);
     let mut accepting = sockets::Accepting::at(address);
-    let mut connections = JoinSet::new();
+    let mut connections = Tasks::default();
     tokio::pin!(stopped);
     loop {
         let has_room = connections.len() < CONNECTIONS_MAX;
@@ -118,7 +118,7 @@ fn http_auth(options: &NsqadminOptions) -> Result<Option<Arc<HttpAuth>>, String>
         return Ok(None);
     }
     let file = Arc::new(AuthFile::open(&options.auth_file)?);
-    tokio::spawn(Arc::clone(&file).watch());
+    task::spawn(Arc::clone(&file).watch());
     Ok(Some(HttpAuth::new(file, Some(&options.base_path))))
 }
 

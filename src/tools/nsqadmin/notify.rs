@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grapevine_net::{HttpPool, Limits, tls};
+use grapevine_net::{HttpPool, Limits, task, tls};
 use grapevine_protocol::go_json;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
@@ -71,7 +71,7 @@ impl Notifier {
         let limits = Limits { body_bytes_max: ANSWER_BYTES_MAX, ..limits };
         let (waiting, notifications) = mpsc::channel(WAITING_MAX);
         let pool = HttpPool::new(limits, tls, 1);
-        tokio::spawn(send(pool, endpoint.to_owned(), notifications));
+        task::spawn(send(pool, endpoint.to_owned(), notifications));
         Ok(Self { waiting: Some(waiting), hostname })
     }
 

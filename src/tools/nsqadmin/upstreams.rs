@@ -7,13 +7,13 @@ use std::time::Duration;
 use grapevine_admin::ApiError;
 use grapevine_admin::lookup::LookupSource;
 use grapevine_admin::nsqadmin::{self, HostStats, NodeRow, View};
+use grapevine_net::task::Tasks;
 use grapevine_protocol::documents::{
     ChannelsDocument, InfoDocument, LettersDocument, LookupDocument, MessagesDocument,
     NodesDocument, PolicyDocument, Producer, ReplicasDocument, StatsDocument, TopicsDocument,
 };
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::failure::Failure;
@@ -445,7 +445,7 @@ where
     F: Future<Output = Result<T, Unanswered>> + Send + 'static,
 {
     let started = Instant::now();
-    let mut asking = JoinSet::new();
+    let mut asking = Tasks::default();
     let mut answers: Vec<Option<Result<T, Unanswered>>> = addresses.iter().map(|_| None).collect();
     let mut waiting = addresses.iter().enumerate();
     let mut count = 0;
