@@ -7,8 +7,16 @@ use std::path::Path;
 use std::process::Command;
 
 /// Files that can change a run, relative to the root of the repository.
-const SOURCES: [&str; 6] =
-    ["simulations/src", "gossip/src", "protocol/src", "src/broker", "src/storage", "Cargo.lock"];
+const SOURCES: [&str; 8] = [
+    "simulations/src",
+    "simulations/engine/src",
+    "src/replication",
+    "gossip/src",
+    "protocol/src",
+    "src/broker",
+    "src/storage",
+    "Cargo.lock",
+];
 
 fn main() {
     let commit = git(&["rev-parse", "--short=7", "HEAD"]);

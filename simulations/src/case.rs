@@ -129,7 +129,10 @@ impl Case {
         Unpacker::new(packed)
             .and_then(|unpacker| unpacker.take(CASE_BYTES_MAX).read_to_end(&mut json))
             .map_err(|error| error.to_string())?;
-        let case: Self = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
+        // Through a value, as all plans: each kind of reader compiles their types anew.
+        let case: Self = serde_json::from_slice(&json)
+            .and_then(serde_json::from_value)
+            .map_err(|error| error.to_string())?;
         if case.format != FORMAT {
             return Err(format!("format {}, this program knows {FORMAT}", case.format));
         }

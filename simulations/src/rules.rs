@@ -1,25 +1,11 @@
 //! All rules that a run can break, for `simulate explain`.
 
-use serde::Serialize;
-
-/// A rule.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
-pub struct Rule {
-    /// Its id, as in [`Violation::rule`](crate::outcome::Violation): `S4`.
-    pub id: &'static str,
-    /// Short name: `lost-key`.
-    pub name: &'static str,
-    /// What must hold, why it matters, and common causes of a violation.
-    pub meaning: &'static str,
-    /// Origin of the rule.
-    pub source: &'static str,
-}
+pub use grapevine_engine::rules::Rule;
+use grapevine_engine::rules::within_a_run;
 
 /// All rules that a run can break, in display order.
 pub fn all() -> impl Iterator<Item = &'static Rule> {
-    let brokers = crate::broker::RULES.iter();
-    let brokers = brokers.chain(crate::broker::policies::RULES).chain(crate::broker::copies::RULES);
-    crate::oracle::rules().chain(brokers).chain(AROUND_A_RUN).chain(crate::swarm::baseline::RULES)
+    within_a_run().chain(AROUND_A_RUN).chain(crate::swarm::baseline::RULES)
 }
 
 /// All rules, including those that only tools check.

@@ -2,7 +2,7 @@
 //!
 //! A [`Scenario`] may leave values open ("3 to 9 nodes", "some faults"). A seed turns it into a
 //! [`Plan`] with exact values. `docs/simulation.md` describes the format. The types that read it
-//! define it, and [`schema`] is generated from them.
+//! define it, and [`SCHEMA`] is generated from them.
 
 pub mod axis;
 pub mod builtin;
@@ -21,9 +21,9 @@ mod or_none;
 mod partition_table;
 mod plan_file;
 mod rates;
-pub(crate) mod span;
 mod words;
 
+pub(crate) use grapevine_engine::span;
 use serde::de::Error as _;
 
 use crate::plan::Plan;
@@ -108,7 +108,7 @@ impl Scenario {
             })?;
             words = if words.is_empty() { flag } else { format!("{words} {flag}") };
         }
-        let table = table.try_into().unwrap_or_default();
+        let table = table.as_table().cloned().unwrap_or_default();
         let scenario = Self::new(table, content, &self.name);
         scenario.problem().map_or(Ok(scenario), |(_, message)| Err(refused(&words, message)))
     }
@@ -150,7 +150,8 @@ impl Content {
             let plan = plan_file::read(table).map_err(toml::de::Error::custom)?;
             return Ok(Self::Plan(Box::new(plan)));
         }
-        table.clone().try_into().map(Self::File)
+        // Through text, because each kind of reader compiles all types of the file anew.
+        toml::from_str(&table.to_string()).map(Self::File)
     }
 }
 
@@ -200,9 +201,10 @@ fn refused(flag: &str, message: String) -> ScenarioError {
 }
 
 /// The JSON Schema of the file format, for editors.
-pub fn schema() -> serde_json::Value {
-    schemars::schema_for!(File).to_value()
-}
+///
+/// A test makes the file from the types. The code for that is a tenth of this package, so the
+/// program has only its result.
+pub const SCHEMA: &str = include_str!("../scenarios/schema.json");
 
 #[cfg(test)]
 mod tests;

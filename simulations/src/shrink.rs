@@ -9,7 +9,6 @@ mod edit;
 
 use std::time::{Duration, Instant};
 
-pub(crate) use self::edit::nodes_of;
 use crate::execute::Execute;
 use crate::outcome::Outcome;
 use crate::plan::{Knobs, Link, Plan};

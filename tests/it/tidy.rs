@@ -36,7 +36,7 @@ struct Source {
 impl Source {
     /// Lines before the tests at the bottom of the file.
     fn lines_before_tests(&self) -> Vec<&str> {
-        self.text.lines().take_while(|line| *line != "#[cfg(test)]").collect()
+        self.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or("").lines().collect()
     }
 
     /// The same, without comments.

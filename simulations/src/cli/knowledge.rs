@@ -7,7 +7,7 @@ use serde_json::json;
 use super::args::{ExplainArgs, ListArgs};
 use super::{Ending, Refusal, Verdict, terminal};
 use crate::rules;
-use crate::scenario::{builtin, schema as scenario_schema};
+use crate::scenario::{SCHEMA, builtin};
 
 pub(super) fn list(args: &ListArgs) -> Ending {
     if let Some(name) = &args.scenario {
@@ -46,8 +46,7 @@ pub(super) fn list(args: &ListArgs) -> Ending {
 }
 
 pub(super) fn schema() -> Ending {
-    let text = serde_json::to_string_pretty(&scenario_schema()).map_err(Refusal::new)?;
-    terminal::out(&format!("{text}\n"));
+    terminal::out(SCHEMA);
     Ok(Verdict::Pass)
 }
 

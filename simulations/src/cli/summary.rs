@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, TableComponent, presets};
+use grapevine_engine::rules_off;
 use serde_json::{Value, json};
 
 use crate::case::COMMIT;
 use crate::execute::PANIC_RULE;
 use crate::expect::{self, Amount};
-use crate::oracle::rules_off;
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::swarm::{Population, Quantiles, Swarm};

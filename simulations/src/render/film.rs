@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::network::Cuts;
+use grapevine_engine::Cuts;
+
 use crate::outcome::Violation;
 use crate::plan::{Fault, Plan};
 use crate::render::cone::{Cone, Recent};

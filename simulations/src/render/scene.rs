@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_engine::Cuts;
 use serde::Serialize;
 
-use crate::network::Cuts;
 use crate::outcome::Outcome;
 use crate::plan::{Fault, Plan};
 use crate::render::cuts::LANES_MAX;

@@ -8,6 +8,7 @@ mod usual;
 
 use std::time::Duration;
 
+#[cfg(test)]
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -21,7 +22,8 @@ pub(crate) use usual::GROUPS;
 use usual::{FAULT_PAUSE_S, FAULTS_MAX, GROUPS_PER_CLASS, LASTS_MAX_S, LASTS_MIN_S, USUAL};
 
 /// A kind of trouble.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ChaosClass {
     /// Halves, minorities, single nodes.

@@ -1,9 +1,11 @@
 //! Values that a scenario may leave open for the seed.
 
+#[cfg(test)]
 use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
+#[cfg(test)]
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
@@ -27,6 +29,7 @@ pub(crate) trait Scalar: Copy + PartialOrd + fmt::Debug {
     /// Description for error messages.
     const WHAT: &'static str;
     /// Name in the JSON Schema.
+    #[cfg(test)]
     const NAME: &'static str;
     /// Parses a value.
     fn from_text(text: &str) -> Option<Self>;
@@ -37,6 +40,7 @@ pub(crate) trait Scalar: Copy + PartialOrd + fmt::Debug {
     /// The value at this share of the way from `low` to `high`.
     fn between(low: Self, high: Self, share: f64) -> Self;
     /// JSON Schema of a single value.
+    #[cfg(test)]
     fn one() -> Schema;
 }
 
@@ -138,6 +142,7 @@ pub(crate) fn rounded(number: f64) -> f64 {
 
 impl Scalar for Duration {
     const WHAT: &'static str = "a span of time such as \"250ms\", \"8s\", \"10m\"";
+    #[cfg(test)]
     const NAME: &'static str = "Span";
 
     fn from_text(text: &str) -> Option<Self> {
@@ -162,6 +167,7 @@ impl Scalar for Duration {
         Self::from_millis(drawn.as_millis() as u64).max(low)
     }
 
+    #[cfg(test)]
     fn one() -> Schema {
         json_schema!({ "type": "string", "pattern": r"^[0-9.]+(d|h|m|s|ms|us|ns)$" })
     }
@@ -169,6 +175,7 @@ impl Scalar for Duration {
 
 impl Scalar for f64 {
     const WHAT: &'static str = "a number";
+    #[cfg(test)]
     const NAME: &'static str = "Number";
 
     fn from_text(text: &str) -> Option<Self> {
@@ -187,6 +194,7 @@ impl Scalar for f64 {
         rounded(low + (high - low) * share)
     }
 
+    #[cfg(test)]
     fn one() -> Schema {
         json_schema!({ "type": "number" })
     }
@@ -194,6 +202,7 @@ impl Scalar for f64 {
 
 impl Scalar for u64 {
     const WHAT: &'static str = "a whole number";
+    #[cfg(test)]
     const NAME: &'static str = "Count";
 
     fn from_text(text: &str) -> Option<Self> {
@@ -212,6 +221,7 @@ impl Scalar for u64 {
         low + ((high.saturating_sub(low) + 1) as f64 * share) as Self
     }
 
+    #[cfg(test)]
     fn one() -> Schema {
         json_schema!({ "type": "integer", "minimum": 0 })
     }
@@ -223,6 +233,7 @@ pub(crate) struct Jump(pub i64);
 
 impl Scalar for Jump {
     const WHAT: &'static str = "a jump such as \"-1h\" or \"10s\", in whole ms";
+    #[cfg(test)]
     const NAME: &'static str = "Jump";
 
     fn from_text(text: &str) -> Option<Self> {
@@ -249,6 +260,7 @@ impl Scalar for Jump {
         Self(low.0 + ((high.0 - low.0) as f64 * share) as i64)
     }
 
+    #[cfg(test)]
     fn one() -> Schema {
         json_schema!({ "type": "string", "pattern": r"^[-+]?[0-9.]+(d|h|m|s|ms)$" })
     }
@@ -319,6 +331,7 @@ where
     Ok((first, second))
 }
 
+#[cfg(test)]
 impl<T: Scalar> JsonSchema for Drawn<T> {
     fn schema_name() -> Cow<'static, str> {
         T::NAME.into()

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::broker::policies::NAMES as POLICIES;
+use grapevine_engine::POLICIES;
+
 use crate::plan::{BrokerPlan, Expect, Fault, Knobs, Link, LinkRule, Plan, TimedFault, Workload};
 use crate::scenario::chaos;
 use crate::scenario::drawn::{Dice, Drawn, Scalar};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+#[cfg(test)]
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -12,7 +13,8 @@ use crate::scenario::partition_table::PartitionTable;
 use crate::scenario::words::DiskWord;
 
 /// When, for how long, at which nodes; and exactly one of the things that can happen.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct FaultTable {
     /// When it begins, from the start of the run.
@@ -75,7 +77,8 @@ pub(crate) struct FaultTable {
 }
 
 /// On and off again.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Flap {
     /// From one beginning to the next.
@@ -85,7 +88,8 @@ pub(crate) struct Flap {
 }
 
 /// Only which node.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct AtNode {
     /// Which; or say `where`.
@@ -93,7 +97,8 @@ pub(crate) struct AtNode {
 }
 
 /// Nodes cut off one by one.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Swizzle {
     /// How many nodes; left out: half of them.
@@ -103,7 +108,8 @@ pub(crate) struct Swizzle {
 }
 
 /// What is wrong with a clock.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Clock {
     /// Which node; or say `where`.
@@ -115,7 +121,8 @@ pub(crate) struct Clock {
 }
 
 /// A process killed.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Crash {
     /// Which node; or say `where`.
@@ -132,7 +139,8 @@ pub(crate) struct Crash {
 }
 
 /// A process killed and started again.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Restart {
     /// Which node; or say `where`.
@@ -146,7 +154,8 @@ pub(crate) struct Restart {
 }
 
 /// A node that leaves.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Leave {
     /// Which node; or say `where`.
@@ -156,7 +165,8 @@ pub(crate) struct Leave {
 }
 
 /// A restart of everything, a few at a time.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RollingRestart {
     /// Nodes at once; 1 if left out.
@@ -170,7 +180,8 @@ pub(crate) struct RollingRestart {
 }
 
 /// What is wrong with a disk: exactly one.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Disk {
     /// Which node; or say `where`.
@@ -188,7 +199,8 @@ pub(crate) struct Disk {
 }
 
 /// A slow node.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SlowCpu {
     /// Which node; or say `where`.
@@ -199,7 +211,8 @@ pub(crate) struct SlowCpu {
 }
 
 /// Another version of the wire format.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Wire {
     /// Which node; or say `where`.
@@ -209,7 +222,8 @@ pub(crate) struct Wire {
 }
 
 /// Another version of the wire format, node by node.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Upgrade {
     /// Version byte.
@@ -219,7 +233,8 @@ pub(crate) struct Upgrade {
 }
 
 /// Random bytes.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Junk {
     /// To which node; or say `where`.
@@ -229,7 +244,8 @@ pub(crate) struct Junk {
 }
 
 /// Many topics at once.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TopicBurst {
     /// Which node; or say `where`.
@@ -243,7 +259,8 @@ pub(crate) struct TopicBurst {
 }
 
 /// A producer hidden.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Tombstone {
     /// Node that is asked.

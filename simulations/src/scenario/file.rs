@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+#[cfg(test)]
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 
@@ -15,9 +16,10 @@ use crate::scenario::rates::{Churn, Lookups};
 use crate::scenario::words::{Point, When};
 
 /// A whole file.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[schemars(title = "Grapevine scenario")]
+#[cfg_attr(test, schemars(title = "Grapevine scenario"))]
 pub(crate) struct File {
     /// Version of the format: 1.
     pub schema: u32,
@@ -58,7 +60,8 @@ pub(crate) struct File {
 }
 
 /// `[cluster]`
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Cluster {
     /// How many; 5 if left out.
@@ -83,7 +86,8 @@ pub(crate) struct Cluster {
 }
 
 /// What kind of network.
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Profile {
     /// One room.
@@ -93,7 +97,8 @@ pub(crate) enum Profile {
 }
 
 /// `[topics]`
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Topics {
     /// How many; they are called `t000`, `t001`, ... 10 if left out.
@@ -101,7 +106,8 @@ pub(crate) struct Topics {
 }
 
 /// `[workload]`
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Workload {
     /// Registrations and deletions per second, all nodes together, until everything is mended; or a
@@ -116,7 +122,8 @@ pub(crate) struct Workload {
 }
 
 /// `[knobs]`: parameters of the protocol; what is left out has its default.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Knobs {
     /// One member is probed in each.
@@ -140,7 +147,8 @@ pub(crate) struct Knobs {
 }
 
 /// `[chaos]`: each class is off in half of the seeds.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Chaos {
     /// What may go wrong; everything if left out.
@@ -160,7 +168,8 @@ fn window<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Window>, 
 }
 
 /// `[run]`
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Run {
     /// When everything is mended: cuts, links, pauses, clocks, disks; the dead start. Clients
@@ -175,7 +184,8 @@ pub(crate) struct Run {
 }
 
 /// TigerBeetle's second mode: a core works, everyone else stays as broken as they are.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Liveness {
     /// Who: "random", nodes, or "any(3)".
@@ -185,7 +195,8 @@ pub(crate) struct Liveness {
 }
 
 /// What becomes of those who are not of the core.
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Others {
     /// They stay in their faults.
@@ -193,7 +204,8 @@ pub(crate) enum Others {
 }
 
 /// `[expect]`
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Expect {
     /// By when all agree on the members: `"heal + 5s"`.
@@ -215,7 +227,8 @@ pub(crate) struct Expect {
 }
 
 /// How long changes take to reach everyone.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Staleness {
     /// Half are faster.
@@ -229,7 +242,8 @@ pub(crate) struct Staleness {
 }
 
 /// Which changes count.
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Counted {
     /// Those made while no fault was active.
@@ -237,7 +251,8 @@ pub(crate) enum Counted {
 }
 
 /// Bytes per node and second.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Bytes {
     /// On average, while idle.
@@ -247,7 +262,8 @@ pub(crate) struct Bytes {
 }
 
 /// `[broker]`
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Broker {
     /// What an acknowledgement promises; `kernel` if left out.
@@ -283,7 +299,8 @@ pub(crate) struct Broker {
 }
 
 /// A policy, with a low bound or a short time.
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum PolicyName {
     /// A full queue refuses publishes.
@@ -301,7 +318,8 @@ pub(crate) enum PolicyName {
 }
 
 /// `--durability`
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Durability {
     /// Nothing but a clean stop is survived.
@@ -315,7 +333,8 @@ pub(crate) enum Durability {
 }
 
 /// `[report]`: one axis and what is measured along it.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Report {
     /// A key of this file that is a range, such as `fault.for`.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+#[cfg(test)]
 use schemars::{JsonSchema, Schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -15,7 +16,8 @@ use crate::scenario::or_none::OrNone;
 macro_rules! link_table {
     ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident: $kind:ty,)* }) => {
         $(#[$doc])*
-        #[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+        #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
         #[serde(deny_unknown_fields, default)]
         pub(crate) struct $name {
             $(
@@ -151,7 +153,8 @@ pub(crate) fn share_problem(share: &Drawn<f64>) -> Option<String> {
 }
 
 /// What links are like where nothing is said.
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Base {
     /// As in `[net]`.
@@ -163,7 +166,8 @@ pub(crate) enum Base {
 }
 
 /// A link that is bad for a while now and then (Gilbert-Elliott).
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BurstTable {
     /// Probability, for each datagram, that the bad time begins.
@@ -188,9 +192,10 @@ impl BurstTable {
 }
 
 /// How long a datagram takes; a span alone means always this long.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case", deny_unknown_fields, remote = "Self")]
-#[schemars(transform = allow_span)]
+#[cfg_attr(test, schemars(transform = allow_span))]
 pub(crate) enum DelayTable {
     /// Always this long.
     Const(Drawn<Duration>),
@@ -241,6 +246,7 @@ impl<'de> Deserialize<'de> for DelayTable {
 }
 
 /// Allows a single time, or a list of them, instead of a table.
+#[cfg(test)]
 fn allow_span(schema: &mut Schema) {
     if let Some(forms) = schema.get_mut("oneOf").and_then(serde_json::Value::as_array_mut) {
         let items = serde_json::json!({ "type": "string" });

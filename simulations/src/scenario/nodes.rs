@@ -1,8 +1,10 @@
 //! Selects nodes: by number, list, region, or at random.
 
+#[cfg(test)]
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+#[cfg(test)]
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -168,6 +170,7 @@ impl<'de> Deserialize<'de> for Nodes {
     }
 }
 
+#[cfg(test)]
 impl JsonSchema for Nodes {
     fn schema_name() -> Cow<'static, str> {
         "Nodes".into()

@@ -1,7 +1,9 @@
 //! A value in a scenario file, or the word "none".
 
+#[cfg(test)]
 use std::borrow::Cow;
 
+#[cfg(test)]
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -24,6 +26,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for OrNone<T> {
     }
 }
 
+#[cfg(test)]
 impl<T: JsonSchema> JsonSchema for OrNone<T> {
     fn schema_name() -> Cow<'static, str> {
         format!("{}OrNone", T::schema_name()).into()

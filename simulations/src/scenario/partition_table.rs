@@ -1,8 +1,10 @@
 //! `partition = ...` in a scenario file.
 
+#[cfg(test)]
 use std::borrow::Cow;
 use std::time::Duration;
 
+#[cfg(test)]
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Error as _};
 use serde::{Deserialize, Deserializer};
@@ -30,7 +32,8 @@ pub(crate) enum PartitionTable {
 }
 
 /// A partition said exactly.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Shape {
     /// Groups that do not reach each other; nodes in none of them form one more.
@@ -76,7 +79,8 @@ fn links<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<(usize, usize)
 }
 
 /// Which way is cut.
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Direction {
     /// They hear nothing.
@@ -162,6 +166,7 @@ impl<'de> Deserialize<'de> for PartitionTable {
     }
 }
 
+#[cfg(test)]
 impl JsonSchema for PartitionTable {
     fn schema_name() -> Cow<'static, str> {
         "Partition".into()

@@ -1,5 +1,6 @@
 //! Rates in a scenario file: a number or a table.
 
+#[cfg(test)]
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -7,8 +8,9 @@ use serde::{Deserialize, Deserializer};
 use crate::scenario::drawn::{Drawn, read};
 
 /// A rate alone, or with more about it.
-#[derive(Clone, Debug, PartialEq, JsonSchema)]
-#[schemars(untagged)]
+#[derive(Clone, Debug, PartialEq)]
+#[cfg_attr(test, derive(JsonSchema))]
+#[cfg_attr(test, schemars(untagged))]
 pub(crate) enum Rate<T> {
     /// Per second.
     Alone(Drawn<f64>),
@@ -22,7 +24,8 @@ pub(crate) type Churn = Rate<ChurnTable>;
 pub(crate) type Lookups = Rate<LookupsTable>;
 
 /// Registrations and deletions.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChurnTable {
     /// Per second, all nodes together.
@@ -36,7 +39,8 @@ pub(crate) struct ChurnTable {
 }
 
 /// `/lookup`s.
-#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LookupsTable {
     /// Per second, all nodes together.
@@ -46,7 +50,8 @@ pub(crate) struct LookupsTable {
 }
 
 /// At which nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AnyNode {
     /// Each time another.

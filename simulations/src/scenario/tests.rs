@@ -452,3 +452,30 @@ fn ups(plan: &Plan, node: u32) -> Vec<u64> {
     });
     ups.map(|record| Duration::from_nanos(record.t).as_secs()).collect()
 }
+
+#[test]
+fn plans_of_scenarios_are_fine() {
+    assert_eq!(crate::plan::problem(&crate::testing::failing_plan()), None);
+    for builtin in builtin::list() {
+        let scenario = builtin::find(builtin.name).expect("built in");
+        for seed in 0..50 {
+            assert_eq!(crate::plan::problem(&scenario.plan(seed)), None, "{} {seed}", builtin.name);
+        }
+    }
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "no run")]
+fn the_schema_for_editors_is_that_of_the_program() {
+    let schema = serde_json::to_string_pretty(&schemars::schema_for!(super::File).to_value())
+        .unwrap()
+        + "\n";
+    if std::env::var("WRITE_DOCS").is_ok() {
+        return std::fs::write(
+            concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/schema.json"),
+            schema,
+        )
+        .unwrap();
+    }
+    assert!(schema == super::SCHEMA, "WRITE_DOCS=1 lets this test write the file again");
+}

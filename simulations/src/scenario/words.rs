@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::str::FromStr;
 use std::time::Duration;
 
+#[cfg(test)]
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer};
 
@@ -24,6 +25,7 @@ macro_rules! as_text {
             }
         }
 
+        #[cfg(test)]
         impl JsonSchema for $name {
             fn schema_name() -> Cow<'static, str> {
                 stringify!($name).into()
@@ -130,6 +132,7 @@ impl<'de> Deserialize<'de> for Point {
     }
 }
 
+#[cfg(test)]
 impl JsonSchema for Point {
     fn schema_name() -> Cow<'static, str> {
         "Point".into()

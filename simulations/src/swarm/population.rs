@@ -161,7 +161,7 @@ impl Population {
         for class in classes {
             *self.faults.entry(class).or_default() += 1;
         }
-        for rule in crate::oracle::rules_off(plan) {
+        for rule in grapevine_engine::rules_off(plan) {
             *self.rules_off.entry(rule).or_default() += 1;
         }
         let mut bytes = [0; 16];

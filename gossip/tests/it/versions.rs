@@ -2,13 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
-mod net;
-
 use std::time::Duration;
 
 use grapevine_gossip::Producer;
 use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring};
-use net::{Net, addr};
+
+use crate::net::{Net, addr};
 
 /// Starts a node that speaks versions up to `version`, sealed or not.
 fn start(net: &mut Net, number: u16, epoch: u64, version: u8, is_sealed: bool) -> usize {

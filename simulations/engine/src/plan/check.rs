@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{BrokerPlan, Delay, DiskTrouble, Fault, Link, Plan};
-use crate::scenario::span;
-use crate::shrink::nodes_of;
+use crate::plan::renumber::nodes_of;
+use crate::span;
 
 /// Maximum number of nodes. Larger runs would take more than a day.
-pub(crate) const NODES_MAX: usize = 10_000;
+pub const NODES_MAX: usize = 10_000;
 
 /// Allowed events per second, apart from 0. Lower rates mean no event in 30 years. Higher rates
 /// keep a run at one instant for hours.
@@ -36,7 +36,7 @@ const DEFERRALS: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(360
 const MSG_TIMEOUTS: (Duration, Duration) = (PERIODS.0, Duration::from_secs(15 * 60));
 
 /// The key in the scenario and the error message.
-pub(crate) type Problem = (String, String);
+pub type Problem = (String, String);
 
 /// A value with its allowed range.
 enum Amount {
@@ -73,7 +73,7 @@ impl Amount {
 }
 
 /// The first problem of a plan.
-pub(crate) fn problem(plan: &Plan) -> Option<Problem> {
+pub fn problem(plan: &Plan) -> Option<Problem> {
     let said = |key: &str, what: String| Some((key.to_owned(), what));
     let nodes = plan.nodes;
     if !(1..=NODES_MAX).contains(&nodes) {
@@ -90,7 +90,7 @@ pub(crate) fn problem(plan: &Plan) -> Option<Problem> {
 }
 
 /// Checks a plan from a file.
-pub(crate) fn check(plan: &Plan) -> Result<(), String> {
+pub fn check(plan: &Plan) -> Result<(), String> {
     problem(plan)
         .map_or(Ok(()), |(key, what)| Err(format!("its plan cannot be run: {key}: {what}")))
 }
@@ -242,19 +242,7 @@ fn useless(fault: &Fault, table: String) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::builtin;
     use crate::testing::failing_plan;
-
-    #[test]
-    fn plans_of_scenarios_are_fine() {
-        assert_eq!(problem(&failing_plan()), None);
-        for builtin in builtin::list() {
-            let scenario = builtin::find(builtin.name).expect("built in");
-            for seed in 0..50 {
-                assert_eq!(problem(&scenario.plan(seed)), None, "{} {seed}", builtin.name);
-            }
-        }
-    }
 
     #[test]
     fn a_plan_that_cannot_be_run_is_refused_with_what_is_wrong() {

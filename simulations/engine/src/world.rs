@@ -52,7 +52,7 @@ use streams::Pipes;
 pub(crate) use hooks::{Cause, Deed, End, NodeView, producer, topic_name};
 pub(crate) use lives::timings;
 pub(crate) use node::index_of;
-pub(crate) use progress::Progress;
+pub use progress::Progress;
 use progress::summary;
 use record::Told;
 

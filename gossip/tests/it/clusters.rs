@@ -2,14 +2,13 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
-mod net;
-
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use grapevine_gossip::ProducerId;
 use grapevine_gossip::identity::ClusterId;
-use net::{Net, addr};
+
+use crate::net::{Net, addr};
 
 /// Time after which each cluster has an id.
 const DRAWN: Duration = Duration::from_secs(100);

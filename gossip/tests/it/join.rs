@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
-mod net;
-
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -13,7 +11,8 @@ use grapevine_gossip::envelope::{Seal, Sender};
 use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{Frame, Purpose};
 use grapevine_protocol::Moment;
-use net::{Net, addr, boot};
+
+use crate::net::{Net, addr, boot};
 
 const SECOND: u64 = 1_000_000_000;
 

@@ -4,7 +4,7 @@ use crate::plan::Partition;
 
 /// For each pair of nodes: whether the link from the first to the second is cut.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Cuts {
+pub struct Cuts {
     nodes: usize,
     /// At `from * nodes + to`.
     is_cut: Vec<bool>,
@@ -16,13 +16,14 @@ impl Cuts {
     }
 
     /// The links that a partition cuts in a cluster of `nodes`.
-    pub(crate) fn of(partition: &Partition, nodes: usize) -> Self {
+    pub fn of(partition: &Partition, nodes: usize) -> Self {
         let mut cuts = Self::new(nodes);
         cuts.add(partition);
         cuts
     }
 
-    pub(crate) fn contains(&self, from: usize, to: usize) -> bool {
+    /// Whether the link from one node to the other is cut.
+    pub fn contains(&self, from: usize, to: usize) -> bool {
         self.is_cut[from * self.nodes + to]
     }
 

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
-mod net;
-
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -17,7 +15,8 @@ use grapevine_gossip::identity::{Identity, is_epoch_jump, next_epoch};
 use grapevine_gossip::membership::{MEMBERS_MAX, Membership};
 use grapevine_gossip::message::{Datagram, Liveness, MemberState, describe};
 use grapevine_protocol::Moment;
-use net::{Net, addr, boot};
+
+use crate::net::{Net, addr, boot};
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use grapevine_simulations::execute::execute;
 use grapevine_simulations::outcome::Outcome;
 use grapevine_simulations::plan::Plan;
-use grapevine_simulations::scenario::{Scenario, builtin, schema};
+use grapevine_simulations::scenario::{Scenario, builtin};
 use grapevine_simulations::trace::{Record, Recorder, What};
 
 /// Number of events in a run, by kind.
@@ -215,16 +215,6 @@ fn each_case_does_what_it_says_and_the_cluster_comes_through() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-}
-
-#[test]
-fn the_schema_for_editors_is_that_of_the_program() {
-    let text = std::fs::read_to_string(folder().join("schema.json")).expect("the schema");
-    let kept: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-    assert!(
-        kept == schema(),
-        "write it again: simulate schema > simulations/scenarios/schema.json"
-    );
 }
 
 #[test]

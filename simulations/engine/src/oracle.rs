@@ -123,7 +123,7 @@ impl Oracle {
 }
 
 /// Rules that are off in all runs of this plan, because its links are too bad even without a fault.
-pub(crate) fn rules_off(plan: &Plan) -> &'static [&'static str] {
+pub fn rules_off(plan: &Plan) -> &'static [&'static str] {
     views::rules_off(plan)
 }
 

@@ -48,8 +48,7 @@ pub(crate) const RULES: &[Rule] = &[
 ];
 
 /// The names of policies in scenarios.
-pub(crate) const NAMES: [&str; 5] =
-    ["reject", "drop_oldest", "message_ttl", "retention", "max_attempts"];
+pub const NAMES: [&str; 5] = ["reject", "drop_oldest", "message_ttl", "retention", "max_attempts"];
 
 /// The rules of all queues under the policy with this name. Bounds are low and times short, so that
 /// short runs reach them.

@@ -11,20 +11,20 @@ use crate::outcome::CHECKPOINT_EVENTS;
 
 /// Where a run is.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// Time, in ns from the start.
-    pub(crate) now: u64,
+    pub now: u64,
     /// Events handled.
-    pub(crate) events: u64,
+    pub events: u64,
     /// Hash of those events.
-    pub(crate) hash: u64,
+    pub hash: u64,
     /// The node that handles an input, if one does.
-    pub(crate) node: Option<u32>,
+    pub node: Option<u32>,
 }
 
 impl World<'_> {
     /// Writes the progress of the run to `progress`, which a panic leaves readable.
-    pub(crate) fn telling(mut self, progress: Rc<Cell<Progress>>) -> Self {
+    pub fn telling(mut self, progress: Rc<Cell<Progress>>) -> Self {
         self.progress = progress;
         self
     }

@@ -7,6 +7,7 @@
 
 mod check;
 mod link;
+pub mod renumber;
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use link::{Burst, Delay, Link, LinkRule};
 
-pub(crate) use check::{NODES_MAX, Problem, check, problem};
+pub use check::{NODES_MAX, Problem, check, problem};
 
 /// One run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
-mod net;
-
 use std::time::Duration;
 
 use foca::{Codec, Header, Member, Message as Swim, State};
@@ -21,7 +19,8 @@ use grapevine_gossip::section::{
     Applied, Delta, Key, Op, ProducerId, SECTION_BYTES_MAX, SECTION_TOPICS_MAX, Section, Value,
 };
 use grapevine_protocol::Moment;
-use net::{Net, addr, boot};
+
+use crate::net::{Net, addr, boot};
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 

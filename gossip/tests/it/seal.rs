@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
-mod net;
-
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,7 +14,8 @@ use grapevine_gossip::envelope::{
 };
 use grapevine_gossip::registrar::Registrar;
 use grapevine_gossip::{NodeId, ProducerId};
-use net::{Net, addr};
+
+use crate::net::{Net, addr};
 use proptest::prelude::*;
 use ring::{aead, hkdf};
 

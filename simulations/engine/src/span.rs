@@ -14,7 +14,7 @@ const UNITS: [(&str, u128); 7] = [
 ];
 
 /// Parses `1.5s`. `None` for invalid text, more than 500 years, or fractions of a ns.
-pub(crate) fn parse(text: &str) -> Option<Duration> {
+pub fn parse(text: &str) -> Option<Duration> {
     let text = text.trim();
     let digits = text.find(|c: char| c.is_ascii_alphabetic())?;
     let (number, unit) = text.split_at(digits);
@@ -36,7 +36,7 @@ pub(crate) fn parse(text: &str) -> Option<Duration> {
 }
 
 /// Formats a time so that [`parse`] returns the same value.
-pub(crate) fn format(span: Duration) -> String {
+pub fn format(span: Duration) -> String {
     let ns = span.as_nanos();
     if ns == 0 {
         return "0s".to_owned();

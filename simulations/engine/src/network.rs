@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 use crate::luck::{Domain, Draw};
 use crate::plan::{Burst, Fault, Link, Plan, TimedFault};
 
-pub(crate) use cuts::Cuts;
+pub use cuts::Cuts;
 
 pub(crate) use delay::NORMAL_P99;
 use delay::delay_ns;

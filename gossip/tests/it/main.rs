@@ -1,0 +1,14 @@
+//! Tests of gossip from outside. They are one program, which is compiled and linked once.
+
+mod agents;
+mod audit;
+mod clusters;
+mod join;
+mod limits;
+mod model;
+mod net;
+mod rules;
+mod seal;
+mod shell;
+mod versions;
+mod wire;

@@ -1,0 +1,121 @@
+//! Random runs with brokers break no rule, and runs with a planted bug do.
+
+use grapevine_engine::POLICIES;
+use grapevine_simulations::execute::execute;
+use grapevine_simulations::outcome::Outcome;
+use grapevine_simulations::plan::Plan;
+use grapevine_simulations::scenario::builtin;
+use grapevine_simulations::trace::{Record, Trace, What};
+
+fn plan(seed: u64) -> Plan {
+    builtin::find("broker").expect("it is built in").plan(seed)
+}
+
+fn run(seed: u64) -> Outcome {
+    execute(&plan(seed), None)
+}
+
+#[test]
+fn brokers_keep_their_rules_in_200_runs_with_all_kinds_of_trouble() {
+    let mut sums = std::collections::BTreeMap::<String, u64>::new();
+    for seed in 0..200 {
+        let outcome = run(seed);
+        assert_eq!(outcome.violation, None, "seed {seed:#x}");
+        for (name, count) in outcome.stats.messages {
+            *sums.entry(name).or_default() += count;
+        }
+    }
+    // Each case must occur often, or the runs prove nothing.
+    for name in ["acknowledged", "refused", "requeued", "redelivered", "lost_allowed"] {
+        assert!(sums[name] > 500, "{sums:?}");
+    }
+    assert!(sums["finished"] > sums["acknowledged"], "two channels: {sums:?}");
+}
+
+#[test]
+fn a_run_with_brokers_is_the_same_run_twice_also_when_it_is_recorded() {
+    for seed in 0..5 {
+        let mut trace = Trace::default();
+        let (first, second) = (run(seed), execute(&plan(seed), Some(&mut trace)));
+        assert_eq!(first.hash, second.hash);
+        assert_eq!(first.stats.messages, second.stats.messages);
+        let is_of_brokers = |record: &&Record| matches!(record.what, What::Broker { .. });
+        assert!(trace.records.iter().filter(is_of_brokers).count() > 1_000);
+    }
+}
+
+/// Runs a built-in scenario with these seeds. Returns the sum of each figure of messages.
+fn run_all(scenario: &str, seeds: std::ops::Range<u64>) -> std::collections::BTreeMap<String, u64> {
+    let scenario = builtin::find(scenario).expect("it is built in");
+    let mut sums = std::collections::BTreeMap::new();
+    for seed in seeds {
+        let outcome = execute(&scenario.plan(seed), None);
+        assert_eq!(outcome.violation, None, "seed {seed:#x}");
+        for (name, count) in outcome.stats.messages {
+            *sums.entry(name).or_default() += count;
+        }
+    }
+    sums
+}
+
+#[test]
+fn policies_keep_their_rules_and_do_something() {
+    let sums = run_all("policies", 0..30);
+    for name in ["overflowed", "dropped", "dead_letters"] {
+        assert!(sums[name] > 50, "{sums:?}");
+    }
+}
+
+#[test]
+fn what_policies_take_from_messages_with_copies_is_finished_everywhere() {
+    let scenario = builtin::find("copies").expect("it is built in");
+    for (seed, policy) in (0..20).zip(POLICIES.iter().cycle()) {
+        let mut plan = scenario.plan(seed);
+        plan.broker.as_mut().expect("it has brokers").policy = (*policy).to_owned();
+        let outcome = execute(&plan, None);
+        assert_eq!(outcome.violation, None, "seed {seed:#x} with {policy}");
+    }
+}
+
+#[test]
+fn copies_keep_their_rules_in_100_runs_with_all_kinds_of_trouble() {
+    let sums = run_all("copies", 0..100);
+    for name in ["acknowledged", "finished", "degraded", "redelivered"] {
+        assert!(sums[name] > 100, "{sums:?}");
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn planted_bugs_of_copies_are_found() {
+    use grapevine_gossip::mutant::{Mutant, plant};
+
+    let scenario = builtin::find("copies").expect("it is built in");
+    // These bugs break a rule in nearly every run. `model_tests` of the replication package
+    // looks for the others.
+    for mutant in [Mutant::C01, Mutant::C02, Mutant::C05, Mutant::C12, Mutant::C19] {
+        let run = |seed| plant(Some(mutant), || execute(&scenario.plan(seed), None)).violation;
+        assert!((0..60).any(|seed| run(seed).is_some()), "{mutant}: {}", mutant.meaning());
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn each_planted_bug_breaks_its_rule() {
+    use grapevine_gossip::mutant::{Mutant, Shelf, plant};
+
+    let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1"];
+    let of_policies = ["Q1", "Q2", "Q2", "Q3", "Q4"];
+    for (shelf, name, rules) in [
+        (Shelf::Brokers, "broker", &of_brokers[..]),
+        (Shelf::Policies, "policies", &of_policies[..]),
+    ] {
+        let scenario = builtin::find(name).expect("it is built in");
+        assert_eq!(Mutant::on(shelf).count(), rules.len());
+        for (mutant, rule) in Mutant::on(shelf).zip(rules) {
+            let run = |seed| plant(Some(mutant), || execute(&scenario.plan(seed), None)).violation;
+            let found: Vec<String> = (0..40).filter_map(run).map(|it| it.rule).collect();
+            assert!(found.contains(*rule), "{mutant}: {found:?}");
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Tests of the simulator from outside. They are one program, which is compiled and linked once.
+
+mod brokers;
+mod gossip;
+mod page;
+mod scenarios;
+mod world;
