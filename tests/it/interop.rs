@@ -41,7 +41,9 @@ fn skip(client: &str, reason: &str) {
 fn step(folder: &Path, program: &str, args: &[&str]) -> Result<(), String> {
     let log = folder.join("install.log");
     let output = File::create(&log).map_err(|error| error.to_string())?;
-    let mut child = Command::new(program)
+    // Compilers must not slow down the nodes of other tests.
+    let mut child = Command::new("nice")
+        .args(["-n", "10", program])
         .args(args)
         .current_dir(folder)
         .stdin(Stdio::null())

@@ -180,12 +180,12 @@ fn a_new_channel_gets_what_a_policy_has_kept_of_the_past() {
         node.post_ok(&path, b"");
         shown(&node, topic, channel)
     };
-    let mut channels = (0..).map(|number| format!("n{number}"));
+
     eventually_ok(SPREAD_MAX, "finished messages go", || {
-        match past("plain", &channels.next().expect("endless")) {
-            left if left.is_empty() => Ok(()),
-            left => Err(format!("{left:?}")),
-        }
+        let left = past("plain", "new");
+        // The channel would keep what it has found.
+        node.post_ok("/channel/delete?topic=plain&channel=new", b"");
+        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
     });
     assert_eq!(past("kept", "new"), ["one", "two"]);
     assert_eq!(node.consumer("kept", "new", 1).take(), "one");
