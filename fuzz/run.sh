@@ -4,28 +4,37 @@
 #   fuzz/run.sh              10 s each
 #   fuzz/run.sh 600          10 min each
 #   fuzz/run.sh 60 delta     one target
+#   fuzz/run.sh 0            only build
 #
 # Works with stable Rust: coverage needs no nightly compiler, only the address sanitizer does, and
 # there is no unsafe code to sanitize. FUZZ_SANITIZER=address uses it all the same, with nightly.
-# What fails is kept in fuzz/artifacts/TARGET/; `cargo fuzz run` with that file shows it again.
+# What fails is kept in fuzz/artifacts/TARGET/; the target, run with that file, shows it again.
 set -euo pipefail
 cd "$(dirname "$0")"
 seconds=${1:-10}
 shift || true
 sanitizer=${FUZZ_SANITIZER:-none}
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/../target/fuzz}
-cargo=cargo
-if [ "$sanitizer" != none ]; then cargo='cargo +nightly'; fi
-
-if ! cargo fuzz --version >/dev/null 2>&1; then
-  cargo install --locked --quiet cargo-fuzz
+cargo=(cargo)
+# The flags of `cargo fuzz build`. That tool takes longer to build than the targets.
+flags="--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4"
+for kind in inline-8bit-counters pc-table trace-compares stack-depth; do
+  flags+=" -Cllvm-args=-sanitizer-coverage-$kind"
+done
+if [ "$sanitizer" != none ]; then
+  cargo+=(+nightly)
+  flags+=" -Zsanitizer=$sanitizer"
 fi
-$cargo fuzz build --sanitizer "$sanitizer"
+# With a named target, build scripts do not get the flags.
+host=$(rustc --print host-tuple)
+RUSTFLAGS=$flags "${cargo[@]}" build --release --bins --target "$host"
+if [ "$seconds" = 0 ]; then exit; fi
+
 targets=("$@")
-if [ ${#targets[@]} = 0 ]; then mapfile -t targets < <(cargo fuzz list); fi
+if [ ${#targets[@]} = 0 ]; then mapfile -t targets < <(basename -s .rs fuzz_targets/*.rs); fi
 for target in "${targets[@]}"; do
-  mkdir -p "corpus/$target" "seeds/$target"
-  $cargo fuzz run --sanitizer "$sanitizer" "$target" "corpus/$target" "seeds/$target" -- \
+  mkdir -p "corpus/$target" "artifacts/$target" "seeds/$target"
+  "$CARGO_TARGET_DIR/$host/release/$target" "corpus/$target" "seeds/$target" -artifact_prefix="artifacts/$target/" \
     -max_total_time="$seconds" -timeout=5 -rss_limit_mb=1024 -print_final_stats=1 2>"corpus/$target.log" || {
     tail -40 "corpus/$target.log"
     echo "fuzz: $target FAILED"
