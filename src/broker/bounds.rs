@@ -11,8 +11,9 @@ use std::sync::Arc;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, Cursor, Disk, Log, Record};
 
+use crate::clock::{ClockSteps, Now, Stamp};
 use crate::policy::{Overflow, Policies, Rules};
-use crate::topic::{Now, Topic};
+use crate::topic::Topic;
 use crate::{Channel, PublishError};
 
 /// Most bytes of messages that one call drops. Bounds the time the topic's lock is held.
@@ -48,7 +49,7 @@ pub struct BoundFigures {
 
 /// The first waiting message of a queue: its seq, and when it was published. Each publish and pull
 /// compares its age, and need not read it again.
-pub(crate) type Oldest = Option<(u64, i64)>;
+pub(crate) type Oldest = Option<(u64, Stamp)>;
 
 /// The policies of a topic, and counters of their effects.
 #[derive(Debug, Default)]
@@ -146,7 +147,12 @@ impl<D: Disk> Topic<D> {
         }
         self.drop_unreleased(now, &mut bytes_left)?;
         for channel in self.channels.values_mut() {
-            channel.drop_excess(&mut self.log, self.released, now, &mut bytes_left)?;
+            channel.drop_excess(
+                &mut self.log,
+                self.released,
+                (now, &self.settings.clock_steps),
+                &mut bytes_left,
+            )?;
             self.next_due = self.next_due.min(channel.next_due);
         }
         Ok(bytes_left == 0)
@@ -159,7 +165,7 @@ impl<D: Disk> Topic<D> {
             return Ok(());
         }
         let waiting = Waiting::between(from, end, self.depth());
-        let mut cut = Cut::new(self.bounds.rules, waiting, end, now);
+        let mut cut = Cut::new(self.bounds.rules, waiting, end, now, &self.settings.clock_steps);
         if !cut.is_too_long(from) && !cut.may_expire(from, self.bounds.oldest) {
             return Ok(());
         }
@@ -167,7 +173,7 @@ impl<D: Disk> Topic<D> {
         self.log.read(from, end.seq, &mut |record: Record<'_>| {
             cut.pass_lost(to, record.cursor);
             if *bytes_left == 0 || !cut.takes(&record) {
-                *oldest = Some((to.seq, record.timestamp));
+                *oldest = Some((to.seq, (record.id, record.timestamp)));
                 return ControlFlow::Break(());
             }
             *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
@@ -230,7 +236,7 @@ impl Channel {
         &mut self,
         log: &mut Log<D>,
         released: Cursor,
-        now: Now,
+        (now, steps): (Now, &ClockSteps),
         bytes_left: &mut usize,
     ) -> io::Result<()> {
         mutant!(P03, return Ok(()));
@@ -238,7 +244,8 @@ impl Channel {
             return Ok(());
         }
         let newer = self.beside.newer;
-        let mut cut = Cut::new(self.rules.after(newer), self.unread(released), released, now);
+        let mut cut =
+            Cut::new(self.rules.after(newer), self.unread(released), released, now, steps);
         let first_new = self.first_new();
         let has_replay = self.next < first_new;
         if !cut.is_too_long(first_new) && (has_replay || !cut.may_expire(self.next, self.oldest)) {
@@ -260,7 +267,7 @@ impl Channel {
                     record.deliver_at == 0 && !self.is_finished_elsewhere(record.cursor);
                 is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
                 if is_over {
-                    self.oldest = Some((self.next.seq, record.timestamp));
+                    self.oldest = Some((self.next.seq, (record.id, record.timestamp)));
                     return ControlFlow::Break(());
                 }
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
@@ -322,18 +329,20 @@ impl Rules {
 }
 
 /// Decides which messages at the head of a queue are dropped.
-struct Cut {
+struct Cut<'a> {
     /// Number of messages beyond the queue's maximum.
     excess: u64,
     /// Offset below which messages are beyond the maximum of bytes.
     below: u64,
     /// Messages published before this time are too old.
     expired_before: i64,
+    now: Now,
+    steps: &'a ClockSteps,
     dropped: Dropped,
 }
 
-impl Cut {
-    fn new(rules: Rules, waiting: Waiting, end: Cursor, now: Now) -> Self {
+impl<'a> Cut<'a> {
+    fn new(rules: Rules, waiting: Waiting, end: Cursor, now: Now, steps: &'a ClockSteps) -> Self {
         let drops = rules.overflow == Some(Overflow::DropOldest);
         let (messages_max, bytes_max) =
             if drops { (rules.max_messages, rules.max_bytes) } else { (None, None) };
@@ -342,6 +351,8 @@ impl Cut {
             excess: messages_max.map_or(0, |max| waiting.messages.saturating_sub(max)),
             below: bytes_max.map_or(0, |max| end.offset.saturating_sub(max)),
             expired_before: ttl.map_or(i64::MIN, |ttl| now.wall.saturating_sub(ttl)),
+            now,
+            steps,
             dropped: Dropped::default(),
         }
     }
@@ -353,19 +364,24 @@ impl Cut {
 
     /// Whether messages of a queue that begins at `next` may be too old. Reads no message.
     fn may_expire(&self, next: Cursor, oldest: Oldest) -> bool {
-        let is_young = |(seq, published)| seq == next.seq && published >= self.expired_before;
+        let is_young = |(seq, stamp)| seq == next.seq && !self.is_expired(stamp);
         self.expired_before > i64::MIN && !oldest.is_some_and(is_young)
+    }
+
+    fn is_expired(&self, stamp: Stamp) -> bool {
+        self.expired_before > i64::MIN
+            && self.steps.published(stamp, self.now) < self.expired_before
     }
 
     fn is_due(&self, record: &Record<'_>) -> bool {
         mutant!(P01, return true);
         self.excess > 0
             || record.cursor.offset < self.below
-            || record.timestamp < self.expired_before
+            || self.is_expired((record.id, record.timestamp))
     }
 
     fn count(&mut self, record: &Record<'_>) {
-        match record.timestamp < self.expired_before {
+        match self.is_expired((record.id, record.timestamp)) {
             true => self.dropped.expired += 1,
             false => self.dropped.overflow += 1,
         }

@@ -7,6 +7,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, Ranges, Tries};
 
 use crate::bounds::{Dropped, Oldest};
+use crate::clock::{Due, Now};
 use crate::consumer::{Consumer, Deadlines};
 use crate::holdings::Holdings;
 use crate::in_flight::Held;
@@ -14,7 +15,7 @@ use crate::jumps::Jumps;
 use crate::latency::Latency;
 use crate::line::{Line, Standing};
 use crate::parts::Beside;
-use crate::topic::{Now, Wakes};
+use crate::topic::Wakes;
 use crate::{ConsumerId, Locality, Rules, Unanswered};
 
 /// A reader of the topic's log.
@@ -125,8 +126,8 @@ impl Channel {
     }
 
     /// Puts a message into the deferred set.
-    pub(crate) fn defer(&mut self, held: Held, due: Moment) {
-        self.next_due = self.next_due.min(due);
+    pub(crate) fn defer(&mut self, held: Held, due: Due) {
+        self.next_due = self.next_due.min(due.moment());
         self.held.add_deferred(held, due);
     }
 
@@ -181,7 +182,7 @@ impl Channel {
             self.held.give_back(id, consumer)?;
         } else {
             let held = self.held.take(id, consumer)?;
-            self.defer(held, now.mono + delay);
+            self.defer(held, now.after(delay));
         }
         if let Some(consumer) = self.answered(consumer) {
             consumer.requeue_count += 1;

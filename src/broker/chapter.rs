@@ -10,8 +10,9 @@ use std::sync::Arc;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Cursor, Disk, Ranges, Span, TopicFiles, Tries};
 
+use crate::clock::Now;
 use crate::latency::Latency;
-use crate::topic::{Now, Topic, Wakes, deferred_between};
+use crate::topic::{Topic, Wakes, deferred_between};
 use crate::{Channel, ConsumerId, FileOptions, Settings, StoredTopic};
 
 /// Size of a chapter, in segments, after which the next one begins. It limits the disk space that
@@ -53,7 +54,7 @@ impl<D: Disk> Topic<D> {
     ) -> io::Result<()> {
         let first = span.first.max(self.log.end());
         self.log.append_span(span, bytes)?;
-        self.deferred_unreleased.extend(deferred_between(&mut self.log, first)?);
+        self.deferred_unreleased.extend(deferred_between(&mut self.log, first, now)?);
         self.release(now, wakes);
         Ok(())
     }
@@ -107,10 +108,10 @@ impl<D: Disk> Topic<D> {
         let mut created = Channel::new(start, latency);
         created.rules = self.rules_for(channel);
         created.message_count = released.seq.saturating_sub(start.seq);
-        for publish in deferred_between(&mut self.log, start)? {
+        for publish in deferred_between(&mut self.log, start, now)? {
             if publish.held.cursor.seq < released.seq {
                 created.deferred_ahead += 1;
-                created.defer(publish.held, now.moment_of(publish.deliver_at));
+                created.defer(publish.held, publish.due);
             }
         }
         self.next_due = self.next_due.min(created.next_due);
@@ -292,6 +293,7 @@ mod tests {
             msg_timeout_max: Duration::from_secs(900),
             channel_consumers_max: 0,
             latency_window: None,
+            clock_steps: Default::default(),
         };
         let log = Log::open(MemoryDisk::default(), options).unwrap().0;
         let mut topic = Topic::new(TopicName::new("t").unwrap(), log, Arc::new(settings));

@@ -6,10 +6,10 @@ use grapevine_storage::{
 };
 
 use crate::Channel;
-use crate::changes::Place;
+use crate::clock::{Due, Now};
 use crate::in_flight::Held;
 use crate::relocate::Unsaved;
-use crate::topic::{Now, Topic};
+use crate::topic::Topic;
 
 /// A snapshot to write. The owner then reports the result to [`Topic::checkpointed`].
 #[derive(Debug)]
@@ -216,7 +216,9 @@ impl Channel {
             next: self.next,
             deferred_ahead: if is_behind { 0 } else { self.deferred_ahead },
             jumps: self.jumps.iter().copied().collect(),
-            entries: held.map(|(place, held)| remembered(place, held, now)).collect(),
+            entries: held
+                .map(|(place, held)| remembered(self.held.due_at(place), held, now))
+                .collect(),
             known_end: if is_behind { self.next } else { known_end },
         }
     }
@@ -225,10 +227,11 @@ impl Channel {
         let gone = self.held.changes.take_gone();
         let mut entries = Vec::new();
         for place in self.held.changes.take_places() {
+            let due = self.held.due_at(place);
             if let Some(held) = self.held.get_mut(place)
                 && !held.is_saved
             {
-                entries.push(remembered(place, held, now));
+                entries.push(remembered(due, held, now));
                 held.is_saved = true;
             }
         }
@@ -237,17 +240,15 @@ impl Channel {
     }
 }
 
-fn remembered(place: Place, held: &Held, now: Now) -> CheckpointEntry {
-    let deliver_at = match place {
-        Place::Deferred(due, _) => now.wall_of(due),
-        Place::InFlight(_) | Place::Ready(_) => 0,
-    };
+fn remembered(due: Option<Due>, held: &Held, now: Now) -> CheckpointEntry {
+    let (timestamp, deliver_at) =
+        due.map_or((held.timestamp, 0), |due| due.stored(held.timestamp, now));
     CheckpointEntry {
         cursor: held.cursor,
         side: held.is_side,
         id: held.id,
         attempts: held.attempts,
-        timestamp: held.timestamp,
+        timestamp,
         deliver_at,
     }
 }

@@ -5,9 +5,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use grapevine_storage::{Cursor, Disk, Log, Record};
 
+use crate::clock::Now;
 use crate::consumer::Consumer;
 use crate::in_flight::{Held, InFlightEntry};
-use crate::topic::{Now, Topic, Wakes};
+use crate::topic::{Topic, Wakes};
 use crate::{Channel, ConsumerId, Locality};
 
 /// What a message that is set aside counts in a pull, in bytes.
@@ -296,7 +297,7 @@ impl Filling<'_> {
         };
         if tried.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
-            return channel.defer(held, self.now.moment_of(tried.due));
+            return channel.defer(held, self.now.due(tried.due, record.timestamp));
         }
         self.take(channel, held, record.body, deliver);
     }
@@ -408,6 +409,7 @@ mod tests {
             msg_timeout_max: Duration::from_secs(900),
             channel_consumers_max: 0,
             latency_window: None,
+            clock_steps: Default::default(),
         };
         let log = Log::open(MemoryDisk::default(), options).expect("a memory disk opens").0;
         let name = TopicName::new("t").expect("valid");

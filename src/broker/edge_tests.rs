@@ -40,6 +40,7 @@ pub(crate) fn settings(mem_queue_size: u64) -> Arc<Settings> {
         msg_timeout_max: Duration::from_secs(900),
         channel_consumers_max: 0,
         latency_window: None,
+        clock_steps: Default::default(),
     })
 }
 

@@ -6,6 +6,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::Cursor;
 
 use crate::changes::{Changes, Place};
+use crate::clock::{Due, Now};
 use crate::in_flight::{Held, InFlight, InFlightEntry};
 use crate::places::Places;
 use crate::requeued::Requeued;
@@ -20,7 +21,7 @@ pub(crate) struct Holdings {
     /// Ready to be delivered.
     ready: Requeued,
     /// By due time and id.
-    deferred: BTreeMap<(Moment, u64), Held>,
+    deferred: BTreeMap<(Moment, u64), (Held, Due)>,
     in_flight: InFlight,
     /// Records needed in the topic's log.
     places: Places,
@@ -38,11 +39,24 @@ impl Holdings {
     }
 
     /// Adds a message that is deferred until `due`.
-    pub(crate) fn add_deferred(&mut self, held: Held, due: Moment) {
+    pub(crate) fn add_deferred(&mut self, held: Held, due: Due) {
         self.enter(&held);
         let id = held.id;
-        self.deferred.insert((due, id), held);
-        self.note(Place::Deferred(due, id));
+        self.deferred.insert((due.moment(), id), (held, due));
+        self.note(Place::Deferred(due.moment(), id));
+    }
+
+    /// The end of the delay of the message at `place`, if it is deferred.
+    pub(crate) fn due_at(&self, place: Place) -> Option<Due> {
+        let Place::Deferred(moment, id) = place else { return None };
+        self.deferred.get(&(moment, id)).map(|(_, due)| *due)
+    }
+
+    /// Sorts the deferred messages anew. Their places change, so a whole checkpoint must follow.
+    pub(crate) fn clock_was_set(&mut self, now: Now) {
+        let all = std::mem::take(&mut self.deferred).into_values();
+        let all = all.map(|(held, due)| (held, due.after_step(now)));
+        self.deferred.extend(all.map(|(held, due)| ((due.moment(), held.id), (held, due))));
     }
 
     /// Adds a message that a consumer holds.
@@ -90,7 +104,7 @@ impl Holdings {
         while let Some(first) = self.deferred.first_entry()
             && first.key().0 <= now
         {
-            let held = first.remove();
+            let (held, _) = first.remove();
             self.is_ready_again(held);
             ready += 1;
         }
@@ -152,7 +166,7 @@ impl Holdings {
         let in_flight = in_flight.map(|held| (Place::InFlight(held.id), held));
         let ready = self.ready.iter().map(|(number, held)| (Place::Ready(number), held));
         let deferred =
-            self.deferred.iter().map(|(&(due, id), held)| (Place::Deferred(due, id), held));
+            self.deferred.iter().map(|(&(due, id), (held, _))| (Place::Deferred(due, id), held));
         in_flight.chain(ready).chain(deferred)
     }
 
@@ -174,7 +188,7 @@ impl Holdings {
         match place {
             Place::InFlight(id) => self.in_flight.held_mut(id),
             Place::Ready(number) => self.ready.get_mut(number),
-            Place::Deferred(due, id) => self.deferred.get_mut(&(due, id)),
+            Place::Deferred(due, id) => self.deferred.get_mut(&(due, id)).map(|(held, _)| held),
         }
     }
 
@@ -213,7 +227,7 @@ impl Holdings {
     pub(crate) fn all_saved(&mut self, is_durable: bool) {
         self.in_flight.for_each_held(|held| held.is_saved = true);
         self.ready.iter_mut().for_each(|held| held.is_saved = true);
-        self.deferred.values_mut().for_each(|held| held.is_saved = true);
+        self.deferred.values_mut().for_each(|(held, _)| held.is_saved = true);
         self.changes.begin(is_durable);
     }
 

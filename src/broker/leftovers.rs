@@ -11,7 +11,8 @@ use std::ops::ControlFlow;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, Cursor, Disk, Ranges, Record, Tries, Try};
 
-use crate::topic::{Now, PublishError, Topic, Wakes};
+use crate::clock::Now;
+use crate::topic::{PublishError, Topic, Wakes};
 use crate::{Channel, IdSource};
 
 /// Most messages that are moved. A chapter with more keeps its own log.

@@ -155,6 +155,7 @@ fn settings() -> Arc<Settings> {
         msg_timeout_max: Duration::from_secs(900),
         channel_consumers_max: 0,
         latency_window: None,
+        clock_steps: Default::default(),
     })
 }
 

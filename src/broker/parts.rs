@@ -11,8 +11,8 @@ use grapevine_storage::Disk;
 
 use crate::Topic;
 use crate::bounds::{BoundFigures, Dropped, Waiting};
+use crate::clock::Now;
 use crate::policy::Rules;
-use crate::topic::Now;
 
 /// Messages that wait in the older and newer parts of a channel.
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,8 +6,9 @@ use std::ops::ControlFlow;
 use grapevine_storage::{Cursor, Disk, Log, Record};
 
 use crate::changes::Place;
+use crate::clock::Now;
 use crate::in_flight::Held;
-use crate::topic::{Now, Topic};
+use crate::topic::Topic;
 use crate::{Channel, ConsumerId};
 
 /// Most bytes of the log that one look reads. Many of the messages there may not be waiting.

@@ -11,9 +11,10 @@ use grapevine_storage::{
 };
 
 use crate::Channel;
+use crate::clock::Now;
 use crate::in_flight::Held;
 use crate::latency::Latency;
-use crate::topic::{Now, Settings, Topic, deferred_between};
+use crate::topic::{Settings, Topic, deferred_between};
 
 /// A channel found on disk, and its checkpoint.
 #[derive(Debug)]
@@ -152,7 +153,7 @@ impl<D: Disk> Topic<D> {
         now: Now,
     ) -> io::Result<()> {
         let released = self.released;
-        for publish in deferred_between(&mut self.log, from)? {
+        for publish in deferred_between(&mut self.log, from, now)? {
             let seq = publish.held.cursor.seq;
             if seq >= released.seq {
                 self.deferred_unreleased.push(publish);
@@ -161,7 +162,7 @@ impl<D: Disk> Topic<D> {
             for (channel, known_end) in self.channels.values_mut().zip(known_ends) {
                 if seq >= known_end.seq {
                     channel.deferred_ahead += u64::from(seq >= channel.next.seq);
-                    channel.defer(publish.held.clone(), now.moment_of(publish.deliver_at));
+                    channel.defer(publish.held.clone(), publish.due);
                 }
             }
         }
@@ -174,7 +175,10 @@ impl Channel {
     fn take_in(&mut self, held: Held, deliver_at: i64, now: Now) {
         match deliver_at {
             0 => self.held.add_ready(held),
-            at => self.defer(held, now.moment_of(at)),
+            at => {
+                let due = now.due(at, held.timestamp);
+                self.defer(held, due);
+            }
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::ops::ControlFlow;
 
+use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, Disk, Record};
 
 use crate::Topic;
-use crate::topic::Now;
+use crate::clock::{Now, Stamp};
 
 /// State of a topic's retention.
 #[derive(Debug, Default)]
@@ -13,9 +14,9 @@ pub(crate) struct Retention {
     /// Whether retention is off because the disk is full.
     pub(crate) yields: bool,
     /// The last place whose publish time was read, and that time.
-    next: Option<(Cursor, i64)>,
-    /// Wall time of the last publish, or of the first look after a start.
-    pub(crate) last: Option<i64>,
+    next: Option<(Cursor, Stamp)>,
+    /// Time of the last publish, or of the first look after a start.
+    pub(crate) last: Option<Moment>,
     /// The first message that retention keeps, if there is a policy.
     pub(crate) from: Option<Cursor>,
 }
@@ -33,15 +34,17 @@ impl<D: Disk> Topic<D> {
         };
         let until = now.wall.saturating_sub(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
         let (segments, end) = (self.log.segments(), self.log.end());
-        let last = *self.retention.last.get_or_insert(now.wall);
+        let last = *self.retention.last.get_or_insert(now.mono);
         let mut kept = segments.first().map_or_else(|| self.log.start(), |first| first.first);
         for segment in segments.iter().skip(1) {
             match self.published_at(segment.first) {
-                Some(at) if at <= until => kept = segment.first,
+                Some(stamp) if self.settings.clock_steps.published(stamp, now) <= until => {
+                    kept = segment.first
+                }
                 Some(_) | None => break,
             }
         }
-        if last <= until {
+        if now.mono.since(last) >= time {
             kept = end;
         }
         self.retention.from = Some(kept);
@@ -49,7 +52,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Publish time of the first message from `place` on. `None`: no message can be read there.
-    fn published_at(&mut self, place: Cursor) -> Option<i64> {
+    fn published_at(&mut self, place: Cursor) -> Option<Stamp> {
         if let Some((known, at)) = self.retention.next
             && known == place
         {
@@ -57,7 +60,7 @@ impl<D: Disk> Topic<D> {
         }
         let (mut found, end) = (None, self.log.end().seq);
         let read = self.log.read(place, end, &mut |record: Record<'_>| {
-            found = Some(record.timestamp);
+            found = Some((record.id, record.timestamp));
             ControlFlow::Break(())
         });
         let at = found.filter(|_| read.is_ok())?;

@@ -12,8 +12,9 @@ use grapevine_storage::{Cursor, Disk, Record};
 
 use crate::Channel;
 use crate::changes::Place;
+use crate::clock::Now;
 use crate::in_flight::Held;
-use crate::topic::{Now, Topic, Wakes};
+use crate::topic::{Topic, Wakes};
 
 /// The place to which a channel moves.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -126,15 +127,16 @@ impl Channel {
         wakes: &mut Wakes,
     ) {
         let moved = self.held.iter().filter(|(_, held)| held.is_side && stays(held));
-        let moved: Vec<_> = moved.map(|(place, held)| (place, held.clone())).collect();
+        let moved: Vec<_> =
+            moved.map(|(place, held)| (self.held.due_at(place), held.clone())).collect();
         self.new_from = self.new_from.max(self.next);
         self.empty(released, wakes);
         self.next = to;
         self.deferred_from = released;
-        for (place, held) in moved {
-            match place {
-                Place::Deferred(due, _) => self.defer(held, due),
-                Place::Ready(_) | Place::InFlight(_) => self.held.add_ready(held),
+        for (due, held) in moved {
+            match due {
+                Some(due) => self.defer(held, due),
+                None => self.held.add_ready(held),
             }
         }
     }
@@ -160,7 +162,7 @@ impl Channel {
         if record.deliver_at <= now.wall {
             return false;
         }
-        self.defer(Held::new(record), now.moment_of(record.deliver_at));
+        self.defer(Held::new(record), now.due(record.deliver_at, record.timestamp));
         true
     }
 }

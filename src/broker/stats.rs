@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use grapevine_protocol::{ChannelName, TopicName};
 use hdrhistogram::Histogram;
 
-use crate::topic::{Now, Topic};
+use crate::clock::Now;
+use crate::topic::Topic;
 use crate::{Channel, ConsumerId};
 
 /// One topic's figures; counters are since the start of the process.

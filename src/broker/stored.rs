@@ -456,6 +456,7 @@ mod tests {
             msg_timeout_max: Duration::from_secs(900),
             channel_consumers_max: 0,
             latency_window: None,
+            clock_steps: Default::default(),
         })
     }
 

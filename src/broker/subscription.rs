@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use grapevine_storage::Disk;
 
+use crate::clock::Now;
 use crate::consumer::Consumer;
-use crate::topic::{Now, Topic, Wakes};
+use crate::topic::{Topic, Wakes};
 use crate::{Channel, ConsumerId, ConsumerSettings, Unanswered};
 
 /// A refused SUB. `Display` gives the text after `E_SUB_FAILED SUB failed`.

@@ -9,34 +9,12 @@ use grapevine_storage::{Batch, Cursor, Damage, Disk, Log, Record};
 
 use crate::bounds::Bounds;
 use crate::checkpoint::WHOLE_BYTES_MAX;
+use crate::clock::{ClockSteps, Due, Now};
 use crate::in_flight::Held;
 use crate::latency::Latency;
 use crate::relocate::{Emptying, Unsaved};
 use crate::retention::Retention;
 use crate::{Channel, IdSource, Signal};
-
-/// One instant on both clocks a broker needs.
-#[derive(Clone, Copy, Debug)]
-pub struct Now {
-    /// For timeouts and deferral.
-    pub mono: Moment,
-    /// Unix nanoseconds, for timestamps and what must survive a restart.
-    pub wall: i64,
-}
-
-impl Now {
-    /// The moment at which the wall clock will show `wall_ns`, unless the clock is adjusted.
-    pub(crate) fn moment_of(self, wall_ns: i64) -> Moment {
-        let ahead = u64::try_from(wall_ns.saturating_sub(self.wall)).unwrap_or(0);
-        self.mono + Duration::from_nanos(ahead)
-    }
-
-    /// The wall time at `moment`, unless the clock is adjusted.
-    pub(crate) fn wall_of(self, moment: Moment) -> i64 {
-        let ahead = i64::try_from(moment.since(self.mono).as_nanos()).unwrap_or(i64::MAX);
-        self.wall.saturating_add(ahead)
-    }
-}
 
 /// Settings shared by all topics of a node.
 #[derive(Clone, Debug)]
@@ -49,6 +27,8 @@ pub struct Settings {
     pub channel_consumers_max: usize,
     /// `--e2e-processing-latency-window-time`, if there are percentiles to keep.
     pub latency_window: Option<Duration>,
+    /// The steps of the node's wall clock, for the ages of messages.
+    pub clock_steps: ClockSteps,
 }
 
 /// Signals to send after all locks are released.
@@ -187,12 +167,12 @@ impl<D: Disk> Topic<D> {
             let first_id = ids.reserve(batch.len() as u64, now.wall);
             let first = self.log.append(batch, first_id, IdSource::STEP, now.wall)?;
             if batch.has_deferred() {
-                self.note_deferred(batch, first);
+                self.note_deferred(batch, first, now);
             }
         }
         self.message_count += count;
         self.message_bytes += bytes;
-        self.retention.last = Some(now.wall);
+        self.retention.last = Some(now.mono);
         self.release(now, wakes);
         if self.bounds.is_used {
             drop(self.drop_excess(now)); // the next pull reports an error
@@ -204,7 +184,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Notes the deferred publishes of a batch that was just appended at `first`.
-    fn note_deferred(&mut self, batch: &Batch, first: Cursor) {
+    fn note_deferred(&mut self, batch: &Batch, first: Cursor, now: Now) {
         let keeps_bodies = self.name.is_ephemeral();
         for message in batch.deferred() {
             let seq = first.seq + message.index as u64;
@@ -218,8 +198,8 @@ impl<D: Disk> Topic<D> {
                 is_saved: false,
                 body: keeps_bodies.then(|| bytes::Bytes::copy_from_slice(message.body)),
             };
-            let deliver_at = message.deliver_at;
-            self.deferred_unreleased.push(DeferredPublish { held, deliver_at });
+            let due = now.due(message.deliver_at, message.timestamp);
+            self.deferred_unreleased.push(DeferredPublish { held, due });
         }
     }
 
@@ -261,7 +241,7 @@ impl<D: Disk> Topic<D> {
             for publish in &deferred {
                 if publish.held.cursor.seq < from.seq + kept {
                     channel.deferred_ahead += 1;
-                    channel.defer(publish.held.clone(), now.moment_of(publish.deliver_at));
+                    channel.defer(publish.held.clone(), publish.due.after_step(now));
                 }
             }
             channel.wake_for(kept, wakes);
@@ -442,21 +422,22 @@ impl<D: Disk> Topic<D> {
 #[derive(Clone, Debug)]
 pub(crate) struct DeferredPublish {
     pub(crate) held: Held,
-    /// Unix nanoseconds before which it must not be delivered.
-    pub(crate) deliver_at: i64,
+    pub(crate) due: Due,
 }
 
 /// The deferred publishes from `first` to the end of a log that was just opened.
 pub(crate) fn deferred_between<D: Disk>(
     log: &mut Log<D>,
     first: Cursor,
+    now: Now,
 ) -> std::io::Result<Vec<DeferredPublish>> {
     let mut deferred = Vec::new();
     let until = log.end().seq;
     log.read(first, until, &mut |record: Record<'_>| {
         if record.deliver_at != 0 {
             let held = Held::new(&record);
-            deferred.push(DeferredPublish { held, deliver_at: record.deliver_at });
+            deferred
+                .push(DeferredPublish { held, due: now.due(record.deliver_at, record.timestamp) });
         }
         std::ops::ControlFlow::Continue(())
     })?;

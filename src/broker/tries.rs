@@ -4,7 +4,8 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Cursor, Disk, TRIES_MAX, Tries, Try};
 
 use crate::changes::Place;
-use crate::topic::{Now, Topic};
+use crate::clock::Now;
+use crate::topic::Topic;
 use crate::{Channel, StoredTopic};
 
 impl<D: Disk> StoredTopic<D> {

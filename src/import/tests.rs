@@ -55,6 +55,7 @@ fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, TopicState) {
         msg_timeout_max: Duration::from_secs(900),
         channel_consumers_max: 0,
         latency_window: None,
+        clock_steps: Default::default(),
     };
     let (name, now) = (TopicName::new(name).unwrap(), Clock::start().now());
     let channels = channels.collect();

@@ -100,7 +100,7 @@ async fn store(
     dead: &Arc<Topic>,
     letters: &[&DeadLetter],
 ) -> Result<(), StoreError> {
-    let now = registry.clock().now().wall;
+    let now = registry.now().wall;
     let first = registry.ids.reserve(letters.len() as u64, now);
     let (mut batch, mut notes) = (Batch::new(), Vec::new());
     for (letter, place) in letters.iter().zip(0..) {

@@ -3,6 +3,7 @@
 mod auth;
 mod client;
 mod clock;
+mod clock_steps;
 mod cluster;
 mod connection;
 mod dead;

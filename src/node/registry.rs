@@ -20,6 +20,7 @@ mod load;
 
 use super::client::Client;
 use super::clock::Clock;
+use super::clock_steps::ClockWatch;
 use super::cluster::ClusterLink;
 use super::drain::Drain;
 use super::handles::Handles;
@@ -64,6 +65,7 @@ pub struct Registry {
     settings: Arc<Settings>,
     cache: Arc<CacheBudget>,
     pub(crate) clock: Clock,
+    pub(super) clock_watch: ClockWatch,
     pub(crate) ids: IdSource,
     pub(crate) health: Health,
     pub(crate) reserve: Reserve,
@@ -103,6 +105,7 @@ impl Registry {
             settings: Arc::new(options.settings.clone()),
             cache: Arc::new(CacheBudget::new(CACHE_BYTES_MAX)),
             clock,
+            clock_watch: ClockWatch::new(clock.now()),
             ids,
             health: Health::default(),
             drain: Drain::default(),

@@ -25,6 +25,7 @@ impl Registry {
     /// Writes and syncs all changes. The node ends after this.
     pub(crate) fn save_all(&self) {
         self.write_logs();
+        self.follow_clock();
         let mut topics = self.all_topics();
         for_each(&topics, |topic| topic.save_last());
         self.admit_older_builds();

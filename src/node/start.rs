@@ -96,6 +96,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// Start of the node in Unix seconds, by the clock as it is set now.
+    pub fn started_at(&self) -> i64 {
+        self.start_time + self.registry.seconds_stepped()
+    }
+
     /// Connected clients, by id.
     pub fn clients(&self) -> Vec<Arc<Client>> {
         self.registry.all_clients()
@@ -149,7 +154,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let link = ClusterLink::new(gossip.clone()).with_lookupds(Arc::clone(&lookupds));
     let registry = Registry::new(data_path, registry_options(&options), clock, ids, link);
     registry.room.set_max(options.max_disk_bytes);
-    registry.resume_drain().map_err(StartError::Load)?;
+    registry.load_clock_steps().and_then(|()| registry.resume_drain()).map_err(StartError::Load)?;
     let policy_file =
         policies::open(&registry, &options.policy_file).map_err(StartError::Policies)?;
     let (stop, stopped) = watch::channel(false);
@@ -429,6 +434,7 @@ fn registry_options(options: &Options) -> RegistryOptions {
             channel_consumers_max: usize::try_from(options.max_channel_consumers)
                 .unwrap_or(usize::MAX),
             latency_window: has_percentiles.then_some(options.e2e_processing_latency_window_time),
+            clock_steps: Default::default(),
         },
         durability: options.durability,
         segment_bytes_max: options.max_bytes_per_file,

@@ -27,6 +27,7 @@ pub(crate) async fn run(registry: Arc<Registry>) {
         tokio::time::sleep(ROUND).await;
         let registry = Arc::clone(&registry);
         let round = task::blocking(move || {
+            registry.follow_clock();
             let saved_ids = save_ids(&registry, saved_ids);
             if registry.health.lacks_room() {
                 registry.reserve.give_up();

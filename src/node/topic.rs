@@ -116,7 +116,7 @@ impl Topic {
     }
 
     fn now(&self) -> Now {
-        self.registry.clock.now()
+        self.registry.now()
     }
 
     /// Receives events of the topic's files.
@@ -170,6 +170,12 @@ impl Topic {
         self.scheduled.store(u64::MAX, Ordering::Release);
         self.with(|core, now, wakes| core.expire(now, wakes));
         self.on_all_chapters(|core, now, wakes| core.expire(now, wakes));
+    }
+
+    /// Compares all delays with a wall clock that was set.
+    pub(crate) fn clock_was_set(self: &Arc<Self>) {
+        self.with(|core, now, _| core.clock_was_set(now));
+        self.on_all_chapters(|core, now, _| core.clock_was_set(now));
     }
 
     /// Stores a batch and wakes consumers. Wait for [`kept`](Self::kept) before acknowledging.
@@ -245,7 +251,7 @@ impl Topic {
     ///
     /// Those of [`publish`](Self::publish) and [`kept`](Self::kept).
     pub async fn publish_durably(self: &Arc<Self>, batch: &mut Batch) -> Result<(), StoreError> {
-        let stored = self.publish(batch, self.registry.clock.now())?;
+        let stored = self.publish(batch, self.registry.now())?;
         self.kept(stored).await
     }
 
@@ -425,7 +431,7 @@ impl Topic {
     ///
     /// Reading the figures is no activity: a quiet topic stays quiet, however often it is read.
     pub fn stats(self: &Arc<Self>, wants: &dyn Fn(&ChannelName) -> bool) -> TopicStats {
-        let now = self.registry.clock.now();
+        let now = self.registry.now();
         let is_due = self.core.lock().next_due().is_some_and(|due| due <= now.mono);
         if is_due {
             self.expire();

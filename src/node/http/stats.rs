@@ -50,10 +50,10 @@ pub(super) async fn stats(
         return Ok(json(&WithDrain { document, draining }));
     }
     let now_ns = wall_ns();
-    let start_time = go_rfc3339(node.start_time, &TimeZone::system());
+    let start_time = go_rfc3339(node.started_at(), &TimeZone::system());
     let head = StatsTextHead {
         start_time: &start_time,
-        uptime_ns: now_ns.saturating_sub(node.start_time.saturating_mul(NS_PER_SECOND)),
+        uptime_ns: now_ns.saturating_sub(node.started_at().saturating_mul(NS_PER_SECOND)),
         now: now_ns / NS_PER_SECOND,
     };
     Ok(text(stats_text(&document, &head)))
@@ -85,7 +85,7 @@ fn gather(node: &Node, filter: &Filter<'_>) -> StatsDocument {
     let mut document = StatsDocument {
         version: VERSION.to_owned(),
         health: registry.health().text(),
-        start_time: node.start_time,
+        start_time: node.started_at(),
         ..StatsDocument::default()
     };
     let topics = match filter.topic {

@@ -64,7 +64,7 @@ pub(super) async fn info(State(node): State<Arc<Node>>) -> Response {
         hostname: node.hostname.clone(),
         http_port: node.http_port.map_or(NO_PORT, i32::from),
         tcp_port: node.tcp_port.map_or(NO_PORT, i32::from),
-        start_time: node.start_time,
+        start_time: node.started_at(),
         max_heartbeat_interval: nanos(options.max_heartbeat_interval),
         max_output_buffer_size: i64::try_from(options.max_output_buffer_size).unwrap_or(i64::MAX),
         max_output_buffer_timeout: nanos(options.max_output_buffer_timeout),

@@ -54,6 +54,7 @@ impl Bench {
                 msg_timeout_max: options.max_msg_timeout,
                 channel_consumers_max: 0,
                 latency_window: None,
+                clock_steps: Default::default(),
             },
             durability: Durability::Os,
             segment_bytes_max: options.max_bytes_per_file,

@@ -19,7 +19,7 @@ pub(crate) fn of_node(node: &Node, format: Format) -> String {
     let mut page = Exposition::new(format);
     let registry = &node.registry;
     let mut gauge = |name, help, value: u64| page.metric(name, help).add(&[], value);
-    let start = u64::try_from(node.start_time).unwrap_or(0);
+    let start = u64::try_from(node.started_at()).unwrap_or(0);
     gauge("process_start_time_seconds", "Start of the process, since 1970.", start);
     let resident = memory().heap_in_use_bytes;
     gauge("process_resident_memory_bytes", "Memory of the process.", resident);

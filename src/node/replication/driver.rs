@@ -261,7 +261,7 @@ impl Driver {
             let place = place.clone();
             blocking(move || place.sync()).await?;
         }
-        let end = place.write(after, span, bytes, self.registry.clock.now())?;
+        let end = place.write(after, span, bytes, self.registry.now())?;
         if let Place::Served(served) = &place
             && let Some(topic) = self.registry.existing_topic(&chapter.topic)
         {
@@ -340,7 +340,7 @@ impl Driver {
         if let Some(topic) = self.registry.existing_topic(&served.chapter.topic) {
             topic.detach(served);
         }
-        served.save(self.registry.clock.now());
+        served.save(self.registry.now());
         served.end();
         self.replication().places.remove(&served.chapter);
         // The next write or takeover opens the log again.

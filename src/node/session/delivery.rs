@@ -50,6 +50,7 @@ impl Session {
         let mut result = Err(SubscribeError::Exiting);
         for _ in 0..SUBSCRIBE_TRIES_MAX {
             let found = self.registry.topic(&topic).await.map_err(ClientError::sub_failed)?;
+            crate::node::pacemaker::before_waiting().await;
             found.create_channel(&channel);
             result = found.subscribe(&channel, self.consumer_settings());
             match result {
@@ -114,7 +115,7 @@ impl Session {
         }
         let (channel, id) = (&subscription.channel, self.client.id);
         let (answers, output) = (&mut self.answers, &mut self.output);
-        let now = self.registry.clock().now();
+        let now = self.registry.now();
         let refused =
             subscription.topic.turn(now, |core| refuse(answers, core, channel, id, output));
         self.has_responses |= refused;
@@ -130,7 +131,7 @@ impl Session {
         let (answers, output) = (&mut self.answers, &mut self.output);
         let room = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
         let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: room };
-        let now = self.registry.clock().now();
+        let now = self.registry.now();
         let (refused, pulled) = subscription.topic.turn(now, |core| {
             let refused = refuse(answers, core, channel, id, output);
             let pulled = core.pull(channel, id, limits, &mut |message| {

@@ -96,7 +96,7 @@ impl Session {
             return Ok(());
         };
         let count = self.batch.len() as u64;
-        let now = self.registry.clock().now();
+        let now = self.registry.now();
         let stored = pending.topic.publish(&mut self.batch, now);
         self.batch.clear();
         let stored = stored.map_err(|error| ClientError::publish_failed(pending.verb, error))?;

@@ -114,6 +114,7 @@ mod tests {
                 msg_timeout_max: Duration::from_secs(900),
                 channel_consumers_max: 0,
                 latency_window: None,
+                clock_steps: Default::default(),
             },
             durability: Durability::Os,
             segment_bytes_max: 100_000,
@@ -149,7 +150,7 @@ mod tests {
 
     /// Publishes more than is kept in memory, then delivers and finishes all of it.
     fn publish_and_finish(topic: &Arc<Topic>) {
-        let now = topic.registry.clock.now();
+        let now = topic.registry.now();
         for _ in 0..300 {
             let mut batch = Batch::new();
             batch.push(&[b'x'; 10_000], 0);
@@ -199,8 +200,8 @@ mod tests {
         let topic = topic(folder.path()).await;
         publish_and_finish(&topic);
         let mut batch = Batch::new();
-        batch.push(b"for later", topic.registry.clock.now().wall + 3_600_000_000_000);
-        topic.publish(&mut batch, topic.registry.clock.now()).unwrap();
+        batch.push(b"for later", topic.registry.now().wall + 3_600_000_000_000);
+        topic.publish(&mut batch, topic.registry.now()).unwrap();
         let bytes = || {
             let files = std::fs::read_dir(folder.path().join("topics/t.topic")).unwrap();
             let files = files.map(|entry| entry.unwrap());
@@ -254,7 +255,7 @@ mod tests {
         let topic = topic(folder.path()).await;
         let mut batch = Batch::new();
         batch.push(b"message", 0);
-        topic.publish(&mut batch, topic.registry.clock.now()).unwrap();
+        topic.publish(&mut batch, topic.registry.now()).unwrap();
         topic.save();
         let copy = copy_of(folder.path());
         std::fs::remove_file(copy.path().join("topics/t.topic/c.channel")).unwrap();
@@ -304,7 +305,7 @@ mod tests {
         let topic = topic(folder.path()).await;
         let mut batch = Batch::new();
         batch.push(b"message", 0);
-        topic.publish(&mut batch, topic.registry.clock.now()).unwrap();
+        topic.publish(&mut batch, topic.registry.now()).unwrap();
         assert!(topic.registry.delete_topic("t"));
         assert!(topic.sync_now(), "there was something to bring to the device");
         assert_eq!(topic.registry.health.text(), "OK");
@@ -329,7 +330,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let topic = topic(folder.path()).await;
         let publish = |late: usize| {
-            let now = topic.registry.clock.now();
+            let now = topic.registry.now();
             let mut batch = Batch::new();
             (0..late).for_each(|_| batch.push(b"late", now.wall + 3_600_000_000_000));
             batch.push(b"finished at once", 0);

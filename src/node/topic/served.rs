@@ -85,7 +85,7 @@ impl Served {
     /// Takes channels, and messages that were finished elsewhere.
     pub(crate) fn learn(&self, known: KnownChapter<'_>) {
         let mut wakes = Wakes::default();
-        if let Err(error) = self.core.learn(known, self.registry.clock.now(), &mut wakes) {
+        if let Err(error) = self.core.learn(known, self.registry.now(), &mut wakes) {
             error!(chapter = %self.chapter, %error, "cannot read a copy");
         }
         wakes.wake();
@@ -120,7 +120,7 @@ impl Served {
         if !self.has_news.swap(false, Ordering::Relaxed) {
             return;
         }
-        let (now, chapter) = (self.registry.clock.now(), &self.chapter);
+        let (now, chapter) = (self.registry.now(), &self.chapter);
         let replication = &self.registry.replication;
         for (channel, done) in &self.core.finished() {
             replication.finished(now.mono, chapter, channel, done);
@@ -137,7 +137,7 @@ impl Served {
 
     /// Number of unfinished messages, of the channel with the most.
     pub(crate) fn messages(&self) -> u64 {
-        let stats = self.core.lock().stats(self.registry.clock.now(), &|_| true);
+        let stats = self.core.lock().stats(self.registry.now(), &|_| true);
         let of_channels = stats.channels.iter();
         let open = of_channels.map(|of| of.depth + of.in_flight_count + of.deferred_count);
         open.max().unwrap_or(stats.depth)

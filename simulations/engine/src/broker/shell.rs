@@ -168,6 +168,7 @@ impl Shell {
             msg_timeout_max: MSG_TIMEOUT_MAX,
             channel_consumers_max: 0,
             latency_window: None,
+            clock_steps: Default::default(),
         };
         Self {
             topics: BTreeMap::new(),
