@@ -245,6 +245,9 @@ impl Channel {
             }
         }
         self.timeout_count += ready;
+        if ready > 0 {
+            self.line.put_last(consumer);
+        }
         if ready > 0 && !matches!(consumer.standing, Standing::Waiting { .. }) {
             // The consumer has room again, and may be the only one to take these messages.
             wakes.push(&consumer.signal);
@@ -284,15 +287,15 @@ impl Channel {
             return;
         }
         let mut left = count;
-        let mut near = Locality::Zone;
+        let mut near = 0;
         let (mut woken, mut room) = (0, 0);
         while woken < left
             && let Some(id) = self.line.first()
             && let Some(consumer) = self.consumers.get_mut(&id)
         {
-            if consumer.locality != near {
+            if consumer.rank != near {
                 left = left.saturating_sub(room);
-                near = consumer.locality;
+                near = consumer.rank;
                 (woken, room) = (0, 0);
                 if left == 0 {
                     return;
@@ -322,7 +325,7 @@ impl Channel {
         }
         debug_assert_eq!(returned, consumer.in_flight, "every message in flight has a deadline");
         self.deadlines.forget(&mut consumer);
-        if let Standing::Woken { .. } = self.line.leave(&mut consumer) {
+        if let Standing::Woken { .. } = self.line.remove(&mut consumer) {
             returned += 1; // it may have been woken for a message that another must take
         }
         self.is_dirty |= returned > 0;

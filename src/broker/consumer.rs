@@ -10,7 +10,7 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
 use crate::in_flight::InFlight;
-use crate::line::Standing;
+use crate::line::{Rank, Standing};
 use crate::steps::step;
 
 /// Identifies a connection within its node. Never reused.
@@ -88,6 +88,9 @@ pub(crate) struct Consumer {
     pub(crate) signal: Arc<dyn Signal>,
     pub(crate) msg_timeout: Duration,
     pub(crate) locality: Locality,
+    pub(crate) rank: Rank,
+    /// Its place in the line, if it has had room since a timeout.
+    pub(crate) ticket: Option<u64>,
     pub(crate) rdy: u64,
     pub(crate) in_flight: u64,
     /// Messages that it has from other chapters.
@@ -116,6 +119,8 @@ impl Consumer {
             signal: settings.signal,
             msg_timeout: settings.msg_timeout,
             locality: settings.locality,
+            rank: settings.locality as Rank,
+            ticket: None,
             rdy: 0,
             in_flight: 0,
             elsewhere: 0,

@@ -95,7 +95,7 @@ impl<D: Disk> Topic<D> {
             return Ok(Pulled::default());
         };
         channel.line.leave(&mut taker);
-        let share = channel.line.share(channel.waiting(released), taker.locality);
+        let share = channel.line.share(channel.waiting(released), taker.rank);
         let room = if channel.is_paused { 0 } else { taker.room() };
         let mut filling = Filling {
             now,
@@ -109,7 +109,7 @@ impl<D: Disk> Topic<D> {
         let result = filling.fill(channel, &mut self.log, &mut self.side, released, deliver);
         let (count, fresh) = (filling.count, filling.fresh);
         let is_ready = !channel.is_paused && taker.room() > 0;
-        let locality = taker.locality;
+        let rank = taker.rank;
         channel.consumers.insert(consumer, taker);
         self.next_due = self.next_due.min(channel.next_due);
         result?;
@@ -117,7 +117,10 @@ impl<D: Disk> Topic<D> {
         if left > 0 && !channel.line.has_woken() {
             channel.wake_for(left, wakes);
         }
-        let has_more = is_ready && channel.line.share(left, locality) > 0;
+        let has_more = is_ready && channel.line.share(left, rank) > 0;
+        if channel.held.ready_len() == 0 {
+            channel.line.restore_ranks(&mut channel.consumers);
+        }
         Ok(Pulled { count, fresh, has_more, is_ready })
     }
 
@@ -137,9 +140,9 @@ impl<D: Disk> Topic<D> {
             return true;
         };
         channel.expire(now, wakes);
-        let locality = channel.consumers.get(&consumer).map(|consumer| consumer.locality);
+        let rank = channel.consumers.get(&consumer).map(|consumer| consumer.rank);
         let ready = channel.waiting(released);
-        if channel.line.share(ready, locality.unwrap_or_default()) > 0 {
+        if channel.line.share(ready, rank.unwrap_or_default()) > 0 {
             return false;
         }
         channel.wait(consumer);

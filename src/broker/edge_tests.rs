@@ -590,3 +590,29 @@ fn a_channel_without_its_checkpoint_gets_moved_messages_too() {
         assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);
     }
 }
+
+#[test]
+fn a_message_that_timed_out_goes_to_a_consumer_that_waits() {
+    for rdy in [1, 10] {
+        let (mut topic, hangs) = (topic_named("t", &MemoryDisk::default(), 100), ConsumerId(2));
+        channel(&mut topic, "c");
+        consumer(&mut topic, "c", hangs, rdy);
+        let pull = |topic: &mut Topic<MemoryDisk>, now| {
+            let (limits, wakes) =
+                (PullLimits { messages_max: 10, bytes_max: 100 }, &mut Wakes::default());
+            let pulled = topic.pull("c", hangs, limits, now, wakes, &mut |_| {}).expect("reads");
+            assert!(!pulled.is_ready || topic.park("c", hangs, now, wakes));
+            pulled.count
+        };
+        let (ids, late) = (IdSource::new(1, 0), later(NOW, 20 * MINUTE));
+        publish(&mut topic, &ids, &["x"], 0);
+        assert_eq!(pull(&mut topic, NOW), 1);
+        consumer(&mut topic, "c", BY, 1);
+        assert!(topic.park("c", BY, NOW, &mut Wakes::default()));
+        assert_eq!(pull(&mut topic, late), 0, "RDY {rdy}");
+        assert_eq!(drain(&mut topic, "c", late), ["x"]);
+        assert!(topic.park("c", BY, late, &mut Wakes::default()));
+        publish(&mut topic, &ids, &["y"], 0);
+        assert_eq!(pull(&mut topic, late), 1, "new messages are shared again");
+    }
+}

@@ -5,6 +5,12 @@ use std::collections::BTreeMap;
 use crate::consumer::Consumer;
 use crate::{ConsumerId, Locality};
 
+/// Consumers of a lower rank get messages first. It is their [`Locality`], or [`LATE`].
+pub(crate) type Rank = usize;
+
+/// The rank of a consumer that has let a message time out, until that message is delivered again.
+const LATE: Rank = Locality::Global as Rank + 1;
+
 /// State of a consumer in the line.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Standing {
@@ -31,15 +37,17 @@ pub(crate) enum Standing {
 #[derive(Debug, Default)]
 pub(crate) struct Line {
     /// Nearest first, then longest waiting.
-    waiting: BTreeMap<(Locality, u64), ConsumerId>,
+    waiting: BTreeMap<(Rank, u64), ConsumerId>,
     next_number: u64,
     /// Messages that the waiting consumers have room for.
     room: u64,
-    /// Woken consumers by [`Locality`].
-    woken: [Woken; 3],
+    /// Woken consumers by [`Rank`].
+    woken: [Woken; LATE + 1],
+    /// Consumers of rank [`LATE`].
+    late: Vec<ConsumerId>,
 }
 
-/// The woken consumers of one locality.
+/// The woken consumers of one rank.
 #[derive(Clone, Copy, Debug, Default)]
 struct Woken {
     consumers: u64,
@@ -48,15 +56,16 @@ struct Woken {
 }
 
 impl Line {
-    /// Puts `consumer` behind the waiting ones of its locality.
+    /// Puts `consumer` behind the waiting ones of its rank.
     pub(crate) fn join(&mut self, consumer: &mut Consumer) {
         if matches!(consumer.standing, Standing::Waiting { .. }) {
             return;
         }
         self.leave(consumer);
-        let (number, room) = (self.next_number, consumer.room().min(ROOM_MAX));
+        let (number, room) =
+            (consumer.ticket.unwrap_or(self.next_number), consumer.room().min(ROOM_MAX));
         consumer.standing = Standing::Waiting { number, room };
-        self.waiting.insert((consumer.locality, number), consumer.id);
+        self.waiting.insert((consumer.rank, number), consumer.id);
         self.next_number += 1;
         self.room += room;
     }
@@ -67,16 +76,54 @@ impl Line {
         match standing {
             Standing::Away => {}
             Standing::Waiting { number, room } => {
-                self.waiting.remove(&(consumer.locality, number));
+                self.waiting.remove(&(consumer.rank, number));
                 self.room -= room;
             }
             Standing::Woken { room } => {
-                let woken = &mut self.woken[consumer.locality as usize];
+                let woken = &mut self.woken[consumer.rank];
                 woken.consumers -= 1;
                 woken.room -= room;
             }
         }
         standing
+    }
+
+    /// Puts `consumer` behind all others, so that they get the messages that it has let time out.
+    pub(crate) fn put_last(&mut self, consumer: &mut Consumer) {
+        if consumer.rank != LATE {
+            self.late.push(consumer.id);
+            // For new messages it waits from now on, however late its connection parks.
+            consumer.ticket = Some(self.next_number);
+            self.next_number += 1;
+            self.set_rank(consumer, LATE);
+        }
+    }
+
+    /// Gives late consumers their ranks back.
+    pub(crate) fn restore_ranks(&mut self, consumers: &mut BTreeMap<ConsumerId, Consumer>) {
+        while let Some(id) = self.late.pop() {
+            if let Some(consumer) = consumers.get_mut(&id) {
+                self.set_rank(consumer, consumer.locality as Rank);
+            }
+        }
+    }
+
+    /// Takes out a consumer that is gone. Returns its former state.
+    pub(crate) fn remove(&mut self, consumer: &mut Consumer) -> Standing {
+        if consumer.rank == LATE {
+            self.late.retain(|id| *id != consumer.id);
+        }
+        self.leave(consumer)
+    }
+
+    fn set_rank(&mut self, consumer: &mut Consumer, rank: Rank) {
+        let standing = self.leave(consumer);
+        consumer.rank = rank;
+        match standing {
+            Standing::Away => {}
+            Standing::Waiting { .. } => self.join(consumer),
+            Standing::Woken { .. } => self.wake(consumer),
+        }
     }
 
     /// The consumer to wake next.
@@ -89,7 +136,7 @@ impl Line {
         self.leave(consumer);
         let room = consumer.room().min(ROOM_MAX);
         consumer.standing = Standing::Woken { room };
-        let woken = &mut self.woken[consumer.locality as usize];
+        let woken = &mut self.woken[consumer.rank];
         woken.consumers += 1;
         woken.room += room;
     }
@@ -99,14 +146,13 @@ impl Line {
         self.woken.iter().any(|woken| woken.consumers > 0)
     }
 
-    /// The part of `ready` messages that a consumer at `locality` may take.
+    /// The part of `ready` messages that a consumer of `rank` may take.
     ///
     /// Nearer consumers that were woken get as many as they have room for. The woken ones of the
-    /// same locality share the rest.
-    pub(crate) fn share(&self, ready: u64, locality: Locality) -> u64 {
-        let place = locality as usize;
-        let taken: u64 = self.woken[..place].iter().map(|woken| woken.room).sum();
-        ready.saturating_sub(taken).div_ceil(self.woken[place].consumers + 1)
+    /// same rank share the rest.
+    pub(crate) fn share(&self, ready: u64, rank: Rank) -> u64 {
+        let taken: u64 = self.woken[..rank].iter().map(|woken| woken.room).sum();
+        ready.saturating_sub(taken).div_ceil(self.woken[rank].consumers + 1)
     }
 
     /// Messages that the waiting and the woken consumers have room for.
