@@ -41,9 +41,9 @@ pub struct BoundFigures {
     pub rejected: u64,
     /// Messages dropped before a channel had them.
     pub topic: Dropped,
-    /// Dropped messages of each channel that has any.
+    /// Dropped messages of each channel that has bounds, or has dropped any.
     pub channels: Vec<(ChannelName, Dropped)>,
-    /// Number of dead letters of each channel that has had any.
+    /// Number of dead letters of each channel that has `max_attempts`, or has had any.
     pub dead: Vec<(ChannelName, u64)>,
 }
 
@@ -103,18 +103,31 @@ impl<D: Disk> Topic<D> {
         self.bounds.is_used || self.bounds.rules.retention.is_some()
     }
 
-    /// Checks that `batch` fits into every queue that refuses publishes when full.
+    /// Checks that `batch` fits into every queue that refuses publishes when full. A divisible batch
+    /// is cut to the messages that fit.
     ///
     /// # Errors
     ///
     /// [`PublishError::Full`]
-    pub(crate) fn check_room(&mut self, batch: &Batch) -> Result<(), PublishError> {
+    pub(crate) fn check_room(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
         mutant!(P02, return Ok(()));
+        let Some(full) = self.full_with((batch.len(), batch.bytes())) else { return Ok(()) };
+        let fitting = batch.beginnings().take_while(|&some| self.full_with(some).is_none()).count();
+        self.bounds.rejected += (batch.len() - fitting) as u64;
+        if fitting == 0 {
+            return Err(PublishError::Full(full));
+        }
+        batch.truncate(fitting);
+        Ok(())
+    }
+
+    /// Names a queue that has no room for so many more messages and bytes.
+    fn full_with(&self, (messages, bytes): (usize, usize)) -> Option<String> {
         let end = self.log.end();
-        let new = Waiting { messages: batch.len() as u64, bytes: batch.bytes() as u64 };
+        let new = Waiting { messages: messages as u64, bytes: bytes as u64 };
         let lacks_room =
             |rules: &Rules, waiting: Waiting| rules.rejects() && waiting.and(new).exceeds(rules);
-        let full = match self.is_held_back() {
+        match self.is_held_back() {
             true => {
                 let waiting = Waiting::between(self.released, end, self.depth());
                 lacks_room(&self.bounds.rules, waiting).then(|| format!("topic {}", self.name))
@@ -124,10 +137,7 @@ impl<D: Disk> Topic<D> {
                 let waiting = channel.unread(self.released).and(beside);
                 lacks_room(&channel.rules, waiting).then(|| format!("channel {name}"))
             }),
-        };
-        let Some(full) = full else { return Ok(()) };
-        self.bounds.rejected += new.messages;
-        Err(PublishError::Full(full))
+        }
     }
 
     /// Counts messages that were refused because of the node's own bound.
@@ -195,8 +205,12 @@ impl<D: Disk> Topic<D> {
 
     /// Counters of the messages that policies have refused, dropped or made dead letters.
     pub fn bound_figures(&self) -> BoundFigures {
-        let channels = self.channels.iter().filter(|(_, channel)| channel.dropped.is_some());
-        let dead = self.channels.iter().filter(|(_, channel)| channel.dead_count > 0);
+        let channels =
+            self.channels.iter().filter(|(_, it)| it.rules.is_bounded() || it.dropped.is_some());
+        let dead = self
+            .channels
+            .iter()
+            .filter(|(_, it)| it.rules.max_attempts.is_some() || it.dead_count > 0);
         BoundFigures {
             rejected: self.bounds.rejected,
             topic: self.bounds.dropped,

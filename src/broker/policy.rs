@@ -111,6 +111,10 @@ impl Policies {
         if is_dead {
             rules.max_attempts = None; // else the letters would move on for ever
         }
+        if topic.is_ephemeral() || channel.is_some_and(|channel| channel.is_ephemeral()) {
+            // A reader that only watches must not hold up publishers.
+            rules.overflow = Some(Overflow::DropOldest);
+        }
         rules
     }
 }
@@ -212,5 +216,22 @@ mod tests {
         for text in ["", "a b", "^a$", "a/b", &"a".repeat(129)] {
             assert_eq!(Pattern::new(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn ephemeral_queues_refuse_no_publisher() {
+        let rules = Rules { max_messages: Some(1), ..Rules::default() };
+        let all =
+            Policies::new(vec![Policy { topic: Pattern::new("*").unwrap(), channel: None, rules }]);
+        let rejects = |topic, channel| {
+            all.rules(&TopicName::new(topic).unwrap(), ChannelName::new(channel).ok().as_ref())
+                .rejects()
+        };
+        assert!(rejects("t", "c") && rejects("t", ""));
+        assert!(
+            !rejects("t", "c#ephemeral")
+                && !rejects("t#ephemeral", "c")
+                && !rejects("t#ephemeral", "")
+        );
     }
 }

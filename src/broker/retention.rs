@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Disk, Record};
+use grapevine_storage::{Cursor, Disk, Record, SegmentInfo};
 
 use crate::Topic;
 use crate::clock::{Now, Stamp};
@@ -13,6 +13,8 @@ use crate::clock::{Now, Stamp};
 pub(crate) struct Retention {
     /// Whether retention is off because the disk is full.
     pub(crate) yields: bool,
+    /// Files before this place have made room for new messages.
+    given_up: Cursor,
     /// The last place whose publish time was read, and that time.
     next: Option<(Cursor, Stamp)>,
     /// Time of the last publish, or of the first look after a start.
@@ -47,11 +49,42 @@ impl<D: Disk> Topic<D> {
         if now.mono.since(last) >= time {
             kept = end;
         }
+        kept = kept.max(self.retention.given_up);
         self.retention.from = Some(kept);
         kept.min(floor)
     }
 
-    /// Publish time of the first message from `place` on. `None`: no message can be read there.
+    /// Bytes of finished messages that only retention keeps.
+    pub fn history_bytes(&self) -> u64 {
+        let first =
+            self.retention.from.and_then(|_| self.log.segments().first().map(|it| it.first));
+        first.map_or(0, |first| self.floor().offset.saturating_sub(first.offset))
+    }
+
+    /// The id of the oldest message that only retention keeps. Ids grow with time in all topics.
+    pub fn oldest_history(&mut self) -> Option<u64> {
+        let first = self.oldest_history_file()?.first;
+        Some(self.published_at(first).map_or(0, |(id, _)| id))
+    }
+
+    /// Lets the oldest file of history go, once all its messages are finished. Returns its bytes.
+    pub fn give_up_history(&mut self) -> u64 {
+        let Some(oldest) = self.oldest_history_file() else { return 0 };
+        self.retention.given_up = oldest.end;
+        if oldest.end == self.log.end() {
+            self.log.roll();
+            self.log.give_up_last();
+        }
+        oldest.bytes
+    }
+
+    fn oldest_history_file(&self) -> Option<SegmentInfo> {
+        let from = self.retention.from?.max(self.retention.given_up);
+        let oldest = self.log.segments().into_iter().find(|segment| segment.end > from)?;
+        (oldest.first < self.floor()).then_some(oldest)
+    }
+
+    /// Id and timestamp of the first message from `place` on. `None`: no message can be read there.
     fn published_at(&mut self, place: Cursor) -> Option<Stamp> {
         if let Some((known, at)) = self.retention.next
             && known == place
@@ -137,5 +170,23 @@ mod tests {
             assert!(topic.seek("c", Target::Oldest, now, &mut Wakes::default()).expect("reads"));
             assert_eq!(drain(&mut topic, "c", now).len(), messages, "after {minutes} minutes");
         }
+    }
+
+    #[test]
+    fn history_makes_room_file_by_file_and_unfinished_messages_stay() {
+        let disk = MemoryDisk::default();
+        let (mut topic, ids) = (topic_on(&disk), IdSource::new(1, 0));
+        (0..60).for_each(|_| publish_at(&mut topic, &ids, &["x".repeat(30).as_str()], NOW));
+        drain(&mut topic, "c", NOW);
+        publish_at(&mut topic, &ids, &["waits"], NOW);
+        save(&mut topic, &disk, NOW);
+        let files = topic.log.segments().len();
+        assert!(topic.give_up_history() > 0);
+        save(&mut topic, &disk, NOW);
+        assert_eq!(topic.log.segments().len(), files - 1);
+        while topic.give_up_history() > 0 {}
+        save(&mut topic, &disk, NOW);
+        assert_eq!((topic.log.segments().len(), topic.oldest_history()), (1, None));
+        assert_eq!(drain(&mut topic, "c", NOW), ["waits"]);
     }
 }

@@ -218,9 +218,13 @@ impl<D: Disk> Topic<D> {
     fn free_memory(&mut self) {
         let held = self.log.end().offset - self.log.start().offset;
         if held > MEMORY_BYTES_UNSWEPT_MAX {
-            let floor = self.channels.values().map(Channel::floor).fold(self.released, Cursor::min);
-            self.log.release(floor);
+            self.log.release(self.floor());
         }
+    }
+
+    /// All channels have finished the log below this place.
+    pub(crate) fn floor(&self) -> Cursor {
+        self.channels.values().map(Channel::floor).fold(self.released, Cursor::min)
     }
 
     /// Releases all messages to the channels, unless the topic is paused or has none.

@@ -1,5 +1,6 @@
 //! Room on the disk: the bound of `-max-disk-bytes`, and an alarm before the disk is full.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rustix::fs::statvfs;
@@ -14,6 +15,12 @@ const LOW_SHARE: u64 = 10;
 /// would be accepted and refused in turns.
 const FREE_SHARE: u64 = 20;
 
+/// History goes while less than one part in `SPARE_SHARE` is left, of the bound or of the disk.
+const SPARE_SHARE: u64 = 5;
+
+/// Of a large disk, this many bytes are enough: more than arrives between two looks.
+const SPARE_BYTES_MAX: u64 = 2 << 30;
+
 /// Room on the disk at the last look.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
@@ -22,6 +29,7 @@ pub(crate) struct Room {
     used: AtomicU64,
     is_over: AtomicBool,
     is_low: AtomicBool,
+    has_cut_history: AtomicBool,
 }
 
 impl Room {
@@ -71,17 +79,47 @@ impl Room {
     }
 }
 
-/// Measures how much room is left.
+/// Measures how much room is left, and lets history make room in time.
 pub(super) fn look(registry: &Registry) {
     let has_bound = registry.room.figures().is_some();
     let topics = if has_bound { registry.all_topics() } else { Vec::new() };
-    let used = topics.iter().map(|topic| topic.disk_bytes()).sum();
+    let used: u64 = topics.iter().map(|topic| topic.disk_bytes()).sum();
     let disk = statvfs(registry.data_path().dir()).ok();
     let disk = disk.map(|disk| {
         let of = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         (of(disk.f_blocks), of(disk.f_bavail))
     });
-    registry.room.update(used, disk);
+    let lacking =
+        |(size, free): (u64, u64)| (size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(free);
+    let of_bound = registry
+        .room
+        .figures()
+        .map_or(0, |(max, _)| lacking((max, max.saturating_sub(used))) + used.saturating_sub(max));
+    let freed = give_up_history(registry, of_bound.max(disk.map_or(0, lacking)));
+    // History that is on its way out refuses no publisher.
+    let history = topics.iter().map(|topic| topic.history_bytes()).sum();
+    registry.room.update(used.saturating_sub(freed.min(history)), disk);
+}
+
+/// Gives up the oldest history of all topics, until `bytes` are reached. Returns the bytes.
+fn give_up_history(registry: &Registry, bytes: u64) -> u64 {
+    if bytes == 0 || registry.policies.policies().is_empty() {
+        return 0;
+    }
+    let topics = registry.all_topics();
+    let oldest = |index: usize| Some((topics[index].oldest_history()?, index));
+    let mut by_age: BTreeSet<_> = (0..topics.len()).filter_map(oldest).collect();
+    let mut freed = 0;
+    while freed < bytes
+        && let Some((_, index)) = by_age.pop_first()
+    {
+        freed += topics[index].give_up_history();
+        by_age.extend(oldest(index));
+    }
+    if freed > 0 && !registry.room.has_cut_history.swap(true, Ordering::Relaxed) {
+        warn!("the oldest history makes room; replays reach less far back than retention says");
+    }
+    freed
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ pub(crate) struct Session {
     /// The topic of the last publish.
     recent: Option<Arc<Topic>>,
     /// Publishes that are acknowledged once they are synced, or have their copies.
-    unkept: Vec<(Arc<Topic>, Stored)>,
+    unkept: Vec<(Arc<Topic>, Verb, Stored)>,
     output: BytesMut,
     has_responses: bool,
     /// The output holds a message delivered for the first time.

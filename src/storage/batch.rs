@@ -15,6 +15,7 @@ pub struct Batch {
     has_deferred: bool,
     /// Whether the messages keep ids and timestamps from elsewhere.
     is_stored: bool,
+    is_divisible: bool,
 }
 
 impl Batch {
@@ -96,6 +97,21 @@ impl Batch {
         all.filter(|message| message.deliver_at != 0)
     }
 
+    /// Notes that each message is a publish of its own, so that a queue may take the first ones
+    /// only.
+    pub fn make_divisible(&mut self) {
+        self.is_divisible = true;
+    }
+
+    /// The beginnings that may be stored without the rest, shortest first: messages and bytes.
+    pub fn beginnings(&self) -> impl Iterator<Item = (usize, usize)> {
+        let end = if self.is_divisible { self.len() } else { 0 };
+        (1..end).scan(0, |at, len| {
+            *at += HEADER_BYTES + u32_at(&self.buffer, *at) as usize;
+            Some((len, *at))
+        })
+    }
+
     /// Keeps the first `len` messages.
     pub fn truncate(&mut self, len: usize) {
         let mut at = 0;
@@ -121,6 +137,7 @@ impl Batch {
         self.body_bytes = 0;
         self.has_deferred = false;
         self.is_stored = false;
+        self.is_divisible = false;
     }
 
     /// Completes every record: indexes count from `first_index`, ids from `first_id` by `id_step`.

@@ -55,29 +55,16 @@ impl Unnamed {
     }
 }
 
-/// Writes the metrics of topics and channels. The first `names_max` in order of name get series, so
-/// that a scraper finds the same ones each time.
+/// Writes the metrics of topics and channels. `names_max` of them get series: lasting ones first,
+/// in order of name, so that a scraper finds the same ones each time.
 pub(super) fn write(page: &mut Exposition, registry: &Registry, names_max: u64) {
-    let mut room = usize::try_from(names_max).unwrap_or(usize::MAX);
-    let (mut named, mut unnamed) = (Vec::new(), Unnamed::default());
-    let (mut topics, mut channels, mut unsynced) = (0, 0, 0);
-    for topic in registry.all_topics() {
-        let mut stats = topic.stats(&|_| true);
-        topics += 1;
-        channels += stats.channels.len();
-        unsynced += if registry.is_fsync { 0 } else { topic.unsynced_messages() };
-        if room == 0 {
-            unnamed.topics += 1;
-            unnamed.depth += stats.depth;
-            unnamed.add(&stats.channels);
-            continue;
-        }
-        room -= 1;
-        let fitting = stats.channels.len().min(room);
-        unnamed.add(&stats.channels.split_off(fitting));
-        room -= fitting;
-        named.push((stats, topic.disk_bytes()));
-    }
+    let all = registry.all_topics();
+    let mut named: Vec<Row> =
+        all.iter().map(|topic| (topic.stats(&|_| true), topic.disk_bytes())).collect();
+    let topics = named.len() as u64;
+    let channels: usize = named.iter().map(|(topic, _)| topic.channels.len()).sum();
+    let unsynced = all.iter().filter(|_| !registry.is_fsync).map(|it| it.unsynced_messages()).sum();
+    let unnamed = keep_names(&mut named, names_max);
     let mut gauge = |name, help, value: u64| page.metric(name, help).add(&[], value);
     gauge("grapevine_topics", "Topics of this node.", topics);
     gauge("grapevine_channels", "Channels of this node.", channels as u64);
@@ -89,6 +76,29 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry, names_max: u64) 
     let help = "Messages that a loss of power may take: not yet brought to the device.";
     gauge("grapevine_unsynced_messages", help, unsynced);
     write_columns(page, &named);
+}
+
+/// Leaves `room` topics and channels in `rows`. Returns the sums over the others.
+fn keep_names(rows: &mut Vec<Row>, mut room: u64) -> Unnamed {
+    let mut unnamed = Unnamed::default();
+    let mut fits = || room.checked_sub(1).map(|left| room = left).is_some();
+    for of_ephemeral in [false, true] {
+        rows.retain_mut(|(topic, _)| {
+            let is_ephemeral = topic.name.is_ephemeral();
+            if is_ephemeral == of_ephemeral && !fits() {
+                unnamed.topics += 1;
+                unnamed.depth += topic.depth;
+                unnamed.add(&topic.channels);
+                return false;
+            }
+            let goes = |it: &mut ChannelStats| {
+                (is_ephemeral || it.name.is_ephemeral()) == of_ephemeral && !fits()
+            };
+            unnamed.add(&Vec::from_iter(topic.channels.extract_if(.., goes)));
+            true
+        });
+    }
+    unnamed
 }
 
 fn write_columns(page: &mut Exposition, named: &[Row]) {

@@ -95,30 +95,42 @@ impl Session {
         let Some(pending) = self.pending.take() else {
             return Ok(());
         };
-        let count = self.batch.len() as u64;
+        let sent = self.batch.len();
+        if pending.verb == Verb::Pub {
+            self.batch.make_divisible();
+        }
         let now = self.registry.now();
         let stored = pending.topic.publish(&mut self.batch, now);
+        let name = pending.topic.name();
+        // An ephemeral topic drops what does not fit, and still says OK.
+        let refused = if name.is_ephemeral() { 0 } else { sent - self.batch.len() };
         self.batch.clear();
         let stored = stored.map_err(|error| ClientError::publish_failed(pending.verb, error))?;
-        self.client.count_published(pending.topic.name(), count);
-        for _ in 0..pending.commands {
+        self.client.count_published(name, (sent - refused) as u64);
+        for _ in refused..pending.commands {
             frame::response(&mut self.output, frame::OK);
         }
         self.has_responses = true;
         if pending.topic.must_wait(&stored) {
-            self.unkept.push((pending.topic, stored));
+            self.unkept.push((Arc::clone(&pending.topic), pending.verb, stored));
         }
-        Ok(())
+        if refused == 0 {
+            return Ok(());
+        }
+        Err(ClientError::publish_failed(
+            pending.verb,
+            PublishError::Full(format!("a queue of topic {name}")),
+        ))
     }
 
     /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and copies
     /// with `--replicas`.
     pub(crate) async fn keep(&mut self) {
-        for (topic, stored) in std::mem::take(&mut self.unkept) {
+        for (topic, verb, stored) in std::mem::take(&mut self.unkept) {
             if let Err(error) = topic.kept(stored).await {
                 // Drops the acknowledgements: the client must see its publishes as failed.
                 self.output.clear();
-                self.fail(&ClientError::publish_failed(Verb::Pub, error));
+                self.fail(&ClientError::publish_failed(verb, error));
                 grapevine_broker::Signal::close(&*self.client.wake);
             }
         }

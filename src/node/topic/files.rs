@@ -65,6 +65,22 @@ impl Topic {
         });
     }
 
+    /// Bytes of finished messages that only retention keeps.
+    pub(crate) fn history_bytes(&self) -> u64 {
+        self.core.lock().history_bytes()
+    }
+
+    /// The id of the oldest of those messages.
+    pub(crate) fn oldest_history(&self) -> Option<u64> {
+        self.core.lock().oldest_history()
+    }
+
+    /// Lets the next round remove the oldest file of those messages. Returns its bytes.
+    pub(crate) fn give_up_history(&self) -> u64 {
+        self.core.touch();
+        self.core.lock().give_up_history()
+    }
+
     /// Whether the next round has something to do.
     pub(crate) fn is_touched(&self) -> bool {
         let mut is_touched = self.core.is_touched();
@@ -336,7 +352,7 @@ mod tests {
             batch.push(b"finished at once", 0);
             topic.publish(&mut batch, now).unwrap();
             topic.turn(now, |core| {
-                let (limits, mut id) = (PullLimits { messages_max: 1, bytes_max: 1 }, 0);
+                let (limits, mut id) = (PullLimits { messages_max: 1, bytes_max: 1 << 20 }, 0);
                 core.set_ready("c", BY, 1);
                 core.pull("c", BY, limits, &mut |message| id = message.id).unwrap();
                 core.finish("c", BY, id).unwrap();

@@ -51,6 +51,11 @@ impl Topic {
         all.iter().for_each(|served| served.note_news());
     }
 
+    /// Whether any of the topic's queues has bounds.
+    pub(crate) fn is_bounded(&self) -> bool {
+        self.core.lock().is_bounded()
+    }
+
     /// Counters of the messages that policies have refused, dropped or made dead letters.
     pub(crate) fn bound_figures(&self) -> BoundFigures {
         let mut figures = self.core.lock().bound_figures();
