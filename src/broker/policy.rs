@@ -88,6 +88,11 @@ impl Policies {
         self.0.iter().any(|policy| policy.rules.max_attempts.is_some())
     }
 
+    /// The policies, in order.
+    pub fn iter(&self) -> impl Iterator<Item = &Policy> {
+        self.0.iter()
+    }
+
     /// Whether there are no policies.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()

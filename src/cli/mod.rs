@@ -155,7 +155,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     if let Some(tool) = commands().find(|tool| tool.name == command) {
         return (tool.main)(words.collect());
     }
-    terminal::err(&format!("grapevine: there is no command {command:?}\n\n{}", usage()));
+    let names: Vec<String> = commands().map(|tool| tool.name.to_owned()).collect();
+    let hint = crate::config::did_you_mean(command, &names);
+    terminal::err(&format!("grapevine: there is no command {command:?}{hint}\n\n{}", usage()));
     ExitCode::from(EXIT_USAGE)
 }
 

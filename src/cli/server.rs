@@ -41,8 +41,8 @@ where
     let command = T::command();
     let name = command.get_name();
     let ignored = T::ignored(args.clone());
-    let options = match T::parse_like_go(args) {
-        Ok(Invocation::Run(options)) => *options,
+    let (options, slips) = match T::parse_like_go(args) {
+        Ok(Invocation::Run(options, slips)) => (*options, slips),
         Ok(Invocation::Help) => {
             terminal::err(&T::usage());
             return ExitCode::SUCCESS;
@@ -52,7 +52,7 @@ where
             return ExitCode::SUCCESS;
         }
         Err(OptionsError::Usage(error)) => {
-            terminal::err(&format!("{error}\n{}", T::usage()));
+            terminal::err(&error.with_usage(&command));
             return ExitCode::from(EXIT_USAGE);
         }
         Err(OptionsError::Fatal { log_style, reason }) => {
@@ -64,7 +64,7 @@ where
     logging::install(log_style.clone(), Arc::clone(options.live()));
     let warnings = options.warnings();
     let serving = serve(options);
-    for warning in warnings {
+    for warning in slips.iter().map(String::as_str).chain(warnings) {
         tracing::warn!("{warning}");
     }
     if !ignored.is_empty() {

@@ -61,7 +61,7 @@ impl Words {
                     words.is_help = true;
                     return Ok(words);
                 }
-                return Err(FlagError(format!("flag provided but not defined: -{name}")));
+                return Err(FlagError(format!("{UNDEFINED}{name}")));
             };
             let value = match value {
                 Some(value) => value,
@@ -168,6 +168,22 @@ fn go_message<T: CommandFactory>(error: &clap::Error, flags: &[(String, String)]
         format!("invalid boolean value {value:?} for -{name}: {reason}")
     } else {
         format!("invalid value {value:?} for flag -{name}: {reason}")
+    }
+}
+
+/// Go's words before the name of an unknown flag.
+const UNDEFINED: &str = "flag provided but not defined: -";
+
+impl FlagError {
+    /// The error and the usage text, as Go prints them. That text fills the screen, so a likely
+    /// flag for an unknown one comes last.
+    pub(crate) fn with_usage(&self, command: &Command) -> String {
+        let flags = command.get_arguments().filter_map(|arg| Some(format!("-{}", arg.get_long()?)));
+        let unknown = self.0.strip_prefix(UNDEFINED).unwrap_or_default();
+        let hint = super::did_you_mean(unknown, &Vec::from_iter(flags));
+        let last =
+            if hint.is_empty() { hint } else { format!("\nthere is no flag -{unknown}{hint}\n") };
+        format!("{self}\n{}{last}", usage(command))
     }
 }
 

@@ -140,7 +140,7 @@ mod tests {
         )
         .unwrap();
         let line = format!("-config {} --tcp-address=b:1 ignored", file.display());
-        let Ok(Invocation::Run(options)) = parse(&line) else { panic!("{line}") };
+        let Ok(Invocation::Run(options, _)) = parse(&line) else { panic!("{line}") };
         assert_eq!(options.tcp_address.to_string(), "b:1");
         assert_eq!(options.http_address.to_string(), "a:2");
         assert_eq!(options.live.log_level(), LogLevel::Warn);

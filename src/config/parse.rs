@@ -8,13 +8,13 @@ use clap::Parser;
 
 use super::file::CONFIG_FILE_BYTES_MAX;
 use super::go_flags::{self, FlagError, Words};
-use super::{Live, LogFormat, LogStyle, Options, file, read_text};
+use super::{Live, LogFormat, LogStyle, Options, file, read_text, slips};
 
 /// The action that a valid command line asks for.
 #[derive(Debug)]
 pub enum Invocation<T = Options> {
-    /// Run the server.
-    Run(Box<T>),
+    /// Run the server, and log these warnings about its flags and its file.
+    Run(Box<T>, Vec<String>),
     /// Print the text of [`ServerOptions::usage`].
     Help,
     /// Print the version.
@@ -93,20 +93,21 @@ pub trait ServerOptions: Parser {
             return Ok(Invocation::Version);
         }
         let log_style = options.log_style();
-        let mut flags = words.flags;
+        let (mut flags, mut slips) = (words.flags, Vec::new());
         if !options.config().is_empty() {
-            (options, flags) = with_file(options.config(), flags).map_err(|reason| {
+            (options, flags, slips) = with_file(options.config(), flags).map_err(|reason| {
                 let reason =
                     format!("failed to load config file {:?} - {reason}", options.config());
                 OptionsError::Fatal { log_style, reason }
             })?;
         }
+        slips.extend(slips::of_flags(&flags));
         let given = flags.into_iter().map(|(name, _)| name).collect();
         options.settle(given).map_err(|reason| OptionsError::Fatal {
             log_style: options.log_style(),
             reason: format!("failed to instantiate {} - {reason}", command.get_name()),
         })?;
-        Ok(Invocation::Run(Box::new(options)))
+        Ok(Invocation::Run(Box::new(options), slips))
     }
 
     /// The words that [`parse_like_go`](Self::parse_like_go) ignores. Flags end at the first word
@@ -124,12 +125,12 @@ pub trait ServerOptions: Parser {
 /// Flags, as [`Words`] has them.
 type Flags = Vec<(String, String)>;
 
-/// Merges `flags` with those of the file. Returns the options and all flags.
-fn with_file<T: Parser>(path: &str, flags: Flags) -> Result<(T, Flags), String> {
+/// Merges `flags` with those of the file. Returns the options, all flags, and warnings.
+fn with_file<T: Parser>(path: &str, flags: Flags) -> Result<(T, Flags, Vec<String>), String> {
     let text = read_text(Path::new(path), CONFIG_FILE_BYTES_MAX)?;
     let mut all = file::flags(&T::command(), &text)?;
     all.retain(|(name, _)| flags.iter().all(|(given, _)| given != name));
     all.extend(flags);
     let options = go_flags::values(&all).map_err(|error| error.to_string())?;
-    Ok((options, all))
+    Ok((options, all, slips::of_file(&T::command(), &text)))
 }

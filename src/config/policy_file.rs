@@ -85,6 +85,26 @@ pub(crate) fn parse_policies(text: &str) -> Result<Policies, String> {
     Ok(Policies::new(policies.collect::<Result<_, _>>()?))
 }
 
+/// Checks a text that a user brings. [`parse_policies`] accepts more: stored policies must open,
+/// and other nodes may run an older version.
+///
+/// # Errors
+///
+/// One line that says what is wrong, and where.
+pub(crate) fn check_new_policies(text: &str) -> Result<(), String> {
+    if text.trim().is_empty() {
+        return Err("the text is empty; DELETE /config/policy removes all policies".to_owned());
+    }
+    let has_zero = |it: &Policy| [it.rules.max_messages, it.rules.max_bytes].contains(&Some(0));
+    match parse_policies(text)?.iter().position(has_zero) {
+        Some(index) => Err(format!(
+            "policy {}: max_messages and max_bytes must be at least 1; leave them out for no bound",
+            index + 1
+        )),
+        None => Ok(()),
+    }
+}
+
 fn policy(entry: Entry) -> Result<Policy, &'static str> {
     if entry.channel.is_some() && entry.retention.is_some() {
         return Err("retention is for topics; take out channel");

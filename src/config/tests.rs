@@ -46,7 +46,7 @@ fn parse(line: &str) -> Result<Invocation, OptionsError> {
 
 fn options(line: &str) -> Options {
     match parse(line) {
-        Ok(Invocation::Run(options)) => *options,
+        Ok(Invocation::Run(options, _)) => *options,
         other => panic!("{line}: {other:?}"),
     }
 }

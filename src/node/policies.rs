@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use grapevine_broker::Policies;
@@ -19,7 +19,7 @@ use tracing::{error, info, warn};
 use super::auth::Stamp;
 use super::clock::wall_ns;
 use super::registry::Registry;
-use crate::config::{POLICY_BYTES_MAX, parse_policies, read_text};
+use crate::config::{POLICY_BYTES_MAX, check_new_policies, parse_policies, read_text};
 
 mod share;
 
@@ -33,6 +33,9 @@ const ORIGIN_BYTES_MAX: usize = 200;
 
 /// File in the data path with the newest policies.
 const POLICIES_FILE: &str = "policies";
+
+/// File in the data path with the last text of `-policy-file`.
+const LAST_TEXT_FILE: &str = "policies.file";
 
 /// The text of all policies. The greater of two documents is newer.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -132,7 +135,7 @@ impl Registry {
     /// The text is wrong. One line says why.
     pub(crate) fn set_policies(&self, text: String, origin: &str) -> Result<(), String> {
         let now = u64::try_from(wall_ns() / 1_000_000).unwrap_or(0);
-        let version = now.max(self.policies.document().version + 1);
+        let version = now.max(self.policies.document().version.saturating_add(1));
         let mut origin = origin.to_owned();
         while origin.len() > ORIGIN_BYTES_MAX {
             origin.pop();
@@ -162,6 +165,10 @@ impl Registry {
         if let Err(error) = self.data_path().replace_file(POLICIES_FILE, &bytes, true) {
             warn!(%error, "cannot store the policies; after a restart another node must send them");
         }
+        if let Ok(None) = self.data_path().read_file(LAST_TEXT_FILE) {
+            // So a file that is named later is a change. Without this mark it only counts less.
+            let _ = self.data_path().replace_file(LAST_TEXT_FILE, b"", false);
+        }
         if !is_same {
             self.all_topics().iter().for_each(|topic| topic.set_policies(&policies));
         }
@@ -176,12 +183,13 @@ impl Registry {
 pub(super) struct PolicyFile {
     path: PathBuf,
     seen: Option<Stamp>,
-    text: String,
+    /// `None`: this node has never read a policy file.
+    text: Option<String>,
 }
 
 impl PolicyFile {
-    /// Reads the file at the start. Its policies apply if the file is newer than the policies in
-    /// the data path.
+    /// Reads the file at the start. Its date says nothing: volumes, images and copies give an old
+    /// text a new date, and a new text an old one.
     ///
     /// # Errors
     ///
@@ -190,25 +198,47 @@ impl PolicyFile {
         let path = PathBuf::from(path);
         // The stamp comes first, so that the next look finds any later change.
         let seen = Stamp::of(&path).ok();
-        let read = || {
-            let text = read_file(&path)?;
-            let modified = std::fs::metadata(&path).and_then(|file| file.modified());
-            let modified = modified.map_err(|error| error.to_string())?;
-            let age = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
-            let version = u64::try_from(age.as_millis()).unwrap_or(0);
-            parse_policies(&text)?;
-            let known = registry.policies.document();
-            if known.text == text {
-                return Ok(text);
+        let last = registry.data_path().read_file(LAST_TEXT_FILE).ok().flatten();
+        let mut file =
+            Self { path, seen, text: last.and_then(|last| String::from_utf8(last).ok()) };
+        let taken = read_file(&file.path).and_then(|text| file.take(text, registry));
+        taken.map_err(|error| format!("--policy-file {:?}: {error}", file.path))?;
+        let known = registry.policies.document();
+        if file.text.as_ref().is_some_and(|text| *text != known.text) {
+            let path = file.path.display();
+            warn!(%path, newer = known.origin, "newer policies stay in force");
+        }
+        Ok(file)
+    }
+
+    /// Puts the text of the file in force, if it differs from the file's last one.
+    fn take(&mut self, text: String, registry: &Registry) -> Result<(), String> {
+        if self.text.as_ref() == Some(&text) {
+            return Ok(());
+        }
+        let (known, origin) = (registry.policies.document(), origin(&self.path));
+        if text.trim().is_empty() && text != known.text {
+            // A file looks like this while it is written, too.
+            warn!(path = %self.path.display(), "an empty policy file removes no policies");
+            return Ok(());
+        }
+        if text != known.text {
+            check_new_policies(&text)?;
+            match self.text.is_some() || known.origin == origin {
+                true => registry.set_policies(text.clone(), &origin)?,
+                false => registry.adopt_policies(Document {
+                    version: first_seen(),
+                    text: text.clone(),
+                    origin,
+                })?,
             }
-            if known.version > version {
-                warn!(path = %path.display(), newer = known.origin, "newer policies stay in force");
-            }
-            let document = Document { version, text: text.clone(), origin: origin(&path) };
-            registry.adopt_policies(document).map(|()| text)
-        };
-        let text = read().map_err(|error: String| format!("--policy-file {path:?}: {error}"))?;
-        Ok(Self { path, seen, text })
+        }
+        if let Err(error) = registry.data_path().replace_file(LAST_TEXT_FILE, text.as_bytes(), true)
+        {
+            warn!(%error, "cannot remember the text of the policy file");
+        }
+        self.text = Some(text);
+        Ok(())
     }
 
     /// Looks at the file each second, for ever.
@@ -233,18 +263,18 @@ impl PolicyFile {
         if std::mem::replace(&mut self.seen, now) == now {
             return;
         }
-        let taken = read_file(&self.path).and_then(|text| {
-            // Only another text is a change. A file that was moved or copied must not undo a newer
-            // change that was made elsewhere.
-            let is_new = text != self.text && text != registry.policies.document().text;
-            self.text.clone_from(&text);
-            if is_new { registry.set_policies(text, &origin(&self.path)) } else { Ok(()) }
-        });
+        let taken = read_file(&self.path).and_then(|text| self.take(text, registry));
         if let Err(error) = taken {
             let path = self.path.display();
             error!(%path, %error, "the changed policy file is bad; the last ones stay in force");
         }
     }
+}
+
+/// The version of a file that a node sees for the first time: the time in seconds. So it replaces
+/// the file of an earlier node, but no change, whose version counts milliseconds.
+fn first_seen() -> u64 {
+    u64::try_from(wall_ns() / 1_000_000_000).unwrap_or(0).max(1)
 }
 
 fn read_file(path: &Path) -> Result<String, String> {

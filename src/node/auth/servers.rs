@@ -277,7 +277,7 @@ mod tests {
         let address = "-auth-http-address=127.0.0.1:1".to_owned();
         use crate::config::ServerOptions as _;
         let options = crate::config::Options::parse_like_go([address]);
-        let Ok(crate::config::Invocation::Run(options)) = options else { panic!("{options:?}") };
+        let Ok(crate::config::Invocation::Run(options, _)) = options else { panic!("{options:?}") };
         let servers = AuthServers::new(&options, &Tls::open(&options).unwrap()).unwrap();
         let judge = |status, body: &str| {
             let answer = Answer {

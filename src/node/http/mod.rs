@@ -133,6 +133,7 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .post("/replicas/serve", replicas::serve)
         .get("/config/policy", policy::show)
         .put("/config/policy", policy::change)
+        .delete("/config/policy", policy::remove)
         .post("/replicas/forget", replicas::forget)
         .get("/config/{opt}", config::show)
         .put("/config/{opt}", config::change);

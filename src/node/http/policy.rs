@@ -8,9 +8,10 @@ use axum::response::Response;
 use grapevine_admin::{ApiError, BodyError, Query, Remote, discard, json, read_body, text};
 use grapevine_net::task;
 use grapevine_protocol::documents::{ErrorDocument, PolicyDocument};
+use grapevine_protocol::text_of_file;
 use http::StatusCode;
 
-use crate::config::POLICY_BYTES_MAX;
+use crate::config::{POLICY_BYTES_MAX, check_new_policies};
 use crate::node::Node;
 
 /// `GET`: the text of the policies. `?format=json` adds their version and origin.
@@ -38,9 +39,23 @@ pub(super) async fn change(
         }
         Err(BodyError::Broken) => return Err(ApiError::INTERNAL_ERROR),
     };
-    let Ok(new) = String::from_utf8(new.to_vec()) else {
-        return Ok(refusal(StatusCode::BAD_REQUEST, "the text is not UTF-8"));
-    };
+    let new = text_of_file(&new).map_err(|error| error.to_string());
+    match new.and_then(|new| check_new_policies(&new).map(|()| new)) {
+        Ok(new) => replace(&node, &remote, new).await,
+        Err(error) => Ok(refusal(StatusCode::BAD_REQUEST, &error)),
+    }
+}
+
+/// `DELETE`: removes the policies of all nodes. The answer is their text, for a way back.
+pub(super) async fn remove(
+    State(node): State<Arc<Node>>,
+    axum::Extension(remote): axum::Extension<Remote>,
+) -> Result<Response, ApiError> {
+    let before = node.registry.policies.document().text;
+    replace(&node, &remote, String::new()).await.map(|_| text(before))
+}
+
+async fn replace(node: &Node, remote: &Remote, new: String) -> Result<Response, ApiError> {
     let origin = format!("{} at {}", remote.0, node.options.broadcast_address);
     let registry = Arc::clone(&node.registry);
     let taken = task::blocking(move || registry.set_policies(new, &origin)).await;

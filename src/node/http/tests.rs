@@ -37,7 +37,7 @@ impl Bench {
     async fn starting(flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let words = flags.iter().map(|flag| (*flag).to_owned());
-        let Ok(Invocation::Run(options)) = Options::parse_like_go(words) else {
+        let Ok(Invocation::Run(options, _)) = Options::parse_like_go(words) else {
             panic!("bad flags {flags:?}");
         };
         let gossip = grapevine_gossip::agent::Config {

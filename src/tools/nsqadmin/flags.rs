@@ -264,7 +264,7 @@ mod tests {
     fn read(line: &str) -> Result<NsqadminOptions, String> {
         let words = line.split_whitespace().map(str::to_owned);
         match NsqadminOptions::parse_like_go(words) {
-            Ok(Invocation::Run(options)) => Ok(*options),
+            Ok(Invocation::Run(options, _)) => Ok(*options),
             Ok(other) => panic!("{line}: {other:?}"),
             Err(OptionsError::Fatal { reason, .. }) => Err(reason),
             Err(OptionsError::Usage(error)) => panic!("{line}: {error}"),

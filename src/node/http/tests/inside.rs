@@ -85,6 +85,9 @@ async fn policies_are_read_changed_and_in_force_at_once() {
     assert!(bad.starts_with("400 ") && bad.contains("max_mesages"), "{bad}");
     let document = bench.ask("GET", "/config/policy?format=json", "").await;
     assert!(document.contains("\"origin\":\"test at "), "{document}");
-    assert_eq!(put("").await, "200 ");
+    for slip in ["", "\n", "[[policy]]\ntopic = \"t\"\nmax_bytes = 0"] {
+        assert!(put(slip).await.starts_with("400 "), "{slip:?}");
+    }
+    assert_eq!(bench.ask("DELETE", "/config/policy", "").await, format!("200 {text}"));
     assert_eq!(bench.ask("POST", "/pub?topic=t", "three").await, "200 OK");
 }
