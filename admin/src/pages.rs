@@ -31,5 +31,5 @@ pub use letters::letters;
 pub use list::Wanted;
 pub use login::{User, before_login, login};
 pub use messages::messages;
-pub use outcome::{outcome, problem};
+pub use outcome::{outcome, problem, replay};
 pub use policies::policies;

@@ -15,7 +15,10 @@ pub use lookup::{
     ChannelsDocument, DebugProducer, LookupDocument, Member, MemberMove, MembersDocument,
     NEVER_TOMBSTONED, NodeProducer, NodesDocument, Producer, TopicsDocument, VersionDocument,
 };
-pub use messages::{LetterView, LettersDocument, MessageView, MessagesDocument, PolicyDocument};
+pub use messages::{
+    DROPPED_HEADER, LetterView, LettersDocument, MessageView, MessagesDocument, PolicyDocument,
+    SeekDocument,
+};
 pub use metadata::{ChannelMetadata, MetadataDocument, TopicMetadata};
 pub use replicas::{ChapterDocument, HolderDocument, ReplicasDocument};
 pub use stats::{

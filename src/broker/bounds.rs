@@ -103,8 +103,8 @@ impl<D: Disk> Topic<D> {
         self.bounds.is_used || self.bounds.rules.retention.is_some()
     }
 
-    /// Checks that `batch` fits into every queue that refuses publishes when full. A divisible batch
-    /// is cut to the messages that fit.
+    /// Checks that `batch` fits into every queue that refuses publishes when full. A divisible
+    /// batch is cut to the messages that fit.
     ///
     /// # Errors
     ///
@@ -286,7 +286,7 @@ impl Channel {
                 }
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
                 self.next = record.next;
-                let is_deferred = record.deliver_at != 0 && self.pass_deferred(&record, now);
+                let is_deferred = self.passes(&record, now);
                 if is_replayed {
                     cut.dropped.overflow += u64::from(!is_deferred);
                 } else if is_waiting || (record.deliver_at != 0 && !is_deferred) {
@@ -425,8 +425,9 @@ mod tests {
     use grapevine_storage::MemoryDisk;
 
     use super::*;
+    use crate::Seek;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, publish, publish_at, topic_named,
+        BY, MINUTE, NOW, channel, consumer, drain, later, publish, publish_at, seek, topic_named,
     };
     use crate::{Delivery, IdSource, Pattern, Policy, PullLimits, Wakes};
 
@@ -512,7 +513,7 @@ mod tests {
             }
             let replay = |topic: &mut Topic<MemoryDisk>| {
                 let target = crate::Target::Oldest;
-                assert!(topic.seek("c", target, NOW, &mut Wakes::default()).expect("reads"));
+                seek(topic, Seek::new(target, true), NOW);
             };
             replay(&mut topic);
             publish_numbers(&mut topic, &ids, 20..25);

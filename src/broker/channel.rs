@@ -16,7 +16,7 @@ use crate::latency::Latency;
 use crate::line::{Line, Standing};
 use crate::parts::Beside;
 use crate::topic::Wakes;
-use crate::{ConsumerId, Locality, Rules, Unanswered};
+use crate::{ConsumerId, Rules, Unanswered};
 
 /// A reader of the topic's log.
 ///
@@ -32,6 +32,8 @@ pub struct Channel {
     pub(crate) deferred_from: Cursor,
     /// Bounds do not count messages below this place: the channel has gone back to them.
     pub(crate) new_from: Cursor,
+    /// Ids of messages in the side log that a replay may meet in the log too.
+    pub(crate) side_ids: BTreeSet<u64>,
     /// Ranges above `next` that this channel skips (emptied, or dropped when full).
     pub(crate) jumps: Jumps,
     /// Messages in flight, deferred or ready again.
@@ -77,6 +79,7 @@ impl Channel {
             deferred_ahead: 0,
             deferred_from: Cursor::default(),
             new_from: Cursor::default(),
+            side_ids: BTreeSet::new(),
             jumps: Jumps::default(),
             held: Holdings::default(),
             elsewhere: None,
@@ -111,6 +114,11 @@ impl Channel {
         let passed_over =
             self.jumps.messages() + self.deferred_ahead + self.finished_ahead(released);
         ahead.saturating_sub(passed_over) + self.held.ready_len() as u64
+    }
+
+    /// Messages that wait, are in flight or deferred.
+    pub(crate) fn unfinished(&self, released: Cursor) -> u64 {
+        self.depth(released) + (self.held.len() - self.held.ready_len()) as u64
     }
 
     /// As [`depth`](Self::depth), but at least 1 while the log has unread messages.

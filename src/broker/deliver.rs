@@ -264,6 +264,9 @@ impl Filling<'_> {
         if channel.next.seq >= released.seq {
             // Deferred publishes that were damaged or lost have been passed as well.
             channel.deferred_ahead = 0;
+            if !channel.side_ids.is_empty() {
+                channel.side_ids.clear();
+            }
         }
         self.fresh += self.count - before;
         Ok(())
@@ -280,7 +283,7 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         channel.next = record.next;
-        if record.deliver_at != 0 && channel.pass_deferred(record, self.now) {
+        if channel.passes(record, self.now) {
             return;
         }
         if channel.is_finished_elsewhere(record.cursor) {

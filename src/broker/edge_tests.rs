@@ -105,6 +105,12 @@ pub(crate) fn publish_at(topic: &mut Topic<MemoryDisk>, ids: &IdSource, bodies: 
     topic.publish(&mut batch, ids, now, &mut Wakes::default()).expect("the disk is fine");
 }
 
+/// Searches a place, and moves the channel `c` there.
+pub(crate) fn seek(topic: &mut Topic<MemoryDisk>, mut seek: crate::Seek, now: Now) -> crate::Moved {
+    while !topic.search(&mut seek, now).expect("reads") {}
+    topic.seek("c", &seek, now, &mut Wakes::default()).expect("the channel is there")
+}
+
 /// Pulls and finishes messages as a connection does, until it would park.
 pub(crate) fn drain(topic: &mut Topic<MemoryDisk>, channel: &str, now: Now) -> Vec<String> {
     let mut all = Vec::new();

@@ -78,7 +78,7 @@ pub use parts::keep_bounds;
 pub use peek::{Part, PeekLimits, Seen};
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules};
 pub use recovery::ChannelFile;
-pub use seek::Target;
+pub use seek::{Moved, Seek, Target};
 pub use stats::{ChannelStats, ConsumerStats, TopicStats};
 pub use stored::{FileOptions, QUIET_ROUNDS_MAX, StoredTopic};
 pub use subscription::{SubscribeError, Unsubscribed};

@@ -180,7 +180,8 @@ mod tests {
     use grapevine_storage::MemoryDisk;
 
     use super::*;
-    use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, topic_named};
+    use crate::Seek;
+    use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, seek, topic_named};
     use crate::{ConsumerSettings, Delivery, IdSource, Locality, PullLimits, Target, Wakes};
 
     const BY: ConsumerId = ConsumerId(7);
@@ -233,7 +234,7 @@ mod tests {
         let mut topic = topic_named("t", &MemoryDisk::default(), 100);
         channel(&mut topic, "c");
         publish(&mut topic, &IdSource::new(1, 0), &["late"], later(NOW, MINUTE).wall);
-        topic.seek("c", Target::Oldest, NOW, &mut Wakes::default()).expect("reads");
+        seek(&mut topic, Seek::new(Target::Oldest, true), NOW);
         assert_eq!(bodies(&mut topic, Part::Deferred), ["late"]);
         assert_eq!(bodies(&mut topic, Part::Waiting), [""; 0]);
         let after = later(NOW, 2 * MINUTE);

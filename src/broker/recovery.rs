@@ -118,6 +118,7 @@ impl<D: Disk> Topic<D> {
             }
             channel.take_in(held, entry.deliver_at, now);
         }
+        channel.note_side_ids();
         within(checkpoint.known_end, start, end)
     }
 
@@ -160,7 +161,7 @@ impl<D: Disk> Topic<D> {
                 continue;
             }
             for (channel, known_end) in self.channels.values_mut().zip(known_ends) {
-                if seq >= known_end.seq {
+                if seq >= known_end.seq && !channel.side_ids.contains(&publish.held.id) {
                     channel.deferred_ahead += u64::from(seq >= channel.next.seq);
                     channel.defer(publish.held.clone(), publish.due);
                 }

@@ -110,10 +110,11 @@ mod tests {
     use grapevine_storage::{Disk as _, MemoryDisk};
 
     use super::*;
+    use crate::Seek;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, publish_at, topic_named,
+        BY, MINUTE, NOW, channel, consumer, drain, later, publish_at, seek, topic_named,
     };
-    use crate::{IdSource, Pattern, Policies, Policy, Rules, Target, Wakes};
+    use crate::{IdSource, Pattern, Policies, Policy, Rules, Target};
 
     /// A topic that keeps finished messages for ten minutes.
     fn topic_on(disk: &MemoryDisk) -> Topic<MemoryDisk> {
@@ -150,7 +151,7 @@ mod tests {
         let now = later(NOW, 29 * MINUTE);
         let files = disk.list().expect("lists").len();
         assert!((10..14).contains(&files), "{files}");
-        assert!(topic.seek("c", Target::Oldest, now, &mut Wakes::default()).expect("reads"));
+        seek(&mut topic, Seek::new(Target::Oldest, true), now);
         assert!(drain(&mut topic, "c", now).len() >= 10 * 14);
         topic.retention.yields = true;
         save(&mut topic, &disk, later(now, Duration::from_secs(1)));
@@ -167,7 +168,7 @@ mod tests {
         for (minutes, messages) in [(9, 2), (11, 0)] {
             let now = later(NOW, minutes * MINUTE);
             save(&mut topic, &disk, now);
-            assert!(topic.seek("c", Target::Oldest, now, &mut Wakes::default()).expect("reads"));
+            seek(&mut topic, Seek::new(Target::Oldest, true), now);
             assert_eq!(drain(&mut topic, "c", now).len(), messages, "after {minutes} minutes");
         }
     }

@@ -11,8 +11,7 @@ use std::ops::ControlFlow;
 use grapevine_storage::{Cursor, Disk, Record};
 
 use crate::Channel;
-use crate::changes::Place;
-use crate::clock::Now;
+use crate::clock::{Now, Stamp};
 use crate::in_flight::Held;
 use crate::topic::{Topic, Wakes};
 
@@ -31,114 +30,186 @@ pub enum Target {
 
 impl Target {
     /// Whether a message comes before the target.
-    const fn is_after(self, id: u64, timestamp: i64) -> bool {
+    const fn is_after(self, (id, published): Stamp) -> bool {
         match self {
             Self::Oldest => false,
             Self::Newest => true,
-            Self::Time(at) => timestamp < at,
+            Self::Time(at) => published < at,
             Self::Id(first) => id < first,
         }
     }
 }
 
+/// Most bytes that one step of a search reads. Bounds the time the topic's lock is held.
+const STEP_BYTES_MAX: u64 = 256 << 10;
+
+/// A move of a channel, and the search for its place in the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Seek {
+    target: Target,
+    drops: bool,
+    /// All messages before this place come before the target.
+    from: Cursor,
+    /// No file that begins at this seq or later begins before the target.
+    until: u64,
+    /// The message at `from`, once the search is over.
+    found: Option<Stamp>,
+}
+
+impl Seek {
+    /// A move to `target`. Unfinished messages before it go only with `drops`, or for
+    /// [`Target::Newest`].
+    pub fn new(target: Target, drops: bool) -> Self {
+        let drops = drops || target == Target::Newest;
+        Self { target, drops, from: Cursor::default(), until: u64::MAX, found: None }
+    }
+
+    /// The id and the time of publish of the first message at the place that was found.
+    pub const fn found(&self) -> Option<(u64, i64)> {
+        self.found
+    }
+}
+
+/// What a move does to a channel, in messages.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Moved {
+    /// Finished ones that come again.
+    pub again: u64,
+    /// Unfinished ones that are dropped.
+    pub dropped: u64,
+    /// Unfinished ones afterwards.
+    pub waiting: u64,
+}
+
 impl<D: Disk> Topic<D> {
-    /// Moves a channel to `target`. The channel gets all messages from there on that the node has,
-    /// and none before. Messages in flight are taken from their consumers, and come again if they
-    /// are after `target`. Returns `false` if there is no such channel.
+    /// Does one step of the search for a place. Returns whether the place is found.
     ///
     /// # Errors
     ///
-    /// When the log cannot be read. Then nothing has changed.
+    /// When the log cannot be read.
+    pub fn search(&mut self, seek: &mut Seek, now: Now) -> io::Result<bool> {
+        let (released, target) = (self.released, seek.target);
+        seek.from = if target == Target::Newest {
+            released
+        } else {
+            seek.from.max(self.log.start()).min(released)
+        };
+        // First the files are halved, by their first messages. Then one of them is read.
+        let mut files = self.log.segments();
+        files
+            .retain(|file| file.first > seek.from && file.first.seq < seek.until.min(released.seq));
+        let middle = files.get(files.len() / 2).map(|file| file.first);
+        let (from, bytes_max) = middle.map_or((seek.from, STEP_BYTES_MAX), |first| (first, 0));
+        let (steps, mut found, mut has_passed) = (&self.settings.clock_steps, None, false);
+        self.log.read(from, released.seq, &mut |record: Record<'_>| {
+            let stamp = (record.id, steps.published((record.id, record.timestamp), now));
+            if !target.is_after(stamp) {
+                found = Some(stamp);
+                return ControlFlow::Break(());
+            }
+            (seek.from, has_passed) = (record.next, true);
+            match record.next.offset - from.offset < bytes_max {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        match middle {
+            Some(first) if !has_passed => seek.until = first.seq,
+            Some(_) => {}
+            None => seek.found = found,
+        }
+        Ok(middle.is_none() && (found.is_some() || !has_passed))
+    }
+
+    /// What [`seek`](Self::seek) would do. `None`: there is no such channel.
+    pub fn preview(&self, channel: &str, seek: &Seek) -> Option<Moved> {
+        let channel = self.channels.get(channel).filter(|_| !self.is_exiting)?;
+        let before = channel.unfinished(self.released);
+        let Some(to) = self.place_for(channel, seek) else {
+            return Some(Moved { waiting: before, ..Moved::default() });
+        };
+        let (mut stay, mut dropped) = (0, to.seq.saturating_sub(channel.next.seq));
+        for jump in channel.jumps.iter() {
+            dropped = dropped.saturating_sub(jump.to.seq.min(to.seq).saturating_sub(jump.at));
+        }
+        for (_, held) in channel.held.iter() {
+            match seek.keeps(held, to) {
+                true => stay += 1,
+                false => dropped += u64::from(held.is_side || held.cursor < to.min(channel.next)),
+            }
+        }
+        let (waiting, dropped) = (self.released.seq - to.seq + stay, dropped.min(before));
+        Some(Moved { again: (waiting + dropped).saturating_sub(before), dropped, waiting })
+    }
+
+    /// Moves a channel to the place that [`search`](Self::search) has found. The channel gets all
+    /// messages from there on. Those in flight are taken from their consumers. `None`: there is no
+    /// such channel.
     pub fn seek(
         &mut self,
         channel: &str,
-        target: Target,
+        seek: &Seek,
         now: Now,
         wakes: &mut Wakes,
-    ) -> io::Result<bool> {
-        if self.is_exiting || !self.channels.contains_key(channel) {
-            return Ok(false);
-        }
-        let to = self.place_of(target)?;
-        let mut first_id = u64::MAX;
-        self.log.read(to, self.released.seq, &mut |record: Record<'_>| {
-            first_id = record.id;
-            ControlFlow::Break(())
-        })?;
-        let released = self.released;
-        if let Some(channel) = self.channels.get_mut(channel) {
-            // Old messages that only the side log has stay. All others are read again.
-            let stays =
-                |held: &Held| held.id < first_id && !target.is_after(held.id, held.timestamp);
-            channel.go_to(to, released, stays, wakes);
+    ) -> Option<Moved> {
+        let moved = self.preview(channel, seek)?;
+        if let Some(to) = self.place_for(self.channels.get(channel)?, seek) {
+            let channel = self.channels.get_mut(channel)?;
+            channel.go_to(to, self.released, seek, wakes);
             channel.expire(now, wakes);
             self.next_due = self.next_due.min(channel.next_due);
         }
-        Ok(true)
+        Some(moved)
     }
 
-    /// The first message of the log that does not come before `target`.
-    fn place_of(&mut self, target: Target) -> io::Result<Cursor> {
-        let (start, released) = (self.log.start().min(self.released), self.released);
-        match target {
-            Target::Oldest => return Ok(start),
-            Target::Newest => return Ok(released),
-            Target::Time(_) | Target::Id(_) => {}
-        }
-        let segments = self.log.segments();
-        let (mut low, mut high) = (0, segments.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.first_from(segments[middle].first, target)? {
-                Some((_, true)) => low = middle + 1,
-                Some((_, false)) | None => high = middle,
-            }
-        }
-        // One file is read to its end at most.
-        let from = low.checked_sub(1).map_or(start, |last| segments[last].first.max(start));
-        let mut place = released;
-        self.log.read(from, released.seq, &mut |record: Record<'_>| {
-            if target.is_after(record.id, record.timestamp) {
-                return ControlFlow::Continue(());
-            }
-            place = record.cursor;
-            ControlFlow::Break(())
-        })?;
-        Ok(place)
+    /// `None`: the channel has that place before it anyway, and stays where it is.
+    fn place_for(&self, channel: &Channel, seek: &Seek) -> Option<Cursor> {
+        // Files may have been removed since the search.
+        let to = seek.from.max(self.log.start()).min(self.released);
+        (seek.drops || to < channel.next).then_some(to)
     }
+}
 
-    /// The first message from `cursor` on, and whether it comes before `target`.
-    fn first_from(&mut self, cursor: Cursor, target: Target) -> io::Result<Option<(Cursor, bool)>> {
-        let mut found = None;
-        self.log.read(cursor, self.released.seq, &mut |record: Record<'_>| {
-            found = Some((record.cursor, target.is_after(record.id, record.timestamp)));
-            ControlFlow::Break(())
-        })?;
-        Ok(found)
+impl Seek {
+    /// Whether a channel that goes to `to` keeps holding a message. Later ones are read again.
+    fn keeps(&self, held: &Held, to: Cursor) -> bool {
+        match held.is_side {
+            true => !(self.drops && self.target.is_after((held.id, held.timestamp))),
+            false => !self.drops && held.cursor < to,
+        }
     }
 }
 
 impl Channel {
-    fn go_to(
-        &mut self,
-        to: Cursor,
-        released: Cursor,
-        stays: impl Fn(&Held) -> bool,
-        wakes: &mut Wakes,
-    ) {
-        let moved = self.held.iter().filter(|(_, held)| held.is_side && stays(held));
-        let moved: Vec<_> =
-            moved.map(|(place, held)| (self.held.due_at(place), held.clone())).collect();
+    fn go_to(&mut self, to: Cursor, released: Cursor, seek: &Seek, wakes: &mut Wakes) {
+        let kept = self.held.iter().filter(|(_, held)| seek.keeps(held, to));
+        let kept: Vec<_> =
+            kept.map(|(place, held)| (self.held.due_at(place), held.clone())).collect();
         self.new_from = self.new_from.max(self.next);
         self.empty(released, wakes);
         self.next = to;
         self.deferred_from = released;
-        for (due, held) in moved {
+        for (due, held) in kept {
             match due {
                 Some(due) => self.defer(held, due),
                 None => self.held.add_ready(held),
             }
         }
+        self.note_side_ids();
+    }
+
+    /// Notes the messages of the side log. Their old files may still be there for a replay.
+    pub(crate) fn note_side_ids(&mut self) {
+        self.side_ids =
+            self.held.iter().filter(|(_, held)| held.is_side).map(|(_, it)| it.id).collect();
+    }
+
+    /// Passes a record that the channel holds already, deferred or from the side log. Returns
+    /// `false` for all others.
+    #[inline] // for each delivery
+    pub(crate) fn passes(&mut self, record: &Record<'_>, now: Now) -> bool {
+        !self.side_ids.is_empty() && self.side_ids.remove(&record.id)
+            || record.deliver_at != 0 && self.pass_deferred(record, now)
     }
 
     /// Whether the channel may meet deferred publishes that are not in its deferred set.
@@ -153,7 +224,7 @@ impl Channel {
 
     /// Passes a deferred publish that was read from the log. Returns `false` if it must be
     /// delivered at once: the channel has gone back, and the delay is over.
-    pub(crate) fn pass_deferred(&mut self, record: &Record<'_>, now: Now) -> bool {
+    fn pass_deferred(&mut self, record: &Record<'_>, now: Now) -> bool {
         if !self.lacks_deferred(record) {
             // The deferred set has had this message since its release.
             self.deferred_ahead = self.deferred_ahead.saturating_sub(1);
@@ -181,7 +252,7 @@ mod tests {
     use crate::{Checkpoint, IdSource};
 
     fn seek(topic: &mut Topic<MemoryDisk>, target: Target, now: Now) {
-        assert!(topic.seek("c", target, now, &mut Wakes::default()).expect("reads"));
+        crate::edge_tests::seek(topic, Seek::new(target, true), now);
     }
 
     /// A topic with the messages 0 to 99, one each second. Returns their ids.
@@ -224,7 +295,7 @@ mod tests {
             seek(&mut topic, target, NOW);
             assert_eq!(drain(&mut topic, "c", NOW), numbers(first..100), "{target:?}");
         }
-        assert!(!topic.seek("d", Target::Oldest, NOW, &mut Wakes::default()).expect("reads"));
+        assert_eq!(topic.preview("d", &Seek::new(Target::Oldest, false)), None);
     }
 
     #[test]
@@ -282,5 +353,22 @@ mod tests {
             got.extend(drain(&mut topic, "c", later(NOW, 2 * MINUTE)));
             assert_eq!(got.iter().filter(|body| **body == "late").count(), 1, "{is_removed}");
         }
+    }
+
+    #[test]
+    fn unfinished_messages_go_only_on_request_and_are_counted() {
+        let (mut topic, ids) = topic_with_a_past(&MemoryDisk::default());
+        let limits = crate::PullLimits { messages_max: 10, bytes_max: 1 << 20 };
+        topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut |_| {}).expect("reads");
+        ids[2..10].iter().for_each(|&id| topic.finish("c", BY, id, NOW).expect("in flight"));
+        for (index, drops, (again, dropped, waiting)) in
+            [(50, false, (0, 0, 92)), (5, false, (5, 0, 97)), (50, true, (0, 47, 50))]
+        {
+            let moved =
+                crate::edge_tests::seek(&mut topic, Seek::new(Target::Id(ids[index]), drops), NOW);
+            assert_eq!(moved, Moved { again, dropped, waiting });
+            assert_eq!(topic.channels["c"].unfinished(topic.released), waiting);
+        }
+        assert_eq!(drain(&mut topic, "c", NOW), numbers(50..100));
     }
 }

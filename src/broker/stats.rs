@@ -212,3 +212,10 @@ impl Channel {
         }
     }
 }
+
+impl ChannelStats {
+    /// Messages that wait, are in flight or deferred.
+    pub const fn unfinished(&self) -> u64 {
+        self.depth + self.in_flight_count + self.deferred_count
+    }
+}

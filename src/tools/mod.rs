@@ -2,6 +2,7 @@
 
 mod any_node;
 mod bench;
+mod changes;
 mod check;
 pub(crate) mod command_line;
 mod forward;
@@ -15,6 +16,7 @@ mod nsq_to_http;
 mod nsq_to_nsq;
 pub(crate) mod nsqadmin;
 mod peek;
+mod replay;
 mod secret;
 mod servers;
 mod status;
@@ -108,8 +110,20 @@ pub(crate) const OWN: &[Tool] = &[
     Tool {
         name: "seek",
         about: "move a channel on all nodes, to get old messages again or skip some",
-        flags: peek::SeekFlags::command,
-        main: peek::seek,
+        flags: changes::SeekFlags::command,
+        main: changes::seek,
+    },
+    Tool {
+        name: "empty",
+        about: "drop the messages of a topic or channel on all nodes, after counting them",
+        flags: changes::EmptyFlags::command,
+        main: changes::empty,
+    },
+    Tool {
+        name: "delete",
+        about: "delete a topic or channel on all nodes, after counting its messages",
+        flags: changes::DeleteFlags::command,
+        main: changes::delete,
     },
     Tool {
         name: "check",

@@ -1,5 +1,4 @@
-//! `grapevine peek` shows messages of a channel on all nodes, and `grapevine seek` moves the
-//! channel.
+//! `grapevine peek` shows messages of a channel on all nodes.
 
 use std::process::ExitCode;
 
@@ -34,18 +33,6 @@ pub(super) struct PeekFlags {
     names: Names,
 }
 
-#[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine seek [flags] TOPIC CHANNEL PLACE")]
-pub(super) struct SeekFlags {
-    #[command(flatten)]
-    node: AnyNode,
-    #[arg(skip)]
-    names: Names,
-    /// `oldest`, `newest`, a time, an age, or the id of a message. The nodes check it.
-    #[arg(skip)]
-    place: String,
-}
-
 /// A channel, as the command line names it.
 #[derive(Clone, Debug, Default)]
 struct Names {
@@ -75,16 +62,6 @@ impl Checked for PeekFlags {
     }
 }
 
-impl Checked for SeekFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        self.node.check()?;
-        let [topic, channel, place] = <[String; 3]>::try_from(rest)
-            .map_err(|_| "name a topic, its channel, and a place such as oldest or 90m")?;
-        (self.names, self.place) = (Names::new(topic, channel)?, place);
-        Ok(())
-    }
-}
-
 /// Messages of one node, as `-json` prints them.
 #[derive(Debug, Serialize)]
 struct OfNode {
@@ -100,15 +77,8 @@ pub(super) fn peek(args: Vec<String>) -> ExitCode {
     }
 }
 
-/// Moves a channel on all nodes. Exit code 1 if that fails on a node.
-pub(super) fn seek(args: Vec<String>) -> ExitCode {
-    match command_line::read_own::<SeekFlags>(args) {
-        Ok(flags) => command_line::block_on(async { ended("seek", go(&flags).await) }),
-        Err(code) => code,
-    }
-}
-
-fn ended(command: &str, result: Result<(), String>) -> ExitCode {
+/// Prints the error of a command, if there is one. Returns its exit code.
+pub(super) fn ended(command: &str, result: Result<(), String>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
@@ -119,7 +89,11 @@ fn ended(command: &str, result: Result<(), String>) -> ExitCode {
 }
 
 /// The nodes that have a topic, by their HTTP addresses.
-async fn nodes_of(node: &AnyNode, servers: &Servers, topic: &str) -> Result<Vec<String>, String> {
+pub(super) async fn nodes_of(
+    node: &AnyNode,
+    servers: &Servers,
+    topic: &str,
+) -> Result<Vec<String>, String> {
     let path = format!("/lookup?topic={}", escaped(topic));
     let found = node.ask::<LookupDocument>(servers, &path).await;
     let (_, found) = found.map_err(|refused| in_one_line(&refused))?;
@@ -148,24 +122,6 @@ async fn look(flags: &PeekFlags) -> Result<(), String> {
             false => text(&shown),
         });
     }
-    if refused.is_empty() { Ok(()) } else { Err(in_one_line(&refused)) }
-}
-
-async fn go(flags: &SeekFlags) -> Result<(), String> {
-    let servers = flags.node.servers();
-    let nodes = nodes_of(&flags.node, &servers, &flags.names.topic).await?;
-    let path = format!("/channel/seek?{}&to={}", flags.names.query(), escaped(&flags.place));
-    let (mut moved, mut refused) = (Vec::new(), Vec::new());
-    for node in &nodes {
-        match servers.post(node, &path).await {
-            Ok(()) => moved.push(node),
-            Err(error) => refused.push(error),
-        }
-    }
-    terminal::out(&match flags.node.json {
-        true => String::from_utf8_lossy(&go_json(&moved)).into_owned() + "\n",
-        false => moved.iter().map(|node| format!("{node}: moved\n")).collect(),
-    });
     if refused.is_empty() { Ok(()) } else { Err(in_one_line(&refused)) }
 }
 
@@ -220,18 +176,5 @@ mod tests {
         ];
         assert_eq!(text(&shown), lines.join("\n"));
         assert_eq!(text(&[]), "There are no such messages.\n");
-    }
-
-    #[test]
-    fn a_channel_and_a_place_are_words_after_the_command() {
-        let flags = |words: &[&str]| {
-            let words = words.iter().map(|word| (*word).to_owned()).collect();
-            command_line::read_own::<SeekFlags>(words)
-        };
-        let seek = flags(&["orders", "billing", "90m"]).unwrap();
-        assert_eq!((&*seek.names.query(), &*seek.place), ("topic=orders&channel=billing", "90m"));
-        for words in [&["orders", "billing"][..], &["a$", "b", "oldest"], &["a", "b$", "oldest"]] {
-            assert!(flags(words).is_err(), "{words:?}");
-        }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_net::task::Tasks;
 use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, tls};
+use grapevine_protocol::documents::{DROPPED_HEADER, SeekDocument};
 use grapevine_protocol::read_go_json;
 use http::Method;
 use rustls::ClientConfig;
@@ -116,9 +117,14 @@ impl Servers {
         Ok((document, age.map(Duration::from_millis)))
     }
 
-    /// Sends a POST for `path` to `address`, for example to create a topic.
-    pub(super) async fn post(&self, address: &str, path: &str) -> Result<(), Unanswered> {
-        self.answer(address, path, Method::POST).await.map(drop)
+    /// Sends a POST for `path` to `address`, for example to create a topic. Returns what that has
+    /// done to messages, as far as the server says.
+    pub(super) async fn post(&self, address: &str, path: &str) -> Result<SeekDocument, Unanswered> {
+        let answer = self.answer(address, path, Method::POST).await?;
+        let dropped =
+            answer.headers.get(DROPPED_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
+        let counts: SeekDocument = read_go_json(&answer.body).unwrap_or_default();
+        Ok(SeekDocument { dropped: dropped.unwrap_or(counts.dropped), ..counts })
     }
 
     async fn answer(

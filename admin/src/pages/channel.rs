@@ -202,9 +202,9 @@ fn actions(to: &str, sums: &ChannelSums) -> Markup {
                     label: "Empty\u{2026}",
                     name: "Empty the channel\u{2026}",
                     consequence: &format!(
-                        "Drops the {} messages that wait, and those in flight and deferred. Other \
+                        "Drops the {} messages that wait, {} in flight and {} deferred. Other \
                          channels keep theirs.",
-                        count(sums.depth)
+                        count(sums.depth), count(sums.in_flight_count), count(sums.deferred_count)
                     ),
                     yes: "Empty it",
                 }.ask())
@@ -214,9 +214,10 @@ fn actions(to: &str, sums: &ChannelSums) -> Markup {
                     label: "Delete\u{2026}",
                     name: "Delete the channel\u{2026}",
                     consequence: &format!(
-                        "Deletes {} with its messages on every node, and disconnects its \
+                        "Deletes {} with its {} messages on every node, and disconnects its \
                          consumers. Those that come back make a new one. This cannot be undone.",
-                        sums.channel_name
+                        sums.channel_name,
+                        count(sums.depth + sums.in_flight_count + sums.deferred_count)
                     ),
                     yes: "Delete it",
                 }.ask())
@@ -233,14 +234,15 @@ fn go_to(to: &str) -> Markup {
             form method="post" action=(to) {
                 p {
                     "Consumers get everything from this place on again, as far as the nodes have \
-                     it, and nothing from before."
+                     it. Unfinished messages stay, unless the place is newest."
                 }
                 input type="hidden" name="action" value="seek";
+                input type="hidden" name="preview" value="true";
                 p { label {
                     "oldest, newest, how long ago (90m), a time, or the id of a message "
                     input name="to" value="90m" required;
                 } }
-                button type="submit" class="danger" { "Go there" }
+                button type="submit" { "Count first" }
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_protocol::VERSION;
+use grapevine_protocol::documents::SeekDocument;
 use maud::{DOCTYPE, Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -28,6 +29,8 @@ pub struct Frame {
     pub missing: Vec<String>,
     /// The action that the visitor has just done.
     pub done: Option<Done>,
+    /// What that action has done to messages.
+    pub counts: SeekDocument,
     /// Graphite's pictures of the last day, if there are any.
     pub graphs: Option<Graphs>,
     /// The recent values of this page's figures.
@@ -163,7 +166,12 @@ impl Frame {
                     }
                     main id="main" {
                         @if let Some(done) = self.done {
-                            p class="notice good" role="status" { (done.texts().1) }
+                            p class="notice good" role="status" {
+                                (done.texts().1)
+                                @if matches!(done, Done::Seek) || self.counts.dropped > 0 {
+                                    " Messages: " (self.counts) "."
+                                }
+                            }
                         }
                         (body)
                     }

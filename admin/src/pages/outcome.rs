@@ -1,9 +1,10 @@
 //! Pages about an action that failed on some servers, and about other errors.
 
+use grapevine_protocol::documents::SeekDocument;
 use maud::html;
 
 use super::frame::Frame;
-use super::words::counted;
+use super::words::{count, counted};
 
 /// The page after an action that failed on some servers: `done`, and `failed` with reasons.
 pub fn outcome(
@@ -43,6 +44,30 @@ pub fn problem(frame: &Frame, what: &str, advice: &str) -> String {
         p { a href=(frame.home()) { "All topics" } }
     };
     frame.still_page(what, &body)
+}
+
+/// The question before a channel moves to the place `to`, with what that would do.
+pub fn replay(
+    frame: &Frame,
+    (topic, channel): (&str, &str),
+    to: &str,
+    counts: &SeekDocument,
+) -> String {
+    let (back, what) =
+        (frame.link(&["topics", topic, channel]), format!("Move {topic} / {channel} to {to}?"));
+    let body = html! {
+        h1 { (what) }
+        p { "Finished messages that come again: " (count(counts.again)) }
+        p { "Unfinished messages that are dropped for good: " (count(counts.dropped)) }
+        p { "Messages that wait afterwards: " (count(counts.waiting)) }
+        form method="post" action=(back) {
+            input type="hidden" name="action" value="seek";
+            input type="hidden" name="to" value=(to);
+            button type="submit" class="danger" { "Go there" }
+        }
+        p { a href=(back) { "Leave the channel where it is" } }
+    };
+    frame.still_page(&what, &body)
 }
 
 #[cfg(test)]

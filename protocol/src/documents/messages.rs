@@ -87,3 +87,30 @@ pub struct LetterView {
     /// The body, or its beginning.
     pub body: String,
 }
+
+/// The answer of `/channel/seek`: what the move of a channel does, in messages.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct SeekDocument {
+    /// Finished ones that come again.
+    pub again: u64,
+    /// Unfinished ones that are dropped.
+    pub dropped: u64,
+    /// Unfinished ones afterwards.
+    pub waiting: u64,
+    /// When the first message at the place was published, in Unix nanoseconds; 0: there is none.
+    pub timestamp: i64,
+}
+
+impl std::fmt::Display for SeekDocument {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { again, dropped, waiting, .. } = self;
+        match (again, waiting) {
+            (0, 0) => write!(f, "{dropped} dropped"),
+            _ => write!(f, "{again} again, {dropped} dropped, {waiting} waiting"),
+        }
+    }
+}
+
+/// Header with the number of unfinished messages that a request has dropped, if there were any.
+pub const DROPPED_HEADER: &str = "x-nsq-dropped";

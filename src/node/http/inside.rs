@@ -5,11 +5,12 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use data_encoding::BASE64;
-use grapevine_admin::{ApiError, Query, empty, json};
+use grapevine_admin::{ApiError, Query, json};
 use grapevine_broker::{Part, PeekLimits, Seen, Target};
 use grapevine_net::task;
 use grapevine_protocol::MessageId;
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
+use http::Method;
 use jiff::Timestamp;
 use tracing::error;
 
@@ -63,19 +64,26 @@ pub(super) async fn peek(
     }
 }
 
-/// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel.
+/// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
 pub(super) async fn seek(
     State(node): State<Arc<Node>>,
+    method: Method,
     query: Query,
 ) -> Result<Response, ApiError> {
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let to = query.require("to", "MISSING_ARG_TO")?;
-    let target = place(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?;
-    let moved = task::blocking(move || topic.seek(&channel, target));
-    match moved.await.map_err(|_| ApiError::INTERNAL_ERROR)? {
-        Ok(true) => Ok(empty()),
-        Ok(false) => Err(CHANNEL_NOT_FOUND),
-        Err(error) => Err(refusal(&error)),
+    let to = (place(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?, drops(&query)?);
+    let moved = task::blocking(move || topic.seek(&channel, to, method != Method::POST));
+    let moved = moved.await.map_err(|_| ApiError::INTERNAL_ERROR)?;
+    moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))
+}
+
+/// The parameter `drop`: whether unfinished messages before a place go.
+pub(super) fn drops(query: &Query) -> Result<bool, ApiError> {
+    match query.first("drop") {
+        None | Some("false" | "0") => Ok(false),
+        Some("true" | "1") => Ok(true),
+        Some(_) => Err(ApiError::bad_request("INVALID_ARG_DROP")),
     }
 }
 
@@ -84,6 +92,9 @@ pub(super) fn refusal(error: &SeekError) -> ApiError {
     match error {
         SeekError::Ephemeral => ApiError::bad_request("EPHEMERAL_HAS_NO_PAST"),
         SeekError::Copies => ApiError::bad_request("TOPIC_HAS_COPIES"),
+        SeekError::NoChannel => CHANNEL_NOT_FOUND,
+        SeekError::NoMessage => ApiError::not_found("MESSAGE_NOT_FOUND"),
+        SeekError::Future => ApiError::bad_request("TIME_IS_IN_THE_FUTURE"),
         SeekError::Disk(error) => {
             error!(%error, "cannot read the log to move a channel");
             ApiError::INTERNAL_ERROR

@@ -121,6 +121,7 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .post("/channel/unpause", topics::unpause_channel)
         .get("/channel/peek", inside::peek)
         .for_admins()
+        .get("/channel/seek", inside::seek)
         .post("/channel/seek", inside::seek)
         .get("/dead", dead::show)
         .for_admins()

@@ -10,9 +10,11 @@ use axum::response::Response;
 use grapevine_admin::lookup::topic_and_channel;
 use grapevine_admin::{ApiError, Query, empty};
 use grapevine_net::task;
+use grapevine_protocol::documents::DROPPED_HEADER;
 use grapevine_protocol::{ChannelName, TopicName};
+use tracing::info;
 
-use super::inside::{place, refusal};
+use super::inside::{drops, place, refusal};
 use crate::node::{Node, Topic, wall_ns};
 
 type Outcome = Result<Response, ApiError>;
@@ -30,13 +32,21 @@ pub(super) async fn create_topic(State(node): State<Arc<Node>>, query: Query) ->
 
 pub(super) async fn delete_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = query.require("topic", "MISSING_ARG_TOPIC")?;
-    if node.registry.delete_topic(name) { Ok(empty()) } else { Err(TOPIC_NOT_FOUND) }
+    let stats = existing_topic(&node, name)?.stats(&|_| true);
+    let messages = stats.depth + stats.channels.iter().map(|it| it.unfinished()).sum::<u64>();
+    if node.registry.delete_topic(name) {
+        Ok(dropped(name, None, messages))
+    } else {
+        Err(TOPIC_NOT_FOUND)
+    }
 }
 
 pub(super) async fn empty_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = topic_name(&query)?;
-    existing_topic(&node, &name)?.empty();
-    Ok(empty())
+    let topic = existing_topic(&node, &name)?;
+    let messages = topic.stats(&|_| false).depth;
+    topic.empty();
+    Ok(dropped(&name, None, messages))
 }
 
 pub(super) async fn pause_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
@@ -55,17 +65,18 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
         return Ok(empty());
     };
     let target = place(from, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_FROM"))?;
-    let created = task::blocking(move || topic.create_channel_at(&channel, target)).await;
+    let to = (target, drops(&query)?);
+    let created = task::blocking(move || topic.create_channel_at(&channel, to)).await;
     created.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| refusal(&error))?;
     Ok(empty())
 }
 
 pub(super) async fn delete_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    on_channel(&node, &query, |topic, channel| topic.delete_channel(channel))
+    drop_messages(&node, &query, Topic::delete_channel)
 }
 
 pub(super) async fn empty_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    on_channel(&node, &query, |topic, channel| topic.empty_channel(channel))
+    drop_messages(&node, &query, Topic::empty_channel)
 }
 
 pub(super) async fn pause_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
@@ -112,4 +123,21 @@ fn on_channel(
 ) -> Outcome {
     let (topic, channel) = topic_of_channel(node, query)?;
     if act(&topic, &channel) { Ok(empty()) } else { Err(CHANNEL_NOT_FOUND) }
+}
+
+/// Empties or deletes a channel. `act` returns whether the channel exists.
+fn drop_messages(node: &Node, query: &Query, act: fn(&Arc<Topic>, &str) -> bool) -> Outcome {
+    let (topic, channel) = topic_of_channel(node, query)?;
+    let messages = topic.unfinished(&channel).filter(|_| act(&topic, &channel));
+    Ok(dropped(topic.name(), Some(&channel), messages.ok_or(CHANNEL_NOT_FOUND)?))
+}
+
+/// Success with a number of dropped messages. It is a header, since nsqd's body is empty.
+fn dropped(topic: &str, channel: Option<&str>, messages: u64) -> Response {
+    let mut response = empty();
+    if messages > 0 {
+        info!(topic, channel, messages, "unfinished messages dropped on request");
+        response.headers_mut().insert(DROPPED_HEADER, messages.into());
+    }
+    response
 }

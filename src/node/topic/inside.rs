@@ -3,8 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{BoundFigures, Now, Part, PeekLimits, Policies, Seen, Target, keep_bounds};
+use grapevine_broker::{
+    BoundFigures, Moved, Now, Part, PeekLimits, Policies, Seek, Seen, Target, keep_bounds,
+};
 use grapevine_protocol::ChannelName;
+use grapevine_protocol::documents::SeekDocument;
+use tracing::info;
 
 use super::Topic;
 
@@ -17,6 +21,15 @@ pub(crate) enum SeekError {
     /// Other nodes remember finished messages, and would finish them again.
     #[error("a topic with copies on other nodes cannot go back")]
     Copies,
+    /// There is no such channel.
+    #[error("no such channel")]
+    NoChannel,
+    /// No message of the log has this id.
+    #[error("no such message")]
+    NoMessage,
+    /// No message was published at this time yet.
+    #[error("a time to come")]
+    Future,
     /// The log cannot be read.
     #[error(transparent)]
     Disk(#[from] io::Error),
@@ -94,7 +107,12 @@ impl Topic {
         Ok(Some(all))
     }
 
-    /// Moves a channel. Returns `false` if there is none.
+    /// Messages of a channel that wait, are in flight or deferred. `None`: there is no such channel.
+    pub(crate) fn unfinished(self: &Arc<Self>, channel: &ChannelName) -> Option<u64> {
+        self.stats(&|name| name == channel).channels.first().map(|it| it.unfinished())
+    }
+
+    /// Moves a channel, or only counts what that would do. `drops`: see [`Seek::new`].
     ///
     /// # Errors
     ///
@@ -102,20 +120,48 @@ impl Topic {
     pub(crate) fn seek(
         self: &Arc<Self>,
         channel: &ChannelName,
-        target: Target,
-    ) -> Result<bool, SeekError> {
-        if target == Target::Newest {
-            return Ok(self.empty_channel(channel));
-        }
-        self.check_past(channel)?;
-        let found = self.with(|core, now, wakes| core.seek(channel, target, now, wakes))?;
-        if found {
+        (target, drops): (Target, bool),
+        is_preview: bool,
+    ) -> Result<SeekDocument, SeekError> {
+        let dropped = self.unfinished(channel).ok_or(SeekError::NoChannel)?;
+        let seek = self.search(channel, (target, drops))?;
+        let moved = match (target, is_preview) {
+            (Target::Newest, _) => (is_preview || self.empty_channel(channel))
+                .then_some(Moved { dropped, ..Moved::default() }),
+            (_, true) => self.core.lock().preview(channel, &seek),
+            (_, false) => self.with(|core, now, wakes| core.seek(channel, &seek, now, wakes)),
+        };
+        let Moved { again, dropped, waiting } = moved.ok_or(SeekError::NoChannel)?;
+        if !is_preview {
             self.save();
+            info!(topic = %self.name, %channel, again, dropped, waiting, "channel moved");
         }
-        Ok(found)
+        let timestamp = seek.found().map_or(0, |(_, published)| published);
+        Ok(SeekDocument { again, dropped, waiting, timestamp })
     }
 
-    /// Creates a channel that begins at `target`. One that exists stays where it is.
+    /// Finds the place for a channel. The topic's lock is free between two steps.
+    fn search(
+        &self,
+        channel: &ChannelName,
+        (target, drops): (Target, bool),
+    ) -> Result<Seek, SeekError> {
+        let (mut seek, now) = (Seek::new(target, drops), self.now());
+        match target {
+            Target::Newest => return Ok(seek),
+            Target::Time(at) if at > now.wall => return Err(SeekError::Future),
+            Target::Oldest | Target::Time(_) | Target::Id(_) => self.check_past(channel)?,
+        }
+        while !self.core.lock().search(&mut seek, now)? {}
+        match target {
+            Target::Id(id) if seek.found().is_none_or(|(found, _)| found != id) => {
+                Err(SeekError::NoMessage)
+            }
+            _ => Ok(seek),
+        }
+    }
+
+    /// Creates a channel that begins at a place. One that exists stays where it is.
     ///
     /// # Errors
     ///
@@ -123,16 +169,18 @@ impl Topic {
     pub(crate) fn create_channel_at(
         self: &Arc<Self>,
         channel: &ChannelName,
-        target: Target,
+        to: (Target, bool),
     ) -> Result<(), SeekError> {
         if self.has_channel(channel) {
             return Ok(());
         }
-        if target != Target::Newest {
-            self.check_past(channel)?;
+        match self.search(channel, to) {
+            // The message may still wait in the topic, for its first channel.
+            Err(SeekError::NoMessage) if self.channel_names().is_empty() => {}
+            searched => drop(searched?),
         }
         self.create_channel(channel);
-        self.seek(channel, target).map(drop)
+        self.seek(channel, to, false).map(drop)
     }
 
     /// Checks that the channel can go back.

@@ -3,11 +3,13 @@
 use grapevine_admin::ApiError;
 use grapevine_admin::lookup::LookupSource;
 use grapevine_admin::pages::Done;
+use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, TopicName};
 
 use super::failure::Failure;
 use super::upstreams::{GOSSIP, Patience, Upstreams};
 use crate::node::{place, wall_ns};
+use crate::tools::replay::{self, Move};
 use crate::tools::servers::{Unanswered, escaped};
 
 /// A change that a user asks for.
@@ -27,18 +29,30 @@ pub(super) struct Change<'a> {
 pub(super) struct Report {
     pub(super) done: Vec<String>,
     pub(super) failed: Vec<Unanswered>,
+    /// What the change has done to messages, on all servers together.
+    pub(super) counts: SeekDocument,
 }
 
 /// Errors which mean that the topic or channel is already gone.
 const GONE: &[&str] = &["TOPIC_NOT_FOUND", "CHANNEL_NOT_FOUND"];
 
+/// Errors which mean that a channel cannot go to a place.
+const NO_PLACE: [&str; 4] =
+    ["MESSAGE_NOT_FOUND", "TIME_IS_IN_THE_FUTURE", "TOPIC_HAS_COPIES", "EPHEMERAL_HAS_NO_PAST"];
+
 impl Report {
     /// Adds answers. A refusal for a reason in `expected` is neither done nor failed.
-    fn add(&mut self, answers: Vec<(String, Result<(), Unanswered>)>, expected: &[&str]) {
+    fn add(&mut self, answers: Vec<(String, Result<SeekDocument, Unanswered>)>, expected: &[&str]) {
         for (address, answer) in answers {
             match answer {
-                Ok(()) if !self.done.contains(&address) => self.done.push(address),
-                Ok(()) => {}
+                Ok(counts) => {
+                    self.counts.again += counts.again;
+                    self.counts.dropped += counts.dropped;
+                    self.counts.waiting += counts.waiting;
+                    if !self.done.contains(&address) {
+                        self.done.push(address);
+                    }
+                }
                 Err(error) if expected.contains(&error.reason.as_str()) => {}
                 Err(error) if self.failed.contains(&error) => {}
                 Err(error) => self.failed.push(error),
@@ -79,8 +93,7 @@ impl Change<'_> {
                 format!("/dead/return?topic={topic}&channel={}", escaped(channel))
             }
             Some(channel) => {
-                let to = self.to.map(|to| format!("&to={}", escaped(to))).unwrap_or_default();
-                format!("/channel/{action}?topic={topic}&channel={}{to}", escaped(channel))
+                format!("/channel/{action}?topic={topic}&channel={}", escaped(channel))
             }
             None => format!("/topic/{action}?topic={topic}"),
         }
@@ -95,9 +108,8 @@ impl Change<'_> {
         match self.action {
             Done::Create => self.create(upstreams).await,
             Done::Delete => self.delete(upstreams).await,
-            Done::Pause | Done::Unpause | Done::Empty | Done::Seek | Done::Return => {
-                self.act(upstreams).await
-            }
+            Done::Seek => self.seek(upstreams, false).await,
+            Done::Pause | Done::Unpause | Done::Empty | Done::Return => self.act(upstreams).await,
             Done::Tombstone => self.tombstone(upstreams).await,
         }
     }
@@ -139,6 +151,32 @@ impl Change<'_> {
         report.settled("nsqd", self.not_found())
     }
 
+    /// Moves a channel on its nodes, or only counts what that would do.
+    pub(super) async fn seek(
+        &self,
+        upstreams: &Upstreams,
+        is_preview: bool,
+    ) -> Result<Report, Failure> {
+        let (mut report, servers) = (Report::default(), &upstreams.servers);
+        let nodes = self.nodes(upstreams, &mut report).await?;
+        let channel = escaped(self.channel.unwrap_or_default());
+        let query = format!("topic={}&channel={channel}", escaped(self.topic));
+        for Move { node, path, preview } in
+            replay::plan(servers, &nodes, &query, self.to.unwrap_or_default()).await
+        {
+            let made = match preview {
+                Ok(_) if !is_preview => servers.post(&node, &path).await,
+                _ => preview,
+            };
+            report.add(vec![(node, made)], GONE);
+        }
+        let is_said = |code: &&str| report.failed.iter().any(|error| error.reason == *code);
+        match NO_PLACE.into_iter().find(is_said).filter(|_| report.done.is_empty()) {
+            Some(code) => Err(ApiError::bad_request(code).into()),
+            None => report.settled("nsqd", self.not_found()),
+        }
+    }
+
     async fn tombstone(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         let node = self.node.unwrap_or_default();
         // Only known nodes get requests, not any address that a user names.
@@ -155,7 +193,10 @@ impl Change<'_> {
     }
 
     /// Makes the change on all lookups or, within a node, in gossip, which tells all nodes.
-    async fn tell_lookups(&self, upstreams: &Upstreams) -> Vec<(String, Result<(), Unanswered>)> {
+    async fn tell_lookups(
+        &self,
+        upstreams: &Upstreams,
+    ) -> Vec<(String, Result<SeekDocument, Unanswered>)> {
         let mut path = self.path(self.action.name());
         if let Some(node) = self.node {
             path += &format!("&node={}", escaped(node));
@@ -163,7 +204,7 @@ impl Change<'_> {
         match upstreams.gossip() {
             Some(gossip) => {
                 self.say(gossip);
-                vec![(GOSSIP.to_owned(), Ok(()))]
+                vec![(GOSSIP.to_owned(), Ok(SeekDocument::default()))]
             }
             None => upstreams.post(&upstreams.lookups(), &path).await,
         }

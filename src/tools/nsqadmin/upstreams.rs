@@ -10,7 +10,8 @@ use grapevine_admin::nsqadmin::{self, HostStats, NodeRow, View};
 use grapevine_net::task::Tasks;
 use grapevine_protocol::documents::{
     ChannelsDocument, InfoDocument, LettersDocument, LookupDocument, MessagesDocument,
-    NodesDocument, PolicyDocument, Producer, ReplicasDocument, StatsDocument, TopicsDocument,
+    NodesDocument, PolicyDocument, Producer, ReplicasDocument, SeekDocument, StatsDocument,
+    TopicsDocument,
 };
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
@@ -353,7 +354,7 @@ impl Upstreams {
         &self,
         addresses: &[String],
         path: &str,
-    ) -> Vec<(String, Result<(), Unanswered>)> {
+    ) -> Vec<(String, Result<SeekDocument, Unanswered>)> {
         side_by_side(addresses, Patience::Full, |address| {
             let (servers, path) = (self.servers.clone(), path.to_owned());
             async move { servers.post(&address, &path).await }

@@ -9,6 +9,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use grapevine_admin::pages::{self, Done, Frame, Wanted};
 use grapevine_admin::{ApiError, EVENT_STREAM, Presence, Query, plain, read_body};
+use grapevine_protocol::documents::SeekDocument;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderName, HeaderValue, StatusCode};
 
@@ -65,11 +66,18 @@ impl axum::extract::FromRequestParts<Arc<Admin>> for Visit {
 
 impl Visit {
     pub(super) fn frame(&self, missing: &[Unanswered]) -> Frame {
+        let number = |name| self.query.first(name).and_then(|it| it.parse().ok()).unwrap_or(0);
         Frame {
             base: self.admin.options.base_path.clone(),
             may_change: self.caller.may_change,
             missing: missing.iter().map(ToString::to_string).collect(),
             done: self.query.first("done").and_then(Done::named),
+            counts: SeekDocument {
+                again: number("again"),
+                dropped: number("dropped"),
+                waiting: number("waiting"),
+                timestamp: 0,
+            },
             user: self.caller.visitor.as_ref().map(user),
             graphs: self.admin.graphite.as_ref().map(|found| found.graphs(&self.admin.options)),
             ..Frame::default()
@@ -128,9 +136,15 @@ fn advice_on(code: &'static str) -> (&'static str, &'static str) {
         ),
         "INVALID_PLACE" => (
             "That is no place in a topic",
-            "Write oldest, newest, how long ago (90m), a time like 2027-01-15T08:00:00Z, or the id \
+            "Write oldest, newest, how long ago (90m), a time like 2026-01-15T08:00:00Z, or the id \
              of a message.",
         ),
+        "MESSAGE_NOT_FOUND" => ("No node has a message with this id", "Nothing was changed."),
+        "TIME_IS_IN_THE_FUTURE" => {
+            ("That time is still to come", "Nothing was changed. Z at its end means UTC.")
+        }
+        "TOPIC_HAS_COPIES" => ("A topic with copies cannot go back", "Nothing was changed."),
+        "EPHEMERAL_HAS_NO_PAST" => ("An ephemeral channel cannot go back", "Nothing was changed."),
         "MESSAGES_FORBIDDEN" => (
             "You may not read messages",
             "Only those who may change things may look into channels.",
@@ -301,7 +315,13 @@ async fn make(visit: &Visit, change: Change<'_>, back: &str) -> Result<Response,
     let report = visit.admin.change(&visit.caller, &change).await?;
     let base = &visit.admin.options.base_path;
     if report.failed.is_empty() {
-        let to = format!("{base}{back}?done={}", change.action.name());
+        let mut to = format!("{base}{back}?done={}", change.action.name());
+        let SeekDocument { again, dropped, waiting, .. } = report.counts;
+        for (name, count) in [("again", again), ("dropped", dropped), ("waiting", waiting)] {
+            if count > 0 {
+                to += &format!("&{name}={count}");
+            }
+        }
         let mut response = plain(StatusCode::SEE_OTHER, "");
         let to = HeaderValue::try_from(to).map_err(|_| ApiError::INTERNAL_ERROR)?;
         response.headers_mut().insert(LOCATION, to);
@@ -372,6 +392,12 @@ pub(super) async fn change_channel(
         let mut back = format!("/topics/{}", escaped(&topic));
         if action != Done::Delete {
             back = format!("{back}/{}", escaped(&channel));
+        }
+        if let Some(to) = to.filter(|_| fields.first("preview").is_some()) {
+            let found = change.seek(&visit.admin.upstreams, true).await?;
+            let page =
+                pages::replay(&visit.frame(&found.failed), (&topic, &channel), to, &found.counts);
+            return Ok(html(StatusCode::OK, page));
         }
         make(&visit, change, &back).await
     };

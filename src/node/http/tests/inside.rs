@@ -52,14 +52,20 @@ async fn a_channel_goes_where_it_is_told_and_a_new_one_may_begin_in_the_past() {
     assert_eq!(bench.post("/channel/create?topic=t&channel=c&from=oldest").await, "200 ");
     let both = of(&[("waiting", "one"), ("waiting", "two")]);
     assert_eq!(look(&bench, "").await, both);
-    assert_eq!(bench.post("/channel/seek?topic=t&channel=c&to=newest").await, "200 ");
+    for method in ["GET", "POST"] {
+        let moved = bench.ask(method, "/channel/seek?topic=t&channel=c&to=newest", "").await;
+        assert_eq!(moved, r#"200 {"again":0,"dropped":2,"waiting":0,"timestamp":0}"#, "{method}");
+    }
     assert_eq!(look(&bench, "").await, []);
     assert_eq!(bench.post("/channel/create?topic=t&channel=c&from=oldest").await, "200 ");
     assert_eq!(look(&bench, "").await, [], "it was there");
-    assert_eq!(bench.post("/channel/seek?topic=t&channel=c&to=1h").await, "200 ");
+    let moved = bench.post("/channel/seek?topic=t&channel=c&to=1h").await;
+    assert!(moved.starts_with(r#"200 {"again":2,"dropped":0,"waiting":2,"#), "{moved}");
     assert_eq!(look(&bench, "").await, both);
     for (path, status, code) in [
         ("/channel/seek?topic=t&channel=c", 400, "MISSING_ARG_TO"),
+        ("/channel/seek?topic=t&channel=c&to=2200-01-01T00:00:00Z", 400, "TIME_IS_IN_THE_FUTURE"),
+        ("/channel/seek?topic=t&channel=c&to=1a2b3c4d5e6f0001", 404, "MESSAGE_NOT_FOUND"),
         ("/channel/seek?topic=t&channel=c&to=soon", 400, "INVALID_ARG_TO"),
         ("/channel/seek?topic=t&channel=no&to=oldest", 404, "CHANNEL_NOT_FOUND"),
         ("/channel/create?topic=t&channel=d&from=soon", 400, "INVALID_ARG_FROM"),
@@ -90,4 +96,12 @@ async fn policies_are_read_changed_and_in_force_at_once() {
     }
     assert_eq!(bench.ask("DELETE", "/config/policy", "").await, format!("200 {text}"));
     assert_eq!(bench.ask("POST", "/pub?topic=t", "three").await, "200 OK");
+}
+
+#[tokio::test]
+async fn probes_answer_head_without_a_body() {
+    let bench = Bench::new().await;
+    for path in ["/health/live", "/health/ready", "/metrics"] {
+        assert_eq!(bench.ask("HEAD", path, "").await, "200 ", "{path}");
+    }
 }
