@@ -52,7 +52,7 @@ spec:
     metadata:
       labels: { app.kubernetes.io/name: grapevine }
     spec:
-      # Longer than -drain-on-stop.
+      # Longer than preStop and -drain-on-stop together.
       terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
@@ -87,6 +87,10 @@ spec:
             - { name: lookup-http, containerPort: 4161 }
             - { name: gossip, containerPort: 4162 }
             - { name: gossip-udp, containerPort: 4162, protocol: UDP }
+          # Services go on sending publishers for a moment after a pod is told to stop.
+          lifecycle:
+            preStop:
+              sleep: { seconds: 10 }
           livenessProbe:
             httpGet: { path: /health/live, port: http }
           readinessProbe:

@@ -372,7 +372,10 @@ impl Api {
     }
 
     fn find(&self, method: &Method, path: &str) -> Verdict<'_> {
-        let of_method = || self.table.iter().filter(|route| route.method == *method);
+        // Probes answer HEAD too; axum leaves out the body. nsqd's own routes refuse it.
+        let is_probed = |route: &Route| method == Method::HEAD && route.logged == Logged::Quietly;
+        let of_method =
+            || self.table.iter().filter(|route| route.method == *method || is_probed(route));
         if let Some(route) = of_method().find(|route| route.pattern.matches(path)) {
             return Verdict::Found(route);
         }

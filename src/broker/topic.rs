@@ -363,6 +363,16 @@ impl<D: Disk> Topic<D> {
         }
     }
 
+    /// Whether consumers have messages, or can get some before `end`.
+    pub fn has_work_until(&self, end: Moment) -> bool {
+        let mut consumed =
+            self.channels.values().filter(|it| !it.is_paused && !it.consumers.is_empty());
+        consumed.any(|it| {
+            it.unfinished(self.released) > it.held.deferred_len() as u64
+                || it.held.next_due().is_some_and(|due| due < end)
+        })
+    }
+
     /// Whether the topic is paused.
     pub const fn is_paused(&self) -> bool {
         self.is_paused

@@ -1,9 +1,9 @@
 //! Recognizes nsqd's files by their names, and moves them aside.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -204,7 +204,7 @@ pub(super) fn free_old_files_dir(dir: &Path) -> Result<String, ImportError> {
 
 /// Creates the directory for old files, unless it exists.
 pub(super) fn create_old_files_dir(to: &Path) -> Result<(), ImportError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(to).map_err(ImportError::at(to))
+    grapevine_storage::create_dir(to).map_err(ImportError::at(to))
 }
 
 /// Moves a file of nsqd from `dir` to `to`. A missing file is no error: it has been moved before.
@@ -218,7 +218,7 @@ pub(super) fn move_aside(dir: &Path, to: &Path, file: &OldFile) -> Result<(), Im
 
 /// Syncs a directory, so that its names survive a crash.
 pub(super) fn sync_dir(dir: &Path) -> Result<(), ImportError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(ImportError::at(dir))
+    grapevine_storage::sync_dir(dir).map_err(ImportError::at(dir))
 }
 
 const QUEUE_MARK: &str = ".diskqueue.";

@@ -67,8 +67,6 @@ pub(crate) struct Unfinished {
     pub(crate) channel: Option<String>,
     /// Number of messages that are queued, deferred or in flight.
     pub(crate) messages: u64,
-    /// Whether the channel has consumers and is not paused.
-    pub(crate) is_consumed: bool,
 }
 
 impl Registry {
@@ -114,18 +112,18 @@ impl Registry {
         let mut unfinished = Vec::new();
         for topic in self.all_topics() {
             let stats = topic.stats(&|_| true);
-            let left = |channel: Option<&ChannelName>, messages, is_consumed| Unfinished {
+            let left = |channel: Option<&ChannelName>, messages| Unfinished {
                 topic: stats.name.to_string(),
                 channel: channel.map(ToString::to_string),
                 messages,
-                is_consumed,
             };
-            unfinished.push(left(None, stats.depth, false));
-            unfinished.extend(stats.channels.iter().map(|channel| {
-                let messages = channel.depth + channel.in_flight_count + channel.deferred_count;
-                let is_consumed = !channel.is_paused && !channel.consumers.is_empty();
-                left(Some(&channel.name), messages, is_consumed)
-            }));
+            unfinished.push(left(None, stats.depth));
+            unfinished.extend(
+                stats
+                    .channels
+                    .iter()
+                    .map(|channel| left(Some(&channel.name), channel.unfinished())),
+            );
         }
         unfinished.retain(|left| left.messages > 0);
         unfinished
@@ -168,11 +166,12 @@ pub(crate) async fn emptied(registry: Arc<Registry>) {
 }
 
 /// Lets consumers take the remaining messages before the node stops, for at most `time_max`.
-/// Messages without consumers are not waited for: they are kept for the next start.
+/// Messages without consumers, and those that are due later, are kept for the next start.
 pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
     registry.set_drain(true, false);
     info!(?time_max, "draining before the stop; another signal stops at once");
-    let is_left = || registry.unfinished().iter().any(|left| left.is_consumed);
+    let end = registry.clock.moment() + time_max;
+    let is_left = || registry.all_topics().iter().any(|topic| topic.has_work_until(end));
     let consumed = async {
         let mut empty_rounds = 0;
         while empty_rounds < EMPTY_ROUNDS {

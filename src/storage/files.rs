@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -108,6 +108,7 @@ impl DirDisk {
         };
         let file = self.shared.open_files.open(&self.shared.appending, name, open)?;
         if empty {
+            inherit_owner(&path);
             *self.shared.is_unsynced.lock() = true;
         }
         Ok(file)
@@ -227,14 +228,16 @@ impl Disk for DirDisk {
     }
 
     fn replace(&self, name: &str, bytes: &[u8], durable: bool) -> io::Result<()> {
+        self.forget(name); // shared folders do not replace an open file
         let replace = || replace_file(&self.shared.dir, name, bytes, durable);
         self.shared.open_files.with_handles(replace)?;
-        self.forget(name); // the replaced file may be open
+        self.forget(name); // a reader may have opened the old file meanwhile
         Ok(())
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.forget(from);
+        self.forget(to);
         fs::rename(self.path(from), self.path(to))?;
         *self.shared.is_unsynced.lock() = true;
         // Last, since a reader may have opened the old file meanwhile.
@@ -313,7 +316,7 @@ pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
 }
 
 /// Replaces `dir/name` through a temporary file and a rename, creating `dir` if need be.
-pub(crate) fn replace_file(dir: &Path, name: &str, bytes: &[u8], durable: bool) -> io::Result<()> {
+pub fn replace_file(dir: &Path, name: &str, bytes: &[u8], durable: bool) -> io::Result<()> {
     let unique = TEMPORARY_COUNT.fetch_add(1, Ordering::Relaxed);
     let temporary = dir.join(format!("{name}.{unique}{TEMPORARY_SUFFIX}"));
     let write = || {
@@ -326,10 +329,12 @@ pub(crate) fn replace_file(dir: &Path, name: &str, bytes: &[u8], durable: bool) 
             }
             other => other?,
         };
+        inherit_owner(&temporary);
         file.write_all_at(bytes, 0)?;
         if durable {
             file.sync_data()?;
         }
+        drop(file); // shared folders do not rename an open file
         fs::rename(&temporary, dir.join(name))?;
         if durable { sync_dir(dir) } else { Ok(()) }
     };
@@ -337,13 +342,33 @@ pub(crate) fn replace_file(dir: &Path, name: &str, bytes: &[u8], durable: bool) 
 }
 
 /// Creates a directory and its parents, for this user only.
-pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)
+pub fn create_dir(dir: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
+    DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
+    missing.into_iter().rev().for_each(inherit_owner);
+    Ok(())
 }
 
-/// Syncs the names in a directory.
-pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+/// Gives what root has made to the owner of its folder. Otherwise one command under `sudo` would
+/// lock the service out of its own files.
+pub(crate) fn inherit_owner(path: &Path) {
+    if rustix::process::geteuid().is_root()
+        && let Some(Ok(folder)) = path.parent().map(fs::metadata)
+        && folder.uid() != 0
+    {
+        // A file system that refuses this has no owners, or maps root to another user.
+        let _ = lchown(path, Some(folder.uid()), Some(folder.gid()));
+    }
+}
+
+/// Syncs the names in a directory, if its file system can. Shared folders of virtual machines and
+/// some network file systems cannot (fsync(2), `EINVAL`).
+pub fn sync_dir(dir: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    match File::open(dir)?.sync_all() {
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        synced => synced,
+    }
 }
 
 /// Files whose synced length is kept: the few that a sync handle covers.
@@ -356,3 +381,27 @@ pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 const FILE_MODE: u32 = 0o600;
 /// Directories need the search bit as well.
 const DIR_MODE: u32 = 0o700;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_files_and_folders_belong_to_the_owner_of_their_folder() {
+        let top = tempfile::tempdir().unwrap();
+        if rustix::process::geteuid().is_root() {
+            lchown(top.path(), Some(65534), Some(65534)).unwrap();
+        }
+        let disk = DirDisk::new(top.path().join("a/b"));
+        disk.append("log", 0, b"x").unwrap();
+        disk.replace("state", b"x", true).unwrap();
+        let owner = |name| top.path().join(name).metadata().unwrap().uid();
+        assert_eq!(["a", "a/b", "a/b/log", "a/b/state"].map(owner), [owner("."); 4]);
+    }
+
+    #[test]
+    fn a_folder_that_cannot_be_synced_is_no_error() {
+        assert!(File::open("/proc").unwrap().sync_all().is_err());
+        sync_dir(Path::new("/proc")).unwrap();
+    }
+}

@@ -73,7 +73,7 @@ pub use checkpoint::{ChannelCheckpoint, CheckpointEntry, CheckpointError, Jump, 
 pub use data_path::{DataPath, DataPathError, TopicDir};
 pub use disk::{Disk, SyncHandle};
 pub use dry_disk::{DryDisk, NothingToSync};
-pub use files::{DirDisk, DirHandle};
+pub use files::{DirDisk, DirHandle, create_dir, replace_file, sync_dir};
 pub use holes::cut_at_hole;
 pub use log::{Gap, Log, Synced, Syncing};
 pub use memory_disk::{MemoryDisk, MemoryHandle};

@@ -63,6 +63,7 @@ impl Reserve {
             let mut options = OpenOptions::new();
             let options = options.write(true).create(true).truncate(true).mode(0o600);
             let file = options.open(&self.path)?;
+            crate::files::inherit_owner(&self.path);
             match fallocate(&file, FallocateFlags::empty(), 0, 2 * self.bytes) {
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => fill(&file, 2 * self.bytes)?,
                 other => other?,

@@ -50,7 +50,7 @@ pub(super) fn topic(
                 h1 { (name) }
                 p { "No node has this topic. It comes into being with its first message or \
                      consumer." }
-                @if frame.may_change { div class="actions" { (delete(&to, name)) } }
+                @if frame.may_change { div class="actions" { (delete(&to, name, 0)) } }
             }
         }
     };
@@ -177,22 +177,33 @@ fn actions(to: &str, name: &str, sums: &TopicSums) -> Markup {
                     ),
                     yes: "Empty it",
                 }.ask())
-                (delete(to, name))
+                (delete(to, name, unfinished(sums)))
                 (channel)
             }
         }
     }
 }
 
-fn delete(to: &str, name: &str) -> Markup {
+/// Messages in a topic and its channels.
+fn unfinished(sums: &TopicSums) -> i64 {
+    sums.depth
+        + sums
+            .channels
+            .iter()
+            .map(|it| it.depth + it.in_flight_count + it.deferred_count)
+            .sum::<i64>()
+}
+
+fn delete(to: &str, name: &str, messages: i64) -> Markup {
     Question {
         to,
         fields: &[("action", "delete")],
         label: "Delete\u{2026}",
         name: "Delete the topic\u{2026}",
         consequence: &format!(
-            "Deletes {name} with its channels and all their messages, on every node. This cannot \
-             be undone."
+            "Deletes {name} with its channels and {} unfinished messages, on every node. This \
+             cannot be undone.",
+            count(messages)
         ),
         yes: "Delete it",
     }

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::StartError;
 use crate::NodeId;
@@ -117,18 +117,12 @@ impl State {
     /// Replaces a file atomically, except on a full disk.
     fn write(&self, name: &str, content: &str) -> io::Result<()> {
         let Some(dir) = &self.dir else { return Ok(()) };
-        fs::create_dir_all(dir)?;
-        let temporary = dir.join(format!("{name}.tmp"));
-        let replaced = write_new(&temporary, content).and_then(|()| {
-            fs::rename(&temporary, dir.join(name))?;
-            sync_dir(dir)
-        });
-        match replaced {
+        match grapevine_storage::replace_file(dir, name, content.as_bytes(), true) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                drop(fs::remove_file(&temporary));
                 // Overwriting in place needs no space. A node must start on a full disk, so that
                 // consumers can take its messages.
-                let mut file = File::options().write(true).open(dir.join(name))?;
+                let mut file =
+                    File::options().write(true).open(dir.join(name)).map_err(|_| error)?;
                 file.write_all(content.as_bytes())?;
                 file.set_len(content.len() as u64)?;
                 file.sync_all()
@@ -141,14 +135,4 @@ impl State {
 /// The beginning of a file's content, for the log.
 fn excerpt(text: &str) -> String {
     text.trim().chars().take(EXCERPT_CHARS_MAX).collect()
-}
-
-fn write_new(path: &Path, content: &str) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    file.write_all(content.as_bytes())?;
-    file.sync_all()
-}
-
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }

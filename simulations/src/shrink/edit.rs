@@ -97,10 +97,13 @@ fn renumbered(plan: &Plan, place: Place<'_>, count: usize) -> Plan {
         *nodes = moved(nodes, place);
     }
     next.regions.retain(|(_, nodes)| !nodes.is_empty());
-    for rule in &mut next.link_rules {
-        (rule.from, rule.to) = (moved(&rule.from, place), moved(&rule.to, place));
-    }
-    next.link_rules.retain(|rule| !rule.from.is_empty() && !rule.to.is_empty());
+    next.link_rules.retain_mut(|rule| {
+        [&mut rule.from, &mut rule.to].into_iter().all(|side| {
+            let means_all = side.is_empty();
+            *side = moved(side, place);
+            means_all || !side.is_empty()
+        })
+    });
     next.core = plan.core.as_ref().map(|core| moved(core, place));
     if next.core.as_ref().is_some_and(Vec::is_empty) {
         next.core = None;

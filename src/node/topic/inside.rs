@@ -6,8 +6,8 @@ use std::sync::Arc;
 use grapevine_broker::{
     BoundFigures, Moved, Now, Part, PeekLimits, Policies, Seek, Seen, Target, keep_bounds,
 };
-use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::SeekDocument;
+use grapevine_protocol::{ChannelName, Moment};
 use tracing::info;
 
 use super::Topic;
@@ -107,9 +107,19 @@ impl Topic {
         Ok(Some(all))
     }
 
-    /// Messages of a channel that wait, are in flight or deferred. `None`: there is no such channel.
+    /// Messages of a channel that wait, are in flight or deferred. `None`: there is no such
+    /// channel.
     pub(crate) fn unfinished(self: &Arc<Self>, channel: &ChannelName) -> Option<u64> {
         self.stats(&|name| name == channel).channels.first().map(|it| it.unfinished())
+    }
+
+    /// Whether consumers have messages, or can get some before `end`.
+    pub(crate) fn has_work_until(&self, end: Moment) -> bool {
+        let mut has_work = self.core.lock().has_work_until(end);
+        self.for_each_chapter(|it| {
+            has_work |= !it.is_ceased() && it.core.lock().has_work_until(end)
+        });
+        has_work
     }
 
     /// Moves a channel, or only counts what that would do. `drops`: see [`Seek::new`].

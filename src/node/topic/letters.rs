@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use grapevine_broker::{DeadLetter, Letter, Wakes};
 use grapevine_protocol::documents::LetterView;
-use grapevine_storage::{Batch, Cursor};
+use grapevine_storage::{Batch, Cursor, Disk};
 
 use super::{Source, StoreError, Stored, Topic};
 
@@ -15,7 +15,7 @@ use super::{Source, StoreError, Stored, Topic};
 const NOTES_FILE: &str = "letters.notes";
 
 /// Size of `NOTES_FILE` in bytes above which its older half is dropped.
-const NOTES_BYTES_MAX: usize = 4 << 20;
+const NOTES_BYTES_MAX: u64 = 4 << 20;
 
 impl Topic {
     /// Whether [`dead_letters`](Self::dead_letters) would return any. No I/O.
@@ -109,8 +109,10 @@ impl Topic {
         for (_, timestamp, body) in letters {
             // The same letter may be stored twice, so each copy gets a new id.
             let id = self.registry.ids.reserve(1, self.now().wall);
-            if !self.core.give(channel, (id, *timestamp, body), &mut wakes)? {
-                return Ok(false);
+            let given = self.core.give(channel, (id, *timestamp, body), &mut wakes);
+            if !matches!(given, Ok(true)) {
+                wakes.wake();
+                return given;
             }
         }
         // Consumers wake after the save, so that each message is stored before it is finished.
@@ -126,23 +128,23 @@ impl Topic {
     /// The disk's error.
     pub(crate) fn note_letters(&self, notes: &[LetterView]) -> io::Result<()> {
         let Some(dir) = &self.dir else { return Ok(()) };
-        let path = dir.path().join(NOTES_FILE);
-        let mut text = match std::fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            read => read?,
-        };
-        if text.len() > NOTES_BYTES_MAX {
-            let half = text.len() / 2;
-            let line = text[half..].iter().position(|&byte| byte == b'\n').unwrap_or(0);
-            text.drain(..=half + line);
-        }
+        let (disk, mut text) = (dir.disk(), Vec::new());
         for note in notes {
+            text.push(b'\n'); // first, because a crash may have cut the last line
             serde_json::to_writer(&mut text, note)?;
-            text.push(b'\n');
         }
-        let temporary = path.with_extension("tmp");
-        std::fs::write(&temporary, text)?;
-        std::fs::rename(temporary, path)
+        let noted = self.core.unless_gone(|| {
+            let len = match disk.len(NOTES_FILE) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+                len => len?,
+            };
+            if len <= NOTES_BYTES_MAX {
+                return disk.append(NOTES_FILE, len, &text);
+            }
+            let old = disk.read(NOTES_FILE)?.unwrap_or_default();
+            disk.replace(NOTES_FILE, &[&old[old.len() / 2..], &text].concat(), false)
+        });
+        noted.unwrap_or(Ok(()))
     }
 
     /// The notes about letters, by the ids of the letters. Damaged lines are left out.
@@ -152,10 +154,7 @@ impl Topic {
     /// The disk's error.
     pub(crate) fn letter_notes(&self) -> io::Result<BTreeMap<String, LetterView>> {
         let Some(dir) = &self.dir else { return Ok(BTreeMap::new()) };
-        let text = match std::fs::read(dir.path().join(NOTES_FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
-            read => read?,
-        };
+        let text = dir.disk().read(NOTES_FILE)?.unwrap_or_default();
         let notes = text.split(|&byte| byte == b'\n');
         let notes = notes.filter_map(|line| serde_json::from_slice::<LetterView>(line).ok());
         Ok(notes.map(|note| (note.id.clone(), note)).collect())

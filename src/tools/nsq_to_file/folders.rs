@@ -1,6 +1,6 @@
 //! Creates folders when they are needed, and syncs them with the names in them.
 
-use std::fs::{DirBuilder, File};
+use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -44,10 +44,20 @@ pub(super) fn prepare(output: &str, work: &str) -> Result<(PathBuf, Option<PathB
     }
     let work = PathBuf::from(work);
     let work_id = usable(&work).map_err(|error| error.to_string())?;
-    if work_id.0 != output_id.0 {
-        return Err("--work-dir and --output-dir must be on the same file system".to_owned());
+    if work_id.0 != output_id.0 || are_on_two_mounts(&work, &output) {
+        return Err(
+            "--work-dir and --output-dir must be on the same file system and mount".to_owned()
+        );
     }
     Ok((output, (work_id != output_id).then_some(work)))
+}
+
+/// Linux moves no file from one mount to another, even on one disk (rename(2), `EXDEV`). It checks
+/// that before it looks for the file, so this needs none.
+fn are_on_two_mounts(one: &Path, other: &Path) -> bool {
+    let name = format!(".{:032x}", rand::random::<u128>());
+    std::fs::rename(one.join(&name), other.join(&name))
+        .is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices)
 }
 
 /// Creates a folder and checks that it can take files. Returns its device and inode.
@@ -85,17 +95,9 @@ pub(super) fn create(folder: &Path) -> Result<(), FileError> {
 
 /// Syncs the names in a folder to the device.
 pub(super) fn sync(folder: &Path) -> Result<(), FileError> {
-    match File::open(folder).and_then(|open| open.sync_all()) {
-        // A folder without read permission cannot be synced, nor can any on some network file
-        // systems. Files can still be written to both.
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput
-            ) =>
-        {
-            Ok(())
-        }
+    match grapevine_storage::sync_dir(folder) {
+        // A folder without read permission cannot be synced, but it takes files.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         synced => synced.at("sync the folder", folder),
     }
 }
