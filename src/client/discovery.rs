@@ -6,7 +6,7 @@ use std::time::Instant;
 use grapevine_protocol::TopicName;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
-use tracing::{debug, error, info};
+use tracing::{debug, error, info, warn};
 
 use crate::core::polls::{Polls, Question};
 use crate::{Lookup, Options};
@@ -33,6 +33,7 @@ pub(crate) async fn watch_lookup(
     let mut polls = Polls::new(&options);
     let mut question = Question { after: std::time::Duration::ZERO, index: None };
     info!("querying nsqlookupd {}", lookup.url(&topic));
+    let mut had_nodes = true;
     loop {
         tokio::select! {
             () = sleep(question.after) => {}
@@ -46,6 +47,9 @@ pub(crate) async fn watch_lookup(
         question = match answer {
             Ok(answer) => {
                 debug!("nsqlookupd {}: {:?}", lookup.url(&topic), answer.nodes);
+                if std::mem::replace(&mut had_nodes, !answer.nodes.is_empty()) && !had_nodes {
+                    warn!("no node has topic {topic} ({}); waiting for one", lookup.url(&topic));
+                }
                 if found.send(Found { lookup: index, nodes: answer.nodes }).await.is_err() {
                     return;
                 }

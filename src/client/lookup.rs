@@ -33,6 +33,8 @@ pub struct Lookup {
     /// For questions that wait for a change.
     patient: HttpClient,
     authorization: Option<String>,
+    /// For the certificates, if the lookup redirects to `https://`.
+    options: Arc<Options>,
 }
 
 /// The nodes of a topic.
@@ -84,6 +86,7 @@ impl Lookup {
             path: if path.len() > 1 { path.to_owned() } else { "/lookup".to_owned() },
             query: if query.is_empty() { String::new() } else { format!("{query}&") },
             http: client(options.lookupd_poll_timeout),
+            options: Arc::new(options.clone()),
             patient: client(options.lookupd_poll_timeout + options.lookupd_poll_interval),
             authorization: has_secret.then(|| authorization(options.auth_secret.as_bytes())),
         })
@@ -151,7 +154,15 @@ impl Lookup {
 
     async fn ask(&self, http: &HttpClient, url: &str) -> Result<Answer, ClientError> {
         let header = self.authorization.as_deref().map(|value| ("authorization", value));
-        http.get(url, header.as_slice()).await.map_err(|error| no_answer(url.to_owned(), error))
+        let mut answer = http.get(url, header.as_slice()).await;
+        if let Err(HttpError::NoTls) = answer {
+            answer = http
+                .clone()
+                .with_tls(Some(self.options.tls_config()?))
+                .get(url, header.as_slice())
+                .await;
+        }
+        answer.map_err(|error| no_answer(url.to_owned(), error))
     }
 }
 

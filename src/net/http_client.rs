@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_protocol::read_go_json;
-use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, HOST};
+use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, LOCATION};
 use http::uri::{PathAndQuery, Scheme, Uri};
 use http::{HeaderMap, Method, Request};
-use http_body_util::{BodyExt as _, Full, Limited};
+
 use rustls::ClientConfig;
 use serde::Deserialize;
 
 use crate::credentials::Credentials;
-use crate::http_connection::Server;
 use crate::http_pool::HttpPool;
 use crate::sockets;
+use crate::url::{REDIRECTIONS_MAX, resolve};
 
 /// The `Accept` header of NSQ's programs: version 1 of answers, without an envelope.
 ///
@@ -107,6 +107,7 @@ pub struct HttpClient {
     /// Connections kept for later requests.
     pool: Option<Arc<HttpPool>>,
     credentials: Option<Credentials>,
+    follows_redirections: bool,
 }
 
 /// Answer of a server with `-tls-required` to a request without TLS.
@@ -118,7 +119,13 @@ struct TlsRequired {
 impl HttpClient {
     /// `tls`: required for `https://`.
     pub fn new(limits: Limits, tls: Option<Arc<ClientConfig>>) -> Self {
-        Self { limits: limits.bounded(), tls, pool: None, credentials: None }
+        Self {
+            limits: limits.bounded(),
+            tls,
+            pool: None,
+            credentials: None,
+            follows_redirections: true,
+        }
     }
 
     /// Keeps up to `kept_max` connections for later GET requests. A request that changes something
@@ -130,6 +137,18 @@ impl HttpClient {
         }
         let pool = HttpPool::new(self.limits, self.tls.clone(), kept_max);
         Self { pool: Some(Arc::new(pool)), ..self }
+    }
+
+    /// Makes `https://` possible, for a client that keeps no connections.
+    #[must_use]
+    pub fn with_tls(self, tls: Option<Arc<ClientConfig>>) -> Self {
+        Self { tls, ..self }
+    }
+
+    /// Takes a redirection for the answer, for requests with a secret in their body.
+    #[must_use]
+    pub fn without_redirections(self) -> Self {
+        Self { follows_redirections: false, ..self }
     }
 
     /// Adds a secret for servers that ask for one.
@@ -170,11 +189,31 @@ impl HttpClient {
     ) -> Result<Answer, HttpError> {
         let uri: Uri = url.parse().map_err(|_| HttpError::Url(url.to_owned()))?;
         let ask = async {
-            let answer = self.ask_server(&method, &uri, &uri, headers, body.clone()).await?;
-            match https_of(&uri, &answer) {
-                Some(secure) => self.ask_server(&method, &secure, &uri, headers, body).await,
-                None => Ok(answer),
+            let mut answer = self.ask_server(&method, &uri, &uri, headers, body.clone()).await?;
+            let mut at = uri.clone();
+            for _ in 0..REDIRECTIONS_MAX {
+                let moved =
+                    || moved_to(&method, &at, &answer).filter(|_| self.follows_redirections);
+                let Some(next) = https_of(&at, &answer).or_else(moved) else { break };
+                // Secrets go to no other host, and never from TLS into the clear.
+                let is_safe = next.host() == uri.host()
+                    && (next.scheme() == uri.scheme() || next.scheme() == Some(&Scheme::HTTPS));
+                answer = match is_safe {
+                    true => {
+                        self.ask_server(
+                            &method,
+                            &with_user_of(&uri, &next),
+                            &uri,
+                            headers,
+                            body.clone(),
+                        )
+                        .await?
+                    }
+                    false => self.ask_once(&method, &next, &[], body.clone()).await?,
+                };
+                at = next;
             }
+            Ok(answer)
         };
         let timeout = self.limits.request_timeout;
         tokio::time::timeout(timeout, ask).await.map_err(|_| HttpError::Timeout(timeout))?
@@ -215,17 +254,12 @@ impl HttpClient {
         body: Bytes,
     ) -> Result<Answer, HttpError> {
         let bad_url = || HttpError::Url(uri.to_string());
-        let server = Server::of(uri)?;
-        let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-        let authority = uri.authority().ok_or_else(bad_url)?.as_str();
-        let authority = authority.rsplit_once('@').map_or(authority, |(_, authority)| authority);
-        let pool = self.pool.as_ref().filter(|_| method == Method::GET);
-        let mut request = Request::builder().method(method).header(HOST, authority);
-        request = request.header(ACCEPT, ACCEPTED);
-        request = match pool {
-            Some(_) => request.uri(uri.clone()),
-            None => request.uri(path).header(CONNECTION, "close"),
-        };
+        let pool = self.pool.as_deref().filter(|_| method == Method::GET);
+        let mut request =
+            Request::builder().method(method).uri(uri.clone()).header(ACCEPT, ACCEPTED);
+        if pool.is_none() {
+            request = request.header(CONNECTION, "close");
+        }
         if method == Method::POST {
             request = request.header(CONTENT_TYPE, "application/json");
         }
@@ -233,16 +267,8 @@ impl HttpClient {
             request = request.header(*name, *value);
         }
         let request = request.body(body).map_err(|_| bad_url())?;
-        if let Some(pool) = pool {
-            let (head, body) = pool.fetch(request).await?.into_parts();
-            return Ok(Answer { status: head.status.as_u16(), headers: head.headers, body });
-        }
-        let request = request.map(Full::new);
-        let mut connection = server.connect(&self.limits, self.tls.as_ref()).await?;
-        let response = connection.requests.send_request(request).await?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, self.limits.body_bytes_max);
-        let body = body.collect().await.map_err(HttpError::Body)?.to_bytes();
+        let single = HttpPool::new(self.limits, self.tls.clone(), 0);
+        let (head, body) = pool.unwrap_or(&single).fetch(request).await?.into_parts();
         Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
     }
 }
@@ -258,6 +284,23 @@ fn https_of(uri: &Uri, answer: &Answer) -> Option<Uri> {
     let authority = format!("{}:{https_port}", uri.host()?);
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
     Uri::builder().scheme(Scheme::HTTPS).authority(authority).path_and_query(path).build().ok()
+}
+
+/// The URL that a redirection names. A POST follows only where it stays a POST.
+fn moved_to(method: &Method, uri: &Uri, answer: &Answer) -> Option<Uri> {
+    let is_moved = matches!(answer.status, 301 | 307 | 308)
+        || matches!(answer.status, 302 | 303) && method == Method::GET;
+    resolve(uri, answer.headers.get(LOCATION).filter(|_| is_moved)?.to_str().ok()?)
+}
+
+/// `next` with the `user:password@` of `first`, unless it has one.
+fn with_user_of(first: &Uri, next: &Uri) -> Uri {
+    let with_user = || {
+        let (user, _) = first.authority()?.as_str().rsplit_once('@')?;
+        let host = next.authority().filter(|host| !host.as_str().contains('@'))?;
+        format!("{}://{user}@{host}{}", next.scheme()?, next.path_and_query()?).parse().ok()
+    };
+    with_user().unwrap_or_else(|| next.clone())
 }
 
 #[cfg(test)]
@@ -406,5 +449,39 @@ mod tests {
         assert_eq!(https_of(&uri, &answer(400, told)), None);
         assert_eq!(https_of(&uri, &answer(403, "{}")), None);
         assert_eq!(https_of(&again, &answer(403, told)), None, "once only");
+    }
+
+    #[tokio::test]
+    async fn redirections_and_odd_headers_are_taken_and_a_password_stays_with_its_host() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let heads = [
+            format!("301 Moved\r\nLocation: http://127.0.0.1:{port}/b"),
+            format!("302 Found\r\nLocation: http://localhost:{port}/c"),
+            format!("200 OK\r\nA : b\r\nC: d,\r\n e{}", "\r\nSet-Cookie: a=b".repeat(120)),
+        ];
+        let serve = async {
+            let mut had_password = Vec::new();
+            for head in heads {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut request = Vec::new();
+                while !request.ends_with(b"\r\n\r\n") {
+                    request.push(stream.read_u8().await.unwrap());
+                }
+                had_password.push(String::from_utf8(request).unwrap().contains("Basic YTpi"));
+                let answer = format!("HTTP/1.1 {head}\r\nContent-Length: 0\r\n\r\n");
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            }
+            had_password
+        };
+        let limits =
+            Limits { connect_timeout: NO_TIMEOUT, request_timeout: NO_TIMEOUT, body_bytes_max: 10 };
+        let url = format!("http://a:b@127.0.0.1:{port}/a");
+        let ask = async {
+            assert_eq!(HttpClient::new(limits, None).get(&url, &[]).await.unwrap().status, 200);
+        };
+        assert_eq!(tokio::join!(serve, ask).0, [true, true, false]);
     }
 }

@@ -17,6 +17,9 @@ use crate::http_client::{HttpError, Limits};
 use crate::sockets;
 use crate::task::Tasks;
 
+/// Most header lines of an answer.
+const HEADERS_MAX: usize = 2_000;
+
 /// The server of a connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Server {
@@ -84,6 +87,12 @@ impl HttpConnection {
         let mut builder = Builder::new();
         // Writes `Content-Type` as Go does. Some servers accept no other form.
         builder.title_case_headers(true);
+        // Go's client takes such answers, so servers in the field send them.
+        builder
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .ignore_invalid_headers_in_responses(true)
+            .max_headers(HEADERS_MAX);
         let (requests, connection) = builder.handshake(TokioIo::new(stream)).await?;
         let mut driver = Tasks::default();
         driver.spawn(connection);

@@ -51,8 +51,8 @@ impl HttpPool {
     /// Sends `request`, whose URI is a whole URL. Returns the answer without its body.
     ///
     /// Credentials in the URL become basic authentication, unless there is such a header. If a kept
-    /// connection turns out to be closed, the request is sent again over a new one. A server that
-    /// closed it without an answer gets the request twice.
+    /// connection turns out to be closed, the request is sent again over a new one. A POST is
+    /// sent again only if nothing of it was written (RFC 9110, 9.2.2).
     ///
     /// # Errors
     ///
@@ -104,9 +104,12 @@ impl HttpPool {
     ) -> Result<(HttpConnection, Response<Incoming>), HttpError> {
         if let Some(mut connection) = self.take(server)
             && connection.requests.ready().await.is_ok()
-            && let Ok(answer) = connection.requests.send_request(request.clone()).await
         {
-            return Ok((connection, answer));
+            match connection.requests.try_send_request(request.clone()).await {
+                Ok(answer) => return Ok((connection, answer)),
+                Err(failed) if failed.message().is_some() || request.method().is_idempotent() => {}
+                Err(failed) => return Err(failed.into_error().into()),
+            }
         }
         let mut connection = server.connect(&self.limits, self.tls.as_ref()).await?;
         let answer = connection.requests.send_request(request).await?;
@@ -181,7 +184,10 @@ fn readied(request: Request<Bytes>) -> Result<(Server, Request<Full<Bytes>>), Ht
         None => (None, authority),
     };
     if !head.headers.contains_key(HOST) {
+        // It comes first (RFC 9110, 7.2).
+        let others = std::mem::take(&mut head.headers);
         head.headers.insert(HOST, HeaderValue::from_str(host).map_err(|_| bad_url())?);
+        head.headers.extend(others);
     }
     if let Some(credentials) = credentials
         && !head.headers.contains_key(AUTHORIZATION)

@@ -21,6 +21,7 @@ pub mod sockets;
 pub mod task;
 pub mod tls;
 mod trust;
+pub mod url;
 
 pub use certificate::common_name;
 pub use codec::{Codec, Packed, Stream};

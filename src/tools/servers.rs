@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_net::task::Tasks;
+use grapevine_net::url::without_passwords;
 use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, tls};
 use grapevine_protocol::documents::{DROPPED_HEADER, SeekDocument};
 use grapevine_protocol::read_go_json;
@@ -31,7 +32,7 @@ const GOSSIP_AGE: &str = "x-nsq-gossip-age";
 
 /// A request that failed or was refused.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("{address}: {reason}")]
+#[error("{}: {reason}", without_passwords(address))]
 pub(super) struct Unanswered {
     pub(super) address: String,
     pub(super) reason: String,

@@ -53,7 +53,7 @@ enum PeerError {
     Io(#[from] io::Error),
     #[error("it closed the connection")]
     Closed,
-    #[error("not an answer of nsqlookupd: {0}")]
+    #[error("not an answer of nsqlookupd: {0}; want its TCP port, usually 4160")]
     Answer(#[from] FrameError),
     #[error("it answered IDENTIFY with \"{0}\"")]
     Identify(String),
@@ -108,7 +108,9 @@ impl Peer {
         // Subscribed before the list is read, so that no later change is missed.
         let mut changed = self.lookupds.changes();
         let registered = self.register().await;
-        if registered.is_err() {
+        if let Err(PeerError::Answer(_) | PeerError::Identify(_)) = &registered {
+            self.lookupds.standings.found_other(&self.address);
+        } else if registered.is_err() {
             // Also ends requests for channels, which would delay every new topic.
             self.lookupds.standings.lost(&self.address);
         }

@@ -18,6 +18,8 @@ enum Standing {
     Untried,
     /// The last attempt failed.
     Lost,
+    /// Another kind of server listens there, so waiting is of no use.
+    Other,
     /// The nsqlookupd answered; with its HTTP address, if it sent one.
     Found(Option<String>),
 }
@@ -61,6 +63,11 @@ impl Standings {
         self.set(address, Standing::Lost);
     }
 
+    /// Records that the server at this address is no nsqlookupd.
+    pub(super) fn found_other(&self, address: &str) {
+        self.set(address, Standing::Other);
+    }
+
     fn set(&self, address: &str, standing: Standing) {
         self.all.send_modify(|all| {
             if let Some(known) = all.get_mut(address) {
@@ -74,7 +81,7 @@ impl Standings {
         let all = self.all.borrow();
         let found = all.values().filter_map(|standing| match standing {
             Standing::Found(http_address) => http_address.clone(),
-            Standing::Untried | Standing::Lost => None,
+            Standing::Untried | Standing::Lost | Standing::Other => None,
         });
         found.collect()
     }
@@ -95,7 +102,8 @@ impl Standings {
 
 fn is_answered(all: &BTreeMap<String, Standing>) -> bool {
     let is_found = |standing: &Standing| matches!(standing, Standing::Found(_));
-    all.is_empty() || all.values().any(is_found) && !all.values().any(|it| *it == Standing::Untried)
+    all.values().all(|it| *it == Standing::Other)
+        || all.values().any(is_found) && !all.values().any(|it| *it == Standing::Untried)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgAction, Parser};
+use grapevine_net::url::REDIRECTIONS_MAX;
 use grapevine_net::{HttpPool, Limits, tls};
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use http::header::{CONTENT_TYPE, USER_AGENT};
@@ -20,8 +21,7 @@ use request::{Endpoint, redirected, without_password};
 
 const NAME: &str = "nsq_to_http";
 const CONTENT_TYPE_DEFAULT: &str = "application/octet-stream";
-/// Maximum number of redirects in a row, as in Go's client.
-const REDIRECTIONS_MAX: usize = 10;
+
 /// How much of an answer is read to keep its connection.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of requests at the same time. Each has a connection.

@@ -1,8 +1,9 @@
 //! Makes HTTP requests from messages, and follows redirects.
 
 use bytes::Bytes;
+use grapevine_net::url::resolve;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, LOCATION};
-use http::uri::{PathAndQuery, Scheme, Uri};
+use http::uri::{Scheme, Uri};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 
@@ -170,22 +171,6 @@ pub(super) fn redirected(
     }
     *next.uri_mut() = uri;
     Some(next)
-}
-
-/// Resolves `location` on the page `base`.
-fn resolve(base: &Uri, location: &str) -> Option<Uri> {
-    let path = base.path();
-    let folder = &path[..=path.rfind('/').unwrap_or(0)];
-    let wanted = match location.as_bytes() {
-        [b'/', b'/', ..] => return url(&format!("{}:{location}", base.scheme_str()?)).ok(),
-        [b'/', ..] => location.to_owned(),
-        [b'?', ..] => format!("{path}{location}"),
-        _ if location.contains("://") => return url(location).ok(),
-        _ => format!("{folder}{location}"),
-    };
-    let mut parts = base.clone().into_parts();
-    parts.path_and_query = Some(PathAndQuery::try_from(wanted).ok()?);
-    Uri::from_parts(parts).ok()
 }
 
 /// # Errors
