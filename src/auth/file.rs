@@ -129,6 +129,11 @@ impl AuthClients {
         self.everyone
     }
 
+    /// The digests of all secrets that begin with this byte.
+    pub(crate) fn digests(&self, first: u8) -> Vec<Digest> {
+        self.by_secret.keys().filter(|digest| digest.0[0] == first).copied().collect()
+    }
+
     /// Number of clients.
     pub(crate) fn len(&self) -> usize {
         self.by_secret.len()
@@ -143,6 +148,10 @@ impl Client {
 }
 
 impl Digest {
+    pub(crate) const fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// Hashes a secret.
     pub(crate) fn of(secret: &[u8]) -> Self {
         let mut bytes = [0; SHA256_OUTPUT_LEN];

@@ -1,14 +1,13 @@
 //! Decides which HTTP requests are allowed: `-http-auth`.
 //!
 //! Programs send a secret of the auth file with each request. Browsers send the secret once, to the
-//! login page, and then a session id. Each route declares what it needs.
+//! login page, and then a cookie. Each route declares what it needs.
 
 mod attempts;
 mod cookie;
 mod refusal;
 mod sessions;
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,9 +18,9 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 use parking_lot::Mutex;
 
-use self::attempts::Attempts;
+use self::attempts::{Attempts, Source};
 use self::refusal::{Refusal, Sender};
-use self::sessions::Sessions;
+use self::sessions::{Logouts, Session};
 use crate::auth::{Client, Secret};
 use crate::node::AuthFile;
 
@@ -31,7 +30,7 @@ pub(crate) struct HttpAuth {
     file: Arc<AuthFile>,
     /// Path of the pages, such as `/admin`; `None` if there are no pages.
     pages: Option<String>,
-    sessions: Mutex<Sessions>,
+    logouts: Mutex<Logouts>,
     attempts: Mutex<Attempts>,
 }
 
@@ -65,7 +64,7 @@ impl HttpAuth {
         Arc::new(Self {
             file,
             pages: pages.map(str::to_owned),
-            sessions: Mutex::default(),
+            logouts: Mutex::default(),
             attempts: Mutex::default(),
         })
     }
@@ -87,7 +86,7 @@ impl HttpAuth {
         headers: &HeaderMap,
         is_tls: bool,
     ) -> Result<String, LoginError> {
-        let (from, now) = (address(remote), Instant::now());
+        let (from, now) = (Source::of(&remote.0, headers), Instant::now());
         let wait = self.attempts.lock().wait(from, now);
         if !wait.is_zero() {
             return Err(LoginError::Wait(wait));
@@ -97,16 +96,15 @@ impl HttpAuth {
             tracing::info!(from = &*remote.0, "login refused: unknown secret");
             return Err(LoginError::Unknown);
         };
-        let id = data_encoding::HEXLOWER.encode(&rand::random::<[u8; 32]>());
-        self.sessions.lock().begin(&id, secret.clone(), now);
+        let id = Session::begin(secret.clone(), unix_seconds()).cookie();
         tracing::info!(user = &*client.name, from = &*remote.0, "logged in");
         Ok(cookie::set(headers, &id, self.pages.as_deref(), is_tls))
     }
 
     /// Ends the session of a request. Returns the value of the `Set-Cookie` header.
     pub(crate) fn log_out(&self, headers: &HeaderMap) -> String {
-        if let Some(id) = cookie::read(headers) {
-            self.sessions.lock().end(&id);
+        if let Some(session) = self.session(headers) {
+            self.logouts.lock().add(&session);
         }
         cookie::clear(headers, self.pages.as_deref())
     }
@@ -119,16 +117,18 @@ impl HttpAuth {
         };
         // A browser may also send a password meant for a proxy. The session counts then.
         sent.and_then(find).or_else(|| {
-            let id = cookie::read(headers)?;
-            find((self.sessions.lock().secret(&id, Instant::now())?, true))
+            let session = self.session(headers)?;
+            find((self.logouts.lock().admit(session, unix_seconds())?, true))
         })
+    }
+
+    fn session(&self, headers: &HeaderMap) -> Option<Session> {
+        Session::open(&cookie::read(headers)?, |first| self.file.digests(first))
     }
 }
 
-/// The address that attempts are counted for. All unix sockets share one.
-fn address(remote: &Remote) -> IpAddr {
-    let address: Option<SocketAddr> = remote.0.parse().ok();
-    address.map_or(std::net::Ipv4Addr::UNSPECIFIED.into(), |address| address.ip())
+fn unix_seconds() -> i64 {
+    crate::node::wall_ns() / 1_000_000_000
 }
 
 /// The guard of one listener's routes.

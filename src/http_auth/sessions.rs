@@ -1,61 +1,107 @@
 //! Login sessions of browsers.
+//!
+//! The cookie holds the whole session, so every node with the same client in its auth file knows
+//! it. It has the end of the session and the client's secret, which pages need to ask other nodes.
+//! Both are sealed with a key made of the secret's digest and a random salt.
 
-use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use data_encoding::HEXLOWER;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hkdf::{HKDF_SHA256, Salt};
 
 use crate::auth::{Digest, Secret};
-
-/// Maximum number of sessions. Above it, the oldest ends.
-const SESSIONS_MAX: usize = 10_000;
-
-/// Maximum per client. Above it, the client's oldest ends, so that no client ends those of others.
-const SESSIONS_OF_CLIENT_MAX: usize = 100;
 
 /// Time from the login to the end of a session.
 pub(super) const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 
-/// Sessions by the digests of their ids. They end with the process.
-#[derive(Debug, Default)]
-pub(super) struct Sessions {
-    by_id: HashMap<Digest, Session>,
-}
+/// Most logouts that are remembered of one client. Beyond it, its older sessions end too.
+const LOGOUTS_OF_CLIENT_MAX: usize = 100;
 
+/// Each key seals one cookie, so one nonce does for all.
+const NONCE: [u8; NONCE_LEN] = [0; NONCE_LEN];
+
+/// The end of a session in Unix seconds, and its salt.
+type Id = (i64, [u8; 16]);
+
+/// A session of one client.
 #[derive(Debug)]
-struct Session {
+pub(super) struct Session {
+    id: Id,
     secret: Secret,
-    since: Instant,
 }
 
-impl Sessions {
-    /// Begins a session of the client with this secret.
-    pub(super) fn begin(&mut self, id: &str, secret: Secret, now: Instant) {
-        self.by_id.retain(|_, session| now - session.since < SESSION_LIFETIME);
-        let own = self.by_id.values().filter(|session| session.secret == secret).count();
-        if own >= SESSIONS_OF_CLIENT_MAX {
-            self.end_oldest(|session| session.secret == secret);
-        } else if self.by_id.len() >= SESSIONS_MAX {
-            self.end_oldest(|_| true);
+impl Session {
+    /// Begins a session at `now`, in Unix seconds.
+    pub(super) fn begin(secret: Secret, now: i64) -> Self {
+        Self {
+            id: (now.saturating_add_unsigned(SESSION_LIFETIME.as_secs()), rand::random()),
+            secret,
         }
-        self.by_id.insert(Digest::of(id.as_bytes()), Session { secret, since: now });
     }
 
-    /// The secret that this session was opened with; `None` if the session has ended.
-    pub(super) fn secret(&self, id: &str, now: Instant) -> Option<Secret> {
-        let session = self.by_id.get(&Digest::of(id.as_bytes()))?;
-        (now - session.since < SESSION_LIFETIME).then(|| session.secret.clone())
+    /// The value of the cookie. Its first byte is that of the digest, and narrows the search.
+    pub(super) fn cookie(&self) -> String {
+        let ((end, salt), digest) = (self.id, self.client());
+        let mut sealed = [&end.to_be_bytes(), self.secret.as_bytes()].concat();
+        key(&digest, &salt)
+            .seal_in_place_append_tag(
+                Nonce::assume_unique_for_key(NONCE),
+                Aad::empty(),
+                &mut sealed,
+            )
+            .expect("a secret is far below 256 GiB");
+        HEXLOWER.encode(&[&digest.as_bytes()[..1], &salt, &sealed].concat())
     }
 
-    /// Ends a session, if there is one.
-    pub(super) fn end(&mut self, id: &str) {
-        self.by_id.remove(&Digest::of(id.as_bytes()));
+    /// Reads a cookie. `digests` gives those of all clients that begin with a byte.
+    pub(super) fn open(cookie: &str, digests: impl FnOnce(u8) -> Vec<Digest>) -> Option<Self> {
+        let bytes = HEXLOWER.decode(cookie.as_bytes()).ok()?;
+        let (first, rest) = bytes.split_first()?;
+        let (salt, sealed) = rest.split_first_chunk()?;
+        digests(*first).iter().find_map(|digest| {
+            let (nonce, mut sealed) = (Nonce::assume_unique_for_key(NONCE), sealed.to_vec());
+            let plain = key(digest, salt).open_in_place(nonce, Aad::empty(), &mut sealed).ok()?;
+            let (end, secret) = plain.split_first_chunk()?;
+            let session =
+                Self { id: (i64::from_be_bytes(*end), *salt), secret: Secret::new(secret) };
+            (session.client() == *digest).then_some(session)
+        })
     }
 
-    fn end_oldest(&mut self, is_meant: impl Fn(&Session) -> bool) {
-        let meant = self.by_id.iter().filter(|(_, session)| is_meant(session));
-        let oldest = meant.min_by_key(|(_, session)| session.since).map(|(id, _)| *id);
-        if let Some(oldest) = oldest {
-            self.by_id.remove(&oldest);
+    fn client(&self) -> Digest {
+        Digest::of(self.secret.as_bytes())
+    }
+}
+
+fn key(digest: &Digest, salt: &[u8]) -> LessSafeKey {
+    let material = Salt::new(HKDF_SHA256, salt).extract(digest.as_bytes());
+    let key = material.expand(&[b"grapevine session"], &CHACHA20_POLY1305);
+    LessSafeKey::new(UnboundKey::from(key.expect("one key is a valid length")))
+}
+
+/// Sessions that were ended at this process, by client.
+#[derive(Debug, Default)]
+pub(super) struct Logouts(HashMap<Digest, BTreeSet<Id>>);
+
+impl Logouts {
+    /// Ends a session.
+    pub(super) fn add(&mut self, session: &Session) {
+        let ended = self.0.entry(session.client()).or_default();
+        ended.insert(session.id);
+        if ended.len() > LOGOUTS_OF_CLIENT_MAX {
+            ended.pop_first();
         }
+    }
+
+    /// The secret of a session that has not ended.
+    pub(super) fn admit(&self, session: Session, now: i64) -> Option<Secret> {
+        let has_ended = self.0.get(&session.client()).is_some_and(|ended| {
+            ended.contains(&session.id)
+                || ended.len() == LOGOUTS_OF_CLIENT_MAX && Some(&session.id) < ended.first()
+        });
+        (!has_ended && now < session.id.0).then_some(session.secret)
     }
 }
 
@@ -63,30 +109,41 @@ impl Sessions {
 mod tests {
     use super::*;
 
+    fn open(cookie: &str) -> Option<Session> {
+        Session::open(cookie, |_| vec![Digest::of(b"ann"), Digest::of(b"bob")])
+    }
+
+    fn log_in(secret: &[u8]) -> String {
+        Session::begin(Secret::new(secret), 0).cookie()
+    }
+
+    #[test]
+    fn a_cookie_opens_wherever_its_client_is_known_unless_it_was_changed() {
+        let cookie = log_in(b"bob");
+        assert_eq!(open(&cookie).unwrap().secret, Secret::new(b"bob"));
+        assert!(open(&log_in(b"eve")).is_none() && open("").is_none());
+        for at in 2..cookie.len() {
+            let other = if &cookie[at..=at] == "0" { "1" } else { "0" };
+            assert!(open(&[&cookie[..at], other, &cookie[at + 1..]].concat()).is_none());
+        }
+    }
+
     #[test]
     fn a_session_ends_at_its_time_and_when_its_owner_says_so() {
-        let (mut sessions, start) = (Sessions::default(), Instant::now());
-        let secret = Secret::new(b"s");
-        for id in ["a", "b"] {
-            sessions.begin(id, secret.clone(), start);
-        }
-        sessions.end("b");
-        assert_eq!(sessions.secret("a", start + SESSION_LIFETIME / 2), Some(secret));
-        assert_eq!(sessions.secret("b", start), None);
-        assert_eq!(sessions.secret("a", start + SESSION_LIFETIME), None);
-        assert_eq!(sessions.secret("", start), None);
+        let (mut logouts, cookie) = (Logouts::default(), log_in(b"ann"));
+        let session = || open(&cookie).unwrap();
+        assert!(logouts.admit(session(), 43_199).is_some());
+        assert!(logouts.admit(session(), 43_200).is_none());
+        logouts.add(&session());
+        assert!(logouts.admit(session(), 0).is_none());
     }
 
     #[test]
     fn many_logins_of_one_client_end_none_of_another() {
-        let (mut sessions, start) = (Sessions::default(), Instant::now());
-        sessions.begin("other", Secret::new(b"other"), start);
-        for number in 0..=SESSIONS_OF_CLIENT_MAX {
-            let later = start + Duration::from_secs(1 + number as u64);
-            sessions.begin(&number.to_string(), Secret::new(b"s"), later);
-        }
-        let end = start + Duration::from_secs(1_000);
-        assert!(sessions.secret("other", end).is_some() && sessions.secret("1", end).is_some());
-        assert!(sessions.secret("0", end).is_none(), "its own oldest one has ended");
+        let (mut logouts, of_bob) = (Logouts::default(), log_in(b"bob"));
+        let of_ann = Vec::from_iter((0..2 * LOGOUTS_OF_CLIENT_MAX).map(|_| log_in(b"ann")));
+        of_ann.iter().for_each(|cookie| logouts.add(&open(cookie).unwrap()));
+        assert!(of_ann.iter().all(|cookie| logouts.admit(open(cookie).unwrap(), 0).is_none()));
+        assert!(logouts.admit(open(&of_bob).unwrap(), 0).is_some());
     }
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 use tracing::{error, info};
 
-use crate::auth::{AUTH_FILE_BYTES_MAX, AuthClients, Client, Roles};
+use crate::auth::{AUTH_FILE_BYTES_MAX, AuthClients, Client, Digest, Roles};
 use crate::config::read_text;
 
 /// Time between two checks of the file. A change takes effect within about a second.
@@ -61,6 +61,11 @@ impl AuthFile {
     /// The client with this secret.
     pub(crate) fn find(&self, secret: &[u8]) -> Option<Client> {
         self.clients.load().find(secret).cloned()
+    }
+
+    /// See [`AuthClients::digests`].
+    pub(crate) fn digests(&self, first: u8) -> Vec<Digest> {
+        self.clients.load().digests(first)
     }
 
     /// Roles of a request without a secret.
