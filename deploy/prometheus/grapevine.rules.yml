@@ -39,7 +39,7 @@ groups:
           summary: "Members down: {{ $value }}"
           description: >-
             They did not say goodbye. Their messages wait on their disks until they start again;
-            /members of any node names them.
+            /members of any node names them, and POST /members/forget ends this for one that stays away.
 
       - alert: GrapevineMemberFlaps
         expr: |
@@ -73,6 +73,33 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot store messages"
           description: /ping of the node says why, and grapevine_storage_troubles for how many topics.
+
+      - alert: GrapevineSeedsFail
+        expr: grapevine_gossip_troubles > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not reach a part of its cluster"
+          description: /health/troubles of the node names the seeds, and what they do.
+
+      - alert: GrapevineCopiesMissing
+        expr: grapevine_replica_copies_missing > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has messages with fewer copies than asked for"
+          description: Too few nodes are in reach, or their disks are full. /replicas of the node has the details.
+
+      - alert: GrapevineNotReady
+        expr: grapevine_ready == 0 and grapevine_draining == 0 and grapevine_storage_ok == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} is not ready for publishers"
+          description: /health/ready of the node says why.
 
       - alert: GrapevineDepthGrows
         expr: |

@@ -106,3 +106,38 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="GrapevineDepthGrows", channel="slow"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - series: grapevine_gossip_troubles{instance="a"}
+        values: 1x20
+      - series: grapevine_replica_copies_missing{instance="a"}
+        values: 4x20
+      - series: grapevine_ready{instance="a"}
+        values: 0x20
+      - series: grapevine_draining{instance="a"}
+        values: 0x20
+      - series: grapevine_storage_ok{instance="a"}
+        values: 1x20
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: GrapevineSeedsFail
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations:
+              summary: a does not reach a part of its cluster
+              description: /health/troubles of the node names the seeds, and what they do.
+      - eval_time: 15m
+        alertname: GrapevineCopiesMissing
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations:
+              summary: a has messages with fewer copies than asked for
+              description: Too few nodes are in reach, or their disks are full. /replicas of the node has the details.
+      - eval_time: 15m
+        alertname: GrapevineNotReady
+        exp_alerts:
+          - exp_labels: { instance: a, severity: critical }
+            exp_annotations:
+              summary: a is not ready for publishers
+              description: /health/ready of the node says why.

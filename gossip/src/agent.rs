@@ -6,9 +6,11 @@ mod driver;
 mod figures;
 mod handle;
 mod moves;
+mod names;
 pub mod side;
 mod state;
 mod stream;
+mod successors;
 mod watches;
 
 use std::io;
@@ -145,6 +147,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     if let Some(keys) = config.keys {
         cluster.set_keys(now_since(started), keys, rand::random());
     }
+    names::restore(&mut cluster, now_since(started), &state.names());
     let watches = Arc::new(Watches::default());
     let view = Arc::new(LookupView::new(started, watches.clone()));
     let shared = Arc::new(Shared {
@@ -155,6 +158,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         moves: Mutex::default(),
         started,
         local_address: addr,
+        seeds: config.seeds.clone(),
         port: bound.port(),
         poked: Notify::new(),
         synced: watch::Sender::new(false),
@@ -163,7 +167,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     });
     let handle = Handle::new(Arc::clone(&shared));
     handle.set_producer_info(config.producer);
-    task::spawn(Driver::new(shared, socket, listener, config.seeds, state).run());
+    task::spawn(Driver::new(shared, socket, listener, state).run());
     Ok(handle)
 }
 
@@ -197,6 +201,7 @@ struct Shared {
     moves: Mutex<Moves>,
     started: Instant,
     local_address: SocketAddr,
+    seeds: Vec<String>,
     /// The bound port.
     port: u16,
     /// Wakes the task after a call on a handle.
@@ -209,7 +214,9 @@ struct Shared {
 impl Shared {
     fn handle(&self, input: Input<'_>) {
         let mut cluster = self.cluster.lock();
-        cluster.handle(now_since(self.started), input);
+        let now = now_since(self.started);
+        cluster.handle(now, input);
+        names::inherit(&mut cluster, now);
         cluster.publish(&self.view);
     }
 
@@ -245,6 +252,7 @@ impl Shared {
         );
         if !has_left {
             moves.went_down(member);
+            tracing::info!(node = %member.node, address = %member.addr, "member down");
         }
     }
 

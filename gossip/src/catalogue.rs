@@ -7,6 +7,7 @@
 mod audit;
 mod heads;
 mod inactive;
+mod orphans;
 mod owners;
 mod replica;
 mod rows;
@@ -56,6 +57,8 @@ pub struct Catalogue {
     dirty_producers: bool,
     /// Whether the last write found this node's section full. The change to true is logged.
     is_full: bool,
+    /// Names of forgotten sections.
+    orphans: Vec<Key>,
     /// `None` without an audit.
     audit: Option<Audit>,
 }
@@ -79,6 +82,7 @@ impl Catalogue {
             dirty_topics: BTreeSet::new(),
             dirty_producers: false,
             is_full: false,
+            orphans: Vec::new(),
             audit: None,
         }
     }
@@ -219,6 +223,7 @@ impl Catalogue {
     pub fn forget(&mut self, owner: NodeId) {
         mutant!(X01, self.own.ver += 1);
         if let Some(replica) = self.replicas.remove(&owner) {
+            self.note_orphans(owner, &replica.section);
             let _none = self.digest.replace(owner, replica.counted, None);
             self.inactive.remove(owner);
             self.touch(owner);

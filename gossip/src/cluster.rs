@@ -15,6 +15,7 @@ mod keys;
 mod kin;
 mod periodic;
 mod pulls;
+mod seeds;
 mod sends;
 mod side;
 mod sizes;
@@ -49,6 +50,7 @@ pub(crate) use periodic::STALL;
 use strangers::Strangers;
 use streams::Streams;
 
+pub use seeds::SeedTrouble;
 pub use side::SideKeys;
 pub use sizes::Sizes;
 
@@ -394,6 +396,7 @@ impl Cluster {
             match change {
                 Change::Up(id) => {
                     came += 1;
+                    self.join.seeds.member_came(id.addr);
                     self.speak_oldest();
                     self.catalogue.member_up(id.node, id.epoch);
                     self.event(ClusterEvent::MemberUp(id));

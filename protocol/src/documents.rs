@@ -13,7 +13,8 @@ mod stats_text;
 
 pub use lookup::{
     ChannelsDocument, DebugProducer, LookupDocument, Member, MemberMove, MembersDocument,
-    NEVER_TOMBSTONED, NodeProducer, NodesDocument, Producer, TopicsDocument, VersionDocument,
+    NEVER_TOMBSTONED, NodeProducer, NodesDocument, Producer, TopicsDocument, TroublesDocument,
+    VersionDocument,
 };
 pub use messages::{
     DROPPED_HEADER, LetterView, LettersDocument, MessageView, MessagesDocument, PolicyDocument,

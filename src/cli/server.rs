@@ -85,7 +85,10 @@ where
         Ok(runtime) => runtime,
         Err(error) => return failed(&error),
     };
-    match runtime.block_on(serving) {
+    let served = runtime.block_on(serving);
+    // The lookup of a name cannot be cancelled, and may take half a minute.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(2));
+    match served {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => failed(&error),
     }

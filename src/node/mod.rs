@@ -21,6 +21,7 @@ mod lookupd;
 mod metrics;
 mod nsqlookupd;
 mod policies;
+mod reach;
 mod registry;
 mod replication;
 mod room;
@@ -34,6 +35,7 @@ mod storekeeper;
 mod timekeeper;
 mod topic;
 mod transport;
+mod troubles;
 mod upgrade;
 
 pub(crate) use self::http::place;

@@ -184,6 +184,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     gossip.set_producer_info(known_as);
     serve(&node, listeners, tls.server, auth.clone(), &stopped, &mut serving);
     registry.startup.finish();
+    task::spawn(super::reach::check(Arc::clone(&options)));
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let keeping = keep(&registry, auth, policy_file, options.sync_timeout);

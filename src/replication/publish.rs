@@ -81,7 +81,7 @@ impl Replicator {
     }
 
     /// Nodes that can take copies now.
-    pub(crate) fn candidates(&self, now: Moment) -> Vec<NodeId> {
+    pub fn candidates(&self, now: Moment) -> Vec<NodeId> {
         let members = self.members.iter().flatten();
         let taking = members.filter(|(_, member)| member.takes_copies).map(|(&node, _)| node);
         taking.filter(|node| !self.is_lost(now, *node)).collect()

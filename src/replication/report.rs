@@ -153,7 +153,9 @@ impl Replicator {
             0 => copy.end.seq,
             wanted => have.get(wanted - 1).copied().unwrap_or(0),
         };
-        copy.end.seq - copy.state.first_needed(stored.min(copy.end.seq), copy.end.seq)
+        // Copies for which a publisher still waits are not missing.
+        let end = if copy.is_written { copy.settled } else { copy.end.seq };
+        end - copy.state.first_needed(stored.min(end), end)
     }
 }
 

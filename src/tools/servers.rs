@@ -57,6 +57,8 @@ pub(super) struct Servers {
     /// needed, because reading them takes longer than most answers.
     https: Arc<OnceLock<HttpClient>>,
     credentials: Option<Credentials>,
+    /// The announced address of this process, and one that needs neither DNS nor NAT.
+    own: Option<Arc<(String, String)>>,
 }
 
 impl Servers {
@@ -68,6 +70,7 @@ impl Servers {
             http: HttpClient::new(limits, None),
             https: Arc::default(),
             credentials: None,
+            own: None,
         }
     }
 
@@ -83,6 +86,16 @@ impl Servers {
     pub(super) fn with_tls(self, tls: Arc<ClientConfig>) -> Self {
         let https = Arc::new(OnceLock::from(HttpClient::new(self.limits, Some(tls))));
         Self { https, ..self }
+    }
+
+    /// Sends requests for `announced` to `local`.
+    pub(super) fn with_own(self, announced: String, local: String) -> Self {
+        Self { own: Some(Arc::new((announced, local))), ..self }
+    }
+
+    /// The `local` address of [`with_own`](Self::with_own).
+    pub(super) fn own(&self) -> Option<String> {
+        self.own.as_ref().map(|own| own.1.clone())
     }
 
     /// Sends this secret to servers that ask for one.
@@ -136,7 +149,8 @@ impl Servers {
     ) -> Result<Answer, Unanswered> {
         let unanswered =
             |reason, status| Err(Unanswered { address: address.to_owned(), reason, status });
-        let answer = match self.ask(&method, &format!("http://{address}{path}")).await {
+        let to = self.own.as_ref().filter(|own| own.0 == address).map_or(address, |own| &own.1);
+        let answer = match self.ask(&method, &format!("http://{to}{path}")).await {
             Ok(answer) => answer,
             // Only this error repeats the address.
             Err(HttpError::Connect { source, .. }) => {

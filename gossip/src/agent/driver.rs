@@ -14,8 +14,10 @@ use tokio::time::Instant;
 
 use super::state::State;
 use super::stream::{self, StreamEvent};
-use super::{Shared, now_since};
+use super::successors::Lives;
+use super::{Handle, Shared, names, now_since};
 use crate::cluster::{ClusterEvent, ConnId, Input, Output};
+use crate::identity::Identity;
 
 /// Most datagrams read in one turn, before the task does anything else.
 const DATAGRAMS_PER_TURN_MAX: usize = 256;
@@ -38,11 +40,23 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 /// Pause before a failed write of the epoch is retried. The epoch is announced once it is stored.
 const PERSIST_RETRY: Duration = Duration::from_secs(1);
 
+/// A leaving node's goodbye is a datagram of its own, and may come after the news that it is down.
+const GOODBYE_LATE_MAX: Duration = Duration::from_millis(200);
+
+/// Shortest time between two looks at names, successors and seeds.
+const LOOK_PERIOD: Duration = Duration::from_millis(500);
+
+/// Most changes of the own section between two looks after which its names are stored at once.
+const URGENT_CHANGES_MAX: u64 = 16;
+
+/// Seeds may be starting too, so their troubles are logged only after this time.
+const SEED_PATIENCE: Duration = Duration::from_secs(5);
+
 pub(super) struct Driver {
     shared: Arc<Shared>,
     socket: Datagrams,
     listener: TcpListener,
-    seeds: Vec<String>,
+
     /// Seeds whose names could not be resolved the last time.
     nameless: BTreeSet<usize>,
     state: State,
@@ -52,6 +66,17 @@ pub(super) struct Driver {
     events: mpsc::Sender<StreamEvent>,
     inbox: mpsc::Receiver<StreamEvent>,
     warn_at: Instant,
+    look_at: Instant,
+    /// The version of the own section at the last look.
+    looked_version: u64,
+    lives: Lives,
+    /// Members that went down, each with the time until which its goodbye may still come.
+    fallen: Vec<(Instant, Identity)>,
+
+    /// The version of the own section, and its stored names.
+    names: (u64, String),
+    /// Troubles of seeds that the log has.
+    told_seeds: Vec<String>,
 }
 
 impl Driver {
@@ -59,7 +84,7 @@ impl Driver {
         shared: Arc<Shared>,
         socket: Datagrams,
         listener: TcpListener,
-        seeds: Vec<String>,
+
         state: State,
     ) -> Self {
         let (events, inbox) = mpsc::channel(EVENTS_MAX);
@@ -67,7 +92,12 @@ impl Driver {
             shared,
             socket,
             listener,
-            seeds,
+            lives: Lives::default(),
+            fallen: Vec::new(),
+            names: (0, state.names()),
+            look_at: Instant::now(),
+            looked_version: 0,
+            told_seeds: Vec::new(),
             nameless: BTreeSet::new(),
             state,
             streams: HashMap::new(),
@@ -85,11 +115,14 @@ impl Driver {
         let address = self.listener.local_addr().map(|address| address.to_string());
         let mut accepting = sockets::Accepting::at(address.unwrap_or_default());
         loop {
+            self.look_if_due();
+            self.judge_fallen(None);
             self.perform();
             if self.shared.is_left() {
                 return;
             }
-            let wake_at = self.shared.next_wake();
+            let judge_at = self.fallen.first().map(|(at, _)| *at);
+            let wake_at = judge_at.into_iter().fold(self.shared.next_wake(), Instant::min);
             if wake_at <= Instant::now() {
                 // Read packets before timers run. After a pause of the process, the answers to its
                 // probes are still in the socket.
@@ -114,11 +147,12 @@ impl Driver {
         }
     }
 
-    fn read_datagrams(&self, datagram: &mut [u8]) {
+    fn read_datagrams(&mut self, datagram: &mut [u8]) {
         let started = Instant::now();
         for _ in 0..DATAGRAMS_PER_TURN_MAX {
             match self.socket.try_recv_from(datagram) {
                 Ok((len, from)) => {
+                    self.lives.heard(from, now_since(self.shared.started).at);
                     self.shared.handle(Input::Datagram { from, bytes: &datagram[..len] });
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -193,29 +227,15 @@ impl Driver {
                 }
                 Output::Resolve(seed) => self.resolve(seed),
                 Output::Persist(epoch) => self.persist(epoch),
-                Output::PersistPeers(peers) => {
-                    let state = self.state.clone();
-                    tokio::task::spawn_blocking(move || {
-                        if let Err(error) = state.write_peers(&peers) {
-                            tracing::warn!(%error, "cannot keep the members for the next start");
-                        }
-                    });
-                }
-                Output::PersistCluster(id) => {
-                    let state = self.state.clone();
-                    tokio::task::spawn_blocking(move || {
-                        if let Err(error) = state.write_cluster(id) {
-                            tracing::warn!(%error, "cannot keep the cluster's id");
-                        }
-                    });
-                }
+                Output::PersistPeers(peers) => self.state.keep_peers(&peers),
+                Output::PersistCluster(id) => self.state.keep_cluster(id),
                 Output::Event(event) => self.announce(&event),
             }
         }
     }
 
     fn resolve(&self, seed: usize) {
-        let (events, name) = (self.events.clone(), self.seeds.get(seed).cloned());
+        let (events, name) = (self.events.clone(), self.shared.seeds.get(seed).cloned());
         task::spawn(async move {
             let name = name.unwrap_or_default();
             let lookup = tokio::time::timeout(RESOLVE_MAX, sockets::resolve(&name));
@@ -226,7 +246,7 @@ impl Driver {
 
     /// The addresses of a seed. The first failure of a name is a warning, repeated ones are not.
     fn addresses(&mut self, seed: usize, found: io::Result<Vec<SocketAddr>>) -> Vec<SocketAddr> {
-        let name = self.seeds.get(seed);
+        let name = self.shared.seeds.get(seed);
         match found {
             Ok(addrs) => {
                 self.nameless.remove(&seed);
@@ -256,13 +276,14 @@ impl Driver {
         });
     }
 
-    fn announce(&self, event: &ClusterEvent) {
+    fn announce(&mut self, event: &ClusterEvent) {
         match event {
             ClusterEvent::Synced => {
                 tracing::info!("gossip is in sync");
                 self.shared.synced.send_replace(true);
             }
             ClusterEvent::MemberUp(id) => {
+                self.judge_fallen(Some(id));
                 let mut moves = self.shared.moves.lock();
                 moves.ups += 1;
                 // To a node that has just started, every member is new.
@@ -273,8 +294,7 @@ impl Driver {
                 tracing::info!(node = %id.node, address = %id.addr, "member up");
             }
             ClusterEvent::MemberDown(id) => {
-                self.shared.went_down(id);
-                tracing::info!(node = %id.node, address = %id.addr, "member down");
+                self.fallen.push((Instant::now() + GOODBYE_LATE_MAX, *id));
             }
             // An earlier life of a node that is back has left too.
             ClusterEvent::MemberLeft(node)
@@ -299,9 +319,53 @@ impl Driver {
         }
     }
 
+    /// Records members as down or left, when their time is over or they are `back`.
+    fn judge_fallen(&mut self, back: Option<&Identity>) {
+        let is_due = |(at, id): &mut (Instant, Identity)| {
+            *at <= Instant::now() || back.is_some_and(|back| back.node == id.node)
+        };
+        self.fallen.extract_if(.., is_due).for_each(|(_, id)| self.shared.went_down(&id));
+    }
+
+    /// Stores changed names, forgets replaced members, and logs what is wrong with seeds.
+    fn look_if_due(&mut self) {
+        let cluster = self.shared.cluster.lock();
+        let is_due = self.look_at <= Instant::now();
+        let version = cluster.catalogue().own().ver;
+        // A few changes are stored at once. A flood of them waits for the next look.
+        let is_urgent =
+            version < self.looked_version + URGENT_CHANGES_MAX || cluster.membership().has_left();
+        if (is_due || is_urgent) && version != self.names.0 {
+            let text = names::text(&cluster);
+            if text != self.names.1 {
+                self.state.keep_names(text.clone());
+            }
+            self.names = (version, text);
+        }
+        drop(cluster);
+        if !is_due {
+            return;
+        }
+        self.look_at = Instant::now() + LOOK_PERIOD;
+        self.looked_version = version;
+        let handle = Handle::new(Arc::clone(&self.shared));
+        for node in self.lives.replaced(&handle.members(), now_since(self.shared.started).at) {
+            tracing::info!(%node, "member forgotten; a new node has its address");
+            handle.forget(node);
+        }
+        if self.shared.started.elapsed() >= SEED_PATIENCE {
+            let troubles = handle.troubles();
+            for trouble in troubles.iter().filter(|it| !self.told_seeds.contains(it)) {
+                tracing::warn!("{trouble}");
+            }
+            self.told_seeds = troubles;
+        }
+    }
+
     fn warn_if_due(&mut self) {
         if self.warn_at <= Instant::now() {
             self.warn_at = Instant::now() + WARN_PERIOD;
+            self.state.write_later();
             if self.shared.is_open_to_others() {
                 tracing::warn!(
                     "gossip is open beyond this machine: who can send packets to the gossip \

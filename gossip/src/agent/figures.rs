@@ -80,17 +80,22 @@ impl Handle {
         let cluster = shared.cluster.lock();
         let membership = cluster.membership();
         let (mut alive, mut suspect, mut down, mut left) = (0, 0, 0, 0);
+        let dead = membership.down();
         for member in membership.states() {
             *match member.liveness {
                 Liveness::Alive => &mut alive,
                 Liveness::Suspect => &mut suspect,
-                Liveness::Down if membership.left().contains_key(&member.identity.node) => {
-                    &mut left
-                }
+                Liveness::Down if !dead.contains(&member.identity) => &mut left,
                 Liveness::Down => &mut down,
             } += 1;
         }
         figures.members = [("alive", alive), ("suspect", suspect), ("down", down), ("left", left)];
+        // Prometheus sees no increase in the first value of a series, so each begins at 0.
+        for member in membership.active().values() {
+            if figures.moves.downs.len() < MEMBERS_MAX {
+                figures.moves.downs.entry(member.node).or_insert((member.addr, 0));
+            }
+        }
         figures.node = membership.me().node;
         figures.cluster_name = cluster.name().to_owned();
         let hash = membership.view_hash();

@@ -8,6 +8,7 @@ use super::watches::Watch;
 use super::{Shared, now_since};
 use crate::NodeId;
 use crate::catalogue::Catalogue;
+use crate::cluster::SeedTrouble;
 use crate::envelope::{KEY_BYTES, Keyring};
 use crate::identity::ClusterId;
 use crate::message::Liveness;
@@ -223,18 +224,62 @@ impl Handle {
         members.collect()
     }
 
+    /// Makes all nodes forget a member that is down. Returns `false` if `node` is not down.
+    pub fn forget(&self, node: NodeId) -> bool {
+        let (mut cluster, now) = (self.shared.cluster.lock(), now_since(self.shared.started));
+        let was_down = cluster.forget(now.at, node);
+        super::names::inherit(&mut cluster, now);
+        cluster.publish(&self.shared.view);
+        self.shared.poked.notify_one();
+        was_down
+    }
+
+    /// What keeps this node from other members, one sentence each.
+    pub fn troubles(&self) -> Vec<String> {
+        let cluster = self.shared.cluster.lock();
+        if cluster.is_stopped() {
+            return vec![
+                "gossip has stopped: another node has this id or gossip address".to_owned(),
+            ];
+        }
+        let sentences = cluster.seed_troubles().into_iter().map(|(index, trouble)| {
+            let what = match trouble {
+                SeedTrouble::Nameless => "has no address",
+                SeedTrouble::Silent => "does not answer",
+                SeedTrouble::Refuses => {
+                    "refuses this node: compare -gossip-key-file and -cluster-name"
+                }
+            };
+            format!("seed {} {what}", self.shared.seeds[index])
+        });
+        sentences.collect()
+    }
+
+    /// Whether this node has never joined, and a seed refuses it.
+    pub fn is_shut_out(&self) -> bool {
+        let is_synced = *self.shared.synced.borrow();
+        !is_synced
+            && self
+                .shared
+                .cluster
+                .lock()
+                .seed_troubles()
+                .iter()
+                .any(|(_, it)| *it == SeedTrouble::Refuses)
+    }
+
     /// Members and counters.
     pub fn stats(&self) -> Stats {
         let cluster = self.shared.cluster.lock();
         let (membership, catalogue) = (cluster.membership(), cluster.catalogue());
-        let me = membership.me();
+        let (me, down) = (membership.me(), membership.down());
         let members = membership.states().into_iter().map(|member| MemberStats {
             node: member.identity.node,
             address: member.identity.addr,
             state: match member.liveness {
                 Liveness::Alive => "alive",
                 Liveness::Suspect => "suspect",
-                Liveness::Down if membership.left().contains_key(&member.identity.node) => "left",
+                Liveness::Down if !down.contains(&member.identity) => "left",
                 Liveness::Down => "down",
             },
             epoch: member.identity.epoch,
@@ -295,7 +340,7 @@ pub struct Stats {
     pub members: Vec<MemberStats>,
     /// Number of waiters of [`Handle::watch`].
     pub watches: usize,
-    /// Counters by name (`datagrams_in`, `dropped_wrong_cluster`, ...), sorted by name.
+    /// Counters by name (`datagrams_in`, `dropped_other_cluster`, ...), sorted by name.
     pub counters: Vec<(&'static str, u64)>,
 }
 

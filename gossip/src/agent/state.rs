@@ -1,16 +1,23 @@
 //! The files of a node's gossip: its id, its last epoch and the members it knew.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+
+use grapevine_net::task;
+use parking_lot::Mutex;
 
 use super::StartError;
 use crate::NodeId;
 use crate::identity::{ClusterId, next_epoch};
 
-/// Largest state file that is read. A peers file has at most 64 lines of 50 bytes.
-const FILE_BYTES_MAX: u64 = 16 * 1024;
+/// Largest state file that is read: 100,000 of the longest names fit.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+const NAMES_FILE: &str = "gossip.names";
 
 const CLUSTER_FILE: &str = "cluster.id";
 
@@ -21,11 +28,15 @@ const EXCERPT_CHARS_MAX: usize = 32;
 #[derive(Clone, Debug)]
 pub(super) struct State {
     dir: Option<PathBuf>,
+    /// The newest content of files that are not written yet.
+    unwritten: Arc<Mutex<BTreeMap<&'static str, String>>>,
+    /// Held while they are written, so that no older content lands last.
+    writing: Arc<Mutex<()>>,
 }
 
 impl State {
     pub(super) fn new(dir: Option<PathBuf>) -> Self {
-        Self { dir }
+        Self { dir, unwritten: Arc::default(), writing: Arc::default() }
     }
 
     /// The stored id of the node. Without a valid one, `drawn` becomes the id and is stored.
@@ -74,8 +85,42 @@ impl State {
         ClusterId(id.unwrap_or(0))
     }
 
-    pub(super) fn write_cluster(&self, id: ClusterId) -> io::Result<()> {
-        self.write(CLUSTER_FILE, &format!("{id}\n"))
+    pub(super) fn keep_cluster(&self, id: ClusterId) {
+        self.keep(CLUSTER_FILE, format!("{id}\n"));
+    }
+
+    /// The text with the names of the lookup API. An unreadable one counts as empty.
+    pub(super) fn names(&self) -> String {
+        self.read(NAMES_FILE).ok().flatten().unwrap_or_default()
+    }
+
+    pub(super) fn keep_names(&self, text: String) {
+        self.keep(NAMES_FILE, text);
+    }
+
+    /// Writes a file in the background.
+    fn keep(&self, name: &'static str, content: String) {
+        if self.unwritten.lock().insert(name, content).is_none() {
+            self.write_later();
+        }
+    }
+
+    /// Tries the files again that could not be written.
+    pub(super) fn write_later(&self) {
+        if self.unwritten.lock().is_empty() {
+            return;
+        }
+        let state = self.clone();
+        drop(task::blocking(move || {
+            let _writing = state.writing.lock();
+            let all = std::mem::take(&mut *state.unwritten.lock());
+            for (file, content) in all {
+                if let Err(error) = state.write(file, &content) {
+                    tracing::warn!(file, %error, "cannot keep the state of gossip");
+                    state.unwritten.lock().entry(file).or_insert(content);
+                }
+            }
+        }));
     }
 
     pub(super) fn write_epoch(&self, epoch: u64) -> io::Result<()> {
@@ -88,9 +133,9 @@ impl State {
         text.lines().filter_map(|line| line.trim().parse().ok()).collect()
     }
 
-    pub(super) fn write_peers(&self, peers: &[SocketAddr]) -> io::Result<()> {
+    pub(super) fn keep_peers(&self, peers: &[SocketAddr]) {
         let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
-        self.write("gossip.peers", &lines)
+        self.keep("gossip.peers", lines);
     }
 
     fn error(&self, name: &str, source: io::Error) -> StartError {

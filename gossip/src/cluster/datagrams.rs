@@ -278,6 +278,18 @@ impl Cluster {
         }
     }
 
+    /// Counts a member that is down as one that has left. Other nodes learn that when they compare
+    /// their members. Returns `false` if `node` is not down.
+    pub fn forget(&mut self, now: Moment, node: NodeId) -> bool {
+        let down = self.membership.down().into_iter().filter(|id| id.node == node);
+        down.map(|id| id.epoch).max().map(|epoch| self.learn_left(now, node, epoch)).is_some()
+    }
+
+    /// See [`Catalogue::take_orphans`](crate::catalogue::Catalogue::take_orphans).
+    pub fn take_orphans(&mut self) -> Vec<crate::section::Key> {
+        self.catalogue.take_orphans()
+    }
+
     /// Records that `node` left in `epoch`, and deletes its section.
     pub(super) fn learn_left(&mut self, now: Moment, node: NodeId, epoch: u64) {
         // A false, very high epoch would keep the node out permanently.

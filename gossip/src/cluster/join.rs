@@ -78,6 +78,7 @@ pub(super) struct Join {
     seeds_at: Vec<SocketAddr>,
     /// Nodes of other clusters or versions that the log has named.
     pub(super) told_apart: Vec<NodeId>,
+    pub(super) seeds: super::seeds::Seeds,
     pause: Duration,
     pub(super) is_synced: bool,
     /// Addresses that lead to this node.
@@ -105,6 +106,7 @@ impl Join {
             peers: boot.peers.clone(),
             seeds_at: Vec::new(),
             told_apart: Vec::new(),
+            seeds: Default::default(),
             pause: boot.timings.join_backoff.0,
             is_synced: false,
             own_addrs: vec![boot.addr],
@@ -189,6 +191,7 @@ impl Cluster {
             return;
         }
         self.join.has_nameless |= addrs.is_empty();
+        self.join.seeds.resolved(seed, &addrs);
         self.join.named.extend(addrs.into_iter().take(SEED_ADDRS_MAX));
         self.join.resolving -= 1;
         if self.join.resolving == 0 || self.join.is_calling {
@@ -278,6 +281,7 @@ impl Cluster {
 
     /// Records that the node at `to` let this node in.
     pub(super) fn joined_through(&mut self, now: Moment, to: SocketAddr) {
+        self.join.seeds.met(to);
         if !self.join.is_synced && self.join.peers.contains(&to) {
             sometimes!("join_by_peer");
         } else if !self.join.is_synced {
@@ -392,6 +396,11 @@ impl Cluster {
     pub(super) fn own_address_elsewhere(&mut self, now: Moment, rival: Identity) {
         self.join.address_rival = Some(rival);
         self.stop_as_rival(now);
+    }
+
+    /// Whether gossip has stopped, because another node has this id or address.
+    pub const fn is_stopped(&self) -> bool {
+        self.is_stopped
     }
 
     /// The other node at this node's own address, if gossip stopped because of it.

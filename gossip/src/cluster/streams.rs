@@ -221,6 +221,10 @@ impl Cluster {
         match conn.role {
             Role::Opener { purpose: Purpose::Join, to } => {
                 tracing::debug!(%to, is_refused, "cannot join here");
+                let was_connected = conn.told.is_some() || !matches!(conn.seal, StreamSeal::None);
+                // A process that hangs takes connections too, but does not end them.
+                let is_prompt = now.since(conn.started).as_secs() < 2;
+                self.join.seeds.failed(to, was_connected && is_prompt);
                 self.not_joined(now, is_refused);
             }
             Role::Probe { identity, attempt: 1 } if is_refused => {

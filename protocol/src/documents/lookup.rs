@@ -113,6 +113,14 @@ pub struct MembersDocument {
     pub moves: Vec<MemberMove>,
 }
 
+/// `GET /health/troubles`, which NSQ does not have.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct TroublesDocument {
+    /// What is wrong with the node, one sentence each.
+    pub troubles: Vec<String>,
+}
+
 /// A member that came or went, as one node noticed it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]

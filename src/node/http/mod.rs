@@ -92,7 +92,8 @@ fn room(node: &Node) -> Room {
 /// Source: `newHTTPServer`, nsqd/http.go (nsq 3103474b).
 fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     let cluster = Arc::new(GossipLookup::new(node.registry.cluster().clone()));
-    let pages = nsqadmin::of_node(cluster.clone(), &node.options, node.http_auth.as_ref());
+    let pages =
+        nsqadmin::of_node(cluster.clone(), &node.options, node.http_port, node.http_auth.as_ref());
     let guard = node.http_auth.as_ref().map(|auth| auth.guard(is_tls));
     let routes = Routes::default()
         .get("/ping", status::ping)
@@ -103,6 +104,8 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .open()
         .probe("/health/ready", status::ready)
         .open()
+        .probe("/health/troubles", status::troubles)
+        .post("/members/forget", replicas::forget_member)
         .get("/info", status::info)
         .get("/stats", stats::stats)
         .publish("/pub", publish::publish_one)

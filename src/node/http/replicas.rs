@@ -50,8 +50,24 @@ pub(super) async fn forget(
     if id == registry.replication.identity().0 {
         return Err(ApiError::bad_request("NODE_IS_ALIVE"));
     }
+    registry.cluster().handle().forget(id);
     let chapters = registry.replication.forget(registry.clock().moment(), id);
     Ok(json(&serde_json::json!({ "chapters": chapters })))
+}
+
+/// `POST /members/forget?node=ID`: all nodes stop listing a member that is down.
+pub(super) async fn forget_member(
+    State(node): State<Arc<Node>>,
+    query: Query,
+) -> Result<Response, ApiError> {
+    let id = absent_node(&node, &query)?;
+    match node.registry.cluster().handle().forget(id) {
+        true => Ok(grapevine_admin::empty()),
+        false if id == node.registry.replication.identity().0 => {
+            Err(ApiError::bad_request("NODE_IS_ALIVE"))
+        }
+        false => Err(ApiError::not_found("NODE_NOT_FOUND")),
+    }
 }
 
 /// Number of nodes that should have the messages of a topic.

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::{json, plain};
 use grapevine_protocol::VERSION;
-use grapevine_protocol::documents::InfoDocument;
+use grapevine_protocol::documents::{InfoDocument, TroublesDocument};
 use http::StatusCode;
 use serde::Serialize;
 
@@ -28,18 +28,19 @@ pub(super) async fn ping(State(node): State<Arc<Node>>) -> Response {
     plain(status, health.text())
 }
 
-/// `OK` if the node accepts messages, else 503 and why not: it starts, drains or cannot store.
+/// `OK` if the node accepts messages, else 503 and why not.
 ///
 /// `/ping` differs: there, a starting or draining node is `OK`.
 pub(super) async fn ready(State(node): State<Arc<Node>>) -> Response {
-    let registry = &node.registry;
-    let reason = match registry.startup.is_over() {
-        false => registry.startup.text(),
-        true if registry.drain.is_on() => "DRAINING".to_owned(),
-        true if !registry.health().is_ok() => registry.health().text(),
-        true => return plain(StatusCode::OK, "OK"),
-    };
-    plain(StatusCode::SERVICE_UNAVAILABLE, reason)
+    match node.registry.why_not_ready() {
+        None => plain(StatusCode::OK, "OK"),
+        Some(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, reason),
+    }
+}
+
+/// All that needs an operator.
+pub(super) async fn troubles(State(node): State<Arc<Node>>) -> Response {
+    json(&TroublesDocument { troubles: node.registry.troubles() })
 }
 
 /// `OK`: the process answers. A full disk, a drain and a long start are no reasons to restart it.

@@ -233,7 +233,7 @@ async fn ask(
 }
 
 /// `host:port`, with an IPv6 address in brackets.
-fn host_port(host: &str, port: i32) -> String {
+pub(super) fn host_port(host: &str, port: i32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

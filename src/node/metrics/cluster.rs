@@ -28,6 +28,8 @@ pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
     if let Some(time) = figures.age {
         age.add(&[], time.as_secs_f64());
     }
+    let help = "Seeds that refuse this member or never answered; 1 if its gossip has stopped.";
+    page.metric("grapevine_gossip_troubles", help).add(&[], link.handle().troubles().len());
     let help = "Members that came, or came back.";
     page.metric("grapevine_gossip_member_ups_total", help).add(&[], figures.moves.ups);
     let help = "How often a member went down without a goodbye.";

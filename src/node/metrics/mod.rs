@@ -24,8 +24,7 @@ pub(crate) fn of_node(node: &Node, format: Format) -> String {
     let resident = memory().heap_in_use_bytes;
     gauge("process_resident_memory_bytes", "Memory of the process.", resident);
     let is_well = registry.health().is_ok();
-    let (is_started, is_draining) = (registry.startup.is_over(), registry.drain.is_on());
-    let is_ready = is_started && !is_draining && is_well;
+    let (is_ready, is_draining) = (registry.why_not_ready().is_none(), registry.drain.is_on());
     gauge("grapevine_ready", "1 if the node takes messages, as /health/ready.", is_ready.into());
     gauge("grapevine_draining", "1 if the node is being emptied.", is_draining.into());
     gauge("grapevine_storage_ok", "1 if messages can be stored, as /ping.", is_well.into());

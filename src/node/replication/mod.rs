@@ -167,6 +167,12 @@ impl Replication {
         Wanted { replicas, min: self.options.min_replicas.min(replicas) }
     }
 
+    /// Whether too few nodes are in reach for `-min-replicas`.
+    pub(crate) fn lacks_nodes(&self, now: Moment) -> bool {
+        let min = usize::from(self.options.min_replicas);
+        min > 1 && self.state.lock().core.candidates(now).len() + 1 < min
+    }
+
     /// The places of all chapters.
     pub(crate) const fn places(&self) -> &Places {
         &self.places

@@ -44,7 +44,7 @@ use self::upstreams::{Gossip, Upstreams};
 use super::command_line;
 use super::servers::Servers;
 use crate::cli;
-use crate::config::Options;
+use crate::config::{Options, TlsRequired};
 use crate::http_auth::HttpAuth;
 use crate::node::AuthFile;
 
@@ -155,11 +155,22 @@ pub(crate) const PATH_OF_NODE: &str = "/admin";
 pub(crate) fn of_node(
     gossip: Arc<dyn LookupSource>,
     node: &Options,
+    http_port: Option<u16>,
     auth: Option<&Arc<HttpAuth>>,
 ) -> Api {
     let options = NsqadminOptions::of_node(PATH_OF_NODE);
     let mut servers =
         Servers::new(options.http_client_connect_timeout, options.http_client_request_timeout);
+    // A certificate is made out to the announced name, so TLS needs that one.
+    if let Some(port) = http_port.filter(|_| node.tls_required != TlsRequired::Yes) {
+        let bound = node.http_address.to_string();
+        let host = match bound.rsplit_once(':').unwrap_or_default().0 {
+            "" | "0.0.0.0" | "[::]" => "127.0.0.1",
+            host => host,
+        };
+        let announced = format!("{}:{}", node.broadcast_address, node.advertised_http_port());
+        servers = servers.with_own(announced, format!("{host}:{port}"));
+    }
     if !node.tls_root_ca_file.is_empty() {
         match tls_of_node(node) {
             Ok(tls) => servers = servers.with_tls(tls),

@@ -75,9 +75,11 @@ impl Upstreams {
     fn with_secret(&self, secret: &Secret) -> Self {
         let mut credentials = Credentials::new(secret.as_bytes());
         if let Some(gossip) = self.gossip.clone() {
+            let own = self.servers.own();
             credentials = credentials.only_for(move |address| {
                 let members = gossip.0.members().members;
-                members.iter().any(|member| member.producer.http_address() == address)
+                own.as_deref() == Some(address)
+                    || members.iter().any(|member| member.producer.http_address() == address)
             });
         }
         let mut upstreams = self.clone();

@@ -115,6 +115,8 @@ pub(super) struct Heard {
     pub(super) stats: Option<Result<StatsDocument, Unanswered>>,
     /// The members that the node sees.
     pub(super) view: Option<MembersDocument>,
+    /// What the node says is wrong with it.
+    pub(super) troubles: Vec<String>,
 }
 
 impl Heard {
@@ -156,6 +158,7 @@ impl Heard {
     fn state(&self) -> (State, String) {
         let is_down = self.member.as_ref().is_some_and(|member| member.state == "down");
         match &self.stats {
+            Some(Ok(_)) if !self.troubles.is_empty() => (State::Unwell, self.troubles.join("; ")),
             Some(Ok(stats)) if stats.health != "OK" => (State::Unwell, stats.health.clone()),
             Some(Ok(_)) if self.is_draining() => {
                 (State::Draining, "takes no new messages".to_owned())

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use grapevine_protocol::documents::{MembersDocument, NodesDocument, StatsDocument};
+use grapevine_protocol::documents::{
+    MembersDocument, NodesDocument, StatsDocument, TroublesDocument,
+};
 
 use super::cluster::{ClusterDocument, Disagreement, Heard, disagreements, document};
 use crate::tools::any_node::{AnyNode, Progress, in_one_line};
@@ -92,11 +94,14 @@ impl Search {
             progress.say(&format!("{done} of {count} nodes have answered"));
         });
         let views = self.servers.get_all::<MembersDocument>(&addresses, "/members", |_| {});
-        let (stats, views) = tokio::join!(stats, views);
-        for ((index, stats), view) in asked.iter().zip(stats).zip(views) {
+        let troubles =
+            self.servers.get_all::<TroublesDocument>(&addresses, "/health/troubles", |_| {});
+        let (stats, views, troubles) = tokio::join!(stats, views, troubles);
+        for (((index, stats), view), said) in asked.iter().zip(stats).zip(views).zip(troubles) {
             let heard = &mut self.heard[*index];
             heard.stats = Some(stats);
             heard.view = view.ok();
+            heard.troubles = said.unwrap_or_default().troubles;
         }
         let members = asked.iter().map(|&index| &self.heard[index]);
         members

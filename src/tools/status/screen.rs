@@ -24,7 +24,11 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     let mut text = format!(
         "{}, {}; version {}; asked {}\n\n",
         counted(cluster.nodes.len(), "node"),
-        if bad == 0 { "all well".to_owned() } else { format!("{bad} not well") },
+        match bad {
+            0 if cluster.is_well => "all well".to_owned(),
+            0 => "they disagree".to_owned(),
+            _ => format!("{bad} not well"),
+        },
         versions.iter().copied().collect::<Vec<_>>().join(" and "),
         cluster.asked,
     );

@@ -1,0 +1,64 @@
+//! Finds members that are down for good, because a new node has their address for clients.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+
+use super::Member;
+use crate::NodeId;
+
+/// A member may have been dead for this long when it is found to be down.
+const UNNOTICED_MAX: Duration = Duration::from_secs(15);
+
+/// The lives of members, by their gossip addresses.
+///
+/// Nodes behind a load balancer share an address for clients too. They differ from successors in
+/// that they ran at the same time.
+#[derive(Debug, Default)]
+pub(super) struct Lives(BTreeMap<SocketAddr, Life>);
+
+#[derive(Debug)]
+struct Life {
+    node: NodeId,
+    /// The address for clients. The record of a member that is down goes after some minutes.
+    known_as: Option<String>,
+    /// The first and the last time at which the member was seen to run.
+    first: Moment,
+    last: Moment,
+}
+
+impl Lives {
+    /// Notes a datagram from a member.
+    pub(super) fn heard(&mut self, from: SocketAddr, now: Moment) {
+        if let Some(life) = self.0.get_mut(&from) {
+            life.last = now;
+        }
+    }
+
+    /// Takes the present members. Returns those that are down and have a successor.
+    pub(super) fn replaced(&mut self, members: &[Member], now: Moment) -> Vec<NodeId> {
+        let mut before = std::mem::take(&mut self.0);
+        let mut oldest_at: BTreeMap<String, Moment> = BTreeMap::new();
+        for Member { node, address, state, record, .. } in members {
+            let known = before.remove(address).filter(|life| life.node == *node);
+            let mut life =
+                known.unwrap_or(Life { node: *node, known_as: None, first: now, last: now });
+            let nsqd = record.as_ref().filter(|record| record.producer.tcp_port != 0);
+            life.known_as = nsqd.map(|record| record.producer.address()).or(life.known_as);
+            if let Some(known_as) = life.known_as.clone().filter(|_| *state != "down") {
+                life.last = life.last + now.since(life.last).saturating_sub(UNNOTICED_MAX);
+                let oldest = oldest_at.entry(known_as).or_insert(life.first);
+                *oldest = life.first.min(*oldest);
+            }
+            self.0.insert(*address, life);
+        }
+        let down = members.iter().filter(|member| member.state == "down");
+        let replaced = down.filter_map(|member| {
+            let life = self.0.get(&member.address)?;
+            (*oldest_at.get(life.known_as.as_ref()?)? > life.last).then_some(member.node)
+        });
+        replaced.collect()
+    }
+}
