@@ -17,6 +17,7 @@ use super::health::Task;
 use super::registry::Registry;
 
 mod attach;
+mod channels;
 mod chapters;
 mod device;
 mod files;
@@ -287,7 +288,7 @@ impl Topic {
         let Some(deleted) = self.core.lock().delete_channel(channel) else {
             return false;
         };
-        self.channel_deleted(channel, false);
+        self.channel_deleted(channel, ChannelName::new(channel).is_ok_and(|it| it.is_ephemeral()));
         close_all(deleted);
         if self.name.is_ephemeral() && self.core.lock().channel_names().next().is_none() {
             self.registry.ended(self);
@@ -314,6 +315,8 @@ impl Topic {
 
     /// Refuses all operations from now on, and removes the topic's files and channels.
     pub(crate) fn delete(self: &Arc<Self>) {
+        // First, or a publish could begin a chapter after all were deleted.
+        drop(self.core.lock().exit());
         self.delete_chapters();
         let deleted = self.core.delete(|| {
             if let Some(dir) = &self.dir
@@ -386,8 +389,7 @@ impl Topic {
 
     /// Pauses or resumes the flow of messages to the channels.
     pub fn set_paused(self: &Arc<Self>, is_paused: bool) {
-        self.with(|core, now, wakes| core.set_paused(is_paused, now, wakes));
-        self.on_chapters(|core, now, wakes| core.set_paused(is_paused, now, wakes));
+        self.set_all_paused(is_paused);
         self.save();
     }
 

@@ -48,6 +48,7 @@ mod ship;
 mod stream;
 mod tend;
 mod tried;
+mod wave;
 mod wish;
 
 pub use chapter::{Chapter, Claim, State};

@@ -1,4 +1,4 @@
-//! Carries out the core's outputs, in order.
+//! Drives the core: its timers, its frames, and the order of its other outputs.
 
 use std::io;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
+use super::outputs::Worker;
 use super::places::Place;
 use super::{Replication, members, streams};
 use crate::node::health::Task;
@@ -28,7 +29,8 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
     let cluster = registry.cluster.clone();
     let (now, grace) = (Instant::now(), registry.init_grace());
     let (look_at, report_at, note_at) = (now, now, now);
-    let mut driver = Driver { registry, look_at, report_at, note_at, is_in_cluster: false };
+    let worker = Worker::new(Arc::clone(&registry));
+    let mut driver = Driver { registry, worker, look_at, report_at, note_at, is_in_cluster: false };
     // The core claims no chapter before the cluster has answered, or `grace` is over.
     let mut joined = Box::pin(async move { cluster.first_sync(grace).await });
     loop {
@@ -78,7 +80,11 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 /// Time between two notes for the next start that this node runs.
 const ALIVE_PERIOD: Duration = Duration::from_secs(60);
 
+/// Most chapters whose files are worked on at once. Each takes a thread and a file handle.
+const JOBS_MAX: usize = 64;
+
 struct Driver {
+    worker: Worker,
     registry: Arc<Registry>,
     /// When to read the list of members, and when to report finished messages.
     look_at: Instant,
@@ -126,7 +132,8 @@ impl Driver {
                 members::look(&self.registry);
             }
             let served = self.replication().places.served().into_iter();
-            served.filter(|served| served.is_over()).for_each(|served| self.keep(&served));
+            served.filter(|served| served.is_over()).for_each(|served| self.worker.keep(&served));
+            self.worker.tend_lingering();
             for topic in self.registry.all_topics() {
                 topic.limit_chapters();
                 topic.forget_consumed(false);
@@ -159,8 +166,24 @@ impl Driver {
                 }
             };
             match output {
-                Some(output) => self.carry_out(output).await,
+                Some(output) if self.worker.waits_for(&output) => self.carry_out_wave(output).await,
+                Some(output) => self.worker.carry_out(output),
                 None => return,
+            }
+        }
+    }
+
+    /// Carries out `first`, and beside it the work on other chapters' files. A device does many
+    /// syncs in little more than the time of one.
+    async fn carry_out_wave(&self, first: Output) {
+        let jobs = self.replication().state.lock().core.wave(first, JOBS_MAX);
+        let running = Vec::from_iter(jobs.into_iter().map(|job| {
+            let worker = self.worker.clone();
+            task::blocking(move || worker.do_job(job))
+        }));
+        for job in running {
+            if let Err(error) = job.await {
+                error!(%error, "work on a copy failed");
             }
         }
     }
@@ -171,233 +194,4 @@ impl Driver {
         state.streams.close(node);
         state.core.handle(self.registry.clock.moment(), Input::Lost(node));
     }
-
-    fn tell(&self, input: Input<'_>) {
-        self.replication().state.lock().core.handle(self.registry.clock.moment(), input);
-    }
-
-    fn dir(&self, chapter: &Chapter) -> ChapterDir {
-        self.registry.data_path().chapter_dir(&chapter.topic, &chapter.folder())
-    }
-
-    async fn carry_out(&self, output: Output) {
-        match output {
-            Output::Send { .. } | Output::Close { .. } | Output::HangUp(_) => {}
-            Output::Read { chapter, to, from } => {
-                let mut bytes = Vec::new();
-                let place = self.place(&chapter);
-                let span = place.and_then(|place| place.read(from, SPAN_BYTES_MAX, &mut bytes));
-                let span = span.unwrap_or_else(|error| {
-                    error!(%chapter, %error, "cannot read messages for their copies");
-                    None
-                });
-                let records = span.map(|span| (span, &bytes[..]));
-                self.tell(Input::Read { chapter: &chapter, to, from, records });
-            }
-            Output::Save { chapter, state, version, is_durable } => {
-                self.save(&chapter, state, version, is_durable).await;
-            }
-            Output::Write { chapter, from, after, span, bytes } => {
-                let written = self.write(&chapter, after, span, &bytes).await;
-                let topic = Some(&chapter.topic);
-                match &written {
-                    Ok(_) => self.registry.health.succeeded(Task::Copy, topic),
-                    Err(error) => self.registry.health.failed(Task::Copy, topic, error),
-                }
-                let is_written = written.is_ok();
-                let end = written.unwrap_or_default();
-                self.tell(Input::Written { chapter: &chapter, from, end, is_written });
-            }
-            Output::Free { chapter, below } => self.free(&chapter, below),
-            Output::Remove(chapter) => self.remove(&chapter).await,
-            Output::Serve { chapter, channels, is_early, tries } => {
-                let known = KnownChapter { channels: &channels, is_early, tries: Some(&tries) };
-                if let Err(error) = self.serve(&chapter, known).await {
-                    error!(%chapter, %error, "cannot serve a copy; trying again in a while");
-                    self.tell(Input::NotServed(&chapter));
-                }
-            }
-            Output::Cease(chapter) => {
-                if let Some(Place::Served(served)) = self.replication().places.get(&chapter) {
-                    served.cease();
-                }
-            }
-            Output::Learned { chapter, channels } => {
-                if let Some(Place::Served(served)) = self.replication().places.get(&chapter) {
-                    let (channels, is_early) = (&channels, false);
-                    served.learn(KnownChapter { channels, is_early, tries: None });
-                    if let Some(topic) = self.registry.existing_topic(&chapter.topic) {
-                        topic.attach(&served);
-                    }
-                }
-            }
-            Output::End(chapter) => {
-                if let Some(topic) = self.registry.existing_topic(&chapter.topic) {
-                    topic.end_chapter(Some(&chapter));
-                }
-            }
-            Output::Wished { topic, replicas: _ } => self.registry.follow_wish(&topic),
-            Output::Settled { chapter, through, copies } => {
-                if let Some(Place::Served(served)) = self.replication().places.get(&chapter) {
-                    served.settle(through, copies);
-                }
-            }
-        }
-    }
-
-    /// Writes records into a copy. Returns its end.
-    async fn write(
-        &self,
-        chapter: &Chapter,
-        after: Cursor,
-        span: Span,
-        bytes: &[u8],
-    ) -> io::Result<Cursor> {
-        if self.registry.reserve.is_given_up() {
-            return Err(full());
-        }
-        let place = self.place(chapter)?;
-        if place.is_doubtful() {
-            let place = place.clone();
-            blocking(move || place.sync()).await?;
-        }
-        let end = place.write(after, span, bytes, self.registry.now())?;
-        if let Place::Served(served) = &place
-            && let Some(topic) = self.registry.existing_topic(&chapter.topic)
-        {
-            topic.attach_again(served);
-        }
-        if self.registry.is_fsync {
-            blocking(move || place.sync()).await?;
-        }
-        Ok(end)
-    }
-
-    async fn save(&self, chapter: &Chapter, state: Vec<u8>, version: u64, is_durable: bool) {
-        let (dir, registry) = (self.dir(chapter), Arc::clone(&self.registry));
-        // Records on the device are worth nothing without the state: the next start removes them.
-        let is_durable = is_durable || registry.is_fsync && !dir.path().exists();
-        let saved = if is_durable {
-            blocking(move || write_state(&registry, &dir, &state, true)).await
-        } else {
-            write_state(&registry, &dir, &state, false)
-        };
-        let topic = Some(&chapter.topic);
-        match &saved {
-            Ok(()) => self.registry.health.succeeded(Task::Copy, topic),
-            Err(error) => self.registry.health.failed(Task::Copy, topic, error),
-        }
-        self.tell(Input::Saved { chapter, version, is_saved: saved.is_ok() });
-    }
-
-    /// Where a chapter is. Opens the log of a copy if it is not in use. The first record makes one.
-    fn place(&self, chapter: &Chapter) -> io::Result<Place> {
-        if let Some(place) = self.replication().places.get(chapter) {
-            return Ok(place);
-        }
-        let place = self.registry.open_copy(chapter)?;
-        self.replication().places.set(chapter, place.clone());
-        Ok(place)
-    }
-
-    fn free(&self, chapter: &Chapter, below: u64) {
-        let dir = self.dir(chapter);
-        let place = self.place(chapter);
-        if let Err(error) = place.and_then(|place| place.free(below, || dir.sync_state())) {
-            warn!(%chapter, %error, "finished messages of a copy keep their disk space");
-        }
-    }
-
-    async fn remove(&self, chapter: &Chapter) {
-        let served = match self.replication().places.remove(chapter) {
-            Some(Place::Served(served)) => Some(served),
-            Some(Place::Kept(_)) | None => None,
-        };
-        if let Some(served) = &served
-            && let Some(topic) = self.registry.existing_topic(&chapter.topic)
-        {
-            topic.detach(served);
-        }
-        let dir = self.dir(chapter);
-        let removed = blocking(move || {
-            // First end all writes to the folder.
-            served.iter().for_each(|served| served.end());
-            dir.remove_all()
-        });
-        match removed.await {
-            Ok(()) => self.registry.older_builds.chapter_removed(),
-            Err(error) => error!(%chapter, %error, "cannot remove a copy"),
-        }
-    }
-
-    /// Closes a chapter that another node serves now. No message of it is in flight here.
-    fn keep(&self, served: &Arc<Served>) {
-        served.report_finished();
-        // With `-durability=memory`, some records may exist only in this node's memory.
-        if let Err(error) = served.core.lock().flush() {
-            return self.registry.health.failed(Task::Copy, Some(&served.chapter.topic), &error);
-        }
-        if let Some(topic) = self.registry.existing_topic(&served.chapter.topic) {
-            topic.detach(served);
-        }
-        served.save(self.registry.now());
-        served.end();
-        self.replication().places.remove(&served.chapter);
-        // The next write or takeover opens the log again.
-    }
-
-    /// Gives a chapter to consumers.
-    async fn serve(&self, chapter: &Chapter, known: KnownChapter<'_>) -> io::Result<()> {
-        let channels = known.live().cloned().collect();
-        let topic = self.registry.topic_of_copies(&chapter.topic, channels);
-        let topic = topic.map_err(io::Error::other)?;
-        let before = self.replication().places.remove(chapter);
-        let served = match before {
-            // This node served the chapter before, and consumers still have messages of it.
-            Some(Place::Served(served)) => {
-                served.resume();
-                served.learn(known);
-                served
-            }
-            Some(Place::Kept(_)) | None => {
-                let (registry, chapter) = (Arc::clone(&self.registry), chapter.clone());
-                let (channels, is_early) = (known.channels.clone(), known.is_early);
-                let tries = known.tries.cloned();
-                let load = move || {
-                    let (channels, tries) = (&channels, tries.as_ref());
-                    registry.load_served(&chapter, KnownChapter { channels, is_early, tries })
-                };
-                Arc::new(blocking(load).await?)
-            }
-        };
-        for channel in known.live() {
-            topic.create_channel(channel);
-        }
-        topic.attach(&served);
-        self.replication().places.set(chapter, Place::Served(Arc::clone(&served)));
-        let messages = served.messages();
-        if chapter.writer != self.replication().me && messages > 0 {
-            let (topic, writer) = (&chapter.topic, chapter.writer);
-            info!(%topic, %writer, messages, "serving the messages of another node");
-        }
-        Ok(())
-    }
-}
-
-fn write_state(
-    registry: &Registry,
-    dir: &ChapterDir,
-    state: &[u8],
-    is_durable: bool,
-) -> io::Result<()> {
-    if !dir.path().try_exists()? {
-        registry.older_builds.bar_for_chapter()?;
-    }
-    dir.write_state(state, is_durable)
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    task::blocking(work).await.map_err(io::Error::other)?
 }

@@ -11,6 +11,7 @@
 mod driver;
 mod load;
 mod members;
+mod outputs;
 mod places;
 mod streams;
 mod wishes;

@@ -30,13 +30,17 @@ impl Topic {
             chapter.obey_like(&core);
         }
         self.give_to_ephemeral(served);
+        self.add_consumers(served);
+        self.expire();
+    }
+
+    /// Subscribes the consumers of the topic to those channels that a chapter has.
+    pub(super) fn add_consumers(&self, served: &Served) {
         let consumers = self.chapters.consumers.lock();
         for (channel, settings) in consumers.values() {
             subscribe(served, channel, settings);
             settings.signal.wake();
         }
-        drop(consumers);
-        self.expire();
     }
 
     /// Gives a chapter without any channel to the topic's first ephemeral one, like any backlog.

@@ -37,7 +37,7 @@ pub(super) struct Chapters {
     /// Chapters that consumers get, or of which they still have messages; oldest first.
     pub(super) served: Mutex<Arc<Vec<Arc<Served>>>>,
     /// The chapter that this node writes. Locked while a batch is stored or channels change.
-    written: Mutex<Option<Arc<Served>>>,
+    pub(super) written: Mutex<Option<Arc<Served>>>,
     /// All subscribed consumers, for later chapters.
     pub(super) consumers: Mutex<BTreeMap<u64, (ChannelName, ConsumerSettings)>>,
     /// Number of publishes with all copies, with fewer, and with too few.
@@ -142,8 +142,8 @@ impl Topic {
         if self.is_exiting() {
             return Err(PublishError::Exiting.into());
         }
-        let channels = self.channel_names();
-        let lasting = channels.iter().filter(|channel| !channel.is_ephemeral()).cloned().collect();
+        let (mut channels, lasting) = (self.channel_names(), self.channels_for_copies());
+        channels.retain(|channel| channel.is_ephemeral() || lasting.contains(channel));
         self.registry.older_builds.bar_for_chapter().map_err(PublishError::Disk)?;
         let replication = &self.registry.replication;
         let begun = replication.begin(now.mono, &self.name, &lasting, self.wanted());
@@ -168,7 +168,7 @@ impl Topic {
         Ok(served)
     }
 
-    fn end_written(&self, written: &mut MutexGuard<'_, Option<Arc<Served>>>) {
+    pub(super) fn end_written(&self, written: &mut MutexGuard<'_, Option<Arc<Served>>>) {
         if let Some(served) = written.take() {
             let (now, end) = (self.now().mono, served.core.lock().end());
             self.registry.replication.ended(now, &served.chapter, end);
@@ -324,65 +324,9 @@ impl Topic {
         });
     }
 
-    /// Handles a new channel. An ephemeral channel gets later messages of the current chapter. A
-    /// lasting channel begins with the next chapter. The first one also gets what no ephemeral
-    /// channel has had.
-    pub(super) fn channel_came(self: &Arc<Self>, channel: &ChannelName) {
-        let mut written = self.chapters.written.lock();
-        match (&*written, channel.is_ephemeral()) {
-            (Some(served), true) => {
-                let served = Arc::clone(served);
-                self.with_core(&served.core, self.now(), |core, now, wakes| {
-                    core.create_channel(channel, now, wakes);
-                });
-            }
-            (Some(_), false) => self.end_written(&mut written),
-            (None, _) => {}
-        }
-        drop(written);
-        if !channel.is_ephemeral() {
-            self.on_chapters(|core, now, wakes| {
-                if !has_lasting_channel(core) {
-                    core.create_channel(channel, now, wakes);
-                }
-            });
-        }
-        for served in self.chapters.served().iter().filter(|_| channel.is_ephemeral()) {
-            self.give_to_ephemeral(served);
-        }
-        self.tell_channels();
-    }
-
-    /// Handles a deleted channel: all messages of the chapters count as finished for it.
-    pub(super) fn channel_went(self: &Arc<Self>, channel: &str, is_ephemeral: bool) {
-        if !is_ephemeral {
-            self.end_chapter(None);
-        }
-        let now = self.now();
-        for served in self.chapters.served().iter() {
-            if served.core.lock().delete_channel(channel).is_some()
-                && let Ok(channel) = ChannelName::new(channel)
-                && !is_ephemeral
-            {
-                let done = Ranges::all();
-                self.registry.replication.finished(now.mono, &served.chapter, &channel, &done);
-            }
-        }
-        self.tell_channels();
-    }
-
-    /// Tells the core which channels there are. A chapter that began without one waits for them.
-    pub(crate) fn tell_channels(&self) {
-        let names = self.channel_names().into_iter();
-        let lasting = names.filter(|channel| !channel.is_ephemeral()).collect();
-        self.registry.replication.set_channels(self.now().mono, &self.name, lasting);
-    }
-
     /// Deletes the topic's chapters, here and on other nodes.
     pub(super) fn delete_chapters(&self) {
-        if !self.chapters.is_used() {
-            return;
-        }
+        // This waits for a publish that begins the first chapter.
         self.end_chapter(None);
         for served in self.chapters.served().iter() {
             drop(served.core.lock().exit());
@@ -457,7 +401,7 @@ impl Topic {
     }
 }
 
-fn has_lasting_channel(core: &super::Core) -> bool {
+pub(super) fn has_lasting_channel(core: &super::Core) -> bool {
     core.channel_names().any(|channel| !channel.is_ephemeral())
 }
 

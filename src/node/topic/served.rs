@@ -143,6 +143,17 @@ impl Served {
         open.max().unwrap_or(stats.depth)
     }
 
+    /// Whether ephemeral channels have unfinished messages. Other nodes know nothing of these.
+    pub(crate) fn is_still_read(&self) -> bool {
+        let (now, mut core) = (self.registry.now(), self.core.lock());
+        !core.is_exiting()
+            && core
+                .stats(now, &|name| name.is_ephemeral())
+                .channels
+                .iter()
+                .any(|it| it.unfinished() > 0)
+    }
+
     /// Syncs the records.
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.core.sync(WhichLog::Main, &self.owner())

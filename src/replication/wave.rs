@@ -1,0 +1,97 @@
+//! Outputs that may wait for the disk side by side.
+//!
+//! The outputs of one chapter keep their order, and no frame is sent before an earlier output is
+//! done. Work on the files of a chapter may come sooner than its turn: nothing relies on its being
+//! late.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{Chapter, Output, Replicator};
+
+impl Output {
+    /// The chapter whose files or consumers this output concerns.
+    pub const fn chapter(&self) -> Option<&Chapter> {
+        match self {
+            Self::Read { chapter, .. }
+            | Self::Save { chapter, .. }
+            | Self::Write { chapter, .. }
+            | Self::Free { chapter, .. }
+            | Self::Serve { chapter, .. }
+            | Self::Learned { chapter, .. }
+            | Self::Settled { chapter, .. }
+            | Self::Remove(chapter)
+            | Self::Cease(chapter)
+            | Self::End(chapter) => Some(chapter),
+            Self::Send { .. } | Self::Close { .. } | Self::HangUp(_) | Self::Wished { .. } => None,
+        }
+    }
+}
+
+impl Replicator {
+    /// Takes the outputs that may be carried out beside `first`, which [`poll`](Self::poll) has
+    /// just returned. All must be done before the next poll.
+    ///
+    /// Each of at most `jobs_max` jobs is for another chapter. A job is one output, or writes in a
+    /// row, which one sync can serve.
+    pub fn wave(&mut self, first: Output, jobs_max: usize) -> Vec<Vec<Output>> {
+        let Some(chapter) = first.chapter().cloned() else { return vec![vec![first]] };
+        let (mut jobs, mut closed) = (BTreeMap::from([(chapter, vec![first])]), BTreeSet::new());
+        let is_write = |output: &Output| matches!(output, Output::Write { .. });
+        for output in std::mem::take(&mut self.outputs) {
+            let Some(chapter) = output.chapter().filter(|it| !closed.contains(*it)).cloned() else {
+                self.outputs.push_back(output);
+                continue;
+            };
+            let may_join = match jobs.get(&chapter) {
+                Some(job) => is_write(&job[0]) && is_write(&output),
+                None => {
+                    jobs.len() < jobs_max
+                        && matches!(
+                            output,
+                            Output::Save { .. }
+                                | Output::Write { .. }
+                                | Output::Free { .. }
+                                | Output::Serve { .. }
+                                | Output::Cease(_)
+                                | Output::Remove(_)
+                        )
+                }
+            };
+            if may_join {
+                jobs.entry(chapter).or_default().push(output);
+            } else {
+                closed.insert(chapter);
+                self.outputs.push_back(output);
+            }
+        }
+        jobs.into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_gossip::NodeId;
+    use grapevine_protocol::TopicName;
+
+    use super::*;
+    use crate::Config;
+
+    #[test]
+    fn a_wave_has_the_next_work_of_each_chapter_and_leaves_the_rest_in_order() {
+        let topic = TopicName::new("t").unwrap();
+        let chapter =
+            |number| Chapter { topic: topic.clone(), writer: NodeId(1), epoch: 1, number };
+        let save = |number| Output::Save {
+            chapter: chapter(number),
+            state: vec![],
+            version: 1,
+            is_durable: true,
+        };
+        let (send, end) =
+            (|| Output::Send { to: NodeId(2), frame: vec![] }, || Output::End(chapter(3)));
+        let mut core = Replicator::new(NodeId(1), 1, Config::default());
+        core.outputs.extend([send(), save(1), save(2), end(), save(3), save(4), save(5)]);
+        assert_eq!(core.wave(save(1), 3), [[save(1)], [save(2)], [save(4)]]);
+        assert_eq!(core.outputs, [send(), save(1), end(), save(3), save(5)]);
+    }
+}
