@@ -110,6 +110,7 @@ impl<D: Disk> Topic<D> {
         let (count, fresh) = (filling.count, filling.fresh);
         let is_ready = !channel.is_paused && taker.room() > 0;
         let rank = taker.rank;
+        taker.ticket.take_if(|_| count > 0);
         channel.consumers.insert(consumer, taker);
         self.next_due = self.next_due.min(channel.next_due);
         result?;
@@ -283,12 +284,11 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
         channel.next = record.next;
-        if channel.passes(record, self.now) {
-            return;
-        }
-        if channel.is_finished_elsewhere(record.cursor) {
+        if channel.passes(record, self.now) || channel.is_finished_elsewhere(record.cursor) {
             // Its bytes count, so that a pull that passes many ends.
-            self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
+            self.bytes_left = self
+                .bytes_left
+                .saturating_sub((record.next.offset - record.cursor.offset) as usize);
             return;
         }
         let tried = channel.take_try(record.cursor);

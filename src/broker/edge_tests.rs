@@ -622,3 +622,17 @@ fn a_message_that_timed_out_goes_to_a_consumer_that_waits() {
         assert_eq!(pull(&mut topic, late), 1, "new messages are shared again");
     }
 }
+
+#[test]
+fn a_pull_passes_only_so_many_deferred_messages() {
+    let (mut topic, ids) = (topic_named("t", &MemoryDisk::default(), 100), IdSource::new(1, 0));
+    channel(&mut topic, "c");
+    publish(&mut topic, &ids, &["late"; 100], due_in_a_minute());
+    publish(&mut topic, &ids, &["now"], 0);
+    consumer(&mut topic, "c", BY, 1);
+    let limits = PullLimits { messages_max: 10, bytes_max: 1000 };
+    let pulled =
+        topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut |_| {}).expect("reads");
+    assert_eq!((pulled.count, pulled.has_more), (0, true));
+    assert_eq!(drain(&mut topic, "c", NOW), ["now"]);
+}

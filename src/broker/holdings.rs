@@ -12,6 +12,9 @@ use crate::places::Places;
 use crate::requeued::Requeued;
 use crate::{ConsumerId, Unanswered};
 
+/// Most delays that end in one call. The others stay due, so the next call follows at once.
+const ENDED_MAX: u64 = 16_384;
+
 /// Unfinished messages, each in exactly one of three places: ready again, deferred, or in flight.
 ///
 /// Every step costs the same for any number of messages. That includes finding the part of the log
@@ -101,7 +104,8 @@ impl Holdings {
     /// Makes ready the messages deferred until `now` or before. Returns their number.
     pub(crate) fn end_delays(&mut self, now: Moment) -> u64 {
         let mut ready = 0;
-        while let Some(first) = self.deferred.first_entry()
+        while ready < ENDED_MAX
+            && let Some(first) = self.deferred.first_entry()
             && first.key().0 <= now
         {
             let (held, _) = first.remove();

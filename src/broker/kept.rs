@@ -3,16 +3,15 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_storage::{Cursor, Disk, Log, LogOptions, Span};
-use parking_lot::Mutex;
+use grapevine_storage::{Cursor, Disk, Lock, Log, LogOptions, Span};
 
 use crate::{Now, StoredTopic, Wakes};
 
 /// The log of a copy behind a short lock.
 pub struct KeptChapter<D: Disk> {
-    log: Mutex<Log<D>>,
+    log: Lock<Log<D>>,
     /// Held during a sync until the log has the result: the system reports a failure only once.
-    device: Mutex<()>,
+    device: Lock<()>,
     /// Whether records came since the last sync.
     is_unsynced: AtomicBool,
 }
@@ -31,7 +30,7 @@ impl<D: Disk> KeptChapter<D> {
         }
         log.go_idle();
         let is_unsynced = AtomicBool::new(false);
-        Ok(Self { log: Mutex::new(log), device: Mutex::new(()), is_unsynced })
+        Ok(Self { log: Lock::new(log), device: Lock::new(()), is_unsynced })
     }
 
     /// Where the log ends.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{ChannelSave, Disk, Log, LogOptions, TopicFiles};
-use parking_lot::{Mutex, MutexGuard};
+use grapevine_storage::{ChannelSave, Disk, Lock, Log, LogOptions, TopicFiles};
+use parking_lot::MutexGuard;
 
 use crate::{
     Checkpoint, Deleted, FileTask, Notice, Now, Settings, Topic, TopicOwner, Wakes, WhichLog,
@@ -35,7 +35,7 @@ pub struct FileOptions {
 
 /// A broker's topic behind a short lock, with its files.
 pub struct StoredTopic<D: Disk> {
-    core: Mutex<Topic<D>>,
+    core: Lock<Topic<D>>,
     /// `None` for an ephemeral topic, which has no files.
     files: Option<TopicFiles<D>>,
     options: FileOptions,
@@ -43,12 +43,12 @@ pub struct StoredTopic<D: Disk> {
     pub(crate) is_chapter: bool,
     /// Held while files are written. So an older snapshot never overwrites a newer one, and nothing
     /// is written after a deletion. `true` once the topic's files are gone.
-    is_gone: Mutex<bool>,
+    is_gone: Lock<bool>,
     /// Whether the files are being removed or gone. For syncs, which do not wait for `is_gone`.
     pub(crate) is_deleted: AtomicBool,
     /// One for each log, held during a sync until the log has the result. The system reports a
     /// failure only once, so a second sync would seem to succeed.
-    pub(crate) device: [Mutex<()>; 2],
+    pub(crate) device: [Lock<()>; 2],
     /// Whether data must be written again after a failed sync.
     pub(crate) is_doubtful: AtomicBool,
     /// Messages appended since the last background sync.
@@ -81,11 +81,11 @@ impl<D: Disk> StoredTopic<D> {
     pub(crate) fn new(core: Topic<D>, files: Option<TopicFiles<D>>, options: FileOptions) -> Self {
         let is_doubtful = AtomicBool::new(core.is_doubtful());
         Self {
-            core: Mutex::new(core),
+            core: Lock::new(core),
             files,
             options,
             is_chapter: false,
-            is_gone: Mutex::new(false),
+            is_gone: Lock::new(false),
             is_deleted: AtomicBool::new(false),
             device: Default::default(),
             is_doubtful,
@@ -398,6 +398,7 @@ fn without_entries(save: &ChannelSave) -> ChannelSave {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
     use std::time::Duration;
 
     use grapevine_protocol::Moment;

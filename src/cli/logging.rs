@@ -1,8 +1,9 @@
 //! The log on stderr, filtered by level.
 
 mod line;
+mod queue;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -11,6 +12,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 
+use self::queue::{Line, Queue};
 use super::terminal;
 use crate::config::{Live, LogLevel, LogStyle};
 
@@ -28,6 +30,46 @@ pub(crate) fn install(style: impl Into<LogStyle>, live: Arc<Live>) {
     if tracing::subscriber::set_global_default(subscriber).is_ok() {
         log_panics(style);
     }
+}
+
+/// The lines of a server. Tools write theirs at once, in order with their other output.
+static QUEUE: OnceLock<Queue> = OnceLock::new();
+
+/// Waits for the last lines when it is dropped.
+pub(super) struct Flush;
+
+impl Drop for Flush {
+    fn drop(&mut self) {
+        QUEUE.get().into_iter().for_each(Queue::flush);
+    }
+}
+
+/// Lets a thread of its own write all further lines.
+pub(super) fn write_in_background(style: LogStyle) -> Flush {
+    let write = move |entry: &Line| match entry {
+        Line::Text(text) => terminal::err(text),
+        Line::Gap(count) => {
+            let phrase = format!("the log was not read in time; {count} lines were dropped");
+            terminal::err(&(line(&style, "WARNING", &Fields::phrase(&phrase), []) + "\n"));
+        }
+    };
+    let thread = std::thread::Builder::new().name("log".to_owned());
+    if thread
+        .spawn(move || {
+            loop {
+                QUEUE.wait().write_next(&write);
+            }
+        })
+        .is_ok()
+    {
+        QUEUE.get_or_init(Queue::default);
+    }
+    Flush
+}
+
+/// Number of lines that were dropped since the start.
+pub(crate) fn dropped_lines() -> u64 {
+    QUEUE.get().map_or(0, Queue::dropped)
 }
 
 /// Logs each panic on one line, in the format of the log.
@@ -104,7 +146,10 @@ fn write_line(mut line: String) {
     line.push('\n');
     // One write, so that lines of several processes on one terminal do not mix. A closed stderr
     // must not end the node.
-    terminal::err(&line);
+    match QUEUE.get() {
+        Some(queue) => queue.push(line),
+        None => terminal::err(&line),
+    }
 }
 
 fn level_filter(level: LogLevel) -> LevelFilter {

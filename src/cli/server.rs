@@ -62,6 +62,7 @@ where
     };
     let log_style = options.log_style();
     logging::install(log_style.clone(), Arc::clone(options.live()));
+    let _flush = logging::write_in_background(log_style.clone());
     let warnings = options.warnings();
     let serving = serve(options);
     for warning in slips.iter().map(String::as_str).chain(warnings) {
@@ -76,12 +77,7 @@ where
         ExitCode::from(EXIT_FAILURE)
     };
     raise_file_limit();
-    // One worker per core is tokio's default.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .max_blocking_threads(blocking_threads_max())
-        .enable_all()
-        .build();
-    let runtime = match runtime {
+    let runtime = match node::stalls::runtime() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error),
     };
@@ -102,9 +98,4 @@ pub(crate) fn raise_file_limit() {
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
-}
-
-/// Maximum number of threads for file work; each may have a file open. Tokio's default is 512.
-fn blocking_threads_max() -> usize {
-    (node::process_limit() / 16).clamp(8, 512)
 }

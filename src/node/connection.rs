@@ -11,9 +11,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::Sleep;
 use tracing::debug;
 
+use super::pacemaker::Pacemaker;
 use super::session::{Progress, Session};
 use super::transport::Transport;
-use super::upgrade;
+use super::{stalls, upgrade};
 
 /// Minimum size of a read, for quiet connections.
 const READ_BYTES_MIN: usize = 2 * 1024;
@@ -33,6 +34,8 @@ pub(crate) struct Connection {
     /// When the server began to wait for the next command.
     waiting_since: Moment,
     heartbeat_at: Option<Moment>,
+    /// Has the transport while the session may wait for a slow disk.
+    pacemaker: Option<Box<Pacemaker>>,
     /// The buffer may hold a complete command.
     has_input: bool,
 }
@@ -47,6 +50,7 @@ impl Connection {
             read_bytes: READ_BYTES_MIN,
             waiting_since: now,
             heartbeat_at: None,
+            pacemaker: None,
             has_input: false,
         }
     }
@@ -83,7 +87,14 @@ impl Connection {
                 }
                 continue;
             }
-            if !self.session.park() {
+            if stalls::is_slow() {
+                self.lend_transport();
+            }
+            let is_parked = self.session.park();
+            if self.pacemaker.is_some() {
+                self.take_transport_back().await?;
+            }
+            if !is_parked {
                 continue;
             }
             let due = self.next_due();
@@ -103,9 +114,31 @@ impl Connection {
     /// Runs commands, deliveries and output. Returns `true` when the connection is over.
     async fn turn(&mut self) -> io::Result<bool> {
         let mut is_over = false;
+        if stalls::is_slow() {
+            self.lend_transport();
+        }
         if self.has_input {
             let heartbeat = self.session.heartbeat_interval();
-            let done = self.session.commands(&mut self.input).await;
+            let done = {
+                let (clock, beats) =
+                    (self.session.registry().clock(), self.heartbeat_at.zip(heartbeat));
+                let mut commands = std::pin::pin!(self.session.commands(&mut self.input));
+                std::future::poll_fn(|context| {
+                    let done = commands.as_mut().poll(context);
+                    if let (true, None, Some((next, interval))) =
+                        (done.is_pending(), &self.pacemaker, beats)
+                    {
+                        self.pacemaker = Some(Box::new(Pacemaker::start(
+                            self.transport.detach(),
+                            clock,
+                            next,
+                            interval,
+                        )));
+                    }
+                    done
+                })
+                .await
+            };
             self.has_input = done.progress == Progress::MayContinue;
             is_over = done.progress == Progress::Over;
             if done.progress == Progress::MustUpgrade {
@@ -116,6 +149,7 @@ impl Connection {
                 self.waiting_since = self.session.registry().clock().moment();
             }
             if self.session.heartbeat_interval() != heartbeat {
+                self.take_transport_back().await?;
                 self.heartbeat_at = self.session.heartbeat_after(self.waiting_since);
             }
         }
@@ -125,7 +159,48 @@ impl Connection {
         if is_over || self.session.must_flush() {
             self.flush().await?;
         }
+        if self.pacemaker.is_some() {
+            self.take_transport_back().await?;
+        }
         Ok(is_over)
+    }
+
+    #[cold]
+    fn lend_transport(&mut self) {
+        if let (None, Some(next), Some(interval)) =
+            (&self.pacemaker, self.heartbeat_at, self.session.heartbeat_interval())
+        {
+            let (transport, clock) = (self.transport.detach(), self.session.registry().clock());
+            self.pacemaker = Some(Box::new(Pacemaker::start(transport, clock, next, interval)));
+        }
+    }
+
+    async fn take_transport_back(&mut self) -> io::Result<()> {
+        let Some(pacemaker) = self.pacemaker.take() else { return Ok(()) };
+        let (transport, next) = pacemaker.end().await?;
+        self.transport = transport;
+        if self.heartbeat_at.replace(next) != Some(next) {
+            // The answers to those heartbeats could not be read yet.
+            self.waiting_since = self.session.registry().clock().moment();
+        }
+        Ok(())
+    }
+
+    /// Waits for all that the acknowledgements in the output promise. Heartbeats go on.
+    async fn keep(&mut self) {
+        let mut kept = std::pin::pin!(self.session.kept());
+        let beat =
+            self.session.registry().clock().instant(self.heartbeat_at.unwrap_or(Moment::MAX));
+        let kept = match tokio::time::timeout_at(beat, &mut kept).await {
+            Ok(kept) => kept,
+            Err(_) => {
+                self.lend_transport();
+                kept.await
+            }
+        };
+        if let Err(error) = kept {
+            self.session.not_kept(&error);
+        }
     }
 
     /// Answers IDENTIFY, then starts TLS and compression. Returns `true` if that failed.
@@ -219,9 +294,22 @@ impl Connection {
         deadlines.into_iter().flatten().min()
     }
 
+    /// Whether a heartbeat is long overdue. The client had nothing to answer then, so its time
+    /// begins anew.
+    fn has_stood_still(&mut self, now: Moment) -> bool {
+        let beat = self.heartbeat_at.zip(self.session.heartbeat_interval());
+        let is_overdue = beat.is_some_and(|(at, interval)| now.since(at) >= interval);
+        if is_overdue {
+            self.waiting_since = now;
+        }
+        is_overdue
+    }
+
     /// Handles due timers. Returns `true` if the client was silent for too long.
     async fn timers(&mut self, now: Moment) -> io::Result<bool> {
-        if self.read_deadline().is_some_and(|deadline| deadline <= now) {
+        if self.read_deadline().is_some_and(|deadline| deadline <= now)
+            && !self.has_stood_still(now)
+        {
             let remote = &self.session.client().remote_address;
             debug!(client = %remote, "client was silent for two heartbeats");
             return Ok(true);
@@ -240,7 +328,13 @@ impl Connection {
     /// Writes the output buffer. Each write must succeed within a heartbeat interval. Closing the
     /// connection ends the wait for a peer that does not read.
     async fn flush(&mut self) -> io::Result<()> {
-        self.session.keep().await;
+        if self.session.has_unkept() {
+            Box::pin(self.keep()).await;
+        }
+        if self.pacemaker.is_some() {
+            self.take_transport_back().await?;
+        }
+
         let interval = self.session.heartbeat_interval();
         let client = Arc::clone(self.session.client());
         let mut output = self.session.take_output();

@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use grapevine_protocol::ChannelName;
 use grapevine_replication::Leaving;
-use grapevine_storage::DataPath;
-use parking_lot::Mutex;
+use grapevine_storage::{DataPath, Lock};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
@@ -43,7 +42,7 @@ pub(crate) struct Drain {
     is_on: AtomicBool,
     exits_when_empty: AtomicBool,
     /// Held while the drain begins or ends, so that the file matches the state.
-    changing: Mutex<()>,
+    changing: Lock<()>,
     changed: Notify,
 }
 

@@ -10,10 +10,10 @@ use grapevine_broker::{ConsumerId, FileOptions, IdSource, PublishError, Settings
 use grapevine_net::task;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    CacheBudget, DataPath, DirDisk, LogOptions, Mode, OlderBuilds, Reserve, TopicFiles,
+    CacheBudget, DataPath, DirDisk, Lock, LogOptions, Mode, OlderBuilds, Reserve, TopicFiles, Wait,
 };
-use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use parking_lot::MutexGuard;
+use tokio::sync::{Notify, Semaphore};
 use tracing::{error, info, warn};
 
 mod load;
@@ -56,7 +56,8 @@ pub struct Registry {
     topics: DashMap<TopicName, Arc<Topic>>,
     clients: DashMap<ConsumerId, Arc<Client>>,
     /// Held while a topic is created or deleted, so that an old and a new topic never mix files.
-    creation: Mutex<()>,
+    /// The name picks one, so that topics rarely wait for the files of others.
+    creation: [Lock<()>; CREATION_LOCKS],
     numbers: AtomicU64,
     is_exiting: AtomicBool,
     data_path: DataPath,
@@ -76,6 +77,8 @@ pub struct Registry {
     pub(crate) cluster: ClusterLink,
     pub(crate) sync_every: u64,
     pub(crate) sync_wanted: Notify,
+    /// Bounds the syncs for publishers. Each may have a file open.
+    pub(crate) syncs: Semaphore,
     pub(crate) is_fsync: bool,
     pub(crate) replication: Replication,
     pub(crate) policies: PolicyBook,
@@ -94,7 +97,8 @@ impl Registry {
         Arc::new(Self {
             topics: DashMap::new(),
             clients: DashMap::new(),
-            creation: Mutex::new(()),
+            creation: [const { Lock::new(()) }; CREATION_LOCKS],
+            syncs: Semaphore::new((super::process_limit() / 16).clamp(8, 512)),
             numbers: AtomicU64::new(1),
             is_exiting: AtomicBool::new(false),
             older_builds: OlderBuilds::of(&data_path),
@@ -196,7 +200,7 @@ impl Registry {
             }
         }
         self.startup.begin("topics loaded", names.len() as u64);
-        let (highest_id, failed) = (AtomicU64::new(0), Mutex::new(None));
+        let (highest_id, failed) = (AtomicU64::new(0), parking_lot::Mutex::new(None));
         for_each(&names, |name| {
             if self.startup.is_cancelled() || failed.lock().is_some() {
                 return;
@@ -249,7 +253,8 @@ impl Registry {
         }
         self.cluster.first_sync(self.options.init_grace).await;
         let channels = self.cluster.channels_at_lookupds(name).await;
-        let created = self.create_topic(name, channels);
+        super::pacemaker::before_waiting().await;
+        let created = Wait::Likely.run(|| self.create_topic(name, channels));
         match &created {
             Ok(_) => self.health.succeeded(Task::Create, Some(name)),
             Err(PublishError::Disk(error)) => self.health.failed(Task::Create, Some(name), error),
@@ -287,7 +292,7 @@ impl Registry {
         name: &TopicName,
         mut channels: BTreeSet<ChannelName>,
     ) -> Result<Arc<Topic>, PublishError> {
-        let creation = self.creation.lock();
+        let creation = self.creating_one(name);
         if let Some(topic) = self.existing_topic(name) {
             return Ok(topic);
         }
@@ -329,7 +334,7 @@ impl Registry {
     ///
     /// The current error of the disk.
     pub(crate) fn try_disk(&self, name: &TopicName) -> std::io::Result<()> {
-        let _creation = self.creation.lock();
+        let _creation = self.creating_one(name);
         self.data_path.topic_dir(name).probe(PROBE_BYTES, self.existing_topic(name).is_some())
     }
 
@@ -351,7 +356,7 @@ impl Registry {
     }
 
     fn delete_topic_if(&self, name: &str, wants: impl FnOnce(&Arc<Topic>) -> bool) -> bool {
-        let creation = self.creation.lock();
+        let creation = self.creating_one(name);
         let Some((name, topic)) = self.topics.remove_if(name, |_, topic| wants(topic)) else {
             return false;
         };
@@ -376,8 +381,13 @@ impl Registry {
     }
 
     /// Locks the creation and deletion of topics.
-    pub(super) fn creating(&self) -> MutexGuard<'_, ()> {
-        self.creation.lock()
+    pub(super) fn creating(&self) -> Vec<MutexGuard<'_, ()>> {
+        self.creation.iter().map(Lock::lock).collect()
+    }
+
+    /// The same for one topic.
+    fn creating_one(&self, name: &str) -> MutexGuard<'_, ()> {
+        self.creation[crc32c::crc32c(name.as_bytes()) as usize % CREATION_LOCKS].lock()
     }
 
     /// The client with this id, if it is connected.
@@ -406,7 +416,7 @@ impl Registry {
     /// Refuses new topics, publishes and subscriptions, and closes every client.
     pub(crate) fn exit(&self) {
         self.is_exiting.store(true, Ordering::Release);
-        drop(self.creation.lock());
+        drop(self.creating());
         for client in self.all_clients() {
             grapevine_broker::Signal::close(&*client.wake);
         }
@@ -421,6 +431,9 @@ impl Registry {
         self.data_path.replace_file(IDS_FILE, mark.as_bytes(), self.is_fsync)
     }
 }
+
+/// Number of locks for creating and deleting topics.
+const CREATION_LOCKS: usize = 256;
 
 /// File with the mark below which message ids were given out, as a decimal number.
 pub(crate) const IDS_FILE: &str = "message-ids";

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use grapevine_net::task;
 use grapevine_protocol::Moment;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -49,7 +50,8 @@ impl Timekeeper {
             while let Some(topic) = self.take_due(clock.moment()) {
                 if let Some(topic) = topic.upgrade() {
                     debug!(topic = %topic.name(), "deadlines looked at");
-                    topic.expire();
+                    // The topic may wait for its disk, and the deadlines of others must not.
+                    task::spawn(async move { topic.expire() });
                 }
             }
             match self.earliest() {

@@ -20,6 +20,7 @@ use crate::disk::{Disk as _, of_file};
 use crate::files::{DirDisk, create_dir, sync_dir};
 use crate::open_files::OpenFiles;
 use crate::topic_files::TopicFiles;
+use crate::waiting::Wait;
 
 /// The directory of one chapter.
 #[derive(Clone, Debug)]
@@ -69,7 +70,7 @@ impl ChapterDir {
         self.files().checkpoints.remove(CHAPTER_STATE_FILE)?;
         remove_dir(&self.dir)?;
         if let Some(topic) = self.dir.parent() {
-            drop(fs::remove_dir(topic)); // only if it was the last chapter
+            drop(Wait::Likely.run(|| fs::remove_dir(topic))); // only if it was the last chapter
         }
         Ok(())
     }

@@ -29,6 +29,7 @@ use crate::files::{
 };
 use crate::open_files::OpenFiles;
 use crate::topic_files::{STATE_FILE, TopicFiles};
+use crate::waiting::Wait;
 
 /// The directory of a node's files. It is locked against a second node while any clone of this
 /// exists.
@@ -264,7 +265,7 @@ fn tells_errors_of_syncfs() -> bool {
 }
 
 pub(crate) fn remove_dir(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
+    match Wait::Likely.run(|| fs::remove_dir_all(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::disk::{Disk, SyncHandle};
 use crate::open_files::{OpenFiles, Slot};
+use crate::waiting::{Lock, Wait};
 
 /// A [`Disk`] in a directory, which the first write creates.
 ///
@@ -29,7 +30,7 @@ struct Shared {
     reading: Arc<Slot>,
     /// Whether names in the directory have changed since its last sync. Locked during a sync, so
     /// that `false` means that the sync is over.
-    is_unsynced: Mutex<bool>,
+    is_unsynced: Lock<bool>,
     /// Files known to be on the device up to some length. They are not synced again, since even
     /// that may flush the whole device.
     synced: Mutex<SyncedFiles>,
@@ -76,7 +77,7 @@ impl DirDisk {
             open_files,
             appending: Arc::default(),
             reading: Arc::default(),
-            is_unsynced: Mutex::default(),
+            is_unsynced: Lock::default(),
             synced: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
@@ -108,7 +109,7 @@ impl DirDisk {
         };
         let file = self.shared.open_files.open(&self.shared.appending, name, open)?;
         if empty {
-            inherit_owner(&path);
+            Wait::Likely.run(|| inherit_owner(&path));
             *self.shared.is_unsynced.lock() = true;
         }
         Ok(file)
@@ -183,37 +184,40 @@ impl Disk for DirDisk {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             other => other?,
         };
-        let mut names = Vec::new();
-        for entry in entries {
-            if let Ok(name) = entry?.file_name().into_string() {
-                names.push(name);
+        Wait::Likely.run(|| {
+            let mut names = Vec::new();
+            for entry in entries {
+                if let Ok(name) = entry?.file_name().into_string() {
+                    names.push(name);
+                }
             }
-        }
-        names.sort_unstable();
-        Ok(names)
+            names.sort_unstable();
+            Ok(names)
+        })
     }
 
     fn len(&self, name: &str) -> io::Result<u64> {
-        Ok(fs::metadata(self.path(name))?.len())
+        Ok(Wait::Likely.run(|| fs::metadata(self.path(name)))?.len())
     }
 
     fn append(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
         if at == 0 {
             self.forget_synced(name);
         }
-        self.open_for_append(name, at == 0)?.write_all_at(bytes, at)
+        let file = self.open_for_append(name, at == 0)?;
+        Wait::Unlikely.run(|| file.write_all_at(bytes, at))
     }
 
     fn truncate(&self, name: &str, len: u64) -> io::Result<()> {
         self.forget_synced(name);
-        self.open_for_append(name, false)?.set_len(len)
+        Wait::Likely.run(|| self.open_for_append(name, false)?.set_len(len))
     }
 
     fn read_at(&self, name: &str, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let file = self.open_for_reading(name)?;
         let mut there = 0;
         while there < buffer.len() {
-            match file.read_at(&mut buffer[there..], at + there as u64) {
+            match Wait::Unlikely.run(|| file.read_at(&mut buffer[there..], at + there as u64)) {
                 Ok(0) => break,
                 Ok(read) => there += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -238,7 +242,7 @@ impl Disk for DirDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.forget(from);
         self.forget(to);
-        fs::rename(self.path(from), self.path(to))?;
+        Wait::Likely.run(|| fs::rename(self.path(from), self.path(to)))?;
         *self.shared.is_unsynced.lock() = true;
         // Last, since a reader may have opened the old file meanwhile.
         self.forget(to);
@@ -286,7 +290,7 @@ pub struct DirHandle {
 impl SyncHandle for DirHandle {
     fn sync(&self) -> io::Result<()> {
         for name in &self.names {
-            self.disk.sync_file(name)?;
+            Wait::Likely.run(|| self.disk.sync_file(name))?;
         }
         let shared = &self.disk.shared;
         let mut is_unsynced = shared.is_unsynced.lock();
@@ -300,7 +304,7 @@ impl SyncHandle for DirHandle {
 
 /// A whole file; `None` if there is none.
 pub(crate) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    match fs::read(path) {
+    match Wait::Likely.run(|| fs::read(path)) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
@@ -309,7 +313,7 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Removes a file. Succeeds if there is none.
 pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
+    match Wait::Likely.run(|| fs::remove_file(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     }
@@ -338,15 +342,17 @@ pub fn replace_file(dir: &Path, name: &str, bytes: &[u8], durable: bool) -> io::
         fs::rename(&temporary, dir.join(name))?;
         if durable { sync_dir(dir) } else { Ok(()) }
     };
-    write().inspect_err(|_| drop(fs::remove_file(&temporary)))
+    Wait::Likely.run(|| write().inspect_err(|_| drop(fs::remove_file(&temporary))))
 }
 
 /// Creates a directory and its parents, for this user only.
 pub fn create_dir(dir: &Path) -> io::Result<()> {
-    let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
-    DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
-    missing.into_iter().rev().for_each(inherit_owner);
-    Ok(())
+    Wait::Likely.run(|| {
+        let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
+        DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
+        missing.into_iter().rev().for_each(inherit_owner);
+        Ok(())
+    })
 }
 
 /// Gives what root has made to the owner of its folder. Otherwise one command under `sudo` would
@@ -365,7 +371,7 @@ pub(crate) fn inherit_owner(path: &Path) {
 /// some network file systems cannot (fsync(2), `EINVAL`).
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, Unsupported};
-    match File::open(dir)?.sync_all() {
+    match Wait::Likely.run(|| File::open(dir)?.sync_all()) {
         Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
         synced => synced,
     }

@@ -64,6 +64,7 @@ mod staging;
 mod tail;
 mod topic_files;
 mod tries;
+mod waiting;
 
 pub use batch::{Batch, DeferredMessage};
 pub use budget::CacheBudget;
@@ -91,3 +92,4 @@ pub use segment::SegmentInfo;
 pub use staging::Staging;
 pub use topic_files::TopicFiles;
 pub use tries::{TRIES_MAX, Tries, Try};
+pub use waiting::{Lock, Runner, Wait, set_runner};

@@ -9,17 +9,16 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 
-use parking_lot::Mutex;
-
 use crate::data_path::DataPath;
 use crate::files::{create_dir, read_file, remove_file, replace_file, sync_dir};
 use crate::staging::{COMMIT_FILE, STAGING_DIR};
+use crate::waiting::Lock;
 
 /// Files of a data path that older builds do not know, and the note that keeps these builds out.
 #[derive(Debug)]
 pub struct OlderBuilds {
     data_path: DataPath,
-    state: Mutex<State>,
+    state: Lock<State>,
 }
 
 #[derive(Debug, Default)]
@@ -36,7 +35,7 @@ struct State {
 impl OlderBuilds {
     /// Creates the state for `data_path`. No I/O yet.
     pub fn of(data_path: &DataPath) -> Self {
-        Self { data_path: data_path.clone(), state: Mutex::default() }
+        Self { data_path: data_path.clone(), state: Lock::default() }
     }
 
     /// Keeps older builds out, because `channel` has, or will get, a file that they do not know.

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use crate::disk::FileError;
+use crate::waiting::Wait;
 
 /// A bound on open segment files, shared by the directories of all topics.
 ///
@@ -104,7 +105,7 @@ impl OpenFiles {
         drop(content);
         ring.forget_empty(self.max());
         drop(ring);
-        drop(before); // closed without the locks
+        close(before);
         Ok(file)
     }
 
@@ -116,7 +117,7 @@ impl OpenFiles {
         let closed = content.file.take_if(is_meant);
         ring.open -= usize::from(closed.is_some());
         drop((content, ring));
-        drop(closed);
+        close(closed);
     }
 
     /// Runs `work`, which opens files. If the process or the system has no handle left, closes the
@@ -126,13 +127,13 @@ impl OpenFiles {
     ///
     /// Those of `work`.
     pub fn with_handles<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        match work() {
+        Wait::Likely.run(|| match work() {
             Err(error) if lacks_handles(&error) => {
                 self.close_until(0);
                 work()
             }
             result => result,
-        }
+        })
     }
 
     /// Closes files until `more` can be opened.
@@ -162,6 +163,14 @@ impl OpenFiles {
             }
         }
         drop(ring);
+        closed.into_iter().map(Some).for_each(close);
+    }
+}
+
+/// Call this without the locks. Closing a removed file frees its blocks, which takes a while.
+fn close(file: Option<(Box<str>, Arc<File>)>) {
+    if file.is_some() {
+        Wait::Likely.run(|| drop(file));
     }
 }
 

@@ -11,9 +11,10 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::sync::Semaphore;
 
 use crate::node::metrics::Format;
+use crate::node::stalls;
 
-/// Writes the page.
-type Write = dyn Fn(Format) -> String + Send + Sync;
+/// Writes the page. `true`: it may wait for the disk.
+type Write = dyn Fn(Format, bool) -> String + Send + Sync;
 
 /// State that the scrapers of one listener share.
 #[derive(Clone)]
@@ -24,7 +25,7 @@ struct Page {
 }
 
 /// `GET /metrics`, answered with the output of `write`.
-pub(super) fn api(write: impl Fn(Format) -> String + Send + Sync + 'static) -> Api {
+pub(super) fn api(write: impl Fn(Format, bool) -> String + Send + Sync + 'static) -> Api {
     let page = Page { write: Arc::new(write), turn: Arc::new(Semaphore::new(1)) };
     Routes::default().probe("/metrics", scrape).with_state(page)
 }
@@ -32,14 +33,15 @@ pub(super) fn api(write: impl Fn(Format) -> String + Send + Sync + 'static) -> A
 async fn scrape(State(page): State<Page>, headers: HeaderMap) -> Result<Response, ApiError> {
     let accepts = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let format = Format::wanted_by(&accepts.collect::<Vec<_>>().join(","));
-    let turn = page.turn.acquire_owned().await.map_err(|_| ApiError::INTERNAL_ERROR)?;
-    // A file system that hangs must not hold up a thread that serves clients.
-    let written = task::blocking(move || {
-        let text = (page.write)(format);
-        drop(turn);
-        text
-    });
-    let text = written.await.map_err(|_| ApiError::INTERNAL_ERROR)?;
+    let (write, turn) = (Arc::clone(&page.write), page.turn.acquire_owned());
+    let fresh = async {
+        let turn = turn.await;
+        task::blocking(move || (write(format, true), turn).0).await
+    };
+    let text = tokio::select! {
+        text = fresh => text.map_err(|_| ApiError::INTERNAL_ERROR)?,
+        () = stalls::slow() => (page.write)(format, false),
+    };
     let mut response = plain(StatusCode::OK, text);
     let content_type = HeaderValue::from_static(format.content_type());
     response.headers_mut().insert(CONTENT_TYPE, content_type);

@@ -78,7 +78,7 @@ fn lookup_api(server: LookupServer) -> Api {
         .open()
         .with_state(Arc::clone(&server.startup));
     let link = server.cluster.clone();
-    let metrics = metrics::api(move |format| crate::node::metrics::of_cluster(&link, format));
+    let metrics = metrics::api(move |format, _| crate::node::metrics::of_cluster(&link, format));
     let cluster = GossipLookup::new(server.cluster);
     let api = grapevine_admin::lookup::api(Arc::new(cluster));
     let guard = server.http_auth.map(|auth| auth.guard(false));
@@ -143,8 +143,8 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .put("/config/{opt}", config::change);
     let startup = Arc::clone(&node.registry.startup);
     let view = grapevine_admin::lookup::view(cluster);
-    let scraped = Arc::clone(&node);
-    let metrics = metrics::api(move |format| crate::node::metrics::of_node(&scraped, format));
+    let scraped = crate::node::metrics::OfNode::new(Arc::clone(&node));
+    let metrics = metrics::api(move |format, may_wait| scraped.page(format, may_wait));
     let api = routes.with_state(node).merge(view).merge(metrics).merge(pages);
     api.with_home(nsqadmin::PATH_OF_NODE).behind(startup).guarded_by(guard)
 }

@@ -9,13 +9,42 @@ mod topics;
 
 pub(crate) use exposition::Format;
 
+use std::sync::Arc;
+
 use exposition::Exposition;
+use parking_lot::Mutex;
 
 use super::figures::memory;
 use super::{ClusterLink, Node};
 
-/// All metrics of a node. Takes the lock of each topic for a moment, and asks the file system.
-pub(crate) fn of_node(node: &Node, format: Format) -> String {
+/// The metrics of a node.
+pub(crate) struct OfNode {
+    node: Arc<Node>,
+    /// The last metrics of topics and of the disk, in each format.
+    of_disk: [Mutex<String>; 2],
+}
+
+impl OfNode {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
+        Self { node, of_disk: Default::default() }
+    }
+
+    /// All metrics. Those of topics need their locks, which may wait for the disk. Without
+    /// `may_wait` they are those of the last page.
+    pub(crate) fn page(&self, format: Format, may_wait: bool) -> String {
+        let (node, of_disk) = (&self.node, &self.of_disk[format as usize]);
+        if may_wait {
+            let mut part = Exposition::new(format);
+            topics::write(&mut part, &node.registry, node.options.max_metrics_names);
+            queues::write(&mut part, &node.registry, node.options.max_metrics_names);
+            storage::write(&mut part, &node.registry);
+            *of_disk.lock() = part.into_part();
+        }
+        whole(node, format, &of_disk.lock())
+    }
+}
+
+fn whole(node: &Node, format: Format, of_disk: &str) -> String {
     let mut page = Exposition::new(format);
     let registry = &node.registry;
     let mut gauge = |name, help, value: u64| page.metric(name, help).add(&[], value);
@@ -30,9 +59,15 @@ pub(crate) fn of_node(node: &Node, format: Format) -> String {
     gauge("grapevine_storage_ok", "1 if messages can be stored, as /ping.", is_well.into());
     let clients = registry.client_count() as u64;
     gauge("grapevine_clients", "Connections of TCP clients.", clients);
-    topics::write(&mut page, registry, node.options.max_metrics_names);
-    queues::write(&mut page, registry, node.options.max_metrics_names);
-    storage::write(&mut page, registry);
+    gauge(
+        "grapevine_disk_slow",
+        "1 if clients have just waited for the disk.",
+        super::stalls::is_slow().into(),
+    );
+    let help = "Lines of the log that were dropped, because its reader did not keep up.";
+    page.metric("grapevine_log_dropped_lines_total", help)
+        .add(&[], crate::cli::logging::dropped_lines());
+    page.add_part(of_disk);
     copies::write(&mut page, registry);
     cluster::write(&mut page, registry.cluster());
     page.finish()

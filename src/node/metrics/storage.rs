@@ -1,11 +1,13 @@
 //! Metrics of the disk: its space and its failures.
 
+use grapevine_storage::Wait;
+
 use super::exposition::Exposition;
 use crate::node::Registry;
 
 /// Writes the metrics of the disk. If the file system does not answer, its sizes are left out.
 pub(super) fn write(page: &mut Exposition, registry: &Registry) {
-    let disk = rustix::fs::statvfs(registry.data_path().dir()).ok();
+    let disk = Wait::Unlikely.run(|| rustix::fs::statvfs(registry.data_path().dir())).ok();
     let bytes = disk.map(|disk| {
         let of = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         (of(disk.f_blocks), of(disk.f_bavail))

@@ -45,7 +45,7 @@ impl Worker {
     /// Whether an output waits for the device, and not only for the page cache.
     pub(super) fn waits_for(&self, output: &Output) -> bool {
         match output {
-            Output::Write { .. } => self.registry.is_fsync,
+            Output::Write { .. } => self.registry.is_fsync || crate::node::stalls::is_slow(),
             Output::Save { .. } | Output::Remove(_) | Output::Serve { .. } => true,
             _ => false,
         }

@@ -125,14 +125,28 @@ impl Session {
 
     /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and copies
     /// with `--replicas`.
-    pub(crate) async fn keep(&mut self) {
-        for (topic, verb, stored) in std::mem::take(&mut self.unkept) {
-            if let Err(error) = topic.kept(stored).await {
-                // Drops the acknowledgements: the client must see its publishes as failed.
-                self.output.clear();
-                self.fail(&ClientError::publish_failed(verb, error));
-                grapevine_broker::Signal::close(&*self.client.wake);
+    pub(crate) fn kept(&mut self) -> impl Future<Output = Result<(), ClientError>> + use<> {
+        let unkept = std::mem::take(&mut self.unkept);
+        async {
+            for (topic, verb, stored) in unkept {
+                topic
+                    .kept(stored)
+                    .await
+                    .map_err(|error| ClientError::publish_failed(verb, error))?;
             }
+            Ok(())
         }
+    }
+
+    /// Whether acknowledgements must wait for [`kept`](Self::kept).
+    pub(crate) fn has_unkept(&self) -> bool {
+        !self.unkept.is_empty()
+    }
+
+    /// Drops the acknowledgements: the client must see its publishes as failed.
+    pub(crate) fn not_kept(&mut self, error: &ClientError) {
+        self.output.clear();
+        self.fail(error);
+        grapevine_broker::Signal::close(&*self.client.wake);
     }
 }

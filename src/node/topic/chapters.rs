@@ -15,8 +15,8 @@ use grapevine_broker::{
 use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::ReplicationStats;
 use grapevine_replication::{Chapter, Summary, Wanted};
-use grapevine_storage::{Batch, Cursor, Ranges};
-use parking_lot::{Mutex, MutexGuard};
+use grapevine_storage::{Batch, Cursor, Lock};
+use parking_lot::MutexGuard;
 use tracing::{error, info, warn};
 
 use super::leftovers::Moving;
@@ -35,20 +35,20 @@ pub(super) struct Chapters {
     /// Whether the topic ever had a chapter.
     pub(super) is_used: AtomicBool,
     /// Chapters that consumers get, or of which they still have messages; oldest first.
-    pub(super) served: Mutex<Arc<Vec<Arc<Served>>>>,
+    pub(super) served: Lock<Arc<Vec<Arc<Served>>>>,
     /// The chapter that this node writes. Locked while a batch is stored or channels change.
-    pub(super) written: Mutex<Option<Arc<Served>>>,
+    pub(super) written: Lock<Option<Arc<Served>>>,
     /// All subscribed consumers, for later chapters.
-    pub(super) consumers: Mutex<BTreeMap<u64, (ChannelName, ConsumerSettings)>>,
+    pub(super) consumers: Lock<BTreeMap<u64, (ChannelName, ConsumerSettings)>>,
     /// Number of publishes with all copies, with fewer, and with too few.
     outcomes: [AtomicU64; 3],
     /// Whether the last publish had fewer copies than wanted.
     is_degraded: AtomicBool,
     /// Counters of removed chapters.
-    pub(super) past: Mutex<Option<TopicStats>>,
-    pub(super) past_bounds: Mutex<BoundFigures>,
+    pub(super) past: Lock<Option<TopicStats>>,
+    pub(super) past_bounds: Lock<BoundFigures>,
     /// Leftovers of an old chapter that wait for their copies in the present one.
-    pub(super) moving: Mutex<Option<Moving>>,
+    pub(super) moving: Lock<Option<Moving>>,
 }
 
 impl Chapters {

@@ -59,6 +59,7 @@ pub(super) async fn sync_through<T: Syncable>(of: &Arc<T>, through: Cursor) -> i
     if let Some(outcome) = waited.outcome(through.offset) {
         return outcome;
     }
+    let _turn = of.owner().registry.syncs.acquire().await;
     let of = Arc::clone(of);
     // Keeps the lock, so that a failure is recorded even if the publisher is gone by then.
     let syncing = task::blocking(move || {

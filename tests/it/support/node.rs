@@ -220,6 +220,7 @@ impl Nsqd {
 
     /// Sends SIGKILL and waits for the end.
     pub(crate) fn kill(&mut self) {
+        self.wait_for_log();
         if let Some(mut child) = self.child.take() {
             child.kill().expect("killed");
             child.wait().expect("reaped");
@@ -290,8 +291,26 @@ impl Nsqd {
 
     /// Everything the node has written to its log, over all its starts.
     pub(crate) fn log(&self) -> String {
+        self.wait_for_log();
         let bytes = std::fs::read(self.log_path()).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// Waits until the thread that writes the log has nothing to do.
+    fn wait_for_log(&self) {
+        let Some(child) = &self.child else { return };
+        let is_writing = || {
+            let threads = std::fs::read_dir(format!("/proc/{}/task", child.id()))
+                .into_iter()
+                .flatten()
+                .flatten();
+            let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat")));
+            states.any(|state| state.contains("(log) R") || state.contains("(log) D"))
+        };
+        let end = Instant::now() + STOP_MAX;
+        while is_writing() && Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     fn log_path(&self) -> PathBuf {
