@@ -56,6 +56,8 @@ pub struct Member {
     pub epoch: u64,
     /// Whether the node accepts copies. A draining node does not.
     pub takes_copies: bool,
+    /// Whether it has missed a probe of gossip. A slow disk does not cause that.
+    pub is_suspect: bool,
     /// Whether the node is in this node's zone.
     pub is_near: bool,
 }

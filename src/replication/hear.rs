@@ -27,9 +27,8 @@ struct Heard {
 impl Replicator {
     /// Handles a frame. An invalid frame ends the stream.
     pub(crate) fn hear(&mut self, now: Moment, from: NodeId, bytes: &[u8]) {
-        if !self.streams.contains_key(&from) {
-            return;
-        }
+        let Some(stream) = self.streams.get_mut(&from) else { return };
+        (stream.heard_at, stream.is_silent) = (now, false);
         if let Err(error) = self.take(now, from, bytes) {
             self.lost(now, from);
             self.outputs.push_back(Output::Close { node: from, reason: error.to_string() });

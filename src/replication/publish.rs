@@ -30,6 +30,10 @@ pub struct TooFew;
 /// most one chapter a second.
 const LIFE_MIN: Duration = Duration::from_secs(1);
 
+/// A keeper that gossip reaches is replaced after so many `-replication-timeout`s without progress.
+/// New chapters cost syncs, so replacing a keeper that is only late makes others late too.
+const LATE_TIMEOUTS_MAX: u32 = 5;
+
 impl Replicator {
     /// Begins a chapter of `topic`, to which this node writes from now on. `channels` get it,
     /// without ephemeral ones. If there are none, the topic's first channel gets it.
@@ -46,7 +50,9 @@ impl Replicator {
     ) -> Result<Chapter, TooFew> {
         let others = usize::from(wanted.replicas.saturating_sub(1));
         let mut keepers = self.candidates(now);
-        keepers.sort_by_key(|&node| (self.is_near(node), self.rank_of_topic(topic, node)));
+        keepers.sort_by_key(|&node| {
+            (self.is_silent(node), self.is_near(node), self.rank_of_topic(topic, node))
+        });
         keepers.truncate(others);
         if keepers.len() + 1 < usize::from(wanted.min) {
             return Err(TooFew);
@@ -114,9 +120,44 @@ impl Replicator {
         }
         if self.open.get(&chapter.topic) == Some(chapter) {
             self.open.remove(&chapter.topic);
+            self.unsettled.insert(chapter.clone());
         }
         self.clear_if_over(chapter);
         self.tend(now, chapter);
+    }
+
+    /// Settles all chapters for which publishers may wait.
+    pub(crate) fn settle_all(&mut self, now: Moment) {
+        let copies = &self.copies;
+        self.unsettled
+            .retain(|chapter| copies.get(chapter).is_some_and(|copy| copy.settled < copy.end.seq));
+        let chapters = Vec::from_iter(self.open.values().chain(&self.unsettled).cloned());
+        let peers =
+            chapters.iter().filter_map(|chapter| copies.get(chapter)).flat_map(|it| &it.peers);
+        for (node, peer) in peers {
+            if let (Some(since), Some(stream)) = (peer.late_since, self.streams.get_mut(node))
+                && peer.has.is_some_and(|has| has < peer.sent)
+            {
+                stream.is_silent |=
+                    now.since(since.max(stream.heard_at)) >= self.config.replication_timeout;
+            }
+        }
+        chapters.iter().for_each(|chapter| self.settle(now, chapter));
+    }
+
+    fn is_silent(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.is_silent)
+    }
+
+    /// Whether a keeper that publishers do not wait for is worth keeping all the same.
+    fn is_only_late(&self, now: Moment, copy: &Copy, node: NodeId) -> bool {
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        let patience = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
+        let peer = copy.peers.get(&node).filter(|peer| peer.has.is_some() && !peer.has_refused);
+        !self.is_lost(now, node)
+            && member.is_some_and(|member| !member.is_suspect)
+            && peer
+                .is_some_and(|peer| peer.late_since.is_none_or(|since| now.since(since) < patience))
     }
 
     /// Tells publishers how many copies there are, without waiting for lost or late keepers. Ends
@@ -138,14 +179,17 @@ impl Replicator {
             let peer = copy.peers.get(node);
             peer.and_then(|peer| peer.has).unwrap_or_default().seq
         };
-        let (lost, there): (Vec<NodeId>, Vec<NodeId>) =
-            copy.keepers.iter().partition(|node| self.is_lost(now, **node) || is_late(node));
+        let (lost, there): (Vec<NodeId>, Vec<NodeId>) = copy
+            .keepers
+            .iter()
+            .partition(|node| self.is_lost(now, **node) || is_late(node) || self.is_silent(**node));
         let through = there.iter().map(has).fold(copy.end.seq, u64::min);
         let stored = copy.keepers.iter().filter(|node| has(node) >= through).count();
         let own = usize::from(copy.is_on_disk);
         // What is finished needs no copies.
         let copies = if copy.is_over() { usize::from(copy.state.replicas) } else { own + stored };
-        let is_short = there.len() + 1 < self.replicas_of(chapter, copy);
+        let late = lost.iter().filter(|node| self.is_only_late(now, copy, **node)).count();
+        let is_short = there.len() + late + 1 < self.replicas_of(chapter, copy);
         let takers = self.candidates(now);
         let is_left = copy.keepers.iter().any(|node| !takers.contains(node));
         let has_better = takers.iter().any(|node| !copy.keepers.contains(node));
@@ -155,7 +199,10 @@ impl Replicator {
         let ends = copy.is_written
             && !copy.is_ending
             && is_due
-            && (is_short || is_left || !lost.is_empty());
+            && (is_short
+                || is_left
+                || lost.len() > late
+                || there.len() + 1 < usize::from(copy.min));
         let ends = ends || copy.is_written && !copy.is_ending && self.leaving != Leaving::No;
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         if through > copy.settled {

@@ -13,6 +13,11 @@ use crate::ship::BYTES_UNDER_WAY_MAX;
 /// The state of one stream to another node, dropped when the stream ends.
 #[derive(Debug)]
 pub(crate) struct Stream {
+    /// When the last frame came.
+    pub(crate) heard_at: Moment,
+    /// Whether the node was late with records, and has said nothing since. No topic waits for it.
+    pub(crate) is_silent: bool,
+
     /// The other node's epoch.
     pub(crate) epoch: u64,
     /// Number of frames sent, and of frames read.
@@ -76,6 +81,8 @@ impl Stream {
             settled: 0,
             writing: 0,
             full_at: None,
+            heard_at: Moment::default(),
+            is_silent: false,
             heard: 0,
             news: None,
             run: None,

@@ -34,6 +34,7 @@ pub(super) fn look(registry: &Arc<Registry>) {
         node: member.node,
         epoch: member.epoch,
         takes_copies: member.record.as_ref().is_some_and(|record| !record.draining),
+        is_suspect: member.state == "suspect",
         is_near: !own_zone.is_empty() && zone(member) == own_zone,
     });
     let members = members.collect();

@@ -396,6 +396,7 @@ impl World {
             node: NodeId(node),
             epoch,
             takes_copies: self.machines[slot(node)].leaving == Leaving::No,
+            is_suspect: false,
             is_near: false,
         });
         let members = Vec::from_iter(members);

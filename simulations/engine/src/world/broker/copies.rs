@@ -89,7 +89,13 @@ impl World<'_> {
         for (&node, identity) in cluster.membership().active() {
             let Some(other) = self.copies_at(node) else { continue };
             let takes_copies = b.hosts[other].leaving == Leaving::No;
-            members.push(Member { node, epoch: identity.epoch, takes_copies, is_near: false });
+            members.push(Member {
+                node,
+                epoch: identity.epoch,
+                takes_copies,
+                is_suspect: false,
+                is_near: false,
+            });
             let is_up = self.nodes[other].is_up() && b.hosts[other].shell.is_some();
             if is_up && self.network.connects(index, other) && !b.wires.is_open(index, other) {
                 reached.push(other);
