@@ -59,4 +59,5 @@ pub use publish::{TooFew, Wanted};
 pub use replicator::Replicator;
 pub use report::{Figures, Holding, Report, Summary};
 pub use ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
+pub use wave::WAVE_JOBS_MAX;
 pub use wish::{REPLICAS_MAX, WISHES_MAX, Wish};

@@ -1,6 +1,6 @@
 //! Outputs that may wait for the disk side by side.
 //!
-//! The outputs of one chapter keep their order, and no frame is sent before an earlier output is
+//! Changes to one chapter keep their order, and no frame is sent before an earlier output is
 //! done. Work on the files of a chapter may come sooner than its turn: nothing relies on its being
 //! late.
 
@@ -8,7 +8,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Chapter, Output, Replicator};
 
+/// Most chapters whose files a node works on at once. Each takes a thread and a file handle.
+pub const WAVE_JOBS_MAX: usize = 64;
+
 impl Output {
+    /// Whether this output changes or loads the files of a chapter.
+    pub const fn is_file_work(&self) -> bool {
+        matches!(
+            self,
+            Self::Save { .. }
+                | Self::Write { .. }
+                | Self::Free { .. }
+                | Self::Serve { .. }
+                | Self::Remove(_)
+        )
+    }
+
     /// The chapter whose files or consumers this output concerns.
     pub const fn chapter(&self) -> Option<&Chapter> {
         match self {
@@ -36,6 +51,8 @@ impl Replicator {
     pub fn wave(&mut self, first: Output, jobs_max: usize) -> Vec<Vec<Output>> {
         let Some(chapter) = first.chapter().cloned() else { return vec![vec![first]] };
         let (mut jobs, mut closed) = (BTreeMap::from([(chapter, vec![first])]), BTreeSet::new());
+        // A newer state may pass the outputs that only read.
+        let mut saves_only = BTreeSet::new();
         let is_write = |output: &Output| matches!(output, Output::Write { .. });
         for output in std::mem::take(&mut self.outputs) {
             let Some(chapter) = output.chapter().filter(|it| !closed.contains(*it)).cloned() else {
@@ -43,24 +60,22 @@ impl Replicator {
                 continue;
             };
             let may_join = match jobs.get(&chapter) {
-                Some(job) => is_write(&job[0]) && is_write(&output),
+                Some(job) => {
+                    is_write(&job[0]) && is_write(&output) && !saves_only.contains(&chapter)
+                }
+                None if saves_only.contains(&chapter) && !matches!(output, Output::Save { .. }) => {
+                    false
+                }
                 None => {
                     jobs.len() < jobs_max
-                        && matches!(
-                            output,
-                            Output::Save { .. }
-                                | Output::Write { .. }
-                                | Output::Free { .. }
-                                | Output::Serve { .. }
-                                | Output::Cease(_)
-                                | Output::Remove(_)
-                        )
+                        && (output.is_file_work() || matches!(output, Output::Cease(_)))
                 }
             };
             if may_join {
                 jobs.entry(chapter).or_default().push(output);
             } else {
-                closed.insert(chapter);
+                let needs_no_state = matches!(output, Output::Read { .. } | Output::Settled { .. });
+                if needs_no_state { &mut saves_only } else { &mut closed }.insert(chapter);
                 self.outputs.push_back(output);
             }
         }

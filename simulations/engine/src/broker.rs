@@ -83,7 +83,8 @@ pub(crate) const RULES: &[Rule] = &[
         id: "M5",
         name: "not-early",
         meaning: "A deferred message is not delivered before its time by the node's own clock, \
-            nor after a restart before the time that was written down.",
+            nor after a restart before the time that was written down. If the clock is then \
+            behind the publish, it waits as long as was asked.",
         source: "NSQ: DPUB and REQ",
     },
     Rule {
@@ -138,6 +139,8 @@ pub(crate) struct Host {
     pub(crate) up_since: u64,
     /// Whether the node hands its chapters over before it leaves.
     pub(crate) leaving: Leaving,
+    /// Work on copies that waits for the disk. All later outputs wait behind it.
+    pub(crate) wave: Vec<grapevine_replication::Output>,
 }
 
 /// All brokers of a run.
@@ -183,6 +186,7 @@ impl Brokers {
                 torn: None,
                 up_since: 0,
                 leaving: Leaving::No,
+                wave: Vec::new(),
             }
         };
         let luck = Domain::new(plan.seed, "broker");

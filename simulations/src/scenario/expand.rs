@@ -326,6 +326,7 @@ fn broker_plan(table: &file::Broker, dice: Dice) -> BrokerPlan {
         min_replicas: draw(&table.min_replicas, 1, dice, "broker.min_replicas") as usize,
         takeover_after: draw(&table.takeover_after, three_seconds, dice, "broker.takeover_after"),
         drain_on_stop: draw(&table.drain_on_stop, Duration::ZERO, dice, "broker.drain_on_stop"),
+        disk_delay: draw(&table.disk_delay, Duration::ZERO, dice, "broker.disk_delay"),
     }
 }
 

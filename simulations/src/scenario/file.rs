@@ -296,6 +296,8 @@ pub(crate) struct Broker {
     pub takeover_after: Option<Drawn<Duration>>,
     /// How long a node that leaves gives its messages to others first; 0 s if left out.
     pub drain_on_stop: Option<Drawn<Duration>>,
+    /// Time that the disk takes to save, write or remove a copy. 0 unless given.
+    pub disk_delay: Option<Drawn<Duration>>,
 }
 
 /// A policy, with a low bound or a short time.

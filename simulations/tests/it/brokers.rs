@@ -119,3 +119,31 @@ fn each_planted_bug_breaks_its_rule() {
         }
     }
 }
+
+#[test]
+fn copies_keep_their_rules_on_slow_disks() {
+    let scenario = builtin::find("copies").expect("it is built in");
+    let scenario = scenario.set("broker.disk_delay", "1ms..30ms").expect("a key");
+    for seed in 0..30 {
+        assert_eq!(execute(&scenario.plan(seed), None).violation, None, "seed {seed:#x}");
+    }
+}
+
+/// One after the other, the disk would have more than twice the work that it can do.
+#[test]
+fn the_copies_of_many_topics_do_not_wait_for_each_other() {
+    let degraded = |delay: &str| {
+        let text = format!(
+            "schema = 1\ncluster.nodes = 3\ntopics.count = 50\n\
+             run = {{ heal = '15s', end = '60s' }}\n\
+             broker = {{ replicas = 2, publish = 300.0, disk_delay = '{delay}' }}"
+        );
+        let scenario =
+            grapevine_simulations::scenario::Scenario::parse(&text, "slow").expect("valid");
+        let outcome = execute(&scenario.plan(1), None);
+        let figures = outcome.stats.messages;
+        figures["degraded"] * 100 / figures["acknowledged"]
+    };
+    let [quick, slow, hanging] = ["0s", "20ms", "2s"].map(degraded);
+    assert!(slow <= quick + 5 && hanging > 50, "per cent with one copy: {quick} {slow} {hanging}");
+}

@@ -1,25 +1,19 @@
 //! Drives the core: its timers, its frames, and the order of its other outputs.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::KnownChapter;
 use grapevine_gossip::NodeId;
 use grapevine_net::task;
-use grapevine_replication::{Chapter, Input, Leaving, Output, SPAN_BYTES_MAX};
-use grapevine_storage::{ChapterDir, Cursor, Span};
+use grapevine_replication::{Input, Leaving, Output, WAVE_JOBS_MAX};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::outputs::Worker;
-use super::places::Place;
 use super::{Replication, members, streams};
-use crate::node::health::Task;
 use crate::node::registry::Registry;
-use crate::node::topic::{Served, full};
 
 /// Time between two reports of finished messages.
 const FINISHED_PERIOD: Duration = Duration::from_millis(100);
@@ -79,9 +73,6 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 
 /// Time between two notes for the next start that this node runs.
 const ALIVE_PERIOD: Duration = Duration::from_secs(60);
-
-/// Most chapters whose files are worked on at once. Each takes a thread and a file handle.
-const JOBS_MAX: usize = 64;
 
 struct Driver {
     worker: Worker,
@@ -176,7 +167,7 @@ impl Driver {
     /// Carries out `first`, and beside it the work on other chapters' files. A device does many
     /// syncs in little more than the time of one.
     async fn carry_out_wave(&self, first: Output) {
-        let jobs = self.replication().state.lock().core.wave(first, JOBS_MAX);
+        let jobs = self.replication().state.lock().core.wave(first, WAVE_JOBS_MAX);
         let running = Vec::from_iter(jobs.into_iter().map(|job| {
             let worker = self.worker.clone();
             task::blocking(move || worker.do_job(job))

@@ -3,21 +3,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use grapevine_broker::KnownChapter;
-use grapevine_gossip::NodeId;
-use grapevine_net::task;
-use grapevine_replication::{Chapter, Input, Leaving, Output, SPAN_BYTES_MAX};
+use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
 use grapevine_storage::{ChapterDir, Cursor, Span};
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tracing::{error, info, warn};
 
+use super::Replication;
 use super::places::Place;
-use super::{Replication, members, streams};
 use crate::node::health::Task;
 use crate::node::registry::Registry;
 use crate::node::topic::{Served, full};
@@ -46,8 +40,7 @@ impl Worker {
     pub(super) fn waits_for(&self, output: &Output) -> bool {
         match output {
             Output::Write { .. } => self.registry.is_fsync || crate::node::stalls::is_slow(),
-            Output::Save { .. } | Output::Remove(_) | Output::Serve { .. } => true,
-            _ => false,
+            other => other.is_file_work(),
         }
     }
 

@@ -64,6 +64,8 @@ pub(super) enum BrokerEvent {
     Lost { node: u32, life: u32, of: u32 },
     /// The time in which a leaving node hands its chapters over has ended.
     Leaves { node: u32, life: u32 },
+    /// The disk has done a wave of work on copies.
+    WaveEnded { node: u32, life: u32 },
 }
 
 impl BrokerEvent {
@@ -85,6 +87,7 @@ impl BrokerEvent {
             Self::Frame { node, life, from, .. } => (Some((node, life)), 76, from),
             Self::Lost { node, life, of } => (Some((node, life)), 77, of),
             Self::Leaves { node, life } => (Some((node, life)), 78, 0),
+            Self::WaveEnded { node, life } => (Some((node, life)), 79, 0),
         }
     }
 }
@@ -185,6 +188,7 @@ impl World<'_> {
             }
             BrokerEvent::Lost { of, .. } => world.copies_lost(b, index, of as usize),
             BrokerEvent::Leaves { .. } => Ok(()),
+            BrokerEvent::WaveEnded { .. } => world.wave_ended(b, index),
         })
     }
 

@@ -220,11 +220,6 @@ impl Shell {
         Ok(())
     }
 
-    /// The next output of the core of copies.
-    pub(crate) fn next_of_copies(&mut self) -> Option<Output> {
-        self.copies.as_mut()?.core.poll()
-    }
-
     /// Ends the wait of publishers of records below `through`. Returns their messages.
     pub(crate) fn settled(&mut self, chapter: &Chapter, through: u64) -> Vec<u64> {
         let mut settled = Vec::new();

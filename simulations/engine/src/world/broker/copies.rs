@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_broker::KnownChapter;
 use grapevine_gossip::NodeId;
 use grapevine_replication::{
-    Chapter, Input, Leaving, Member, Output, Report, Role, answered_chapter,
+    Chapter, Input, Leaving, Member, Output, Report, Role, WAVE_JOBS_MAX, answered_chapter,
 };
 use grapevine_storage::Batch;
 
@@ -49,6 +49,7 @@ impl World<'_> {
         let (id, epoch, life) = (node.id, node.epoch, node.life);
         let host = &mut b.hosts[index];
         host.leaving = Leaving::No;
+        host.wave.clear();
         let Some(shell) = &mut host.shell else { return Ok(()) };
         if let Err(error) = shell.begin_copies(&mut host.store, (id, epoch), now) {
             let what = format!("cannot-load-copies={:?}", error.kind());
@@ -121,43 +122,71 @@ impl World<'_> {
 
     /// Carries out all outputs of a broker's core of copies, in order.
     pub(super) fn keep_copies(&mut self, b: &mut Brokers, index: usize) -> Result {
-        let now = self.broker_now(index);
-        loop {
-            let host = &mut b.hosts[index];
-            let Some(shell) = &mut host.shell else { return Ok(()) };
-            let Some(output) = shell.next_of_copies() else { break };
-            match output {
-                Output::Send { to, frame } => self.send_copy_frame(b, index, to, frame),
-                Output::Close { node, .. } | Output::HangUp(node) => {
-                    shell.tell(now, Input::Lost(node));
-                    let other = self.copies_at(node).filter(|&other| b.wires.close(index, other));
-                    if let Some(other) = other {
-                        self.tell_of_end(index, other);
-                    }
+        while b.hosts[index].wave.is_empty() {
+            let copies = b.hosts[index].shell.as_mut().and_then(|shell| shell.copies.as_mut());
+            let Some(core) = copies.map(|copies| &mut copies.core) else { break };
+            let Some(output) = core.poll() else { break };
+            if !output.is_file_work() {
+                self.carry_out_for_copies(b, index, output)?;
+                continue;
+            }
+            let wave = core.wave(output, WAVE_JOBS_MAX).into_iter().flatten();
+            if b.plan.disk_delay.is_zero() {
+                for output in wave {
+                    self.carry_out_for_copies(b, index, output)?;
                 }
-                Output::Settled { chapter, through, copies } => {
-                    let (min, replicas) = (b.plan.min_replicas, b.plan.replicas);
-                    let numbers = shell.settled(&chapter, through);
-                    if copies < min.max(1) {
-                        b.figures.refused += numbers.len() as u64;
-                    } else {
-                        b.figures.acknowledged += numbers.len() as u64;
-                        b.copies.acknowledged(&numbers, copies, replicas);
-                    }
-                }
-                Output::Serve { chapter, channels, is_early, tries } => {
-                    let tries = Some(&tries);
-                    let known = KnownChapter { channels: &channels, is_early, tries };
-                    if !self.serve_chapter(b, index, &chapter, known)?
-                        && let Some(shell) = &mut b.hosts[index].shell
-                    {
-                        shell.tell(now, Input::NotServed(&chapter));
-                    }
-                }
-                other => shell.carry_out(&mut host.store, other, now),
+            } else {
+                b.hosts[index].wave.extend(wave);
+                let event =
+                    BrokerEvent::WaveEnded { node: index as u32, life: self.nodes[index].life };
+                self.broker_after(b.plan.disk_delay, event);
             }
         }
         self.settle_broker(b, index);
+        Ok(())
+    }
+
+    /// Carries out the work that has waited for the disk, and goes on.
+    pub(super) fn wave_ended(&mut self, b: &mut Brokers, index: usize) -> Result {
+        for output in std::mem::take(&mut b.hosts[index].wave) {
+            self.carry_out_for_copies(b, index, output)?;
+        }
+        self.keep_copies(b, index)
+    }
+
+    fn carry_out_for_copies(&mut self, b: &mut Brokers, index: usize, output: Output) -> Result {
+        let (now, host) = (self.broker_now(index), &mut b.hosts[index]);
+        let Some(shell) = &mut host.shell else { return Ok(()) };
+        match output {
+            Output::Send { to, frame } => self.send_copy_frame(b, index, to, frame),
+            Output::Close { node, .. } | Output::HangUp(node) => {
+                shell.tell(now, Input::Lost(node));
+                let other = self.copies_at(node).filter(|&other| b.wires.close(index, other));
+                if let Some(other) = other {
+                    self.tell_of_end(index, other);
+                }
+            }
+            Output::Settled { chapter, through, copies } => {
+                let (min, replicas) = (b.plan.min_replicas, b.plan.replicas);
+                let numbers = shell.settled(&chapter, through);
+                if copies < min.max(1) {
+                    b.figures.refused += numbers.len() as u64;
+                } else {
+                    b.figures.acknowledged += numbers.len() as u64;
+                    b.copies.acknowledged(&numbers, copies, replicas);
+                }
+            }
+            Output::Serve { chapter, channels, is_early, tries } => {
+                let tries = Some(&tries);
+                let known = KnownChapter { channels: &channels, is_early, tries };
+                if !self.serve_chapter(b, index, &chapter, known)?
+                    && let Some(shell) = &mut b.hosts[index].shell
+                {
+                    shell.tell(now, Input::NotServed(&chapter));
+                }
+            }
+            other => shell.carry_out(&mut host.store, other, now),
+        }
         Ok(())
     }
 
