@@ -24,6 +24,7 @@ mod nsqadmin;
 mod queues;
 mod restart;
 mod simulate;
+mod slips;
 mod split;
 mod statsd;
 mod stock;

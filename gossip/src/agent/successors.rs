@@ -62,3 +62,45 @@ impl Lives {
         replaced.collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u16, state: &'static str) -> Member {
+        let producer = crate::Producer {
+            broadcast_address: "mq".to_owned(),
+            tcp_port: 4150,
+            ..Default::default()
+        };
+        let record = crate::producer::ProducerRecord {
+            producer: producer.into(),
+            active: true,
+            draining: false,
+            last_update_ns: 0,
+            keys: Default::default(),
+            wire: 0,
+        };
+        let address = SocketAddr::from(([127, 0, 0, 1], id));
+        Member {
+            node: NodeId(id.into()),
+            address,
+            state,
+            epoch: 1,
+            version: 1,
+            record: Some(record.into()),
+        }
+    }
+
+    #[test]
+    fn a_node_with_the_same_address_is_a_successor_unless_both_ran_together() {
+        let at = |second| Moment::default() + Duration::from_secs(second);
+        for (last_heard, replaced) in [(9, vec![NodeId(1)]), (11, vec![])] {
+            let mut lives = Lives::default();
+            lives.replaced(&[member(1, "alive")], at(0));
+            lives.replaced(&[member(1, "alive"), member(2, "alive")], at(10));
+            lives.heard(member(1, "alive").address, at(last_heard));
+            assert_eq!(lives.replaced(&[member(1, "down"), member(2, "alive")], at(12)), replaced);
+        }
+    }
+}

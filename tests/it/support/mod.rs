@@ -13,6 +13,7 @@ mod node;
 pub(crate) mod nsqd_files;
 mod ports;
 mod stock;
+mod trouble;
 mod wait;
 
 pub(crate) use auth_server::AuthServer;
@@ -26,5 +27,7 @@ pub(crate) use lookupd::{FakeLookupd, Manner};
 pub(crate) use node::{
     Nsqd, Outcome, command_of, is_reference, refusal, run_to_exit, server_command,
 };
+pub(crate) use ports::free_port;
 pub(crate) use stock::{Stock, stock_program};
+pub(crate) use trouble::Trouble;
 pub(crate) use wait::{eventually, eventually_ok, for_a_while, put_pipe};

@@ -113,6 +113,7 @@ pub(crate) struct Nsqd {
     has_nsqds_flags_only: bool,
     child: Option<Child>,
     handles_max: Option<u32>,
+    preloaded: Option<PathBuf>,
     tcp_port: u16,
     http_port: u16,
     gossip_port: u16,
@@ -140,6 +141,7 @@ impl Nsqd {
             has_nsqds_flags_only: false,
             child: None,
             handles_max: None,
+            preloaded: None,
             tcp_port: free_port(),
             http_port: free_port(),
             gossip_port: free_port(),
@@ -167,6 +169,11 @@ impl Nsqd {
         self.handles_max = Some(max);
     }
 
+    /// Loads a library into the process, from the next launch on.
+    pub(crate) fn preload(&mut self, library: PathBuf) {
+        self.preloaded = Some(library);
+    }
+
     /// The full command line of this node.
     pub(crate) fn command(&self) -> Command {
         let mut command = server_command();
@@ -182,7 +189,7 @@ impl Nsqd {
                 .arg(format!("-lookup-tcp-address={}", self.lookup_tcp()));
             command.args(self.seeds.iter().map(|seed| format!("-gossip-seed-address={seed}")));
         }
-        command.args(&self.flags);
+        command.args(&self.flags).envs(self.preloaded.iter().map(|it| ("LD_PRELOAD", it)));
         let Some(max) = self.handles_max else { return command };
         let mut limited = Command::new("/bin/sh");
         limited.arg("-c").arg(format!("ulimit -n {max} && exec \"$0\" \"$@\""));
