@@ -26,6 +26,7 @@ mod restart;
 mod simulate;
 mod slips;
 mod split;
+mod stalls;
 mod statsd;
 mod stock;
 mod support;

@@ -1,0 +1,54 @@
+//! What waits for a device holds up only those who asked for it.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use crate::support::{Nsqd, Trouble, eventually, get};
+
+const BOUND: Duration = Duration::from_secs(20);
+
+#[test]
+fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
+    let disk = Trouble::new("HANGS=\"/hangs\"");
+    let node = disk.node();
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let topics = Vec::from_iter((0..4 * cores).map(|number| format!("hangs{}", number / 2)));
+    let mut publishers = Vec::from_iter(topics.iter().map(|topic| {
+        let mut client = node.client();
+        client.publish(topic, b"x");
+        client
+    }));
+    disk.begin();
+    for (client, topic) in publishers.iter_mut().zip(&topics) {
+        client.command(&format!("PUB {topic}"), Some(b"x"));
+    }
+    eventually(BOUND, "the disk is slow", || node.log().contains("the disk is slow"));
+    assert!(node.get("/metrics").text().contains("grapevine_disk_slow 1"));
+    for path in ["/ping", "/health/ready", "/health/troubles", "/lookup?topic=hangs0"] {
+        assert_eq!(node.get(path).status, 200, "{path}");
+    }
+    node.client().publish("other", b"x");
+    assert_eq!(node.consumer("other", "c", 1).take(), "x");
+
+    let mut waits = node.client();
+    waits.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
+    waits.expect_ok();
+    waits.command("PUB hangs0", Some(b"x"));
+    for _ in 0..3 {
+        assert_eq!(waits.bytes(19)[8..], *b"_heartbeat_");
+    }
+    disk.end();
+    publishers.iter_mut().for_each(|client| client.expect_ok());
+}
+
+#[test]
+fn a_log_that_is_not_read_holds_up_no_client() {
+    let node = Nsqd::prepare(&[]);
+    let mut child = node.command().stderr(Stdio::piped()).spawn().expect("the program starts");
+    eventually(BOUND, "it runs", || get(&node.http(), "/ping").is_ok());
+    // Each request is a line, and a pipe takes 64 KiB.
+    let path = format!("/info?{}", "x".repeat(200));
+    (0..500).for_each(|_| assert_eq!(node.get(&path).status, 200));
+    node.client().publish("t", b"x");
+    child.kill().and_then(|()| child.wait()).expect("it ends");
+}
