@@ -132,7 +132,7 @@ mod tests {
     fn options(values: &[(&str, &str)], given: &[&str]) -> Options {
         let flags = [("tcp-address", "127.0.0.1:0"), ("http-address", "127.0.0.1:0")];
         let flags = flags.iter().chain(values).map(|(flag, value)| format!("-{flag}={value}"));
-        let Ok(Invocation::Run(mut options)) = Options::parse_like_go(flags) else {
+        let Ok(Invocation::Run(mut options, _)) = Options::parse_like_go(flags) else {
             panic!("bad flags {values:?}");
         };
         options.given = given.iter().map(|&flag| flag.to_owned()).collect();

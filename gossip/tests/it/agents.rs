@@ -1,7 +1,6 @@
 //! Real agents on loopback, each in a runtime of its own, so that one can be killed.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "tests of the shell")]
-#![expect(clippy::unwrap_used, reason = "a test may")]
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -241,12 +240,18 @@ fn members_that_agree_have_equal_hashes_and_a_goodbye_is_no_failure() {
     nodes.pop().unwrap().leave();
     nodes.push(Node::start(5, &[nodes[1].handle.local_address()]));
     within(5, "a newcomer agrees", || agree(&nodes) && hashes(&nodes[0]).0 != members);
-    assert!(nodes[0].handle.figures().moves.downs.is_empty(), "one has left");
+    assert!(
+        nodes[0].handle.figures().moves.downs.values().all(|(_, count)| *count == 0),
+        "one has left"
+    );
     let killed = nodes[2].handle.figures().node;
     nodes[2].kill();
     nodes.remove(2);
     within(10, "it is down for all", || {
-        agree(&nodes) && nodes.iter().all(|n| n.handle.figures().moves.downs.contains_key(&killed))
+        agree(&nodes)
+            && nodes.iter().all(|n| {
+                n.handle.figures().moves.downs.get(&killed).is_some_and(|(_, count)| *count > 0)
+            })
     });
 }
 

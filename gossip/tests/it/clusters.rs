@@ -1,7 +1,5 @@
 //! Seeds never merge two clusters with ids, and ids never split a cluster.
 
-#![expect(clippy::unwrap_used, reason = "a test may")]
-
 use std::net::SocketAddr;
 use std::time::Duration;
 

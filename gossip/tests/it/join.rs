@@ -1,7 +1,5 @@
 //! A node soon finds its cluster, even if most addresses that it knows do not answer.
 
-#![expect(clippy::unwrap_used, reason = "a test may")]
-
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;

@@ -1,7 +1,5 @@
 //! Each limit holds for all input, from members and strangers.
 
-#![expect(clippy::unwrap_used, reason = "a test may")]
-
 use std::time::Duration;
 
 use foca::{Codec, Header, Member, Message as Swim, State};

@@ -1,5 +1,7 @@
 //! Tests of gossip from outside. They are one program, which is compiled and linked once.
 
+#![expect(clippy::unwrap_used, reason = "a test may")]
+
 mod agents;
 mod audit;
 mod clusters;

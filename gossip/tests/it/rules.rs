@@ -1,7 +1,5 @@
 //! Rules of the core for nodes that are wrong, slow, or not what they claim to be.
 
-#![expect(clippy::unwrap_used, reason = "a test may")]
-
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Sealed gossip: without the key, nodes can neither change nor read the state of the cluster.
 
-#![expect(clippy::unwrap_used, reason = "a test may")]
-
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;

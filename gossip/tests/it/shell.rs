@@ -2,7 +2,6 @@
 //! show.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "tests of the shell")]
-#![expect(clippy::unwrap_used, reason = "a test may")]
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! A cluster goes over to a newer wire version, one node after the other.
 
-#![expect(clippy::unwrap_used, reason = "a test may")]
-
 use std::time::Duration;
 
 use grapevine_gossip::Producer;

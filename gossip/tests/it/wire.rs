@@ -1,7 +1,5 @@
 //! The bytes on the wire, and how a node handles invalid ones.
 
-#![expect(clippy::unwrap_used, reason = "a test may")]
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

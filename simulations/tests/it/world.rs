@@ -329,6 +329,7 @@ fn what_happens_once_in_ages_happens_in_no_run_and_the_run_goes_on() {
 #[test]
 fn keys_change_under_load_and_during_a_cut_and_nothing_is_lost() {
     let broker = BrokerPlan {
+        disk_delay: Duration::ZERO,
         durability: "kernel".to_owned(),
         publish: 50.0,
         deferred: 0.0,

@@ -134,6 +134,11 @@ impl Stage<'_> {
 
     fn change_minds(&mut self, t: u64) {
         let (nodes, (cut, healed)) = (self.feed.plan.nodes, self.feed.cut);
+        // Views change only just after these times, and a look at all pairs of nodes takes long.
+        let changes = [100 * MS, cut + 4_700 * MS, healed + 750 * MS];
+        if !changes.iter().any(|&from| (from..from + 600 * MS).contains(&t)) {
+            return;
+        }
         for node in 0..nodes {
             for about in (0..nodes).filter(|about| *about != node) {
                 let at = node * nodes + about;
