@@ -3,6 +3,7 @@
 mod browser;
 mod feed;
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use feed::{Feed, split_brain};
@@ -94,12 +95,17 @@ fn a_hundred_nodes_for_ten_minutes_fit_into_two_megabytes() {
     assert!(page.len() <= 2 << 20, "{} bytes", page.len());
 }
 
-#[test]
-fn a_thousand_nodes_fit_as_well() {
+/// The page of a thousand nodes, which takes seconds to make.
+static THOUSAND: LazyLock<String> = LazyLock::new(|| {
     let mut feed = split_brain(1_000, 500, 60, (10, 40));
     feed.rate = 4;
-    let page = page(&feed);
-    show("thousand.html", &page);
+    page(&feed)
+});
+
+#[test]
+fn a_thousand_nodes_fit_as_well() {
+    let page = &*THOUSAND;
+    show("thousand.html", page);
     assert!(page.len() <= 2 << 20, "{} bytes", page.len());
 }
 
@@ -236,9 +242,7 @@ fn large_clusters_and_broken_runs_open_without_complaint() {
     assert_eq!(opened.complaints, Vec::<String>::new());
     assert!(opened.dom.contains("S4 breaks here"));
 
-    let mut many = split_brain(1_000, 500, 60, (10, 40));
-    many.rate = 4;
-    let opened = browser::open(&page(&many)).expect("it was there a moment ago");
+    let opened = browser::open(&THOUSAND).expect("it was there a moment ago");
     assert_eq!(opened.complaints, Vec::<String>::new());
     assert!(opened.dom.contains("500 nodes"));
 }

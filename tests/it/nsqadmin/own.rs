@@ -82,7 +82,9 @@ fn every_button_of_the_pages_does_what_it_says_on_all_nodes() {
         node.post_ok("/pub?topic=t", b"x");
     }
     assert!(bench.page("/topics/t/c").contains("data-n=\"3\""));
-    bench.send("/topics/t/c", "action=empty", "/topics/t/c?done=empty");
+    let emptied = "/topics/t/c?done=empty&dropped=3";
+    bench.send("/topics/t/c", "action=empty", emptied);
+    assert!(bench.page(emptied).contains("Messages: 3 dropped."));
     assert!(!bench.page("/topics/t/c").contains("data-key=\"Waiting\" data-n=\"3\""));
     bench.send("/topics/t", "action=create&channel=new", "/topics/t?done=create");
     assert!(bench.page("/topics/t").contains("href=\"/topics/t/new\""));

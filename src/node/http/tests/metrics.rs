@@ -122,7 +122,7 @@ async fn the_page_about_metrics_explains_each_and_no_other() {
 
 #[tokio::test]
 async fn the_dashboard_and_the_alerts_ask_for_metrics_that_exist() {
-    let (_, metrics) = scrape(&Bench::new().await.api, "").await;
+    let (_, metrics) = scrape(&Bench::with(&["-replicas=2"]).await.api, "").await;
     let dashboard = include_str!("../../../../deploy/grafana/grapevine.json");
     let dashboard: serde_json::Value = serde_json::from_str(dashboard).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();

@@ -64,7 +64,7 @@ impl Ledger {
                 owner.open.remove(number);
             }
             for copy in message.copies.values_mut() {
-                copy.started(now);
+                copy.started(now, self.stored.get(number).map_or(i64::MIN, |(_, wall)| *wall));
             }
         }
         if owner.is_blurred {
@@ -170,10 +170,11 @@ impl Copy {
         }
     }
 
-    /// Converts the wall time of a deferral to the clock of the new process.
-    fn started(&mut self, now: Now) {
+    /// Converts the wall time of a deferral to the clock of the new process. A clock that is behind
+    /// the publish makes the deferral no longer.
+    fn started(&mut self, now: Now, published: i64) {
         let Some(due) = self.due_wall.take() else { return };
-        let ahead = u64::try_from(due.saturating_sub(now.wall)).unwrap_or(0);
+        let ahead = u64::try_from(due.saturating_sub(now.wall.max(published))).unwrap_or(0);
         let ahead = ahead.saturating_sub(DRIFT_MAX_NS);
         if ahead > 0 && self.is_exact {
             self.place = Place::Waiting(Some(Moment(now.mono.as_nanos().saturating_add(ahead))));
