@@ -54,6 +54,7 @@ impl FrameType {
 }
 
 /// Appends a response frame.
+#[inline] // for each publish
 pub fn response(out: &mut BytesMut, data: &[u8]) {
     frame(out, FrameType::Response, &[data]);
 }
@@ -80,6 +81,7 @@ pub fn message(out: &mut BytesMut, timestamp: i64, attempts: u16, id: u64, body:
     out.put_slice(body);
 }
 
+#[inline]
 fn frame(out: &mut BytesMut, frame_type: FrameType, parts: &[&[u8]]) {
     let len: usize = parts.iter().map(|part| part.len()).sum();
     out.reserve(FRAME_HEADER_LEN + len);

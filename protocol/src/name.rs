@@ -18,7 +18,8 @@ pub fn is_valid_name(name: &[u8]) -> bool {
         return false;
     }
     let base = name.strip_suffix(EPHEMERAL.as_bytes()).unwrap_or(name);
-    !base.is_empty() && base.iter().all(|&byte| IN_NAMES[usize::from(byte)])
+    // Without a branch for each byte: nearly all names are valid.
+    base.iter().fold(!base.is_empty(), |is_valid, &byte| is_valid & IN_NAMES[usize::from(byte)])
 }
 
 /// Whether a topic or channel of this name is in memory only and ends with its last user.
