@@ -200,3 +200,20 @@ fn the_admin_counts_before_a_replay_also_if_its_node_has_no_address() {
     assert!(page.contains("dropped for good: 2"), "{page}");
     assert_eq!(node.channel_stats("t", "c")["depth"], 2);
 }
+
+#[test]
+fn the_messages_of_a_pause_reach_all_channels_after_a_takeover() {
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2", "-takeover-after=1s"]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    ["a", "b"].iter().for_each(|channel| first.create_channel("t", channel));
+    first.post_ok("/topic/pause?topic=t", b"");
+    eventually(SPREAD_MAX, "a copy", || first.post("/pub?topic=t", b"x").status == 200);
+    eventually(SPREAD_MAX, "both channels", || {
+        heir.get("/channels?topic=t").text().contains(r#""a","b""#)
+    });
+    first.kill();
+    cluster.wait_for_lookup(SPREAD_MAX, "t", &[1], &[1]);
+    for channel in ["a", "b"] {
+        assert_eq!(cluster.nodes[1].consumer("t", channel, 1).take(), "x");
+    }
+}

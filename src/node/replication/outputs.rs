@@ -5,8 +5,9 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::KnownChapter;
+use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
-use grapevine_storage::{ChapterDir, Cursor, Span};
+use grapevine_storage::{ChapterDir, Cursor, Ranges, Span};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
@@ -261,8 +262,29 @@ impl Worker {
         // The next write or takeover opens the log again.
     }
 
+    /// The channels that get a chapter. One that another node has written during a pause names
+    /// none, and is for all that the cluster knows.
+    fn channels_of(
+        &self,
+        chapter: &Chapter,
+        known: KnownChapter<'_>,
+    ) -> BTreeMap<ChannelName, Ranges> {
+        let mut all = known.channels.clone();
+        let is_untouched = known.is_early && all.values().all(|done| *done == Ranges::new());
+        if is_untouched && chapter.writer != self.replication().me {
+            let names = self.registry.cluster.channels_for_new_topic(&chapter.topic);
+            for channel in names.iter().flat_map(ChannelName::new) {
+                self.tell(Input::Finished { chapter, channel: &channel, done: &Ranges::new() });
+                all.entry(channel).or_default();
+            }
+        }
+        all
+    }
+
     /// Gives a chapter to consumers.
     fn serve(&self, chapter: &Chapter, known: KnownChapter<'_>) -> io::Result<()> {
+        let all = self.channels_of(chapter, known);
+        let known = KnownChapter { channels: &all, ..known };
         let channels = known.live().cloned().collect();
         let topic = self.registry.topic_of_copies(&chapter.topic, channels);
         let topic = topic.map_err(io::Error::other)?;
