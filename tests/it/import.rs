@@ -86,6 +86,7 @@ fn a_data_path_of_nsqd_is_taken_over_with_its_messages_attempts_ids_and_pauses()
         assert!(log.contains(line), "no {line:?} in\n{log}");
     }
     consumer.command(&format!("FIN {id}"), None);
+    node.wait_for_stat("t.diskqueue.x", "c", "in_flight_count", 0);
     node.restart();
     assert_eq!(node.log().matches("importing the data path").count(), 1, "once only");
     node.wait_for_stat("t.diskqueue.x", "c", "depth", 0);
