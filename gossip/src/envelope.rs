@@ -27,7 +27,10 @@ pub use keyring::{KEY_BYTES, KEYS_MAX, Key, Keyring, KeyringError};
 pub use window::{WINDOW_COUNTERS, Window};
 
 /// Version of the wire format, envelope and body.
-pub const WIRE_VERSION: u8 = 2;
+///
+/// Gossip has the same bytes in versions 2 and 3. The number in a node's record tells the others
+/// which frames for copies it knows.
+pub const WIRE_VERSION: u8 = 3;
 
 /// The oldest version that newer nodes can speak. Version 1 is not compatible.
 const FIRST_SHARED_VERSION: u8 = 2;
@@ -161,7 +164,9 @@ impl Seal {
         hasher.write(name.as_bytes());
         let hash = hasher.finish();
         let [a, b, c, d, ..] = hash.to_be_bytes();
-        let mark = Mark { cluster: [a, b, c, d], version: WIRE_VERSION, newest: WIRE_VERSION };
+        // A node that starts does not know yet what the others speak.
+        let version = oldest_spoken(WIRE_VERSION);
+        let mark = Mark { cluster: [a, b, c, d], version, newest: WIRE_VERSION };
         Self { cluster: hash, mark }
     }
 

@@ -50,6 +50,8 @@ pub enum Shelf {
     /// Bugs of copies on other nodes, found by scenarios with `replicas` and by the tests of
     /// `grapevine-replication`.
     Copies,
+    /// Bugs of a topic's parts, found by the tests of `grapevine-broker`.
+    Parts,
     /// Every run must find this bug, or the search itself is broken.
     Canary,
 }
@@ -128,8 +130,16 @@ mutants! {
     C16 Copies "an answer counts although records were sent after the question",
     C17 Copies "a new holder is written down after it got its first records",
     C18 Copies "without a channel nothing is owed, so everything is finished",
-    C19 Copies "a holder gives a chapter its own channels, not the writer's",
+    C19 Copies "a holder leaves out one of the writer's channels",
     C20 Copies "a node needs nothing any more while records from it are on their way",
+
+    K01 Parts "a pause does not end the open part",
+    K02 Parts "a channel that is made during a pause begins with the next part",
+    K03 Parts "a part that is taken over goes only to channels that its new server has",
+    K04 Parts "the deletion of a channel covers all records of a part, also later ones",
+    K05 Parts "a moved message is finished in its old place before the new one has copies",
+    K06 Parts "a second message with an id in flight replaces the first",
+    K07 Parts "a part goes although an ephemeral channel reads it",
 
     Canary Canary "a write of this node's own is lost at once",
 }

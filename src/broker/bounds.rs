@@ -9,10 +9,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Batch, Cursor, Disk, Log, Record};
+use grapevine_storage::{Batch, Cursor, Disk, Log, PartId, Record};
 
 use crate::clock::{ClockSteps, Now, Stamp};
+use crate::part::Part;
 use crate::policy::{Overflow, Policies, Rules};
+use crate::reading::Reading;
 use crate::topic::Topic;
 use crate::{Channel, PublishError};
 
@@ -29,6 +31,11 @@ pub struct Dropped {
 }
 
 impl Dropped {
+    const fn add(&mut self, more: Self) {
+        self.overflow += more.overflow;
+        self.expired += more.expired;
+    }
+
     const fn is_some(self) -> bool {
         self.overflow > 0 || self.expired > 0
     }
@@ -58,11 +65,8 @@ pub(crate) struct Bounds {
     pub(crate) rules: Rules,
     /// Whether any of the topic's queues has bounds.
     pub(crate) is_used: bool,
-    oldest: Oldest,
     rejected: u64,
     dropped: Dropped,
-    /// Whether a chapter has refused or dropped messages.
-    pub(crate) has_lost_elsewhere: bool,
     /// Whether the log has a line about refused or dropped messages.
     is_told: bool,
 }
@@ -123,21 +127,24 @@ impl<D: Disk> Topic<D> {
 
     /// Names a queue that has no room for so many more messages and bytes.
     fn full_with(&self, (messages, bytes): (usize, usize)) -> Option<String> {
-        let end = self.log.end();
         let new = Waiting { messages: messages as u64, bytes: bytes as u64 };
         let lacks_room =
             |rules: &Rules, waiting: Waiting| rules.rejects() && waiting.and(new).exceeds(rules);
         match self.is_held_back() {
             true => {
-                let waiting = Waiting::between(self.released, end, self.depth());
+                let waiting = self.backlog();
                 lacks_room(&self.bounds.rules, waiting).then(|| format!("topic {}", self.name))
             }
             false => self.channels.iter().find_map(|(name, channel)| {
-                let beside = channel.beside.older.and(channel.beside.newer);
-                let waiting = channel.unread(self.released).and(beside);
+                let waiting = channel.readings.unread();
                 lacks_room(&channel.rules, waiting).then(|| format!("channel {name}"))
             }),
         }
+    }
+
+    /// The messages that the topic keeps back.
+    fn backlog(&self) -> Waiting {
+        self.parts.iter().map(|(_, part)| part.waiting()).fold(Waiting::default(), Waiting::and)
     }
 
     /// Counts messages that were refused because of the node's own bound.
@@ -155,14 +162,29 @@ impl<D: Disk> Topic<D> {
         if !self.bounds.is_used || self.is_exiting {
             return Ok(false);
         }
-        self.drop_unreleased(now, &mut bytes_left)?;
-        for channel in self.channels.values_mut() {
-            channel.drop_excess(
-                &mut self.log,
-                self.released,
-                (now, &self.settings.clock_steps),
-                &mut bytes_left,
-            )?;
+        if self.is_held_back() {
+            self.drop_unreleased(now, &mut bytes_left)?;
+        }
+        for channel in self.channels.values_mut().filter(|channel| channel.rules.is_bounded()) {
+            mutant!(P03, break);
+            // The oldest part loses first. Any part may have messages that are too old.
+            let mut newer = channel.readings.unread();
+            for id in Vec::from_iter(channel.readings.with_unread()) {
+                let Some(part) = self.parts.get_mut(id) else { continue };
+                let Some(mut reading) = channel.readings.take(id) else { continue };
+                newer = newer.without(reading.unread());
+                let waiting = (reading.unread(), newer);
+                let cut =
+                    Cut::new(channel.rules, waiting, reading.end, now, &self.settings.clock_steps);
+                let log = (id, &mut part.log);
+                let dropped = channel.drop_excess(log, &mut reading, cut, &mut bytes_left);
+                let keeps_some = reading.has_unread();
+                channel.readings.put(id, reading);
+                dropped?;
+                if keeps_some && channel.rules.message_ttl.is_none() {
+                    break;
+                }
+            }
             self.next_due = self.next_due.min(channel.next_due);
         }
         Ok(bytes_left == 0)
@@ -170,36 +192,30 @@ impl<D: Disk> Topic<D> {
 
     /// Drops messages that are too old or too many from those that the topic keeps back.
     fn drop_unreleased(&mut self, now: Now, bytes_left: &mut usize) -> io::Result<()> {
-        let (from, end) = (self.released, self.log.end());
-        if from == end {
-            return Ok(());
-        }
-        let waiting = Waiting::between(from, end, self.depth());
-        let mut cut = Cut::new(self.bounds.rules, waiting, end, now, &self.settings.clock_steps);
-        if !cut.is_too_long(from) && !cut.may_expire(from, self.bounds.oldest) {
-            return Ok(());
-        }
-        let (mut to, oldest) = (from, &mut self.bounds.oldest);
-        self.log.read(from, end.seq, &mut |record: Record<'_>| {
-            cut.pass_lost(to, record.cursor);
-            if *bytes_left == 0 || !cut.takes(&record) {
-                *oldest = Some((to.seq, (record.id, record.timestamp)));
-                return ControlFlow::Break(());
+        let mut newer = self.backlog();
+        for id in self.parts.with_backlog() {
+            let Some(part) = self.parts.get_mut(id) else { continue };
+            let (from, end, waiting) = (part.released, part.log.end(), part.waiting());
+            newer = newer.without(waiting);
+            let (rules, waiting) = (self.bounds.rules, (waiting, newer));
+            let mut cut = Cut::new(rules, waiting, end, now, &self.settings.clock_steps);
+            if !cut.is_too_long(from) && !cut.may_expire(from, part.oldest) {
+                continue;
             }
-            *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
-            to = record.next;
-            ControlFlow::Continue(())
-        })?;
-        if to == from {
-            return Ok(());
+            let mut to = from;
+            part.log.read(from, end.seq, &mut |record: Record<'_>| {
+                cut.pass_lost(to, record.cursor);
+                if *bytes_left == 0 || !cut.takes(&record) {
+                    part.oldest = Some((to.seq, (record.id, record.timestamp)));
+                    return ControlFlow::Break(());
+                }
+                *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
+                to = record.next;
+                ControlFlow::Continue(())
+            })?;
+            self.bounds.dropped.add(cut.dropped);
+            self.drop_backlog(id, to);
         }
-        for channel in self.channels.values_mut() {
-            channel.skip(from.seq, to);
-            channel.is_dirty = true;
-        }
-        self.deferred_unreleased.retain(|publish| publish.held.cursor >= to);
-        (self.released, self.is_dirty) = (to, true);
-        self.bounds.dropped.add(cut.dropped);
         Ok(())
     }
 
@@ -225,85 +241,64 @@ impl<D: Disk> Topic<D> {
         has_lost && !std::mem::replace(&mut self.bounds.is_told, has_lost)
     }
 
-    pub(crate) fn has_lost(&self) -> bool {
+    fn has_lost(&self) -> bool {
         self.bounds.rejected > 0
-            || self.bounds.has_lost_elsewhere
             || self.bounds.dropped.is_some()
             || self.channels.values().any(|channel| channel.dropped.is_some())
     }
 }
 
+impl<D: Disk> Part<D> {
+    fn waiting(&self) -> Waiting {
+        match self.backlog() {
+            0 => Waiting::default(),
+            messages => Waiting::between(self.released, self.log.end(), messages),
+        }
+    }
+}
+
 impl Channel {
-    /// Messages that the channel has not handed out, without deferred ones and those of a replay.
-    pub(crate) fn unread(&self, released: Cursor) -> Waiting {
-        let from = self.first_new();
-        let uncounted = from.seq - self.next.seq + self.held.ready_len() as u64;
-        Waiting::between(from, released, self.depth(released).saturating_sub(uncounted))
-    }
-
-    /// The first place from which on no message is part of a replay.
-    fn first_new(&self) -> Cursor {
-        self.next.max(self.new_from)
-    }
-
+    /// Drops from one part what `cut` decides.
     fn drop_excess<D: Disk>(
         &mut self,
-        log: &mut Log<D>,
-        released: Cursor,
-        (now, steps): (Now, &ClockSteps),
+        (id, log): (PartId, &mut Log<D>),
+        reading: &mut Reading,
+        mut cut: Cut<'_>,
         bytes_left: &mut usize,
     ) -> io::Result<()> {
-        mutant!(P03, return Ok(()));
-        if !self.rules.is_bounded() {
+        let (before, first_new) = (reading.next, reading.first_new());
+        let has_replay = before < first_new;
+        if !cut.is_too_long(first_new) && (has_replay || !cut.may_expire(before, reading.oldest)) {
             return Ok(());
         }
-        let newer = self.beside.newer;
-        let mut cut =
-            Cut::new(self.rules.after(newer), self.unread(released), released, now, steps);
-        let first_new = self.first_new();
-        let has_replay = self.next < first_new;
-        if !cut.is_too_long(first_new) && (has_replay || !cut.may_expire(self.next, self.oldest)) {
-            return Ok(());
-        }
-        let before = self.next;
-        while *bytes_left > 0 {
-            self.take_jumps();
-            let until = self.jumps.first_at().map_or(released.seq, |at| at.min(released.seq));
-            let (from, mut is_over) = (self.next, false);
-            if from.seq >= until {
-                break;
-            }
+        let mut is_over = false;
+        while *bytes_left > 0 && !is_over {
+            let (until, from) = (reading.take_jumps(), reading.next);
             let after = log.read(from, until, &mut |record: Record<'_>| {
-                cut.pass_lost(self.first_new(), record.cursor);
+                cut.pass_lost(reading.first_new(), record.cursor);
                 let is_replayed = record.cursor < first_new;
-                // Deferred messages stay in the channel.
-                let is_waiting =
-                    record.deliver_at == 0 && !self.is_finished_elsewhere(record.cursor);
                 is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
                 if is_over {
-                    self.oldest = Some((self.next.seq, (record.id, record.timestamp)));
+                    reading.oldest = Some((reading.next.seq, (record.id, record.timestamp)));
                     return ControlFlow::Break(());
                 }
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
-                self.next = record.next;
-                let is_deferred = self.passes(&record, now);
-                if is_replayed {
-                    cut.dropped.overflow += u64::from(!is_deferred);
-                } else if is_waiting || (record.deliver_at != 0 && !is_deferred) {
-                    cut.count(&record);
+                reading.next = record.next;
+                // Deferred messages stay in the channel.
+                if !self.passes((id, reading), &record, cut.now) {
+                    reading.tries.remove(&record.cursor.seq);
+                    self.held.news.finish(id, record.cursor.seq, record.next.seq);
+                    if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
                 }
                 ControlFlow::Continue(())
             })?;
-            if is_over {
-                break;
-            }
-            // This passes damaged records too.
-            self.next = self.next.max(after);
-            if self.next == from {
-                break;
+            if !is_over {
+                // This passes damaged records too.
+                reading.next = reading.next.max(after);
+                is_over = reading.next == from;
             }
         }
-        self.is_dirty |= self.next != before;
+        self.is_dirty |= reading.next != before;
         self.dropped.add(cut.dropped);
         Ok(())
     }
@@ -317,7 +312,7 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    const fn between(from: Cursor, to: Cursor, messages: u64) -> Self {
+    pub(crate) const fn between(from: Cursor, to: Cursor, messages: u64) -> Self {
         Self { messages, bytes: to.offset.saturating_sub(from.offset) }
     }
 
@@ -325,20 +320,13 @@ impl Waiting {
         Self { messages: self.messages + more.messages, bytes: self.bytes + more.bytes }
     }
 
+    pub(crate) const fn without(self, less: Self) -> Self {
+        Self { messages: self.messages - less.messages, bytes: self.bytes - less.bytes }
+    }
+
     fn exceeds(self, rules: &Rules) -> bool {
         rules.max_messages.is_some_and(|max| self.messages > max)
             || rules.max_bytes.is_some_and(|max| self.bytes > max)
-    }
-}
-
-impl Rules {
-    /// These rules for one part: the messages that wait in newer parts reduce the maxima.
-    fn after(self, newer: Waiting) -> Self {
-        Self {
-            max_messages: self.max_messages.map(|max| max.saturating_sub(newer.messages)),
-            max_bytes: self.max_bytes.map(|max| max.saturating_sub(newer.bytes)),
-            ..self
-        }
     }
 }
 
@@ -356,14 +344,21 @@ struct Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    fn new(rules: Rules, waiting: Waiting, end: Cursor, now: Now, steps: &'a ClockSteps) -> Self {
+    /// `waiting`: the messages in one part, which ends at `end`. `newer`: those in newer parts.
+    fn new(
+        rules: Rules,
+        (waiting, newer): (Waiting, Waiting),
+        end: Cursor,
+        now: Now,
+        steps: &'a ClockSteps,
+    ) -> Self {
         let drops = rules.overflow == Some(Overflow::DropOldest);
         let (messages_max, bytes_max) =
             if drops { (rules.max_messages, rules.max_bytes) } else { (None, None) };
         let ttl = rules.message_ttl.map(|ttl| i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX));
         Self {
-            excess: messages_max.map_or(0, |max| waiting.messages.saturating_sub(max)),
-            below: bytes_max.map_or(0, |max| end.offset.saturating_sub(max)),
+            excess: messages_max.map_or(0, |max| waiting.and(newer).messages.saturating_sub(max)),
+            below: bytes_max.map_or(0, |max| (end.offset + newer.bytes).saturating_sub(max)),
             expired_before: ttl.map_or(i64::MIN, |ttl| now.wall.saturating_sub(ttl)),
             now,
             steps,

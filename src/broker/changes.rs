@@ -1,6 +1,9 @@
 //! Changes to the messages that a channel holds, since its last checkpoint.
 
 use grapevine_protocol::Moment;
+use grapevine_storage::PartId;
+
+use crate::in_flight::Held;
 
 /// The place of a message within its channel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -9,8 +12,8 @@ pub(crate) enum Place {
     InFlight(u64),
     /// Ready again. Holds the message's number in `Requeued`.
     Ready(u64),
-    /// Deferred. Holds the due time and the message id.
-    Deferred(Moment, u64),
+    /// Deferred. Holds the due time, the part and the seq.
+    Deferred(Moment, PartId, u64),
 }
 
 /// Places recorded before the next sweep, beyond twice those that the last sweep kept.
@@ -25,29 +28,15 @@ pub(crate) struct Changes {
     is_noting: bool,
     /// Places of messages that were added or changed. Some have left since.
     places: Vec<Place>,
-    /// Ids of saved messages that left or changed.
-    gone: Vec<u64>,
+    /// Parts and seqs of saved messages that left or changed.
+    left: Vec<(PartId, u64)>,
     /// Length of `places` that triggers a sweep.
     sweep_at: usize,
-    /// Bytes of changes written since the last whole checkpoint.
-    pub(crate) written_bytes: u64,
-    /// Whether there may be a file of changes beside the whole checkpoint.
-    pub(crate) has_file: bool,
-    /// Whether the whole checkpoint is on the device.
-    pub(crate) is_base_durable: bool,
 }
 
 impl Default for Changes {
     fn default() -> Self {
-        Self {
-            is_noting: false,
-            places: Vec::new(),
-            gone: Vec::new(),
-            sweep_at: STALE_PLACES_MAX,
-            written_bytes: 0,
-            has_file: true,
-            is_base_durable: false,
-        }
+        Self { is_noting: false, places: Vec::new(), left: Vec::new(), sweep_at: STALE_PLACES_MAX }
     }
 }
 
@@ -59,14 +48,13 @@ impl Changes {
 
     /// Makes the next checkpoint a whole one.
     pub(crate) fn write_all(&mut self) {
-        *self = Self { has_file: self.has_file, ..Self::default() };
+        *self = Self::default();
     }
 
     /// Starts recording, after a whole checkpoint.
-    pub(crate) fn begin(&mut self, is_base_durable: bool) {
+    pub(crate) fn begin(&mut self) {
         self.write_all();
         self.is_noting = true;
-        self.is_base_durable = is_base_durable;
     }
 
     /// Records a change at `place`. Returns `true` when a sweep is due.
@@ -78,10 +66,10 @@ impl Changes {
         self.places.len() >= self.sweep_at
     }
 
-    /// Records that message `id` left or changed, if the files have it.
-    pub(crate) fn gone(&mut self, id: u64, is_saved: bool) {
-        if is_saved && self.is_noting {
-            self.gone.push(id);
+    /// Records that a message leaves its place or changes, if the journal has it.
+    pub(crate) fn leave(&mut self, held: &mut Held) {
+        if std::mem::take(&mut held.is_saved) && self.is_noting {
+            self.left.push((held.part, held.cursor.seq));
         }
     }
 
@@ -96,13 +84,8 @@ impl Changes {
         self.places = places;
     }
 
-    /// Takes out the ids of messages that left or changed.
-    pub(crate) fn take_gone(&mut self) -> Vec<u64> {
-        std::mem::take(&mut self.gone)
-    }
-
-    /// The number of recorded places, and that of recorded ids.
-    pub(crate) fn counts(&self) -> (usize, usize) {
-        (self.places.len(), self.gone.len())
+    /// Takes out the parts and seqs of messages that left or changed.
+    pub(crate) fn take_left(&mut self) -> Vec<(PartId, u64)> {
+        std::mem::take(&mut self.left)
     }
 }

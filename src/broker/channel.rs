@@ -1,54 +1,41 @@
-//! A channel: a reader of the topic's log, and its unfinished messages.
+//! A channel: a reader of the topic's parts, and its unfinished messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Ranges, Tries};
+use grapevine_storage::{Cursor, PartId};
 
-use crate::bounds::{Dropped, Oldest};
+use crate::bounds::Dropped;
 use crate::clock::{Due, Now};
 use crate::consumer::{Consumer, Deadlines};
 use crate::holdings::Holdings;
 use crate::in_flight::Held;
-use crate::jumps::Jumps;
 use crate::latency::Latency;
 use crate::line::{Line, Standing};
-use crate::parts::Beside;
-use crate::topic::Wakes;
+use crate::reading::Readings;
+use crate::take_over::Resting;
+use crate::topic::{Settings, Wakes};
 use crate::{ConsumerId, Rules, Unanswered};
 
-/// A reader of the topic's log.
+/// A reader of the topic's parts.
 ///
-/// Every released message is in exactly one place: at or above `next` (not yet handed out), in
-/// `held`, or finished. A release puts deferred publishes into `held`. Reading skips them when
-/// `next` reaches them.
+/// Every released message is in exactly one place: ahead of a reading (not yet handed out), in
+/// `held`, or finished. A release puts deferred publishes into `held`. A reading skips them when it
+/// reaches them.
 pub struct Channel {
-    /// First message never handed out.
-    pub(crate) next: Cursor,
-    /// Deferred publishes at or above `next`, which are not counted as waiting.
-    pub(crate) deferred_ahead: u64,
-    /// Below this place, `held` may lack deferred publishes, because the channel has gone back.
-    pub(crate) deferred_from: Cursor,
-    /// Bounds do not count messages below this place: the channel has gone back to them.
-    pub(crate) new_from: Cursor,
-    /// Ids of messages in the side log that a replay may meet in the log too.
-    pub(crate) side_ids: BTreeSet<u64>,
-    /// Ranges above `next` that this channel skips (emptied, or dropped when full).
-    pub(crate) jumps: Jumps,
+    pub(crate) readings: Readings,
     /// Messages in flight, deferred or ready again.
     pub(crate) held: Holdings,
-    /// Messages finished at other nodes; only chapters have any.
-    pub(crate) elsewhere: Option<Box<Ranges>>,
-    /// Deliveries at other nodes, for messages at or above `next`.
-    pub(crate) tried: Option<Box<Tries>>,
+    /// Its saved state in parts that the topic does not deliver yet.
+    pub(crate) resting: BTreeMap<PartId, Resting>,
+    /// Moved messages that a replay may meet in their old places too: whether they have copies, and
+    /// their ids.
+    pub(crate) side_ids: BTreeSet<(bool, u64)>,
     /// Whether the last pull began with messages never handed out.
     pub(crate) is_turn_of_new: bool,
     pub(crate) rules: Rules,
     pub(crate) dropped: Dropped,
-    pub(crate) oldest: Oldest,
-    /// Messages that wait in the other parts of the channel.
-    pub(crate) beside: Beside,
     /// Ids of messages that are set aside as dead letters.
     pub(crate) dying: BTreeSet<u64>,
     pub(crate) dead_count: u64,
@@ -59,8 +46,8 @@ pub struct Channel {
     pub(crate) is_paused: bool,
     /// Changed since the last checkpoint.
     pub(crate) is_dirty: bool,
-    /// End of the released log at the last checkpoint.
-    pub(crate) known_end: Cursor,
+    /// Whether it has got messages since the last checkpoint.
+    pub(crate) has_grown: bool,
     /// Not later than the first deadline in `held`.
     pub(crate) next_due: Moment,
     pub(crate) message_count: u64,
@@ -73,22 +60,16 @@ pub struct Channel {
 }
 
 impl Channel {
-    pub(crate) fn new(next: Cursor, latency: Option<Latency>) -> Self {
+    /// A channel that begins the own log at `next`.
+    pub(crate) fn new(next: Cursor, settings: &Settings, now: Now) -> Self {
         Self {
-            next,
-            deferred_ahead: 0,
-            deferred_from: Cursor::default(),
-            new_from: Cursor::default(),
-            side_ids: BTreeSet::new(),
-            jumps: Jumps::default(),
+            readings: Readings::new(next),
             held: Holdings::default(),
-            elsewhere: None,
-            tried: None,
+            resting: BTreeMap::new(),
+            side_ids: BTreeSet::new(),
             is_turn_of_new: false,
             rules: Rules::default(),
             dropped: Dropped::default(),
-            oldest: None,
-            beside: Beside::default(),
             dying: BTreeSet::new(),
             dead_count: 0,
             consumers: BTreeMap::new(),
@@ -96,7 +77,7 @@ impl Channel {
             deadlines: Deadlines::default(),
             is_paused: false,
             is_dirty: true,
-            known_end: next,
+            has_grown: false,
             next_due: Moment::MAX,
             message_count: 0,
             requeue_count: 0,
@@ -104,33 +85,30 @@ impl Channel {
             zone_local_count: 0,
             region_local_count: 0,
             global_count: 0,
-            latency,
+            latency: settings.latency_window.map(|window| Latency::new(window, now.mono)),
         }
     }
 
     /// Messages waiting: not yet handed out, or ready again.
-    pub(crate) fn depth(&self, released: Cursor) -> u64 {
-        let ahead = released.seq.saturating_sub(self.next.seq);
-        let passed_over =
-            self.jumps.messages() + self.deferred_ahead + self.finished_ahead(released);
-        ahead.saturating_sub(passed_over) + self.held.ready_len() as u64
+    pub(crate) fn depth(&self) -> u64 {
+        self.readings.depth() + self.held.ready_len() as u64
     }
 
     /// Messages that wait, are in flight or deferred.
-    pub(crate) fn unfinished(&self, released: Cursor) -> u64 {
-        self.depth(released) + (self.held.len() - self.held.ready_len()) as u64
+    pub(crate) fn unfinished(&self) -> u64 {
+        self.depth() + (self.held.len() - self.held.ready_len()) as u64
     }
 
-    /// As [`depth`](Self::depth), but at least 1 while the log has unread messages.
+    /// As [`depth`](Self::depth), but at least 1 while a log has unread messages.
     ///
     /// Damaged or lost deferred publishes still count as deferred, which makes `depth` too small.
-    pub(crate) fn waiting(&self, released: Cursor) -> u64 {
-        self.depth(released).max(u64::from(self.next.seq < released.seq))
+    pub(crate) fn waiting(&self) -> u64 {
+        self.depth().max(u64::from(self.readings.first_unread().is_some()))
     }
 
-    /// The lowest position in the topic's log that this channel still needs.
-    pub(crate) fn floor(&self) -> Cursor {
-        self.held.places(false).floor().map_or(self.next, |floor| floor.min(self.next))
+    /// The lowest position in a part that this channel holds, or `next` if that is lower.
+    pub(crate) fn floor(&self, part: PartId, next: Cursor) -> Cursor {
+        self.held.places().floor(part).map_or(next, |floor| floor.min(next))
     }
 
     /// Puts a message into the deferred set.
@@ -139,20 +117,15 @@ impl Channel {
         self.held.add_deferred(held, due);
     }
 
-    /// Skips the ranges that begin at `next`.
-    pub(crate) fn take_jumps(&mut self) {
-        self.next = self.jumps.take(self.next);
-    }
-
-    /// Skips all messages from `at` up to `to`.
-    pub(crate) fn skip(&mut self, at: u64, to: Cursor) {
-        self.jumps.push(at, to);
-        self.held.changes.write_all(); // a file of changes cannot hold jumps
-        self.take_jumps();
+    /// Forgets messages that are ready again or deferred. The copies are not told. Returns them.
+    pub(crate) fn drop_waiting(&mut self, is_dropped: impl Fn(&Held) -> bool) -> Vec<Held> {
+        let dropped = self.held.take_waiting(is_dropped);
+        self.is_dirty |= !dropped.is_empty();
+        dropped
     }
 
     /// Counts one message less in flight for `consumer`, after its answer.
-    fn answered(&mut self, consumer: ConsumerId) -> Option<&mut Consumer> {
+    pub(crate) fn answered(&mut self, consumer: ConsumerId) -> Option<&mut Consumer> {
         self.is_dirty = true;
         let consumer = self.consumers.get_mut(&consumer)?;
         consumer.in_flight -= 1;
@@ -168,6 +141,7 @@ impl Channel {
         now: Now,
     ) -> Result<(), Unanswered> {
         let held = self.held.take(id, consumer)?;
+        self.held.news.finish_one(&held);
         if let Some(consumer) = self.answered(consumer) {
             consumer.finish_count += 1;
         }
@@ -279,10 +253,10 @@ impl Channel {
     }
 
     /// Takes `consumer` out of the line. If it was woken already, others are woken instead.
-    pub(crate) fn unwait(&mut self, consumer: ConsumerId, released: Cursor, wakes: &mut Wakes) {
+    pub(crate) fn unwait(&mut self, consumer: ConsumerId, wakes: &mut Wakes) {
         let Some(consumer) = self.consumers.get_mut(&consumer) else { return };
         if let Standing::Woken { .. } = self.line.leave(consumer) {
-            self.wake_for(self.waiting(released), wakes);
+            self.wake_for(self.waiting(), wakes);
         }
     }
 
@@ -342,10 +316,18 @@ impl Channel {
     }
 
     /// Drops all waiting, deferred and in-flight messages.
-    pub(crate) fn empty(&mut self, released: Cursor, wakes: &mut Wakes) {
-        self.next = released;
-        self.deferred_ahead = 0;
-        self.jumps.clear();
+    pub(crate) fn empty(&mut self, wakes: &mut Wakes) {
+        for part in self.readings.parts() {
+            self.readings.change(part, |reading| {
+                reading.skip_all();
+                self.held.news.finish(part, 0, reading.end.seq);
+            });
+        }
+        self.clear_held(wakes);
+    }
+
+    /// Forgets all messages that it holds. Consumers have room again.
+    pub(crate) fn clear_held(&mut self, wakes: &mut Wakes) {
         self.held.clear();
         self.dying.clear();
         self.next_due = Moment::MAX;

@@ -61,6 +61,10 @@ impl Due {
         self.moment
     }
 
+    pub(crate) const fn wall(self) -> i64 {
+        self.wall
+    }
+
     /// The same end after a step of the clock. It never becomes later.
     pub(crate) fn after_step(self, now: Now) -> Self {
         Self { moment: self.moment.min(now.due(self.wall, i64::MIN).moment), ..self }
@@ -135,7 +139,7 @@ pub(crate) type Stamp = (u64, i64);
 impl<D: Disk> Topic<D> {
     /// Compares all delays with a wall clock that was set. The next checkpoint has the new times.
     pub fn clock_was_set(&mut self, now: Now) {
-        for publish in &mut self.deferred_unreleased {
+        for publish in self.parts.iter_mut().flat_map(|(_, part)| &mut part.deferred) {
             publish.due = publish.due.after_step(now);
         }
         for channel in self.channels.values_mut() {

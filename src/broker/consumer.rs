@@ -93,8 +93,6 @@ pub(crate) struct Consumer {
     pub(crate) ticket: Option<u64>,
     pub(crate) rdy: u64,
     pub(crate) in_flight: u64,
-    /// Messages that it has from other chapters.
-    pub(crate) elsewhere: u64,
     /// The consumer's state in the channel's line.
     pub(crate) standing: Standing,
     /// The consumer's time in the channel's `Deadlines`, or `MAX` if it has no entry there.
@@ -123,7 +121,6 @@ impl Consumer {
             ticket: None,
             rdy: 0,
             in_flight: 0,
-            elsewhere: 0,
             standing: Standing::Away,
             noted_due: Moment::MAX,
             message_count: 0,
@@ -138,7 +135,7 @@ impl Consumer {
     /// How many more messages the consumer may hold.
     pub(crate) fn room(&self) -> u64 {
         step();
-        self.rdy.saturating_sub(self.in_flight + self.elsewhere)
+        self.rdy.saturating_sub(self.in_flight)
     }
 
     /// Draws whether sampling drops the next message.

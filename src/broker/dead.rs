@@ -8,10 +8,10 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Batch, Cursor, Disk, Log, Record};
+use grapevine_storage::{Cursor, Disk, PartId, Record};
 
 use crate::in_flight::{Held, InFlightEntry};
-use crate::topic::{Topic, Wakes};
+use crate::topic::Topic;
 use crate::{Channel, ConsumerId};
 
 /// Stands for the consumer of messages that are set aside. No connection has this id.
@@ -95,7 +95,9 @@ impl<D: Disk> Topic<D> {
                     continue;
                 };
                 let (attempts, timestamp) = (held.attempts, held.timestamp);
-                match body_of(&held, &mut self.log, &mut self.side)? {
+                let mut body = None;
+                self.parts.body_of(&held, &mut |found| body = Some(found.to_vec()))?;
+                match body {
                     Some(body) => {
                         bytes += body.len();
                         let channel = name.clone();
@@ -116,87 +118,64 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Gives a message to one channel alone. `open_side` opens the side log on first use.
-    ///
-    /// The message is safe once the next checkpoint is written. Returns `false` if there is no such
-    /// channel.
-    ///
-    /// # Errors
-    ///
-    /// When the side log cannot be opened or written.
-    pub fn give(
-        &mut self,
-        channel: &str,
-        (id, timestamp, body): (u64, i64, &[u8]),
-        open_side: &mut dyn FnMut() -> io::Result<Log<D>>,
-        wakes: &mut Wakes,
-    ) -> io::Result<bool> {
-        let Some(channel) = self.channels.get_mut(channel).filter(|_| !self.is_exiting) else {
-            return Ok(false);
-        };
-        let side = match &mut self.side {
-            Some(side) => side,
-            none => none.insert(open_side()?),
-        };
-        let mut batch = Batch::new();
-        batch.push(body, 0);
-        let cursor = side.append(&mut batch, id, 0, timestamp)?;
-        let (is_side, attempts, is_saved, body) = (true, 0, false, None);
-        channel.held.add_ready(Held { cursor, is_side, id, attempts, timestamp, is_saved, body });
-        channel.is_dirty = true;
-        channel.wake_for(1, wakes);
-        Ok(true)
-    }
-
-    /// Reads messages that a topic without a channel keeps. Returns the messages and where they
-    /// end. `from`: the end that the last call returned.
+    /// Reads the oldest messages that the topic keeps back, of one part. Returns them, and where
+    /// they end. `from`: the end that the last call returned.
     ///
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub fn kept_letters(&mut self, from: Option<Cursor>) -> io::Result<(Vec<Letter>, Cursor)> {
-        let (mut letters, mut bytes) = (Vec::new(), 0);
-        let mut end = from.unwrap_or_default().max(self.released);
-        self.log.read(end, u64::MAX, &mut |record: Record<'_>| {
-            letters.push((record.id, record.timestamp, record.body.to_vec()));
-            bytes += record.body.len();
-            end = record.next;
-            match letters.len() < LETTERS_MAX && bytes < LETTER_BYTES_MAX {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
-        })?;
+    pub fn kept_letters(&mut self, from: Option<KeptEnd>) -> io::Result<(Vec<Letter>, KeptEnd)> {
+        let mut parts = self.parts.with_backlog();
+        let done = from.and_then(|from| parts.iter().position(|&id| id == from.part));
+        parts.drain(..done.unwrap_or(0));
+        let (mut letters, mut bytes, mut end) = (Vec::new(), 0, from.unwrap_or_default());
+        for id in parts {
+            let Some(part) = self.parts.get_mut(id).filter(|_| letters.is_empty()) else { break };
+            let first = if end.part == id { end.cursor.max(part.released) } else { part.released };
+            part.log.read(first, u64::MAX, &mut |record: Record<'_>| {
+                let (body, origin) = (record.body.to_vec(), record.origin.to_vec());
+                letters.push(Letter { id: record.id, timestamp: record.timestamp, body, origin });
+                bytes += record.body.len();
+                end = KeptEnd { part: id, cursor: record.next };
+                match letters.len() < LETTERS_MAX && bytes < LETTER_BYTES_MAX {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            })?;
+        }
         Ok((letters, end))
     }
 
-    /// Drops the messages before `end`, if the topic still has no channel. Returns whether it did.
-    pub fn drop_kept(&mut self, end: Cursor) -> bool {
-        let may_drop = self.channels.is_empty() && self.released < end && end <= self.log.end();
+    /// Drops the messages of one part before `end`, if the topic still has no channel. Returns
+    /// whether it did.
+    pub fn drop_kept(&mut self, KeptEnd { part: id, cursor }: KeptEnd) -> bool {
+        let part = self.parts.get(id).filter(|part| self.channels.is_empty() && part.backlog() > 0);
+        let may_drop = part.is_some_and(|part| part.released < cursor && cursor <= part.log.end());
         if may_drop {
-            (self.released, self.is_dirty) = (end, true);
-            self.deferred_unreleased.retain(|publish| publish.held.cursor >= end);
+            self.drop_backlog(id, cursor);
         }
         may_drop
     }
 }
 
-/// A message that a topic keeps: its id, when it was published, and its body.
-pub type Letter = (u64, i64, Vec<u8>);
+/// A message that a topic keeps back.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Letter {
+    /// Message id.
+    pub id: u64,
+    /// Wall time of its publication in nanoseconds.
+    pub timestamp: i64,
+    /// The body.
+    pub body: Vec<u8>,
+    /// Where it comes from, if its record says so.
+    pub origin: Vec<u8>,
+}
 
-fn body_of<D: Disk>(
-    held: &Held,
-    log: &mut Log<D>,
-    side: &mut Option<Log<D>>,
-) -> io::Result<Option<Vec<u8>>> {
-    if let Some(body) = &held.body {
-        return Ok(Some(body.to_vec()));
-    }
-    let mut body = None;
-    let log = if held.is_side { side.as_mut() } else { Some(log) };
-    if let Some(log) = log {
-        log.read_one(held.cursor, &mut |record: Record<'_>| body = Some(record.body.to_vec()))?;
-    }
-    Ok(body)
+/// The place after some messages that a topic keeps back.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KeptEnd {
+    part: PartId,
+    cursor: Cursor,
 }
 
 impl Channel {
@@ -204,7 +183,8 @@ impl Channel {
     pub(crate) fn sets_aside(&mut self) -> bool {
         mutant!(P05, return false);
         let Some(attempts_max) = self.rules.max_attempts else { return false };
-        if self.held.first_ready().is_none_or(|held| held.attempts < attempts_max) {
+        let is_due = |held: &&Held| held.attempts >= attempts_max && !self.is_in_flight(held.id);
+        if self.held.first_ready().filter(is_due).is_none_or(|held| self.is_elsewhere(held)) {
             return false;
         }
         let Some(held) = self.held.take_ready() else { return false };
@@ -221,7 +201,8 @@ impl Channel {
 
     fn bury(&mut self, id: u64) {
         self.dying.remove(&id);
-        if self.held.take(id, NO_CONSUMER).is_ok() {
+        if let Ok(held) = self.held.take(id, NO_CONSUMER) {
+            self.held.news.finish_one(&held);
             self.dead_count += 1;
             self.is_dirty = true;
         }
@@ -233,13 +214,13 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use grapevine_storage::{ChannelSave, MemoryDisk};
+    use grapevine_storage::MemoryDisk;
 
     use super::*;
     use crate::edge_tests::{
         BY, NOW, channel, consumer, drain, open, publish, recover, topic_named,
     };
-    use crate::{Delivery, IdSource, Pattern, Policies, Policy, PullLimits, Rules};
+    use crate::{Delivery, IdSource, Pattern, Policies, Policy, PullLimits, Rules, Wakes};
 
     fn policies(max_attempts: u16) -> Arc<Policies> {
         let any = || Pattern::new("*").expect("valid");
@@ -273,9 +254,7 @@ mod tests {
         assert_eq!((letter.attempts, &letter.body[..]), (3, &b"poison"[..]));
 
         let checkpoint = topic.checkpoint(NOW, true);
-        let [(_, ChannelSave::Whole { state, .. })] = &checkpoint.channels[..] else { panic!() };
-        let saved = vec![("c", state.clone())];
-        let mut again = recover(&disk, None, checkpoint.state.expect("all"), saved);
+        let mut again = recover(&disk, None, &checkpoint);
         again.set_policies(&policies(3));
         assert_eq!(again.dead_letters().expect("reads"), letters, "not stored yet");
 
@@ -293,11 +272,12 @@ mod tests {
             channel(&mut topic, name);
             consumer(&mut topic, name, BY, 1);
         }
-        let letter = (7, NOW.wall, &b"again"[..]);
+        let letters = [Letter { id: 7, body: b"again".to_vec(), ..Letter::default() }];
         let mut open_side = || Ok(open(&side));
         for (name, is_there) in [("c", true), ("e", false)] {
-            let given = topic.give(name, letter, &mut open_side, &mut Wakes::default());
-            assert_eq!(given.expect("writes"), is_there);
+            let given =
+                topic.keep_for(name, &letters, (&mut open_side, None), &mut Wakes::default());
+            assert_eq!(given.expect("writes").is_some(), is_there);
         }
         assert_eq!(drain(&mut topic, "c", NOW), ["again"]);
         assert_eq!(drain(&mut topic, "d", NOW), [""; 0]);
@@ -313,7 +293,7 @@ mod tests {
         assert_eq!((first.len(), second.len()), (LETTERS_MAX, 1));
         publish(&mut topic, &ids, &["new"], 0);
         assert!(topic.drop_kept(last) && !topic.drop_kept(end));
-        assert_eq!(topic.kept_letters(None).expect("reads").0[0].2, b"new");
+        assert_eq!(topic.kept_letters(None).expect("reads").0[0].body, b"new");
     }
 
     #[test]

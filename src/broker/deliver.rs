@@ -1,18 +1,25 @@
 //! Handing messages to a consumer: one batch, one lock.
 
+use std::io;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use bytes::Bytes;
-use grapevine_storage::{Cursor, Disk, Log, Record};
+use grapevine_storage::{Disk, Log, PartId, Record};
 
 use crate::clock::Now;
 use crate::consumer::Consumer;
 use crate::in_flight::{Held, InFlightEntry};
+use crate::part::Parts;
+use crate::reading::Reading;
 use crate::topic::{Topic, Wakes};
 use crate::{Channel, ConsumerId, Locality};
 
 /// What a message that is set aside counts in a pull, in bytes.
 const SET_ASIDE_BYTES: usize = 1024;
+
+/// Time after which a message tries again whose id another one has in flight.
+const TWIN_DELAY: Duration = Duration::from_secs(1);
 
 /// A message on its way to a consumer.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +65,8 @@ struct Filling<'a> {
     count: u64,
     fresh: u64,
     keeps_bodies: bool,
+    /// Whether two messages may have one id: they come from two nodes, or from a move.
+    has_twins: bool,
 }
 
 impl<D: Disk> Topic<D> {
@@ -77,14 +86,13 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> std::io::Result<Pulled> {
+    ) -> io::Result<Pulled> {
         if self.bounds.is_used {
             self.drop_excess(now)?;
         }
-        let released = self.released;
         let keeps_bodies = self.name.is_ephemeral();
-        if self.is_exiting || self.is_withheld {
-            // Another topic may use the files already, or another chapter may deliver the messages.
+        if self.is_exiting {
+            // Another topic may use the files already.
             return Ok(Pulled::default());
         }
         let Some(channel) = self.channels.get_mut(channel) else {
@@ -95,7 +103,7 @@ impl<D: Disk> Topic<D> {
             return Ok(Pulled::default());
         };
         channel.line.leave(&mut taker);
-        let share = channel.line.share(channel.waiting(released), taker.rank);
+        let share = channel.line.share(channel.waiting(), taker.rank);
         let room = if channel.is_paused { 0 } else { taker.room() };
         let mut filling = Filling {
             now,
@@ -104,9 +112,10 @@ impl<D: Disk> Topic<D> {
             count: 0,
             fresh: 0,
             keeps_bodies,
+            has_twins: self.parts.has_others(),
             consumer: &mut taker,
         };
-        let result = filling.fill(channel, &mut self.log, &mut self.side, released, deliver);
+        let result = filling.fill(channel, &mut self.parts, deliver);
         let (count, fresh) = (filling.count, filling.fresh);
         let is_ready = !channel.is_paused && taker.room() > 0;
         let rank = taker.rank;
@@ -114,7 +123,7 @@ impl<D: Disk> Topic<D> {
         channel.consumers.insert(consumer, taker);
         self.next_due = self.next_due.min(channel.next_due);
         result?;
-        let left = channel.waiting(released);
+        let left = channel.waiting();
         if left > 0 && !channel.line.has_woken() {
             channel.wake_for(left, wakes);
         }
@@ -136,13 +145,12 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> bool {
-        let released = self.released;
         let Some(channel) = self.channels.get_mut(channel) else {
             return true;
         };
         channel.expire(now, wakes);
         let rank = channel.consumers.get(&consumer).map(|consumer| consumer.rank);
-        let ready = channel.waiting(released);
+        let ready = channel.waiting();
         if channel.line.share(ready, rank.unwrap_or_default()) > 0 {
             return false;
         }
@@ -153,9 +161,8 @@ impl<D: Disk> Topic<D> {
     /// Wakes others in place of `consumer`, whose client does not read. The connection pulls again,
     /// or leaves, once its output is written.
     pub fn unpark(&mut self, channel: &str, consumer: ConsumerId, wakes: &mut Wakes) {
-        let released = self.released;
         if let Some(channel) = self.channels.get_mut(channel) {
-            channel.unwait(consumer, released, wakes);
+            channel.unwait(consumer, wakes);
         }
     }
 }
@@ -167,6 +174,24 @@ impl Channel {
             Locality::Region => self.region_local_count += 1,
             Locality::Global => self.global_count += 1,
         }
+    }
+
+    /// Whether a message with this id is in flight.
+    pub(crate) fn is_in_flight(&self, id: u64) -> bool {
+        mutant!(K06, return false);
+        self.held.in_flight().get(id).is_some()
+    }
+
+    /// Rule K6: an id is in flight once, since answers name a message by its id alone.
+    #[cold]
+    fn defer_twin(&mut self, held: Held, now: Now) {
+        self.defer(held, now.after(TWIN_DELAY));
+    }
+
+    /// Whether a message is still held, although another node delivers it or has finished it.
+    pub(crate) fn is_elsewhere(&self, held: &Held) -> bool {
+        held.part.has_copies()
+            && self.readings.get(held.part).is_none_or(|it| it.elsewhere.contains(held.cursor.seq))
     }
 
     /// Registers a delivery; the message is now in flight.
@@ -193,83 +218,92 @@ impl Filling<'_> {
     fn fill<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        log: &mut Log<D>,
-        side: &mut Option<Log<D>>,
-        released: Cursor,
+        parts: &mut Parts<D>,
         deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> std::io::Result<()> {
+    ) -> io::Result<()> {
         channel.is_turn_of_new = !channel.is_turn_of_new;
         let all = self.left;
         if channel.held.ready_len() > 0 {
             let half = if channel.is_turn_of_new { all / 2 } else { all.div_ceil(2) };
             if channel.is_turn_of_new {
-                self.fill_new(channel, log, released, all - half, deliver)?;
+                self.fill_new(channel, parts, all - half, deliver)?;
             }
-            self.fill_requeued(channel, log, side, half, deliver)?;
+            self.fill_requeued(channel, parts, half, deliver)?;
         }
         let left = self.left;
-        self.fill_new(channel, log, released, left, deliver)?;
+        self.fill_new(channel, parts, left, deliver)?;
         let left = self.left;
-        self.fill_requeued(channel, log, side, left, deliver)
+        self.fill_requeued(channel, parts, left, deliver)
     }
 
     /// Delivers up to `count` messages that are ready again.
     fn fill_requeued<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        log: &mut Log<D>,
-        side: &mut Option<Log<D>>,
+        parts: &mut Parts<D>,
         count: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> std::io::Result<()> {
+    ) -> io::Result<()> {
         let stop_at = self.left.saturating_sub(count);
         while self.wants_more() && self.left > stop_at && channel.held.ready_len() > 0 {
-            self.redeliver(channel, log, side, deliver)?;
+            channel.is_dirty = true;
+            self.redeliver(channel, parts, deliver)?;
         }
         Ok(())
     }
 
-    /// Delivers up to `count` new messages from the log.
+    /// Delivers up to `count` new messages: from the own log, then from the oldest part.
     fn fill_new<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        log: &mut Log<D>,
-        released: Cursor,
+        parts: &mut Parts<D>,
         count: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> std::io::Result<()> {
-        let stop_at = self.left.saturating_sub(count);
-        let before = self.count;
-        while self.wants_more() && self.left > stop_at {
-            channel.take_jumps();
-            let until = channel.jumps.first_at().unwrap_or(released.seq);
-            if channel.next.seq >= until.min(released.seq) {
-                break;
-            }
-            let from = channel.next;
-            let mut visit = |record: Record<'_>| {
-                self.visit(channel, &record, deliver);
-                match self.wants_more() && self.left > stop_at {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                }
-            };
-            let after = log.read(from, until, &mut visit)?;
-            // This passes damaged records too, which will never be readable.
-            channel.next = channel.next.max(after);
+    ) -> io::Result<()> {
+        let (stop_at, before) = (self.left.saturating_sub(count), self.count);
+        while self.wants_more()
+            && self.left > stop_at
+            && let Some(id) = channel.readings.first_unread()
+            && let Some(part) = parts.get_mut(id)
+            && let Some(mut reading) = channel.readings.take(id)
+        {
+            let from = reading.next;
+            let read = self.read(channel, (id, &mut part.log), &mut reading, stop_at, deliver);
+            let is_stuck = reading.next == from;
+            channel.readings.put(id, reading);
             channel.is_dirty = true;
-            if after == from {
+            read?;
+            if is_stuck {
                 break;
             }
         }
-        if channel.next.seq >= released.seq {
-            // Deferred publishes that were damaged or lost have been passed as well.
-            channel.deferred_ahead = 0;
-            if !channel.side_ids.is_empty() {
-                channel.side_ids.clear();
-            }
+        if !channel.side_ids.is_empty() && channel.readings.first_unread().is_none() {
+            channel.side_ids.clear();
         }
         self.fresh += self.count - before;
+        Ok(())
+    }
+
+    /// Delivers from one part, up to the next jump, until only `stop_at` more may be delivered.
+    fn read<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        (id, log): (PartId, &mut Log<D>),
+        reading: &mut Reading,
+        stop_at: u64,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<()> {
+        let until = reading.take_jumps();
+        let after = log.read(reading.next, until, &mut |record: Record<'_>| {
+            self.visit(channel, (id, reading), &record, deliver);
+            match self.wants_more() && self.left > stop_at {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        // This passes damaged records too, which will never be readable.
+        reading.next = reading.next.max(after);
+        reading.take_jumps();
         Ok(())
     }
 
@@ -277,30 +311,27 @@ impl Filling<'_> {
         self.left > 0 && self.bytes_left > 0
     }
 
+    #[inline] // for each delivery
     fn visit(
         &mut self,
         channel: &mut Channel,
+        (part, reading): (PartId, &mut Reading),
         record: &Record<'_>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
-        channel.next = record.next;
-        if channel.passes(record, self.now) || channel.is_finished_elsewhere(record.cursor) {
+        reading.next = record.next;
+        if channel.passes((part, reading), record, self.now) {
             // Its bytes count, so that a pull that passes many ends.
             self.bytes_left = self
                 .bytes_left
                 .saturating_sub((record.next.offset - record.cursor.offset) as usize);
             return;
         }
-        let tried = channel.take_try(record.cursor);
-        let held = Held {
-            cursor: record.cursor,
-            is_side: false,
-            id: record.id,
-            attempts: tried.attempts,
-            timestamp: record.timestamp,
-            is_saved: false,
-            body: self.keeps_bodies.then(|| Bytes::copy_from_slice(record.body)),
-        };
+        let has_tries = !reading.tries.is_empty();
+        let tried = has_tries.then(|| reading.tries.remove(&record.cursor.seq));
+        let tried = tried.flatten().unwrap_or_default();
+        let body = self.keeps_bodies.then(|| Bytes::copy_from_slice(record.body));
+        let held = Held { attempts: tried.attempts, body, ..Held::new(part, record) };
         if tried.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
             return channel.defer(held, self.now.due(tried.due, record.timestamp));
@@ -315,8 +346,13 @@ impl Filling<'_> {
         body: &[u8],
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
+        if self.has_twins && channel.is_in_flight(held.id) {
+            self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
+            return channel.defer_twin(held, self.now);
+        }
         channel.count_locality(self.consumer.locality);
         if self.consumer.samples_out() {
+            channel.held.news.finish_one(&held);
             // Its bytes count too, so that a pull that drops every message ends.
             self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
             return;
@@ -332,40 +368,23 @@ impl Filling<'_> {
     fn redeliver<D: Disk>(
         &mut self,
         channel: &mut Channel,
-        log: &mut Log<D>,
-        side: &mut Option<Log<D>>,
+        parts: &mut Parts<D>,
         deliver: &mut dyn FnMut(Delivery<'_>),
-    ) -> std::io::Result<()> {
+    ) -> io::Result<()> {
         if channel.sets_aside() {
             // This counts, so that a pull that sets many aside ends.
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
             return Ok(());
         }
-        let Some(held) = channel.held.first_ready() else {
+        let Some(held) = channel.held.first_ready().cloned() else {
             return Ok(());
         };
-        if let Some(body) = held.body.clone() {
-            self.take_ready(channel, &body, deliver);
-            return Ok(());
-        }
-        let (cursor, is_side) = (held.cursor, held.is_side);
-        if channel.is_finished_elsewhere(cursor) {
+        if held.body.is_none() && channel.is_elsewhere(&held) {
             channel.held.take_ready();
-            return Ok(());
-        }
-        let mut is_there = false;
-        let mut visit = |record: Record<'_>| {
-            is_there = true;
-            self.take_ready(channel, record.body, deliver);
-        };
-        match (is_side, side) {
-            (false, _) => log.read_one(cursor, &mut visit)?,
-            (true, Some(side)) => side.read_one(cursor, &mut visit)?,
-            (true, None) => false,
-        };
-        if !is_there {
+        } else if !parts.body_of(&held, &mut |body| self.take_ready(channel, body, deliver))? {
             // The record was damaged after its delivery, so it cannot be delivered again.
             channel.held.take_ready();
+            channel.held.news.finish_one(&held);
         }
         Ok(())
     }

@@ -1,70 +1,36 @@
 //! Syncing a topic's logs to the device.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use grapevine_storage::{Disk, Log, Rewrite, Rewritten, Synced, Syncing};
+use grapevine_storage::{Disk, Lock, PartId, Synced, Syncing};
 
 use crate::{FileTask, Notice, StoredTopic, Topic, TopicOwner};
 
-/// One of a topic's logs.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum WhichLog {
-    /// Everything that is published.
-    Main,
-    /// Messages moved out of old segments, so that those can be removed.
-    Side,
-}
-
 impl<D: Disk> Topic<D> {
-    /// See [`Log::begin_sync`]. `None` also if there is no such log.
+    /// See [`Log::begin_sync`](grapevine_storage::Log::begin_sync). `None` also without the part.
     ///
     /// # Errors
     ///
-    /// As [`Log::begin_sync`].
-    pub fn begin_sync(&mut self, which: WhichLog) -> io::Result<Option<Syncing<D>>> {
-        self.log_mut(which).map_or(Ok(None), Log::begin_sync)
-    }
-
-    /// See [`Log::end_sync`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Log::end_sync`].
-    pub fn end_sync(&mut self, which: WhichLog, synced: Synced) -> io::Result<()> {
-        self.log_mut(which).map_or(Ok(()), |log| log.end_sync(synced))
+    /// The error of an earlier sync, until its range has been written again.
+    pub fn begin_sync(&mut self, part: PartId) -> io::Result<Option<Syncing<D>>> {
+        self.parts.get_mut(part).map_or(Ok(None), |part| part.log.begin_sync())
     }
 
     /// Syncs in one call, during which the owner holds the topic.
     #[cfg(test)]
-    pub(crate) fn sync(&mut self, which: WhichLog) -> io::Result<()> {
-        self.log_mut(which).map_or(Ok(()), Log::sync)
-    }
-
-    /// See [`Log::begin_rewrite`].
-    pub fn begin_rewrite(&mut self, which: WhichLog) -> Option<Rewrite<D>> {
-        self.log_mut(which)?.begin_rewrite()
-    }
-
-    /// See [`Log::end_rewrite`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Log::end_rewrite`].
-    pub fn end_rewrite(&mut self, which: WhichLog, rewritten: Rewritten) -> io::Result<()> {
-        self.log_mut(which).map_or(Ok(()), |log| log.end_rewrite(rewritten))
+    pub(crate) fn sync(&mut self, part: PartId) -> io::Result<()> {
+        self.parts.get_mut(part).map_or(Ok(()), |part| part.log.sync())
     }
 
     /// Whether a failed sync left data that must be written again.
     pub fn is_doubtful(&self) -> bool {
-        self.log.is_doubtful() || self.side.as_ref().is_some_and(Log::is_doubtful)
+        self.parts.iter().any(|(_, part)| part.log.is_doubtful())
     }
 
-    fn log_mut(&mut self, which: WhichLog) -> Option<&mut Log<D>> {
-        match which {
-            WhichLog::Main => Some(&mut self.log),
-            WhichLog::Side => self.side.as_mut(),
-        }
+    fn part_ids(&self) -> Vec<PartId> {
+        self.parts.iter().map(|(id, _)| id).collect()
     }
 }
 
@@ -82,24 +48,36 @@ impl<D: Disk> StoredTopic<D> {
     /// Background sync of `--durability=os`; `None` if there was nothing to do.
     pub fn sync_now(&self, owner: &dyn TopicOwner) -> Option<io::Result<()>> {
         let count = self.unsynced.swap(0, Ordering::Relaxed);
-        let synced = (count > 0).then(|| self.sync(WhichLog::Main, owner))?;
+        let synced = (count > 0).then(|| self.sync_logs(owner).and_then(|()| self.sync_names()))?;
         if synced.is_err() {
             self.appended(count); // the next sync tries again
         }
         Some(synced)
     }
 
-    /// Syncs everything written. If that fails, writes again at once what may be lost. Until that
-    /// succeeds, the log accepts no messages.
+    /// Syncs all parts. One that fails does not keep the others from the device.
+    pub(crate) fn sync_logs(&self, owner: &dyn TopicOwner) -> io::Result<()> {
+        let parts = self.lock().part_ids();
+        parts.into_iter().map(|part| self.sync(part, owner)).fold(Ok(()), Result::and)
+    }
+
+    /// The lock for the syncs of a part.
+    pub(crate) fn device(&self, part: PartId) -> Arc<Lock<()>> {
+        self.lock().parts.get(part).map(|part| Arc::clone(&part.device)).unwrap_or_default()
+    }
+
+    /// Syncs everything written to a part. If that fails, writes again at once what may be
+    /// lost. Until that succeeds, the log accepts no messages.
     ///
     /// # Errors
     ///
     /// The sync fails.
-    pub fn sync(&self, which: WhichLog, owner: &dyn TopicOwner) -> io::Result<()> {
-        let _one_at_a_time = self.device[which as usize].lock();
-        let begun = self.lock().begin_sync(which);
+    pub fn sync(&self, part: PartId, owner: &dyn TopicOwner) -> io::Result<()> {
+        let device = self.device(part);
+        let _one_at_a_time = device.lock();
+        let begun = self.lock().begin_sync(part);
         let Some(syncing) = begun? else { return Ok(()) };
-        self.end_sync(which, syncing, owner)
+        self.end_sync(part, syncing, owner)
     }
 
     /// The second half of [`sync`](Self::sync), for owners that do other work after
@@ -110,16 +88,16 @@ impl<D: Disk> StoredTopic<D> {
     /// The sync fails.
     pub fn end_sync(
         &self,
-        which: WhichLog,
+        part: PartId,
         syncing: Syncing<D>,
         owner: &dyn TopicOwner,
     ) -> io::Result<()> {
-        mutant!(Y11, return self.synced(which, self.sync_twice(which, syncing), owner));
-        self.synced(which, syncing.run(), owner)
+        mutant!(Y11, return self.synced(part, self.sync_twice(part, syncing), owner));
+        self.synced(part, syncing.run(), owner)
     }
 
-    fn synced(&self, which: WhichLog, synced: Synced, owner: &dyn TopicOwner) -> io::Result<()> {
-        let result = self.lock().end_sync(which, synced);
+    fn synced(&self, part: PartId, synced: Synced, owner: &dyn TopicOwner) -> io::Result<()> {
+        let result = self.lock().parts.get_mut(part).map_or(Ok(()), |it| it.log.end_sync(synced));
         if self.is_deleted.load(Ordering::SeqCst) {
             // The files were removed during the sync. They must not be written again: a new topic
             // of this name may have its own files there.
@@ -127,16 +105,16 @@ impl<D: Disk> StoredTopic<D> {
         }
         self.note(&result, owner);
         if result.is_err() {
-            self.rewrite(which, owner);
+            self.rewrite(part, owner);
         }
         result
     }
 
     /// The bug Y11.
     #[cfg(feature = "mutants")]
-    fn sync_twice(&self, which: WhichLog, syncing: Syncing<D>) -> Synced {
+    fn sync_twice(&self, part: PartId, syncing: Syncing<D>) -> Synced {
         let synced = syncing.run();
-        let again = self.lock().begin_sync(which);
+        let again = self.lock().begin_sync(part);
         match again {
             Ok(Some(again)) if !synced.is_ok() => again.run(),
             Ok(_) | Err(_) => synced,
@@ -146,25 +124,28 @@ impl<D: Disk> StoredTopic<D> {
     /// Writes again what failed syncs may have lost.
     pub(crate) fn mend(&self, owner: &dyn TopicOwner) {
         if self.is_doubtful.load(Ordering::Relaxed) {
-            for which in [WhichLog::Main, WhichLog::Side] {
-                let _one_at_a_time = self.device[which as usize].lock();
-                self.rewrite(which, owner);
+            let parts = self.lock().part_ids();
+            for part in parts {
+                let device = self.device(part);
+                let _one_at_a_time = device.lock();
+                self.rewrite(part, owner);
             }
         }
     }
 
-    fn rewrite(&self, which: WhichLog, owner: &dyn TopicOwner) {
-        let rewrite = self.lock().begin_rewrite(which);
+    fn rewrite(&self, part: PartId, owner: &dyn TopicOwner) {
+        let rewrite = self.lock().parts.get_mut(part).and_then(|it| it.log.begin_rewrite());
         let Some(rewrite) = rewrite else { return };
         let rewritten = rewrite.run();
-        let result = self.lock().end_rewrite(which, rewritten);
+        let result =
+            self.lock().parts.get_mut(part).map_or(Ok(()), |it| it.log.end_rewrite(rewritten));
         self.note(&result, owner);
     }
 
     fn note(&self, result: &io::Result<()>, owner: &dyn TopicOwner) {
         let is_doubtful = self.lock().is_doubtful();
         self.is_doubtful.store(is_doubtful, Ordering::Relaxed);
-        // No success is reported while the other log still fails.
+        // No success is reported while another log still fails.
         if result.is_err() || !is_doubtful {
             owner.tell(Notice::Tried(FileTask::Sync, result));
         }

@@ -1,19 +1,18 @@
 //! Tests of edge cases: damage, lost power, full queues, consumers that do not read.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, ChannelCheckpoint, ChannelSave, Disk as _, Log, LogOptions, MemoryDisk,
-    Mode, Ranges, TopicState,
+    Batch, CacheBudget, Disk as _, Found, FoundChannel, Frame, Log, LogOptions, MemoryDisk, Mode,
+    PartId,
 };
 
 use crate::{
-    ChannelFile, Checkpoint, ConsumerId, ConsumerSettings, Delivery, IdSource, Locality, Missing,
-    Now, PullLimits, Settings, Signal, Topic, Wakes, WhichLog, missing,
+    Checkpoint, ConsumerId, ConsumerSettings, Delivery, IdSource, Locality, Missing, Notice, Now,
+    PullLimits, Settings, Signal, Topic, TopicOwner, Wakes, missing,
 };
 
 pub(crate) const NOW: Now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
@@ -28,6 +27,13 @@ impl Signal for Woken {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
     fn close(&self) {}
+}
+
+/// Ignores all events.
+pub(crate) struct Owner;
+
+impl TopicOwner for Owner {
+    fn tell(&self, _: Notice<'_>) {}
 }
 
 pub(crate) fn later(now: Now, by: Duration) -> Now {
@@ -133,12 +139,25 @@ pub(crate) fn drain(topic: &mut Topic<MemoryDisk>, channel: &str, now: Now) -> V
     panic!("the consumer neither gets anything nor may park");
 }
 
-/// The state of the only channel in a checkpoint, which must be a whole one.
-fn whole(checkpoint: &Checkpoint) -> ChannelCheckpoint {
-    match &checkpoint.channels[..] {
-        [(_, ChannelSave::Whole { state, .. })] => state.clone(),
-        other => panic!("{other:?}"),
-    }
+/// What a start finds after a checkpoint, which must have whole channels.
+fn found(checkpoint: &Checkpoint) -> Found {
+    let Frame { topic, channels, .. } = checkpoint.frame.clone().expect("it has changes");
+    let channels = channels.into_iter().map(|(name, entry)| {
+        assert_eq!(entry.left, None);
+        (name, FoundChannel { state: Some(entry.state), side_end: topic.side_end })
+    });
+    Found { topic: Some(topic), channels: channels.collect(), ..Found::default() }
+}
+
+/// Reports the result of a checkpoint, and removes the files that may go. Returns their number.
+pub(crate) fn free(
+    topic: &mut Topic<MemoryDisk>,
+    checkpoint: &Checkpoint,
+    is_written: bool,
+) -> usize {
+    let forgotten = topic.checkpointed(checkpoint, is_written);
+    let files = forgotten.iter().flat_map(|it| it.segments.iter().map(|name| it.disk.remove(name)));
+    files.map(|removed| removed.expect("removes")).count()
 }
 
 fn due_in_a_minute() -> i64 {
@@ -161,18 +180,14 @@ pub(crate) fn topic_with_a_late_message(disk: &MemoryDisk) -> Topic<MemoryDisk> 
 pub(crate) fn recover(
     disk: &MemoryDisk,
     side: Option<&MemoryDisk>,
-    state: TopicState,
-    channels: Vec<(&str, ChannelCheckpoint)>,
+    checkpoint: &Checkpoint,
 ) -> Topic<MemoryDisk> {
-    let files = channels.into_iter().map(|(name, checkpoint)| ChannelFile {
-        name: ChannelName::new(name).expect("valid"),
-        checkpoint: Some(checkpoint),
-    });
+    recover_from(disk, side, found(checkpoint))
+}
+
+fn recover_from(disk: &MemoryDisk, side: Option<&MemoryDisk>, found: Found) -> Topic<MemoryDisk> {
     let name = TopicName::new("t").expect("valid");
-    let side = side.map(open);
-    let files = files.collect();
-    Topic::recover(name, open(disk), side, Some(state), files, settings(100), NOW)
-        .expect("recovers")
+    Topic::recover(name, open(disk), side.map(open), found, settings(100), NOW).expect("recovers")
 }
 
 #[test]
@@ -207,15 +222,13 @@ fn deferred_publishes_lost_with_the_power_do_not_keep_others_waiting() {
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
     publish(&mut topic, &ids, &["old"], 0);
-    topic.sync(WhichLog::Main).expect("syncs");
+    topic.sync(PartId::OWN).expect("syncs");
     publish(&mut topic, &ids, &["late-1", "late-2"], due_in_a_minute());
     let checkpoint = topic.checkpoint(NOW, true);
     drop(topic);
     disk.crash(&mut |_| 0);
 
-    let state = checkpoint.state.expect("everything was asked for");
-    let channels = vec![("c", whole(&checkpoint))];
-    let mut topic = recover(&disk, None, state, channels);
+    let mut topic = recover(&disk, None, &checkpoint);
     consumer(&mut topic, "c", BY, 10);
     assert_eq!(drain(&mut topic, "c", NOW), ["old"]);
     for body in ["next", "and the one after"] {
@@ -228,23 +241,19 @@ fn deferred_publishes_lost_with_the_power_do_not_keep_others_waiting() {
 fn a_message_moved_to_the_side_log_survives_a_power_loss_once_the_checkpoint_is_written() {
     let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
     let mut topic = topic_with_a_late_message(&disk);
-    topic.sync(WhichLog::Main).expect("syncs");
+    topic.sync(PartId::OWN).expect("syncs");
 
     let moved = topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
     assert!(moved, "one deferred message must not keep the oldest segment");
     let checkpoint = topic.checkpoint(NOW, true);
     assert!(checkpoint.has_side, "the owner must know that it has to sync");
-    topic.sync(WhichLog::Side).expect("syncs");
-    let forgotten = topic.checkpointed(&checkpoint, true);
-    assert!(!forgotten.log.is_empty());
-    forgotten.log.iter().for_each(|name| disk.remove(name).expect("removes"));
+    topic.sync(PartId::SIDE).expect("syncs");
+    assert!(free(&mut topic, &checkpoint, true) > 0);
     drop(topic);
     disk.crash(&mut |_| 0);
     side_disk.crash(&mut |_| 0);
 
-    let state = checkpoint.state.expect("everything was asked for");
-    let channels = vec![("c", whole(&checkpoint))];
-    let mut topic = recover(&disk, Some(&side_disk), state, channels);
+    let mut topic = recover(&disk, Some(&side_disk), &checkpoint);
     consumer(&mut topic, "c", BY, 10);
     assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);
 }
@@ -268,9 +277,7 @@ fn more_deferred_messages_than_are_moved_at_once_do_not_keep_a_segment_for_ever(
     for _ in 0..4 {
         topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
         let checkpoint = topic.checkpoint(NOW, true);
-        for name in topic.checkpointed(&checkpoint, true).log {
-            disk.remove(&name).expect("removes");
-        }
+        free(&mut topic, &checkpoint, true);
     }
     assert!(before > 2, "{before}");
     assert_eq!(disk.list().expect("lists").len(), 1, "of {before} segments");
@@ -298,9 +305,7 @@ fn a_file_full_of_deferred_messages_does_not_keep_all_that_came_after_it() {
     let save = |topic: &mut Topic<MemoryDisk>| {
         let moved = topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
         let checkpoint = topic.checkpoint(NOW, true);
-        for name in topic.checkpointed(&checkpoint, true).log {
-            disk.remove(&name).expect("removes");
-        }
+        free(topic, &checkpoint, true);
         moved
     };
     fill(&mut topic, 30);
@@ -328,10 +333,8 @@ fn ids_of_messages_that_were_moved_are_known_although_the_log_is_lost() {
     }
     assert!(topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves"));
     let checkpoint = topic.checkpoint(NOW, true);
-    let channels = vec![("c", whole(&checkpoint))];
-    let state = checkpoint.state.expect("all was asked for");
 
-    let recovered = recover(&MemoryDisk::default(), Some(&side_disk), state, channels);
+    let recovered = recover(&MemoryDisk::default(), Some(&side_disk), &checkpoint);
     assert_eq!(recovered.highest_held_id(), late);
     let ids = IdSource::new(1, 0);
     ids.raise(recovered.highest_held_id());
@@ -351,9 +354,7 @@ fn an_ephemeral_channel_nobody_reads_holds_no_segments() {
         drain(&mut topic, "c", NOW);
         topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves");
         let checkpoint = topic.checkpoint(NOW, false);
-        for name in topic.checkpointed(&checkpoint, true).log {
-            disk.remove(&name).expect("removes");
-        }
+        free(&mut topic, &checkpoint, true);
     }
     let segments = disk.list().expect("lists").len();
     assert!(segments <= 4, "{segments} segments of one kilobyte each");
@@ -403,14 +404,14 @@ fn a_checkpoint_of_a_channel_newer_than_the_topics_defers_nothing_twice() {
     let mut topic = topic_named("t", &disk, 100);
     channel(&mut topic, "c");
     topic.set_paused(true, NOW, &mut Wakes::default());
-    let paused = topic.checkpoint(NOW, true).state.expect("everything was asked for");
+    let paused = topic.checkpoint(NOW, true).frame.map(|frame| frame.topic);
     publish(&mut topic, &IdSource::new(1, 0), &["late"], due_in_a_minute());
     topic.set_paused(false, NOW, &mut Wakes::default());
-    // The process dies after the channel's checkpoint was written and before the topic's was.
-    let channels = vec![("c", whole(&topic.checkpoint(NOW, true)))];
+    // Format 1 has a file for each. The process dies after the channel's, and before the topic's.
+    let found = Found { topic: paused, ..found(&topic.checkpoint(NOW, true)) };
     drop(topic);
 
-    let mut topic = recover(&disk, None, paused, channels);
+    let mut topic = recover_from(&disk, None, found);
     // The wall clock was set a little meanwhile.
     let now = Now { wall: NOW.wall + 1, ..NOW };
     topic.set_paused(false, now, &mut Wakes::default());
@@ -474,21 +475,20 @@ fn what_did_not_change_since_a_clean_stop_is_not_written() {
     let disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
     channel(&mut topic, "c");
-    let state = topic.checkpoint(NOW, false).state.expect("it is new");
+    assert!(topic.checkpoint(NOW, false).frame.is_some(), "it is new");
     publish(&mut topic, &IdSource::new(1, 0), &["a"], 0);
     topic.touch_grown();
     let last = topic.checkpoint(NOW, false);
-    assert!(last.state.is_none(), "its channel says where it ends");
-    let channels = vec![("c", whole(&last))];
-    assert_eq!(channels[0].1.known_end, topic.log.end(), "the next start reads nothing again");
+    let saved = &last.frame.as_ref().expect("it has grown").channels[0].1.state;
+    let known_end = saved.readings[&PartId::OWN].known_end;
+    assert_eq!(known_end, topic.end_of(PartId::OWN), "the next start reads nothing again");
 
-    let mut topic = recover(&disk, None, state, channels);
+    let mut topic = recover(&disk, None, &last);
     topic.touch_grown();
-    let checkpoint = topic.checkpoint(NOW, false);
-    assert!(checkpoint.state.is_none() && checkpoint.channels.is_empty(), "{checkpoint:?}");
+    assert_eq!(topic.checkpoint(NOW, false).frame, None);
     consumer(&mut topic, "c", BY, 1);
     drain(&mut topic, "c", NOW);
-    assert_eq!(topic.checkpoint(NOW, false).channels.len(), 1);
+    assert_eq!(found(&topic.checkpoint(NOW, false)).channels.len(), 1);
 }
 
 #[test]
@@ -529,20 +529,13 @@ fn messages_whose_file_is_gone_are_counted_for_who_still_wants_them() {
     let seq = |name: &String| name.trim_end_matches(".seg").parse::<u64>().expect("a number");
     let messages = seq(&names[2]) - seq(&names[1]);
 
-    let missing_for = |wanted: &str, is_finished_elsewhere: bool| {
-        let files = checkpoint.channels.iter().filter(|(name, _)| **name == *wanted);
-        let files = files.map(|(name, save)| {
-            let ChannelSave::Whole { state, .. } = save else { panic!("all was asked for") };
-            ChannelFile { name: name.clone(), checkpoint: Some(state.clone()) }
-        });
-        let files: Vec<_> = files.collect();
-        let done = if is_finished_elsewhere { Ranges::all() } else { Ranges::new() };
-        let finished = BTreeMap::from([(files[0].name.clone(), done)]);
-        missing(&open(&disk), None, checkpoint.state.as_ref(), &files, &finished).expect("reads")
+    let missing_for = |wanted: &str| {
+        let mut found = found(&checkpoint);
+        found.channels.retain(|name, _| name == wanted);
+        missing(&open(&disk), None, &found).expect("reads")
     };
-    assert_eq!(missing_for("read", false), []);
-    assert_eq!(missing_for("unread", false), [Missing { file: names[1].clone(), messages }]);
-    assert_eq!(missing_for("unread", true), [], "other nodes have removed them too");
+    assert_eq!(missing_for("read"), []);
+    assert_eq!(missing_for("unread"), [Missing { file: names[1].clone(), messages }]);
 }
 
 #[test]
@@ -564,12 +557,11 @@ fn without_a_checkpoint_only_what_was_moved_keeps_its_files() {
     let count = disk.list().expect("lists").len();
     assert!(topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves"));
     let checkpoint = topic.checkpoint(NOW, false);
-    let forgotten = topic.checkpointed(&checkpoint, false);
-    assert!(!forgotten.log.is_empty(), "what was finished before it goes");
-    let left = count - forgotten.log.len();
+    let left = count - free(&mut topic, &checkpoint, false);
+    assert!(left < count, "what was finished before it goes");
     assert!(left > 3, "{left} files: the old place stays as well");
     let checkpoint = topic.checkpoint(NOW, false);
-    assert!(topic.checkpointed(&checkpoint, true).log.len() >= left - 2);
+    assert!(free(&mut topic, &checkpoint, true) >= left - 2);
 }
 
 #[test]
@@ -580,17 +572,13 @@ fn a_channel_without_its_checkpoint_gets_moved_messages_too() {
         assert!(topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves"));
         let checkpoint = topic.checkpoint(NOW, true);
         if is_removed {
-            let removed = topic.checkpointed(&checkpoint, true).log;
-            removed.iter().for_each(|name| disk.remove(name).expect("removes"));
+            free(&mut topic, &checkpoint, true);
         }
         drop(topic);
 
-        let name = ChannelName::new("c").expect("valid");
-        let (log, side) = (open(&disk), Some(open(&side_disk)));
-        let files = vec![ChannelFile { name, checkpoint: None }];
-        let (topic, settings) = (TopicName::new("t").expect("valid"), settings(100));
-        let mut topic = Topic::recover(topic, log, side, checkpoint.state, files, settings, NOW)
-            .expect("recovers");
+        let channels = [("c".to_owned(), FoundChannel::default())].into();
+        let found = Found { channels, ..found(&checkpoint) };
+        let mut topic = recover_from(&disk, Some(&side_disk), found);
         consumer(&mut topic, "c", BY, 10);
         assert!(!drain(&mut topic, "c", NOW).contains(&"late".to_owned()));
         assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);

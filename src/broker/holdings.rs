@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::Cursor;
+use grapevine_storage::{Cursor, PartId};
 
 use crate::changes::{Changes, Place};
 use crate::clock::{Due, Now};
 use crate::in_flight::{Held, InFlight, InFlightEntry};
+use crate::news::News;
 use crate::places::Places;
 use crate::requeued::Requeued;
 use crate::{ConsumerId, Unanswered};
@@ -23,20 +24,20 @@ const ENDED_MAX: u64 = 16_384;
 pub(crate) struct Holdings {
     /// Ready to be delivered.
     ready: Requeued,
-    /// By due time and id.
-    deferred: BTreeMap<(Moment, u64), (Held, Due)>,
+    /// By due time, part and seq. Two parts may have the same id.
+    deferred: BTreeMap<(Moment, PartId, u64), (Held, Due)>,
     in_flight: InFlight,
-    /// Records needed in the topic's log.
+    /// The records that are needed.
     places: Places,
-    /// Records needed in the side log.
-    side_places: Places,
     pub(crate) changes: Changes,
+    pub(crate) news: News,
 }
 
 impl Holdings {
     /// Adds a message that is ready.
     pub(crate) fn add_ready(&mut self, held: Held) {
         self.enter(&held);
+        self.news.tried(&held, 0);
         let number = self.ready.push(held);
         self.note(Place::Ready(number));
     }
@@ -44,28 +45,34 @@ impl Holdings {
     /// Adds a message that is deferred until `due`.
     pub(crate) fn add_deferred(&mut self, held: Held, due: Due) {
         self.enter(&held);
-        let id = held.id;
-        self.deferred.insert((due.moment(), id), (held, due));
-        self.note(Place::Deferred(due.moment(), id));
+        self.news.tried(&held, due.wall());
+        let (moment, part, seq) = key(&held, due);
+        if let Some((twin, _)) = self.deferred.insert((moment, part, seq), (held, due)) {
+            self.left(twin);
+        }
+        self.note(Place::Deferred(moment, part, seq));
     }
 
     /// The end of the delay of the message at `place`, if it is deferred.
     pub(crate) fn due_at(&self, place: Place) -> Option<Due> {
-        let Place::Deferred(moment, id) = place else { return None };
-        self.deferred.get(&(moment, id)).map(|(_, due)| *due)
+        let Place::Deferred(moment, part, seq) = place else { return None };
+        self.deferred.get(&(moment, part, seq)).map(|(_, due)| *due)
     }
 
     /// Sorts the deferred messages anew. Their places change, so a whole checkpoint must follow.
     pub(crate) fn clock_was_set(&mut self, now: Now) {
         let all = std::mem::take(&mut self.deferred).into_values();
         let all = all.map(|(held, due)| (held, due.after_step(now)));
-        self.deferred.extend(all.map(|(held, due)| ((due.moment(), held.id), (held, due))));
+        self.deferred.extend(all.map(|(held, due)| (key(&held, due), (held, due))));
     }
 
     /// Adds a message that a consumer holds.
     #[inline] // for each delivery
     pub(crate) fn add_in_flight(&mut self, entry: InFlightEntry) {
         self.enter(&entry.held);
+        if entry.held.attempts > 1 {
+            self.news.tried(&entry.held, 0); // most messages finish at their first attempt
+        }
         let id = entry.held.id;
         self.in_flight.insert(entry);
         self.note(Place::InFlight(id));
@@ -91,14 +98,33 @@ impl Holdings {
     /// Makes a message that `consumer` holds ready again.
     pub(crate) fn give_back(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
         let entry = self.in_flight.take(id, consumer)?;
+        self.news.tried(&entry.held, 0);
         self.is_ready_again(entry.held);
         Ok(())
     }
 
     /// As [`give_back`](Self::give_back), if its deadline is still `deadline`.
     pub(crate) fn time_out(&mut self, id: u64, consumer: ConsumerId, deadline: Moment) -> bool {
-        let entry = self.in_flight.take_due(id, consumer, deadline);
-        entry.map(|entry| self.is_ready_again(entry.held)).is_some()
+        let Some(entry) = self.in_flight.take_due(id, consumer, deadline) else { return false };
+        self.news.tried(&entry.held, 0);
+        self.is_ready_again(entry.held);
+        true
+    }
+
+    /// Takes out the ready and the deferred messages that `is_taken` selects.
+    pub(crate) fn take_waiting(&mut self, is_taken: impl Fn(&Held) -> bool) -> Vec<Held> {
+        let deferred = self.deferred.extract_if(.., |_, (held, _)| is_taken(held));
+        let mut taken = Vec::from_iter(deferred.map(|(_, (held, _))| held));
+        if self.ready.iter().any(|(_, held)| is_taken(held)) {
+            self.changes.write_all(); // the others get new numbers
+            for _ in 0..self.ready.len() {
+                match self.ready.pop() {
+                    Some(held) if !is_taken(&held) => drop(self.ready.push(held)),
+                    held => taken.extend(held),
+                }
+            }
+        }
+        taken.into_iter().map(|held| self.left(held)).collect()
     }
 
     /// Makes ready the messages deferred until `now` or before. Returns their number.
@@ -117,7 +143,7 @@ impl Holdings {
 
     /// When the first delay ends.
     pub(crate) fn next_due(&self) -> Option<Moment> {
-        self.deferred.first_key_value().map(|((due, _), _)| *due)
+        self.deferred.first_key_value().map(|((due, ..), _)| *due)
     }
 
     /// Forgets everything.
@@ -126,7 +152,6 @@ impl Holdings {
         self.deferred.clear();
         self.in_flight.clear();
         self.places.clear();
-        self.side_places.clear();
         self.changes.write_all();
     }
 
@@ -159,9 +184,9 @@ impl Holdings {
         self.ready.len() + self.deferred.len() + self.in_flight.len()
     }
 
-    /// The positions that are needed in the topic's log, or in the side log.
-    pub(crate) const fn places(&self, is_side: bool) -> &Places {
-        if is_side { &self.side_places } else { &self.places }
+    /// The positions that are needed in the logs.
+    pub(crate) const fn places(&self) -> &Places {
+        &self.places
     }
 
     /// Every message: in flight by id, ready in order, deferred by time.
@@ -169,21 +194,28 @@ impl Holdings {
         let in_flight = self.in_flight.sorted().into_iter().map(|entry| &entry.held);
         let in_flight = in_flight.map(|held| (Place::InFlight(held.id), held));
         let ready = self.ready.iter().map(|(number, held)| (Place::Ready(number), held));
-        let deferred =
-            self.deferred.iter().map(|(&(due, id), (held, _))| (Place::Deferred(due, id), held));
+        let deferred = self
+            .deferred
+            .iter()
+            .map(|(&(due, part, seq), (held, _))| (Place::Deferred(due, part, seq), held));
         in_flight.chain(ready).chain(deferred)
     }
 
-    /// Points the message at `place` to its new record, at `to` in the side log.
-    pub(crate) fn move_record(&mut self, place: Place, to: Cursor) {
+    /// Points the message at `place` to its new record. It is finished in its old place.
+    pub(crate) fn move_record(&mut self, place: Place, part: PartId, cursor: Cursor) {
+        if let Place::Deferred(moment, old, seq) = place {
+            let Some((held, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
+            let held = self.left(held);
+            self.news.finish_one(&held);
+            return self.add_deferred(Held { part, cursor, ..held }, due);
+        }
         let Some(held) = self.get_mut(place) else { return };
-        let (before, was_side) = (held.cursor, held.is_side);
-        held.cursor = to;
-        held.is_side = true;
-        let (id, was_saved) = (held.id, std::mem::take(&mut held.is_saved));
-        self.changes.gone(id, was_saved);
-        if was_side { &mut self.side_places } else { &mut self.places }.remove(before);
-        self.side_places.add(to);
+        let moved = Held { part, cursor, is_saved: false, ..held.clone() };
+        let old = std::mem::replace(held, moved.clone());
+        let old = self.left(old);
+        self.news.finish_one(&old);
+        self.enter(&moved);
+        self.news.tried(&moved, 0);
         self.note(place);
     }
 
@@ -192,7 +224,9 @@ impl Holdings {
         match place {
             Place::InFlight(id) => self.in_flight.held_mut(id),
             Place::Ready(number) => self.ready.get_mut(number),
-            Place::Deferred(due, id) => self.deferred.get_mut(&(due, id)).map(|(held, _)| held),
+            Place::Deferred(due, part, seq) => {
+                self.deferred.get_mut(&(due, part, seq)).map(|(held, _)| held)
+            }
         }
     }
 
@@ -207,17 +241,15 @@ impl Holdings {
 
     fn enter(&mut self, held: &Held) {
         if held.body.is_none() {
-            let places = if held.is_side { &mut self.side_places } else { &mut self.places };
-            places.add(held.cursor);
+            self.places.add(held.part, held.cursor);
         }
     }
 
     fn left(&mut self, mut held: Held) -> Held {
         if held.body.is_none() {
-            let places = if held.is_side { &mut self.side_places } else { &mut self.places };
-            places.remove(held.cursor);
+            self.places.remove(held.part, held.cursor);
         }
-        self.changes.gone(held.id, std::mem::take(&mut held.is_saved));
+        self.changes.leave(&mut held);
         held
     }
 
@@ -227,12 +259,12 @@ impl Holdings {
         }
     }
 
-    /// Starts recording changes after a whole checkpoint. `is_durable`: it is synced to the device.
-    pub(crate) fn all_saved(&mut self, is_durable: bool) {
+    /// Starts recording changes after a whole checkpoint.
+    pub(crate) fn all_saved(&mut self) {
         self.in_flight.for_each_held(|held| held.is_saved = true);
         self.ready.iter_mut().for_each(|held| held.is_saved = true);
         self.deferred.values_mut().for_each(|(held, _)| held.is_saved = true);
-        self.changes.begin(is_durable);
+        self.changes.begin();
     }
 
     /// Drops recorded places without changes. There are many, since most messages finish soon.
@@ -245,4 +277,8 @@ impl Holdings {
             self.changes.put_places(places);
         }
     }
+}
+
+const fn key(held: &Held, due: Due) -> (Moment, PartId, u64) {
+    (due.moment(), held.part, held.cursor.seq)
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Record};
+use grapevine_storage::{Cursor, PartId, Record, SavedMessage};
 use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
@@ -21,34 +21,40 @@ pub enum Unanswered {
 /// An unfinished message: its place in a log, and its number of deliveries.
 #[derive(Clone, Debug)]
 pub(crate) struct Held {
-    /// Its place in the topic's log, or in the topic's side log.
+    /// The part that has its record.
+    pub(crate) part: PartId,
+    /// Its place there.
     pub(crate) cursor: Cursor,
-    /// Whether `cursor` means the side log.
-    pub(crate) is_side: bool,
     /// Message id.
     pub(crate) id: u64,
     /// Deliveries so far; wraps like nsqd's.
     pub(crate) attempts: u16,
     /// Wall time of publication in nanoseconds.
     pub(crate) timestamp: i64,
-    /// Whether the channel's files have this state. Valid only while changes are recorded.
+    /// Whether the journal has this state. Valid only while changes are recorded.
     pub(crate) is_saved: bool,
     /// The body, only when the log cannot be read again (ephemeral topics).
     pub(crate) body: Option<Bytes>,
 }
 
 impl Held {
-    /// A message of the topic's log that no consumer has had.
-    pub(crate) const fn new(record: &Record<'_>) -> Self {
+    /// A message that no consumer has had.
+    pub(crate) const fn new(part: PartId, record: &Record<'_>) -> Self {
         Self {
             cursor: record.cursor,
-            is_side: false,
+            part,
             id: record.id,
             attempts: 0,
             timestamp: record.timestamp,
             is_saved: false,
             body: None,
         }
+    }
+
+    /// A message as the journal has it.
+    pub(crate) const fn saved(saved: &SavedMessage) -> Self {
+        let SavedMessage { part, cursor, id, attempts, timestamp, .. } = *saved;
+        Self { part, cursor, id, attempts, timestamp, is_saved: false, body: None }
     }
 }
 

@@ -1,14 +1,13 @@
-//! A copy of a chapter that this node keeps for the one that serves it: only a log.
+//! A copy of a part that this node keeps for the one that serves it: only a log.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_storage::{Cursor, Disk, Lock, Log, LogOptions, Span};
-
-use crate::{Now, StoredTopic, Wakes};
+use grapevine_storage::{Cursor, Disk, Lock, Log, LogOptions, Recovery, Span};
 
 /// The log of a copy behind a short lock.
-pub struct KeptChapter<D: Disk> {
+pub struct KeptCopy<D: Disk> {
     log: Lock<Log<D>>,
     /// Held during a sync until the log has the result: the system reports a failure only once.
     device: Lock<()>,
@@ -16,18 +15,14 @@ pub struct KeptChapter<D: Disk> {
     is_unsynced: AtomicBool,
 }
 
-impl<D: Disk> KeptChapter<D> {
+impl<D: Disk> KeptCopy<D> {
     /// Opens the log on this disk, or an empty one.
     ///
     /// # Errors
     ///
     /// The disk cannot be read.
     pub fn open(disk: D, options: LogOptions) -> io::Result<Self> {
-        let (mut log, recovery) = Log::open(disk.clone(), options.clone())?;
-        if recovery.emptied.is_some() {
-            // Lost power left an empty file. That is removed, but this log would go on after it.
-            log = Log::open(disk, options)?.0;
-        }
+        let (mut log, _) = open_copy(disk, options)?;
         log.go_idle();
         let is_unsynced = AtomicBool::new(false);
         Ok(Self { log: Lock::new(log), device: Lock::new(()), is_unsynced })
@@ -36,6 +31,23 @@ impl<D: Disk> KeptChapter<D> {
     /// Where the log ends.
     pub fn end(&self) -> Cursor {
         self.log.lock().end()
+    }
+
+    /// The latest time of publication in the last file, in Unix nanoseconds; 0 without a record.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn last_published(&self) -> io::Result<i64> {
+        let (mut log, mut last) = (self.log.lock(), 0);
+        let mut filled = log.segments().into_iter().filter(|segment| segment.first < segment.end);
+        let first = filled.next_back().map_or(log.end(), |segment| segment.first);
+        log.read(first, u64::MAX, &mut |record| {
+            last = record.timestamp.max(last);
+            ControlFlow::Continue(())
+        })?;
+        log.go_idle();
+        Ok(last)
     }
 
     /// See [`Log::read_span`].
@@ -121,31 +133,16 @@ impl<D: Disk> KeptChapter<D> {
     }
 }
 
-impl<D: Disk> StoredTopic<D> {
-    /// As [`KeptChapter::write`], for a chapter that consumers get: the records go to its channels.
-    ///
-    /// # Errors
-    ///
-    /// As [`KeptChapter::write`].
-    pub fn write_span(
-        &self,
-        after: Cursor,
-        span: Span,
-        bytes: &[u8],
-        now: Now,
-        wakes: &mut Wakes,
-    ) -> io::Result<Cursor> {
-        let mut core = self.lock();
-        must_reach(core.end(), after)?;
-        core.append_span(span, bytes, now, wakes)?;
-        self.appended(span.end.seq - span.first.seq);
-        self.touch();
-        Ok(core.end())
-    }
+/// Opens the log of a part with copies. It ends at its last record: other nodes bring the rest.
+pub(crate) fn open_copy<D: Disk>(disk: D, options: LogOptions) -> io::Result<(Log<D>, Recovery)> {
+    let (log, recovery) = Log::open(disk.clone(), options.clone())?;
+    // Lost power left an empty file. That is removed, but this log would go on after it.
+    let log = if recovery.emptied.is_some() { Log::open(disk, options)?.0 } else { log };
+    Ok((log, recovery))
 }
 
 /// Fails if a log ends before `after`: the next records would leave a hole.
-fn must_reach(end: Cursor, after: Cursor) -> io::Result<()> {
+pub(crate) fn must_reach(end: Cursor, after: Cursor) -> io::Result<()> {
     match end < after {
         true => Err(io::Error::other("an earlier write to this copy has failed")),
         false => Ok(()),
@@ -181,7 +178,7 @@ mod tests {
     #[test]
     fn records_behind_a_failed_write_are_refused() {
         let disk = MemoryDisk::default();
-        let copy = KeptChapter::open(disk.clone(), options()).unwrap();
+        let copy = KeptCopy::open(disk.clone(), options()).unwrap();
         let spans = records();
         let write = |i: usize| copy.write(spans[i].0.first, spans[i].0, &spans[i].1);
         write(0).unwrap();
@@ -199,13 +196,13 @@ mod tests {
     fn an_empty_file_does_not_count() {
         let disk = MemoryDisk::default();
         disk.append("00000000000000000023.seg", 0, &[0; 45]).unwrap();
-        assert_eq!(KeptChapter::open(disk, options()).unwrap().end(), Cursor::default());
+        assert_eq!(KeptCopy::open(disk, options()).unwrap().end(), Cursor::default());
     }
 
     #[test]
     fn what_a_failed_sync_may_have_lost_is_written_again() {
         let disk = MemoryDisk::default();
-        let copy = KeptChapter::open(disk.clone(), options()).unwrap();
+        let copy = KeptCopy::open(disk.clone(), options()).unwrap();
         for (span, bytes) in records() {
             copy.write(span.first, span, &bytes).unwrap();
         }
@@ -217,6 +214,6 @@ mod tests {
         copy.sync().unwrap();
         assert!(!copy.must_sync());
         disk.crash(&mut |_| 0);
-        assert_eq!(KeptChapter::open(disk, options()).unwrap().end(), copy.end());
+        assert_eq!(KeptCopy::open(disk, options()).unwrap().end(), copy.end());
     }
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, ChannelCheckpoint, Disk as _, LogOptions, MemoryDisk, Mode, TopicFiles,
+    Batch, CacheBudget, Journal, LogOptions, MemoryDisk, Mode, PartId, SavedChannel, TopicFiles,
 };
 use parking_lot::MutexGuard;
 use proptest::prelude::*;
 
+use crate::edge_tests::Owner;
 use crate::{
-    ConsumerId, ConsumerSettings, FileOptions, IdSource, Locality, Notice, Now, PullLimits,
-    Settings, Signal, StoredTopic, Topic, TopicOwner, Wakes, WhichLog,
+    ConsumerId, ConsumerSettings, FileOptions, IdSource, Locality, Now, PullLimits, Settings,
+    Signal, StoredTopic, Topic, Wakes,
 };
 
 struct Quiet;
@@ -22,19 +23,6 @@ struct Quiet;
 impl Signal for Quiet {
     fn wake(&self) {}
     fn close(&self) {}
-}
-
-/// Ignores all events.
-struct Owner;
-
-impl TopicOwner for Owner {
-    fn tell(&self, _: Notice<'_>) {}
-
-    fn before_changes(&self, _: &ChannelName) -> std::io::Result<()> {
-        Ok(())
-    }
-
-    fn after_changes(&self, _: &ChannelName) {}
 }
 
 #[derive(Clone, Debug)]
@@ -187,8 +175,8 @@ const MSG_TIMEOUT_MS: i64 = 1_000;
 
 impl World {
     fn new() -> Self {
-        let [log, side, checkpoints] = [(); 3].map(|()| MemoryDisk::default());
-        let files = TopicFiles { log, side, checkpoints };
+        let [log, side, journal] = [(); 3].map(|()| MemoryDisk::default());
+        let files = TopicFiles { log, side, journal };
         let topic = StoredTopic::create(topic_name(), files.clone(), options(), settings())
             .expect("a memory disk opens");
         topic.lock().set_whole_bytes_max(0);
@@ -225,11 +213,12 @@ impl World {
     }
 
     /// `ephemeral_room`: the value before the topic released anything.
-    fn release(&mut self, ephemeral_room: usize) {
+    fn release(&mut self, mut ephemeral_room: usize) {
         if self.is_paused || self.channels.is_empty() {
             return;
         }
         for (i, (number, not_before)) in self.unreleased.drain(..).enumerate() {
+            ephemeral_room += usize::from(not_before != 0 && i < ephemeral_room);
             for (&channel, owed) in &mut self.channels {
                 if channel != EPHEMERAL || i < ephemeral_room {
                     owed.waiting.insert(number, (0, not_before));
@@ -249,39 +238,31 @@ impl World {
         }
     }
 
-    /// Saves the topic. Checks the files that this changes.
+    /// Saves the topic. Checks the channels that this changes in the journal.
     fn save(&self) {
-        let names: Vec<_> = self.topic.lock().channel_names().cloned().collect();
-        let before = names.iter().map(|name| self.channel_files(name)).collect::<Vec<_>>();
-        if self.topic.save(self.now, &Owner) {
-            let saved = names.iter().zip(before);
-            saved
-                .filter(|(name, before)| self.channel_files(name) != *before)
-                .for_each(|(name, _)| self.compare_files(name));
+        let read = || Journal::open(self.files.journal.snapshot()).expect("reads").1.channels;
+        let before = read();
+        if !self.topic.save(self.now, &Owner) {
+            return;
         }
-    }
-
-    fn channel_files(&self, name: &ChannelName) -> [Option<Vec<u8>>; 2] {
-        let read = |suffix| self.files.checkpoints.read(&format!("{name}.{suffix}"));
-        ["channel", "changes"].map(|suffix| read(suffix).expect("reads"))
-    }
-
-    /// Checks that the files of a channel, changes included, have its state.
-    fn compare_files(&self, name: &ChannelName) {
-        let plain = |mut state: ChannelCheckpoint| {
-            for entry in &mut state.entries {
-                if entry.deliver_at <= self.now.wall {
-                    entry.deliver_at = 0; // ready in both cases
-                }
+        let plain = |mut state: SavedChannel| {
+            for held in state.held.iter_mut().filter(|held| held.deliver_at <= self.now.wall) {
+                held.deliver_at = 0; // ready in both cases
             }
-            state.entries.sort_by_key(|entry| entry.id);
-            state.jumps.retain(|jump| jump.at > state.next.seq);
+            state.held.sort_by_key(|held| held.id);
+            for reading in state.readings.values_mut() {
+                reading.jumps.retain(|jump| jump.at > reading.next.seq);
+            }
             state
         };
-        let topic = self.topic.lock();
-        let stored = self.files.load_channel(name).expect("reads").state.expect("we wrote it");
-        let state = topic.channels[name].checkpoint(topic.released, self.now);
-        assert_eq!(plain(stored), plain(state), "{name}");
+        let state_before = |name: &str| before.get(name).and_then(|it| it.state.as_ref());
+        for (name, found) in read() {
+            let stored = found.state.expect("we wrote it");
+            if Some(&stored) != state_before(&name) {
+                let state = self.topic.lock().channels[&*name].saved(self.now);
+                assert_eq!(plain(stored), plain(state), "{name}");
+            }
+        }
     }
 
     fn fail(&mut self, is_failing: bool) {
@@ -291,7 +272,7 @@ impl World {
         self.files.log.set_failure(failure);
         self.files.side.set_failure(failure);
         // Room for the start of some changes, which a crash then leaves unfinished.
-        self.files.checkpoints.set_room(is_failing.then_some(100));
+        self.files.journal.set_room(is_failing.then_some(100));
         self.topic.mend(&Owner);
         assert!(is_failing || !self.topic.lock().is_doubtful(), "the disk is well again");
     }
@@ -386,7 +367,7 @@ fn step_once(
             };
             let name = channel_name(channel);
             if world.topic().create_channel(&name, now, wakes) {
-                world.topic.channel_created(&name, now, &Owner);
+                world.topic.save_channel(&name, now, &Owner);
             }
             world.channels.entry(channel).or_default();
             world.release(room);
@@ -429,7 +410,7 @@ fn step_once(
             let is_empty = !joined.iter().any(|joined| joined.0 == channel);
             if channel == EPHEMERAL && was_joined && is_empty {
                 world.channels.remove(&channel);
-                world.topic.channel_deleted(&channel_name(channel), true, now, &Owner, || {});
+                world.topic.save_channel(&channel_name(channel), now, &Owner);
             }
             if let Some(owed) = world.channels.get_mut(&channel) {
                 let held: Vec<_> = owed
@@ -470,11 +451,9 @@ fn step_once(
             world.save();
         }
         Step::DeleteChannel(channel) => {
-            let (name, files) = (channel_name(channel), world.files.clone());
+            let name = channel_name(channel);
             if world.topic().delete_channel(&name).is_some() {
-                world.topic.channel_deleted(&name, false, now, &Owner, || {
-                    files.remove_channel(&name).expect("removes");
-                });
+                world.topic.save_channel(&name, now, &Owner);
             }
             world.channels.remove(&channel);
             joined.retain(|joined| joined.0 != channel);
@@ -485,7 +464,7 @@ fn step_once(
         }
         Step::Restart { is_clean } => restart(world, joined, is_clean),
         Step::Sync => {
-            if world.topic.sync(WhichLog::Main, &Owner).is_ok() {
+            if world.topic.sync(PartId::OWN, &Owner).is_ok() {
                 world.unsynced_from = world.published;
             }
         }
@@ -496,7 +475,7 @@ fn step_once(
             let mut kept = |unsynced: u64| unsynced * u64::from(keep) / 255;
             world.files.log.crash(&mut kept);
             world.files.side.crash(&mut kept);
-            world.files.checkpoints.crash(&mut kept);
+            world.files.journal.crash(&mut kept);
             restart(world, joined, false);
         }
         Step::Disk { is_failing } => world.fail(is_failing),

@@ -2,8 +2,7 @@
 
 use std::io;
 
-use grapevine_protocol::ChannelName;
-use grapevine_storage::{CheckpointError, Damage, Recovery};
+use grapevine_storage::{Damage, Flaw, Recovery};
 
 use crate::Missing;
 
@@ -12,15 +11,14 @@ pub trait TopicOwner {
     /// Reports an event of the topic's files. The topic has handled it already.
     fn tell(&self, notice: Notice<'_>);
 
-    /// Keeps older builds out, which cannot read the file of changes that `channel` has or gets.
+    /// Keeps older builds out, which cannot read a journal.
     ///
     /// # Errors
     ///
-    /// Older builds cannot be kept out. The topic then does not write the file.
-    fn before_changes(&self, channel: &ChannelName) -> io::Result<()>;
-
-    /// The file of changes of `channel` is gone.
-    fn after_changes(&self, channel: &ChannelName);
+    /// Older builds cannot be kept out. The topic then writes no journal.
+    fn before_journal(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A task on a topic's files that can fail.
@@ -30,7 +28,7 @@ pub enum FileTask {
     Sync,
     /// Writing checkpoints.
     Checkpoint,
-    /// Moving old messages to the side log.
+    /// Moving old messages to a side part.
     Move,
 }
 
@@ -39,7 +37,7 @@ pub enum FileTask {
 pub enum Notice<'a> {
     /// The result of a task. The next round tries a failed task again.
     Tried(FileTask, &'a io::Result<()>),
-    /// Old unfinished messages were moved to the side log.
+    /// Old unfinished messages were moved to a side part.
     Moved,
     /// Policies have refused or dropped messages of this topic for the first time.
     Bounded,
@@ -56,13 +54,6 @@ pub enum Notice<'a> {
     Deleted,
     /// At a start: the log was opened.
     Opened(&'a Recovery),
-    /// At a start: a channel has a file of changes, and older builds could not be kept out.
-    NotBarred {
-        /// The channel.
-        channel: &'a ChannelName,
-        /// The disk's error.
-        error: &'a io::Error,
-    },
     /// At a start: a file is damaged or gone.
     Lost(Loss<'a>),
 }
@@ -70,24 +61,17 @@ pub enum Notice<'a> {
 /// Data that a start did not find, or skipped because of damage.
 #[derive(Debug)]
 pub enum Loss<'a> {
-    /// The end of a channel's file of changes.
-    Changes {
+    /// A file of saved state is damaged. Messages that were finished may come again.
+    File(&'a Flaw),
+    /// The state of a channel: it gets all messages of the logs again.
+    Channel {
         /// The channel.
-        channel: &'a ChannelName,
-        /// Number of bytes skipped.
-        bytes: u64,
-    },
-    /// A channel's checkpoint: the channel gets all messages of the log again.
-    Checkpoint {
-        /// The channel.
-        channel: &'a ChannelName,
-        /// The damage. `None`: the file is gone.
-        error: Option<CheckpointError>,
-        /// Number of messages in the log.
+        channel: &'a str,
+        /// Number of messages in the logs.
         messages: u64,
     },
-    /// The topic's state, with the damage; `None`: the file is gone. The topic is not paused.
-    State(Option<CheckpointError>),
+    /// The state of the topic itself: it is not paused, and may lack channels.
+    Topic,
     /// Messages of the log.
     Messages(&'a Missing),
 }

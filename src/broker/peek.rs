@@ -3,11 +3,12 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Cursor, Disk, Log, Record};
+use grapevine_storage::{Disk, Log, Record};
 
 use crate::changes::Place;
 use crate::clock::Now;
 use crate::in_flight::Held;
+use crate::reading::Reading;
 use crate::topic::Topic;
 use crate::{Channel, ConsumerId};
 
@@ -16,7 +17,7 @@ const READ_BYTES_MAX: usize = 16 << 20;
 
 /// One of the places where a channel has messages.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Part {
+pub enum MessageState {
     /// Ready to be delivered; messages that come again are first.
     Waiting,
     /// With consumers; the oldest first.
@@ -62,7 +63,7 @@ impl<D: Disk> Topic<D> {
     pub fn peek(
         &mut self,
         channel: &str,
-        part: Part,
+        state: MessageState,
         limits: PeekLimits,
         now: Now,
     ) -> io::Result<Option<Vec<Seen>>> {
@@ -70,22 +71,25 @@ impl<D: Disk> Topic<D> {
             return Ok(None);
         };
         let mut all = Vec::new();
-        for (held, seen) in channel.some_held(part, limits.messages_max, now) {
-            let mut show = |body: &[u8]| all.push(seen.clone().with_body(body, limits));
-            if let Some(body) = &held.body {
-                show(body);
-                continue;
-            }
+        for (held, seen) in channel.some_held(state, limits.messages_max, now) {
             // A damaged record cannot be delivered, so it is not shown.
-            let log = if held.is_side { self.side.as_mut() } else { Some(&mut self.log) };
-            if let Some(log) = log {
-                log.read_one(held.cursor, &mut |record| show(record.body))?;
-            }
+            let mut show = |body: &[u8]| all.push(seen.clone().with_body(body, limits));
+            self.parts.body_of(&held, &mut show)?;
         }
-        // A channel that has gone back finds deferred messages only while it reads.
-        if part == Part::Waiting || part == Part::Deferred && channel.is_behind_deferred() {
-            let is_late = part == Part::Deferred;
-            peek_ahead(channel, &mut self.log, self.released, limits, now, is_late, &mut all)?;
+        let (is_late, mut bytes_left) = (state == MessageState::Deferred, READ_BYTES_MAX);
+        for id in channel.readings.with_unread().filter(|_| state != MessageState::InFlight) {
+            // A channel that has gone back finds deferred messages only while it reads.
+            let reading = channel.readings.get(id).filter(|it| !is_late || it.is_behind_deferred());
+            if let Some((reading, part)) = reading.zip(self.parts.get_mut(id)) {
+                peek_ahead(
+                    reading,
+                    &mut part.log,
+                    (limits, &mut bytes_left),
+                    now,
+                    is_late,
+                    &mut all,
+                )?;
+            }
         }
         Ok(Some(all))
     }
@@ -94,17 +98,16 @@ impl<D: Disk> Topic<D> {
 /// Adds messages that the channel has not handed out yet: those that wait, or with `is_late` those
 /// whose delay is not over.
 fn peek_ahead<D: Disk>(
-    channel: &Channel,
+    reading: &Reading,
     log: &mut Log<D>,
-    released: Cursor,
-    limits: PeekLimits,
+    (limits, bytes_left): (PeekLimits, &mut usize),
     now: Now,
     is_late: bool,
     all: &mut Vec<Seen>,
 ) -> io::Result<()> {
-    let mut jumps = channel.jumps.iter().peekable();
-    let (mut next, mut bytes_left) = (channel.next, READ_BYTES_MAX);
-    while all.len() < limits.messages_max && bytes_left > 0 {
+    let mut jumps = reading.jumps.iter().peekable();
+    let (mut next, released) = (reading.next, reading.end);
+    while all.len() < limits.messages_max && *bytes_left > 0 {
         while let Some(jump) = jumps.next_if(|jump| jump.at <= next.seq) {
             next = next.max(jump.to);
         }
@@ -113,17 +116,18 @@ fn peek_ahead<D: Disk>(
             break;
         }
         let after = log.read(next, until, &mut |record: Record<'_>| {
-            bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
+            *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
             let is_shown = match record.deliver_at {
-                0 => !is_late && !channel.is_finished_elsewhere(record.cursor),
-                due => channel.lacks_deferred(&record) && (due > now.wall) == is_late,
+                _ if reading.elsewhere.contains(record.cursor.seq) => false,
+                0 => !is_late,
+                due => record.cursor < reading.deferred_from && (due > now.wall) == is_late,
             };
             if is_shown {
                 let mut seen = Seen::of(record.id, record.timestamp);
                 seen.due = if is_late { record.deliver_at } else { 0 };
                 all.push(seen.with_body(record.body, limits));
             }
-            match all.len() < limits.messages_max && bytes_left > 0 {
+            match all.len() < limits.messages_max && *bytes_left > 0 {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
@@ -137,19 +141,19 @@ fn peek_ahead<D: Disk>(
 }
 
 impl Channel {
-    /// The first messages that the channel holds in `part`, without their bodies.
-    fn some_held(&self, part: Part, messages_max: usize, now: Now) -> Vec<(Held, Seen)> {
-        let in_part = self.held.iter().filter(|(place, _)| match place {
-            Place::Ready(_) => part == Part::Waiting,
-            Place::InFlight(_) => part == Part::InFlight,
-            Place::Deferred(..) => part == Part::Deferred,
+    /// The first messages that the channel holds in `state`, without their bodies.
+    fn some_held(&self, state: MessageState, messages_max: usize, now: Now) -> Vec<(Held, Seen)> {
+        let in_state = self.held.iter().filter(|(place, _)| match place {
+            Place::Ready(_) => state == MessageState::Waiting,
+            Place::InFlight(_) => state == MessageState::InFlight,
+            Place::Deferred(..) => state == MessageState::Deferred,
         });
-        let shown = in_part.take(messages_max).map(|(place, held)| {
+        let shown = in_state.take(messages_max).map(|(place, held)| {
             let mut seen = Seen::of(held.id, held.timestamp);
             seen.attempts = held.attempts;
             match place {
                 Place::Ready(_) => {}
-                Place::Deferred(due, _) => seen.due = now.wall_of(due),
+                Place::Deferred(due, ..) => seen.due = now.wall_of(due),
                 Place::InFlight(id) => {
                     let entry = self.held.in_flight().get(id);
                     seen.due = entry.map_or(0, |entry| now.wall_of(entry.deadline));
@@ -187,8 +191,8 @@ mod tests {
     const BY: ConsumerId = ConsumerId(7);
     const LIMITS: PeekLimits = PeekLimits { messages_max: 10, body_bytes_max: 4 };
 
-    fn bodies(topic: &mut Topic<MemoryDisk>, part: Part) -> Vec<String> {
-        let seen = topic.peek("c", part, LIMITS, NOW).expect("reads").expect("a channel");
+    fn bodies(topic: &mut Topic<MemoryDisk>, state: MessageState) -> Vec<String> {
+        let seen = topic.peek("c", state, LIMITS, NOW).expect("reads").expect("a channel");
         seen.iter().map(|seen| String::from_utf8_lossy(&seen.body).into_owned()).collect()
     }
 
@@ -216,17 +220,18 @@ mod tests {
         topic.requeue("c", BY, got[1], Duration::ZERO, NOW, &mut Wakes::default()).expect("held");
 
         for _ in 0..2 {
-            assert_eq!(bodies(&mut topic, Part::Waiting), ["back", "one", "seco"]);
-            assert_eq!(bodies(&mut topic, Part::InFlight), ["held"]);
-            assert_eq!(bodies(&mut topic, Part::Deferred), ["late"]);
+            assert_eq!(bodies(&mut topic, MessageState::Waiting), ["back", "one", "seco"]);
+            assert_eq!(bodies(&mut topic, MessageState::InFlight), ["held"]);
+            assert_eq!(bodies(&mut topic, MessageState::Deferred), ["late"]);
         }
-        let seen = topic.peek("c", Part::InFlight, LIMITS, NOW).expect("reads").expect("there");
+        let seen =
+            topic.peek("c", MessageState::InFlight, LIMITS, NOW).expect("reads").expect("there");
         let due = later(NOW, MINUTE).wall;
         assert_eq!((seen[0].consumer, seen[0].attempts, seen[0].due), (Some(BY), 1, due));
         let one = PeekLimits { messages_max: 1, body_bytes_max: 0 };
-        let seen = topic.peek("c", Part::Waiting, one, NOW).expect("reads").expect("there");
+        let seen = topic.peek("c", MessageState::Waiting, one, NOW).expect("reads").expect("there");
         assert_eq!((seen.len(), seen[0].bytes, seen[0].body.len()), (1, 4, 0));
-        assert_eq!(topic.peek("d", Part::Waiting, one, NOW).expect("reads"), None);
+        assert_eq!(topic.peek("d", MessageState::Waiting, one, NOW).expect("reads"), None);
     }
 
     #[test]
@@ -235,10 +240,11 @@ mod tests {
         channel(&mut topic, "c");
         publish(&mut topic, &IdSource::new(1, 0), &["late"], later(NOW, MINUTE).wall);
         seek(&mut topic, Seek::new(Target::Oldest, true), NOW);
-        assert_eq!(bodies(&mut topic, Part::Deferred), ["late"]);
-        assert_eq!(bodies(&mut topic, Part::Waiting), [""; 0]);
+        assert_eq!(bodies(&mut topic, MessageState::Deferred), ["late"]);
+        assert_eq!(bodies(&mut topic, MessageState::Waiting), [""; 0]);
         let after = later(NOW, 2 * MINUTE);
-        let seen = topic.peek("c", Part::Waiting, LIMITS, after).expect("reads").expect("there");
+        let seen =
+            topic.peek("c", MessageState::Waiting, LIMITS, after).expect("reads").expect("there");
         assert_eq!(seen.len(), 1, "its time has come");
     }
 }

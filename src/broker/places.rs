@@ -1,17 +1,17 @@
-//! The parts of a log that a channel still needs.
+//! The ranges of the logs that a channel still needs.
 
 use std::collections::BTreeMap;
 
-use grapevine_storage::Cursor;
+use grapevine_storage::{Cursor, PartId};
 
 /// Bytes of the log per entry of [`Places`]: few entries, and small beside a segment.
 const STRETCH_BYTES: u64 = 64 * 1024;
 
-/// Counts the messages that a channel holds, by ranges of the log.
+/// Counts the messages that a channel holds, by ranges of each part.
 ///
 /// This gives the first position needed without a look at each message.
 #[derive(Debug, Default)]
-pub(crate) struct Places(BTreeMap<u64, Stretch>);
+pub(crate) struct Places(BTreeMap<(PartId, u64), Stretch>);
 
 #[derive(Debug)]
 struct Stretch {
@@ -22,16 +22,16 @@ struct Stretch {
 
 impl Places {
     /// Counts a message at `place`.
-    pub(crate) fn add(&mut self, place: Cursor) {
+    pub(crate) fn add(&mut self, part: PartId, place: Cursor) {
         let empty = Stretch { messages: 0, first: place };
-        let stretch = self.0.entry(place.offset / STRETCH_BYTES).or_insert(empty);
+        let stretch = self.0.entry((part, place.offset / STRETCH_BYTES)).or_insert(empty);
         stretch.messages += 1;
         stretch.first = stretch.first.min(place);
     }
 
     /// Stops counting a message at `place`.
-    pub(crate) fn remove(&mut self, place: Cursor) {
-        let number = place.offset / STRETCH_BYTES;
+    pub(crate) fn remove(&mut self, part: PartId, place: Cursor) {
+        let number = (part, place.offset / STRETCH_BYTES);
         let Some(stretch) = self.0.get_mut(&number) else { return };
         stretch.messages -= 1;
         if stretch.messages == 0 {
@@ -44,15 +44,24 @@ impl Places {
     }
 
     /// The first position needed, or one less than `STRETCH_BYTES` before it.
-    pub(crate) fn floor(&self) -> Option<Cursor> {
-        self.0.first_key_value().map(|(_, stretch)| stretch.first)
+    pub(crate) fn floor(&self, part: PartId) -> Option<Cursor> {
+        self.of(part).next().map(|stretch| stretch.first)
+    }
+
+    /// The number of messages held in a part.
+    pub(crate) fn len(&self, part: PartId) -> u64 {
+        self.of(part).map(|stretch| stretch.messages).sum()
+    }
+
+    fn of(&self, part: PartId) -> impl Iterator<Item = &Stretch> {
+        self.0.range((part, 0)..=(part, u64::MAX)).map(|(_, stretch)| stretch)
     }
 
     /// Bounds for the number of messages held from `first` to `end`: at least, and at most.
-    pub(crate) fn count(&self, first: Cursor, end: Cursor) -> (u64, u64) {
+    pub(crate) fn count(&self, part: PartId, first: Cursor, end: Cursor) -> (u64, u64) {
         let (from, to) = (first.offset / STRETCH_BYTES, end.offset / STRETCH_BYTES);
         let (mut least, mut most) = (0, 0);
-        for (&number, stretch) in self.0.range(from..=to) {
+        for (&(_, number), stretch) in self.0.range((part, from)..=(part, to)) {
             most += stretch.messages;
             if from < number && number < to {
                 least += stretch.messages;

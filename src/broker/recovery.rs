@@ -1,87 +1,80 @@
 //! Restoring a topic at the start of the process.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    ChannelCheckpoint, CheckpointEntry, Cursor, Disk, Log, Record, TopicState,
+    Batch, Cursor, Disk, Found, Log, PartId, Record, SavedChannel, SavedMessage,
 };
 
 use crate::Channel;
 use crate::clock::Now;
 use crate::in_flight::Held;
-use crate::latency::Latency;
-use crate::topic::{Settings, Topic, deferred_between};
-
-/// A channel found on disk, and its checkpoint.
-#[derive(Debug)]
-pub struct ChannelFile {
-    /// Name.
-    pub name: ChannelName,
-    /// `None` if the checkpoint is damaged: the channel then gets all that is left of both logs.
-    pub checkpoint: Option<ChannelCheckpoint>,
-}
+use crate::part::{Age, DeferredPublish};
+use crate::reading::Reading;
+use crate::take_over::Resting;
+use crate::topic::{Settings, Topic};
 
 impl<D: Disk> Topic<D> {
-    /// Builds a topic from its log and its checkpoints.
+    /// Builds a topic from its own log, its side log and its saved state. Parts with copies rest
+    /// until they are added.
     ///
     /// Messages finished after the last checkpoint are delivered again. None is lost.
     ///
     /// # Errors
     ///
-    /// When the log cannot be read.
+    /// When a log cannot be read.
     pub fn recover(
         name: TopicName,
         mut log: Log<D>,
         side: Option<Log<D>>,
-        state: Option<TopicState>,
-        mut channels: Vec<ChannelFile>,
+        mut found: Found,
         settings: Arc<Settings>,
         now: Now,
     ) -> io::Result<Self> {
-        let known = channels.iter().filter_map(|file| file.checkpoint.as_ref());
-        let known = known.map(|checkpoint| checkpoint.known_end.max(checkpoint.next));
-        let known = known.chain(state.as_ref().map(|state| state.released)).max();
-        log.advance_to(known.unwrap_or_default());
+        let states = found.channels.values_mut().filter_map(|channel| channel.state.as_mut());
+        states.for_each(|state| forget_from(state, log.end()));
+        let states = || found.channels.values().filter_map(|channel| channel.state.as_ref());
+        let own = || states().filter_map(|state| state.readings.get(&PartId::OWN));
+        let known = own().map(|reading| reading.known_end.max(reading.next));
+        let known = known.chain(found.topic.map(|topic| topic.released)).max().unwrap_or_default();
+        log.advance_to(known);
         let mut topic = Self::new(name, log, settings);
-        channels.sort_by(|a, b| a.name.cmp(&b.name));
-        topic.side = side;
-        let (start, end) = (topic.log.start(), topic.log.end());
-        topic.is_paused = state.as_ref().is_some_and(|state| state.paused);
-        topic.is_dirty = state.is_none();
-        topic.known_released = state.as_ref().map_or(start, |state| state.released);
-        topic.released = match &state {
-            // Not `state.released`: a channel's checkpoint may be newer than the topic's.
-            Some(_) if topic.is_paused || channels.is_empty() => {
-                within(known.unwrap_or_default(), start, end)
-            }
-            None if channels.is_empty() => start,
-            Some(_) | None => end,
-        };
-        let is_damaged = channels.iter().any(|file| file.checkpoint.is_none());
-        let moved = if is_damaged { topic.only_in_side()? } else { BTreeMap::new() };
-        let mut scan_from = end;
-        let mut known_ends = Vec::new();
-        for file in channels {
-            let window = topic.settings.latency_window;
-            let latency = window.map(|window| Latency::new(window, now.mono));
-            let mut channel = Channel::new(start, latency);
-            let known_end = match file.checkpoint {
-                Some(checkpoint) => topic.restore(&mut channel, checkpoint, now),
-                None => {
-                    moved.values().cloned().for_each(|(held, at)| channel.take_in(held, at, now));
-                    start
-                }
-            };
-            scan_from = scan_from.min(known_end);
-            known_ends.push(known_end);
-            topic.channels.insert(file.name, channel);
+        side.into_iter().for_each(|side| topic.parts.insert_side(side));
+        let ids = states().flat_map(|state| state.readings.keys()).chain(found.parts.keys());
+        topic.last_part = ids.copied().fold(topic.last_part, PartId::max);
+        topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);
+        (topic.is_dirty, topic.known_released) = (false, known);
+        if found.topic.is_none() && found.channels.is_empty() {
+            topic.bring_back_moved()?;
         }
-        scan_from = scan_from.min(topic.released);
-        topic.restore_deferred(scan_from, &known_ends, now)?;
+        let (start, end) = (topic.parts.own.log.start(), topic.parts.own.log.end());
+        let is_held_back = topic.is_paused || found.channels.is_empty();
+        let released = if is_held_back { known.clamp(start, end) } else { end };
+        let is_lost = states().count() < found.channels.len();
+        let known_ends = own().map(|reading| reading.known_end).chain(is_lost.then_some(start));
+        let from = known_ends.fold(released, Cursor::min).max(start);
+        let own = &mut topic.parts.own;
+        let mut deferred = DeferredPublish::all_from((PartId::OWN, &mut own.log), from, now)?;
+        own.deferred = deferred.split_off(deferred.partition_point(|it| it.held.cursor < released));
+        own.released = released;
+        topic.resting = found.parts;
+
+        let mut moved = BTreeMap::new();
+        for (name, found) in found.channels {
+            let Ok(name) = ChannelName::new(name) else { continue };
+            let mut channel = topic.restore_channel(found.state, &deferred, now);
+            let in_side = match moved.entry(found.side_end) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(topic.only_in_side(found.side_end)?),
+            };
+            channel.take_in_moved(in_side, now);
+            topic.channels.insert(name, channel);
+        }
         let due = topic.channels.values().map(|channel| channel.next_due);
         topic.next_due = due.min().unwrap_or(Moment::MAX);
         Ok(topic)
@@ -94,108 +87,156 @@ impl<D: Disk> Topic<D> {
         held.map(|(_, held)| held.id).max().unwrap_or(0)
     }
 
-    /// Fills `channel` from its checkpoint. Returns where its deferred set becomes incomplete.
-    fn restore(&self, channel: &mut Channel, checkpoint: ChannelCheckpoint, now: Now) -> Cursor {
-        let (start, end) = (self.log.start(), self.log.end());
-        channel.is_paused = checkpoint.paused;
-        channel.held.changes.has_file = false; // unless `found_changes` is called
-        channel.known_end = checkpoint.known_end;
-        channel.next = within(checkpoint.next, start, end);
-        channel.is_dirty = channel.next != checkpoint.next;
-        channel.deferred_ahead = checkpoint.deferred_ahead;
-        let jumps = checkpoint.jumps.into_iter().filter(|jump| jump.to <= end);
-        channel.jumps = jumps.collect();
-        channel.take_jumps();
-        for entry in checkpoint.entries {
-            let held = held(&entry);
-            let log = if entry.side { self.side.as_ref() } else { Some(&self.log) };
-            let is_there = log.is_some_and(|log| {
-                log.start().offset <= held.cursor.offset && held.cursor.offset < log.end().offset
-            });
-            if !is_there {
-                channel.is_dirty = true;
-                continue;
+    /// A channel as it was saved. Without a state it begins at the start of the own log.
+    fn restore_channel(
+        &self,
+        state: Option<SavedChannel>,
+        deferred: &[DeferredPublish],
+        now: Now,
+    ) -> Channel {
+        let own = &self.parts.own;
+        let mut channel = Channel::new(own.released, &self.settings, now);
+        channel.is_dirty = state.is_none();
+        let SavedChannel { is_paused, readings, held } = state.unwrap_or_default();
+        channel.is_paused = is_paused;
+        let rest = |(id, reading)| (id, Resting { reading, held: Vec::new() });
+        channel.resting = readings.into_iter().map(rest).collect();
+        let mut of_own = channel.resting.remove(&PartId::OWN).unwrap_or_default();
+        channel.resting.retain(|id, _| self.resting.contains_key(id));
+        for held in held {
+            match (held.part, self.parts.get(PartId::SIDE)) {
+                (PartId::OWN, _) => of_own.held.push(held),
+                (PartId::SIDE, Some(side)) if is_in(&side.log, &held) => {
+                    channel.take_in(&held, now)
+                }
+                (PartId::SIDE, _) => channel.is_dirty = true,
+                (id, _) => {
+                    channel.resting.get_mut(&id).into_iter().for_each(|it| it.held.push(held))
+                }
             }
-            channel.take_in(held, entry.deliver_at, now);
         }
         channel.note_side_ids();
-        within(checkpoint.known_end, start, end)
+        let reading = Reading::new(Age::default(), own.released);
+        channel.restore((PartId::OWN, &own.log), reading, of_own, deferred, now);
+        channel
     }
 
-    /// Messages that only the side log has, by id, each with the end of its deferral. No file tells
-    /// which channels need them.
-    fn only_in_side(&mut self) -> io::Result<BTreeMap<u64, (Held, i64)>> {
-        let mut only = BTreeMap::new();
-        let Some(side) = &mut self.side else { return Ok(only) };
+    /// The messages from `from` on in the side log that are in no older place any more. No saved
+    /// state tells which channels need them.
+    fn only_in_side(&mut self, from: Cursor) -> io::Result<Vec<SavedMessage>> {
+        let side = self.parts.get_mut(PartId::SIDE).map(|side| &mut side.log);
+        let Some(side) = side.filter(|side| from < side.end()) else { return Ok(Vec::new()) };
+        let (mut only, mut older) = (BTreeMap::new(), BTreeSet::new());
         side.read(side.start(), side.end().seq, &mut |record: Record<'_>| {
-            let held = Held { is_side: true, ..Held::new(&record) };
-            only.insert(record.id, (held, record.deliver_at));
+            let Record { cursor, id, timestamp, deliver_at, .. } = record;
+            let part = PartId::SIDE;
+            if cursor < from {
+                older.insert(id);
+            } else if !older.contains(&id) {
+                only.insert(
+                    id,
+                    SavedMessage { part, cursor, id, attempts: 0, timestamp, deliver_at },
+                );
+            }
             ControlFlow::Continue(())
         })?;
-        // The old file of a moved message may still be there.
-        let last = only.last_key_value().map_or(0, |(&id, _)| id);
-        self.log.read(self.log.start(), self.log.end().seq, &mut |record: Record<'_>| {
+        let (last, log) = (only.last_key_value().map_or(0, |(&id, _)| id), &mut self.parts.own.log);
+        log.read(log.start(), log.end().seq, &mut |record: Record<'_>| {
             only.remove(&record.id);
             match record.id < last {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
         })?;
-        Ok(only)
+        Ok(only.into_values().collect())
     }
 
-    /// Restores the deferred publishes that no checkpoint has.
-    ///
-    /// `known_ends`: for each channel in order, where its deferred set becomes incomplete.
-    fn restore_deferred(
-        &mut self,
-        from: Cursor,
-        known_ends: &[Cursor],
-        now: Now,
-    ) -> io::Result<()> {
-        let released = self.released;
-        for publish in deferred_between(&mut self.log, from, now)? {
-            let seq = publish.held.cursor.seq;
-            if seq >= released.seq {
-                self.deferred_unreleased.push(publish);
-                continue;
-            }
-            for (channel, known_end) in self.channels.values_mut().zip(known_ends) {
-                if seq >= known_end.seq && !channel.side_ids.contains(&publish.held.id) {
-                    channel.deferred_ahead += u64::from(seq >= channel.next.seq);
-                    channel.defer(publish.held.clone(), publish.due);
-                }
-            }
+    /// Appends the messages that only the side log has to the own log. Without a saved state there
+    /// is no channel that could hold them.
+    fn bring_back_moved(&mut self) -> io::Result<()> {
+        for moved in self.only_in_side(Cursor::default())? {
+            let (held, mut batch) = (Held::saved(&moved), Batch::new());
+            let mut push = |body: &[u8]| {
+                batch.push_stored(body, moved.id, moved.timestamp, moved.deliver_at);
+            };
+            self.parts.body_of(&held, &mut push)?;
+            self.parts.own.log.append(&mut batch, 0, 0, 0)?;
         }
-        Ok(())
+        self.parts.own.log.flush()
     }
+}
+
+/// Drops the messages that lost power has taken from the end of the own log.
+fn forget_from(state: &mut SavedChannel, end: Cursor) {
+    let Some(reading) = state.readings.get_mut(&PartId::OWN) else { return };
+    for lost in state.held.extract_if(.., |held| held.part == PartId::OWN && held.cursor >= end) {
+        let is_ahead = lost.cursor >= reading.next;
+        reading.deferred_ahead = reading.deferred_ahead.saturating_sub(u64::from(is_ahead));
+    }
+}
+
+fn is_in<D: Disk>(log: &Log<D>, held: &SavedMessage) -> bool {
+    (log.start().offset..log.end().offset).contains(&held.cursor.offset)
 }
 
 impl Channel {
-    /// Takes in an unfinished message. `deliver_at`: wall time of the next delivery; 0: at once.
-    fn take_in(&mut self, held: Held, deliver_at: i64, now: Now) {
-        match deliver_at {
-            0 => self.held.add_ready(held),
-            at => {
-                let due = now.due(at, held.timestamp);
-                self.defer(held, due);
+    /// Goes on with a part where `saved` says. `reading` has the end of the part, and what other
+    /// nodes know. `deferred`: publishes that the saved state may lack.
+    pub(crate) fn restore<D: Disk>(
+        &mut self,
+        (id, log): (PartId, &Log<D>),
+        mut reading: Reading,
+        Resting { reading: saved, mut held }: Resting,
+        deferred: &[DeferredPublish],
+        now: Now,
+    ) {
+        // After lost power a part with copies may be shorter. The copies bring the rest.
+        let (end, finished) = (reading.end, std::mem::take(&mut reading.elsewhere));
+        reading.next = saved.next.max(log.start()).min(end);
+        self.is_dirty |= reading.next != saved.next;
+        self.has_grown |= saved.known_end != end;
+        reading.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= end).collect();
+        reading.take_jumps();
+        reading.finish_elsewhere(&finished);
+        reading.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
+        held.sort_unstable_by_key(|held| held.cursor);
+        for mut held in held {
+            let seq = held.cursor.seq;
+            if !is_in(log, &held) || finished.contains(seq) {
+                self.is_dirty = true;
+                continue;
+            }
+            // `elsewhere` counts the deferred publishes that are finished.
+            reading.deferred_ahead += u64::from(!finished.is_empty() && seq >= reading.next.seq);
+            let tried = reading.tries.remove(&seq).unwrap_or_default();
+            held.attempts = held.attempts.max(tried.attempts);
+            self.take_in(&held, now);
+        }
+        let from = saved.known_end.max(reading.deferred_from);
+        for publish in deferred.iter().filter(|publish| publish.held.cursor.seq >= from.seq) {
+            if id.has_copies() || !self.side_ids.contains(&(false, publish.held.id)) {
+                self.defer_publish(&mut reading, publish, now);
             }
         }
+        reading.tries = reading.tries.split_off(&reading.next.seq);
+        self.readings.put(id, reading);
     }
-}
 
-fn within(cursor: Cursor, start: Cursor, end: Cursor) -> Cursor {
-    cursor.clamp(start, end)
-}
+    /// Takes in messages of the side log that the saved state does not know.
+    fn take_in_moved(&mut self, moved: &[SavedMessage], now: Now) {
+        if moved.is_empty() {
+            return;
+        }
+        let held = BTreeSet::from_iter(self.held.iter().map(|(_, held)| held.id));
+        moved.iter().filter(|it| !held.contains(&it.id)).for_each(|it| self.take_in(it, now));
+        self.is_dirty = true;
+    }
 
-const fn held(entry: &CheckpointEntry) -> Held {
-    Held {
-        cursor: entry.cursor,
-        is_side: entry.side,
-        id: entry.id,
-        attempts: entry.attempts,
-        timestamp: entry.timestamp,
-        is_saved: false,
-        body: None,
+    /// Takes in an unfinished message.
+    fn take_in(&mut self, saved: &SavedMessage, now: Now) {
+        match saved.deliver_at {
+            0 => self.held.add_ready(Held::saved(saved)),
+            at => self.defer(Held::saved(saved), now.due(at, saved.timestamp)),
+        }
     }
 }

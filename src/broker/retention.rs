@@ -3,16 +3,16 @@
 use std::ops::ControlFlow;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Disk, Record, SegmentInfo};
+use grapevine_storage::{Cursor, Disk, PartId, Record, SegmentInfo};
 
 use crate::Topic;
 use crate::clock::{Now, Stamp};
+use crate::copied::Role;
+use crate::part::Part;
 
-/// State of a topic's retention.
+/// State of a part's retention.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
-    /// Whether retention is off because the disk is full.
-    pub(crate) yields: bool,
     /// Files before this place have made room for new messages.
     given_up: Cursor,
     /// The last place whose publish time was read, and that time.
@@ -28,18 +28,21 @@ impl<D: Disk> Topic<D> {
     ///
     /// A file is removed when the first message after it is too old. The newest file is removed
     /// when the last publish is too old.
-    pub(crate) fn retained_from(&mut self, floor: Cursor, now: Now) -> Cursor {
+    pub(crate) fn retained_from(&mut self, id: PartId, floor: Cursor, now: Now) -> Cursor {
         mutant!(P04, return floor);
-        let Some(time) = self.bounds.rules.retention.filter(|_| !self.retention.yields) else {
-            self.retention.from = None;
+        let Some(part) = self.parts.get_mut(id) else { return floor };
+        let is_history = !id.is_side() && part.role() != Some(Role::Ceased);
+        let Some(time) = self.bounds.rules.retention.filter(|_| is_history && !self.lacks_room)
+        else {
+            part.retention.from = None;
             return floor;
         };
         let until = now.wall.saturating_sub(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
-        let (segments, end) = (self.log.segments(), self.log.end());
-        let last = *self.retention.last.get_or_insert(now.mono);
-        let mut kept = segments.first().map_or_else(|| self.log.start(), |first| first.first);
+        let (segments, end) = (part.log.segments(), part.log.end());
+        let last = *part.retention.last.get_or_insert(now.mono);
+        let mut kept = segments.first().map_or_else(|| part.log.start(), |first| first.first);
         for segment in segments.iter().skip(1) {
-            match self.published_at(segment.first) {
+            match part.published_at(segment.first) {
                 Some(stamp) if self.settings.clock_steps.published(stamp, now) <= until => {
                     kept = segment.first
                 }
@@ -49,41 +52,58 @@ impl<D: Disk> Topic<D> {
         if now.mono.since(last) >= time {
             kept = end;
         }
-        kept = kept.max(self.retention.given_up);
-        self.retention.from = Some(kept);
+        kept = kept.max(part.retention.given_up);
+        part.retention.from = Some(kept);
         kept.min(floor)
+    }
+
+    /// Whether a policy keeps finished messages, and there is room for them.
+    pub const fn has_retention(&self) -> bool {
+        self.bounds.rules.retention.is_some() && !self.lacks_room
     }
 
     /// Bytes of finished messages that only retention keeps.
     pub fn history_bytes(&self) -> u64 {
-        let first =
-            self.retention.from.and_then(|_| self.log.segments().first().map(|it| it.first));
-        first.map_or(0, |first| self.floor().offset.saturating_sub(first.offset))
+        let kept = self.parts.iter().filter(|(_, part)| part.retention.from.is_some());
+        let bytes = kept.filter_map(|(id, part)| {
+            let first = part.log.segments().first()?.first;
+            Some(part.free_below(self.floor(id)).offset.saturating_sub(first.offset))
+        });
+        bytes.sum()
     }
 
     /// The id of the oldest message that only retention keeps. Ids grow with time in all topics.
     pub fn oldest_history(&mut self) -> Option<u64> {
-        let first = self.oldest_history_file()?.first;
-        Some(self.published_at(first).map_or(0, |(id, _)| id))
+        self.oldest_history_file().map(|(message, ..)| message)
     }
 
     /// Lets the oldest file of history go, once all its messages are finished. Returns its bytes.
     pub fn give_up_history(&mut self) -> u64 {
-        let Some(oldest) = self.oldest_history_file() else { return 0 };
-        self.retention.given_up = oldest.end;
-        if oldest.end == self.log.end() {
-            self.log.roll();
-            self.log.give_up_last();
+        let Some((_, id, oldest)) = self.oldest_history_file() else { return 0 };
+        let Some(part) = self.parts.get_mut(id) else { return 0 };
+        part.retention.given_up = oldest.end;
+        if oldest.end == part.log.end() {
+            part.log.roll();
+            part.log.give_up_last();
         }
         oldest.bytes
     }
 
-    fn oldest_history_file(&self) -> Option<SegmentInfo> {
-        let from = self.retention.from?.max(self.retention.given_up);
-        let oldest = self.log.segments().into_iter().find(|segment| segment.end > from)?;
-        (oldest.first < self.floor()).then_some(oldest)
+    /// The oldest file of history, with the id of its first message and its part.
+    fn oldest_history_file(&mut self) -> Option<(u64, PartId, SegmentInfo)> {
+        let ids = self.parts.oldest_first(|_, part| part.retention.from.is_some());
+        let files = ids.into_iter().filter_map(|id| {
+            let (floor, part) = (self.floor(id), self.parts.get_mut(id)?);
+            let from = part.retention.from?.max(part.retention.given_up);
+            let oldest = part.log.segments().into_iter().find(|segment| segment.end > from)?;
+            let message = part.published_at(oldest.first).map_or(0, |(message, _)| message);
+            (oldest.first < part.free_below(floor)).then_some((message, id, oldest))
+        });
+        files.min_by_key(|(message, ..)| *message)
     }
+}
 
+impl<D: Disk> Part<D> {
     /// Id and timestamp of the first message from `place` on. `None`: no message can be read there.
     fn published_at(&mut self, place: Cursor) -> Option<Stamp> {
         if let Some((known, at)) = self.retention.next
@@ -128,11 +148,9 @@ mod tests {
         topic
     }
 
-    fn save(topic: &mut Topic<MemoryDisk>, disk: &MemoryDisk, now: Now) {
+    fn save(topic: &mut Topic<MemoryDisk>, now: Now) {
         let checkpoint = topic.checkpoint(now, true);
-        for name in topic.checkpointed(&checkpoint, true).log {
-            disk.remove(&name).expect("removes");
-        }
+        crate::edge_tests::free(topic, &checkpoint, true);
     }
 
     #[test]
@@ -146,15 +164,15 @@ mod tests {
                 publish_at(&mut topic, &ids, &["x".repeat(30).as_str()], now);
             }
             drain(&mut topic, "c", now);
-            save(&mut topic, &disk, now);
+            save(&mut topic, now);
         }
         let now = later(NOW, 29 * MINUTE);
         let files = disk.list().expect("lists").len();
         assert!((10..14).contains(&files), "{files}");
         seek(&mut topic, Seek::new(Target::Oldest, true), now);
         assert!(drain(&mut topic, "c", now).len() >= 10 * 14);
-        topic.retention.yields = true;
-        save(&mut topic, &disk, later(now, Duration::from_secs(1)));
+        topic.lacks_room = true;
+        save(&mut topic, later(now, Duration::from_secs(1)));
         assert_eq!(disk.list().expect("lists").len(), 1);
     }
 
@@ -167,7 +185,7 @@ mod tests {
         topic.give_up_last();
         for (minutes, messages) in [(9, 2), (11, 0)] {
             let now = later(NOW, minutes * MINUTE);
-            save(&mut topic, &disk, now);
+            save(&mut topic, now);
             seek(&mut topic, Seek::new(Target::Oldest, true), now);
             assert_eq!(drain(&mut topic, "c", now).len(), messages, "after {minutes} minutes");
         }
@@ -180,14 +198,14 @@ mod tests {
         (0..60).for_each(|_| publish_at(&mut topic, &ids, &["x".repeat(30).as_str()], NOW));
         drain(&mut topic, "c", NOW);
         publish_at(&mut topic, &ids, &["waits"], NOW);
-        save(&mut topic, &disk, NOW);
-        let files = topic.log.segments().len();
+        save(&mut topic, NOW);
+        let files = topic.parts.own.log.segments().len();
         assert!(topic.give_up_history() > 0);
-        save(&mut topic, &disk, NOW);
-        assert_eq!(topic.log.segments().len(), files - 1);
+        save(&mut topic, NOW);
+        assert_eq!(topic.parts.own.log.segments().len(), files - 1);
         while topic.give_up_history() > 0 {}
-        save(&mut topic, &disk, NOW);
-        assert_eq!((topic.log.segments().len(), topic.oldest_history()), (1, None));
+        save(&mut topic, NOW);
+        assert_eq!((topic.parts.own.log.segments().len(), topic.oldest_history()), (1, None));
         assert_eq!(drain(&mut topic, "c", NOW), ["waits"]);
     }
 }

@@ -1,18 +1,22 @@
-//! Moving a channel to another place of the topic's log.
+//! Moving a channel to another place of the topic. Each part has its own such place.
 //!
 //! A channel that goes back gets finished messages again, as far as the files still have them.
 //! Deferred publishes among them are found while reading: a search would read the whole log under
 //! the topic's lock. Until the channel has passed them, its checkpoints tell a start to search
 //! there. Messages deferred in the meantime may then come twice.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Cursor, Disk, Record};
+use grapevine_storage::{Cursor, Disk, PartId, Ranges, Record};
 
 use crate::Channel;
 use crate::clock::{Now, Stamp};
+use crate::copied::Role;
 use crate::in_flight::Held;
+use crate::part::Part;
+use crate::reading::Reading;
 use crate::topic::{Topic, Wakes};
 
 /// The place to which a channel moves.
@@ -43,17 +47,31 @@ impl Target {
 /// Most bytes that one step of a search reads. Bounds the time the topic's lock is held.
 const STEP_BYTES_MAX: u64 = 256 << 10;
 
-/// A move of a channel, and the search for its place in the log.
-#[derive(Clone, Copy, Debug)]
+/// A move of a channel, and the search for its place in each part.
+#[derive(Clone, Debug)]
 pub struct Seek {
     target: Target,
     drops: bool,
+    searches: BTreeMap<PartId, Search>,
+}
+
+/// The search in one part.
+#[derive(Clone, Copy, Debug)]
+struct Search {
     /// All messages before this place come before the target.
     from: Cursor,
     /// No file that begins at this seq or later begins before the target.
     until: u64,
+    is_over: bool,
     /// The message at `from`, once the search is over.
     found: Option<Stamp>,
+}
+
+/// Where a channel goes in one part, and where it is.
+struct Step {
+    to: Cursor,
+    next: Cursor,
+    end: Cursor,
 }
 
 impl Seek {
@@ -61,12 +79,12 @@ impl Seek {
     /// [`Target::Newest`].
     pub fn new(target: Target, drops: bool) -> Self {
         let drops = drops || target == Target::Newest;
-        Self { target, drops, from: Cursor::default(), until: u64::MAX, found: None }
+        Self { target, drops, searches: BTreeMap::new() }
     }
 
     /// The id and the time of publish of the first message at the place that was found.
-    pub const fn found(&self) -> Option<(u64, i64)> {
-        self.found
+    pub fn found(&self) -> Option<(u64, i64)> {
+        self.searches.values().filter_map(|search| search.found).min()
     }
 }
 
@@ -88,20 +106,30 @@ impl<D: Disk> Topic<D> {
     ///
     /// When the log cannot be read.
     pub fn search(&mut self, seek: &mut Seek, now: Now) -> io::Result<bool> {
-        let (released, target) = (self.released, seek.target);
-        seek.from = if target == Target::Newest {
-            released
-        } else {
-            seek.from.max(self.log.start()).min(released)
+        let is_searched = |id: PartId, part: &Part<D>| {
+            let is_over = seek.searches.get(&id).is_some_and(|search| search.is_over);
+            !is_over && !id.is_side() && part.role() != Some(Role::Ceased)
+        };
+        let Some((id, part)) = self.parts.iter_mut().find(|(id, part)| is_searched(*id, part))
+        else {
+            return Ok(true);
+        };
+        let (released, target) = (part.released, seek.target);
+        let begun =
+            Search { from: Cursor::default(), until: u64::MAX, is_over: false, found: None };
+        let seek = seek.searches.entry(id).or_insert(begun);
+        seek.from = match target {
+            Target::Newest => released,
+            _ => seek.from.max(part.log.start()).min(released),
         };
         // First the files are halved, by their first messages. Then one of them is read.
-        let mut files = self.log.segments();
+        let mut files = part.log.segments();
         files
             .retain(|file| file.first > seek.from && file.first.seq < seek.until.min(released.seq));
         let middle = files.get(files.len() / 2).map(|file| file.first);
         let (from, bytes_max) = middle.map_or((seek.from, STEP_BYTES_MAX), |first| (first, 0));
         let (steps, mut found, mut has_passed) = (&self.settings.clock_steps, None, false);
-        self.log.read(from, released.seq, &mut |record: Record<'_>| {
+        part.log.read(from, released.seq, &mut |record: Record<'_>| {
             let stamp = (record.id, steps.published((record.id, record.timestamp), now));
             if !target.is_after(stamp) {
                 found = Some(stamp);
@@ -118,27 +146,36 @@ impl<D: Disk> Topic<D> {
             Some(_) => {}
             None => seek.found = found,
         }
-        Ok(middle.is_none() && (found.is_some() || !has_passed))
+        seek.is_over = middle.is_none() && (found.is_some() || !has_passed);
+        Ok(false)
     }
 
     /// What [`seek`](Self::seek) would do. `None`: there is no such channel.
     pub fn preview(&self, channel: &str, seek: &Seek) -> Option<Moved> {
         let channel = self.channels.get(channel).filter(|_| !self.is_exiting)?;
-        let before = channel.unfinished(self.released);
-        let Some(to) = self.place_for(channel, seek) else {
-            return Some(Moved { waiting: before, ..Moved::default() });
-        };
-        let (mut stay, mut dropped) = (0, to.seq.saturating_sub(channel.next.seq));
-        for jump in channel.jumps.iter() {
-            dropped = dropped.saturating_sub(jump.to.seq.min(to.seq).saturating_sub(jump.at));
+        let (before, steps) = (channel.unfinished(), self.steps(channel, seek));
+        let (mut waiting, mut dropped) = (channel.readings.depth(), 0);
+        for (&id, step) in &steps {
+            let mut passed = step.to.seq.saturating_sub(step.next.seq);
+            if let Some(reading) = channel.readings.get(id) {
+                let of_jump = |at, to: u64| to.min(step.to.seq).saturating_sub(at);
+                let skipped: u64 = reading.jumps.iter().map(|it| of_jump(it.at, it.to.seq)).sum();
+                let finished = reading.elsewhere.count(step.next.seq, step.to.seq);
+                passed = passed.saturating_sub(skipped + finished);
+                waiting -= reading.depth();
+            }
+            (waiting, dropped) = (waiting + step.end.seq - step.to.seq, dropped + passed);
         }
         for (_, held) in channel.held.iter() {
-            match seek.keeps(held, to) {
-                true => stay += 1,
-                false => dropped += u64::from(held.is_side || held.cursor < to.min(channel.next)),
+            let step = steps.get(&held.part);
+            match steps.is_empty() || seek.keeps(held, step) {
+                true => waiting += 1,
+                false => {
+                    dropped += u64::from(step.is_none_or(|it| held.cursor < it.to.min(it.next)))
+                }
             }
         }
-        let (waiting, dropped) = (self.released.seq - to.seq + stay, dropped.min(before));
+        let dropped = dropped.min(before);
         Some(Moved { again: (waiting + dropped).saturating_sub(before), dropped, waiting })
     }
 
@@ -153,44 +190,71 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
     ) -> Option<Moved> {
         let moved = self.preview(channel, seek)?;
-        if let Some(to) = self.place_for(self.channels.get(channel)?, seek) {
+        let steps = self.steps(self.channels.get(channel)?, seek);
+        if !steps.is_empty() {
             let channel = self.channels.get_mut(channel)?;
-            channel.go_to(to, self.released, seek, wakes);
+            for (&id, step) in &steps {
+                let fresh = || {
+                    Reading::new(self.parts.get(id).map(Part::age).unwrap_or_default(), step.end)
+                };
+                let mut reading = channel.readings.take(id).unwrap_or_else(fresh);
+                reading.go_to(step);
+                channel.held.news.finish(id, 0, if seek.drops { step.to.seq } else { 0 });
+                channel.readings.put(id, reading);
+            }
+            channel.keep_held(|held| seek.keeps(held, steps.get(&held.part)), wakes);
             channel.expire(now, wakes);
             self.next_due = self.next_due.min(channel.next_due);
         }
         Some(moved)
     }
 
-    /// `None`: the channel has that place before it anyway, and stays where it is.
-    fn place_for(&self, channel: &Channel, seek: &Seek) -> Option<Cursor> {
-        // Files may have been removed since the search.
-        let to = seek.from.max(self.log.start()).min(self.released);
-        (seek.drops || to < channel.next).then_some(to)
+    /// Where a channel goes in each part. Without `drops` it stays in those where it has that place
+    /// before it anyway.
+    fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<PartId, Step> {
+        let steps = seek.searches.iter().filter_map(|(&id, search)| {
+            let part = self.parts.get(id).filter(|part| part.role() != Some(Role::Ceased))?;
+            // Files may have been removed since the search.
+            let (to, end) = (search.from.max(part.log.start()).min(part.released), part.released);
+            let next = channel.readings.get(id).map_or(end, |reading| reading.next);
+            (seek.drops || to < next).then_some((id, Step { to, next, end }))
+        });
+        steps.collect()
     }
 }
 
 impl Seek {
-    /// Whether a channel that goes to `to` keeps holding a message. Later ones are read again.
-    fn keeps(&self, held: &Held, to: Cursor) -> bool {
-        match held.is_side {
-            true => !(self.drops && self.target.is_after((held.id, held.timestamp))),
-            false => !self.drops && held.cursor < to,
+    /// Whether a channel keeps holding a message. `step`: its move in the part of the message.
+    /// Later ones are read again.
+    fn keeps(&self, held: &Held, step: Option<&Step>) -> bool {
+        match step {
+            Some(step) => !self.drops && held.cursor < step.to,
+            None => !(self.drops && self.target.is_after((held.id, held.timestamp))),
         }
     }
 }
 
-impl Channel {
-    fn go_to(&mut self, to: Cursor, released: Cursor, seek: &Seek, wakes: &mut Wakes) {
-        let kept = self.held.iter().filter(|(_, held)| seek.keeps(held, to));
-        let kept: Vec<_> =
-            kept.map(|(place, held)| (self.held.due_at(place), held.clone())).collect();
+impl Reading {
+    fn go_to(&mut self, step: &Step) {
         self.new_from = self.new_from.max(self.next);
-        self.empty(released, wakes);
-        self.next = to;
-        self.deferred_from = released;
-        for (due, held) in kept {
+        self.end = step.end;
+        self.skip_all();
+        (self.next, self.deferred_from) = (step.to, step.end);
+        // The marks on other nodes stay, so a replay ends when one of them takes over.
+        self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(step.to.seq, u64::MAX)]));
+    }
+}
+
+impl Channel {
+    /// Forgets the messages that it holds, but for some. Those in flight are ready again.
+    fn keep_held(&mut self, keeps: impl Fn(&Held) -> bool, wakes: &mut Wakes) {
+        let all = self.held.iter().map(|(place, held)| (self.held.due_at(place), held.clone()));
+        let all = Vec::from_iter(all);
+        self.clear_held(wakes);
+        for (due, held) in all {
             match due {
+                _ if !keeps(&held) && held.part.is_side() => self.held.news.finish_one(&held),
+                _ if !keeps(&held) => {}
                 Some(due) => self.defer(held, due),
                 None => self.held.add_ready(held),
             }
@@ -198,42 +262,48 @@ impl Channel {
         self.note_side_ids();
     }
 
-    /// Notes the messages of the side log. Their old files may still be there for a replay.
+    /// Notes the messages in side parts. Their old files may still be there for a replay.
     pub(crate) fn note_side_ids(&mut self) {
-        self.side_ids =
-            self.held.iter().filter(|(_, held)| held.is_side).map(|(_, it)| it.id).collect();
+        let moved = self.held.iter().filter(|(_, held)| held.part.is_side());
+        self.side_ids = moved.map(|(_, held)| (held.part.has_copies(), held.id)).collect();
     }
 
-    /// Passes a record that the channel holds already, deferred or from the side log. Returns
-    /// `false` for all others.
+    /// Passes a record that is finished at another node, or that the channel holds already: as
+    /// deferred, or in a side part. Returns `false` for all others.
     #[inline] // for each delivery
-    pub(crate) fn passes(&mut self, record: &Record<'_>, now: Now) -> bool {
-        !self.side_ids.is_empty() && self.side_ids.remove(&record.id)
-            || record.deliver_at != 0 && self.pass_deferred(record, now)
-    }
-
-    /// Whether the channel may meet deferred publishes that are not in its deferred set.
-    pub(crate) fn is_behind_deferred(&self) -> bool {
-        self.next < self.deferred_from
-    }
-
-    /// Whether the deferred set lacks a deferred publish, because the channel has gone back.
-    pub(crate) fn lacks_deferred(&self, record: &Record<'_>) -> bool {
-        record.cursor < self.deferred_from
+    pub(crate) fn passes(
+        &mut self,
+        (part, reading): (PartId, &mut Reading),
+        record: &Record<'_>,
+        now: Now,
+    ) -> bool {
+        let is_moved = |ids: &mut std::collections::BTreeSet<_>| {
+            // Outside a replay, a message of another node may have the id of a moved one.
+            let is_known = !part.has_copies() || record.cursor < reading.new_from;
+            is_known && ids.remove(&(part.has_copies(), record.id))
+        };
+        !reading.elsewhere.is_empty() && reading.elsewhere.contains(record.cursor.seq)
+            || !self.side_ids.is_empty() && is_moved(&mut self.side_ids)
+            || record.deliver_at != 0 && self.pass_deferred((part, reading), record, now)
     }
 
     /// Passes a deferred publish that was read from the log. Returns `false` if it must be
     /// delivered at once: the channel has gone back, and the delay is over.
-    fn pass_deferred(&mut self, record: &Record<'_>, now: Now) -> bool {
-        if !self.lacks_deferred(record) {
+    fn pass_deferred(
+        &mut self,
+        (part, reading): (PartId, &mut Reading),
+        record: &Record<'_>,
+        now: Now,
+    ) -> bool {
+        if record.cursor >= reading.deferred_from {
             // The deferred set has had this message since its release.
-            self.deferred_ahead = self.deferred_ahead.saturating_sub(1);
+            reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
             return true;
         }
         if record.deliver_at <= now.wall {
             return false;
         }
-        self.defer(Held::new(record), now.due(record.deliver_at, record.timestamp));
+        self.defer(Held::new(part, record), now.due(record.deliver_at, record.timestamp));
         true
     }
 }
@@ -242,14 +312,14 @@ impl Channel {
 mod tests {
     use std::time::Duration;
 
-    use grapevine_storage::{Batch, ChannelSave, Disk as _, MemoryDisk};
+    use grapevine_storage::{Batch, MemoryDisk};
 
     use super::*;
+    use crate::IdSource;
     use crate::edge_tests::{
-        BY, MINUTE, NOW, channel, consumer, drain, later, open, publish, recover, topic_named,
-        topic_with_a_late_message,
+        BY, MINUTE, NOW, channel, consumer, drain, free, later, open, publish, recover,
+        topic_named, topic_with_a_late_message,
     };
-    use crate::{Checkpoint, IdSource};
 
     fn seek(topic: &mut Topic<MemoryDisk>, target: Target, now: Now) {
         crate::edge_tests::seek(topic, Seek::new(target, true), now);
@@ -279,7 +349,7 @@ mod tests {
     fn a_channel_gets_what_comes_from_its_new_place_on_and_nothing_else() {
         let disk = MemoryDisk::default();
         let (mut topic, ids) = topic_with_a_past(&disk);
-        assert!(topic.log.segments().len() > 3, "places are searched in several files");
+        assert!(topic.parts.own.log.segments().len() > 3, "places are searched in several files");
         assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
         let at = |second| later(NOW, Duration::from_secs(second)).wall;
         for (target, first) in [
@@ -314,10 +384,7 @@ mod tests {
         assert_eq!((again.len(), &*again[100]), (101, "late"), "its time has come");
         drop(topic);
 
-        let Checkpoint { state, channels, .. } = checkpoint;
-        let [(_, ChannelSave::Whole { state: saved, .. })] = &channels[..] else { panic!("whole") };
-        let state = state.expect("all was asked for");
-        let mut topic = recover(&disk, None, state, vec![("c", saved.clone())]);
+        let mut topic = recover(&disk, None, &checkpoint);
         consumer(&mut topic, "c", BY, 10);
         assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
         assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);
@@ -331,10 +398,10 @@ mod tests {
         assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
         let checkpoint = topic.checkpoint(NOW, true);
         seek(&mut topic, Target::Oldest, NOW); // while the checkpoint is written
-        assert_eq!(topic.checkpointed(&checkpoint, true).log, [""; 0]);
+        assert_eq!(free(&mut topic, &checkpoint, true), 0);
         assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
         let checkpoint = topic.checkpoint(NOW, true);
-        assert!(!topic.checkpointed(&checkpoint, true).log.is_empty());
+        assert!(free(&mut topic, &checkpoint, true) > 0);
     }
 
     #[test]
@@ -345,8 +412,7 @@ mod tests {
             assert!(topic.relocate(false, &mut || Ok(open(&side))).expect("moves"));
             if is_removed {
                 let checkpoint = topic.checkpoint(NOW, true);
-                let removed = topic.checkpointed(&checkpoint, true).log;
-                removed.iter().for_each(|name| disk.remove(name).expect("removes"));
+                free(&mut topic, &checkpoint, true);
             }
             seek(&mut topic, Target::Oldest, NOW);
             let mut got = drain(&mut topic, "c", NOW);
@@ -367,7 +433,7 @@ mod tests {
             let moved =
                 crate::edge_tests::seek(&mut topic, Seek::new(Target::Id(ids[index]), drops), NOW);
             assert_eq!(moved, Moved { again, dropped, waiting });
-            assert_eq!(topic.channels["c"].unfinished(topic.released), waiting);
+            assert_eq!(topic.channels["c"].unfinished(), waiting);
         }
         assert_eq!(drain(&mut topic, "c", NOW), numbers(50..100));
     }

@@ -78,68 +78,6 @@ pub struct ConsumerStats {
     pub requeue_count: u64,
 }
 
-impl TopicStats {
-    /// Adds the figures of another part of the same topic. Channels that are not here are left out,
-    /// or taken too with `takes_all`.
-    pub fn add(&mut self, other: Self, takes_all: bool) {
-        self.depth += other.depth;
-        self.backend_depth += other.backend_depth;
-        self.message_count += other.message_count;
-        self.message_bytes += other.message_bytes;
-        add_latency(&mut self.latency, other.latency);
-        for channel in other.channels {
-            let known = self.channels.binary_search_by(|known| known.name.cmp(&channel.name));
-            match known {
-                Ok(at) => self.channels[at].add(channel),
-                Err(at) if takes_all => self.channels.insert(at, channel),
-                Err(_) => {}
-            }
-        }
-    }
-
-    /// Forgets what there is now, and keeps what was counted.
-    pub fn forget_present(&mut self) {
-        (self.depth, self.backend_depth, self.latency) = (0, 0, None);
-        for channel in &mut self.channels {
-            (channel.depth, channel.backend_depth, channel.latency) = (0, 0, None);
-            (channel.in_flight_count, channel.deferred_count) = (0, 0);
-            channel.consumers.clear();
-        }
-    }
-}
-
-impl ChannelStats {
-    fn add(&mut self, other: Self) {
-        self.depth += other.depth;
-        self.backend_depth += other.backend_depth;
-        self.in_flight_count += other.in_flight_count;
-        self.deferred_count += other.deferred_count;
-        self.message_count += other.message_count;
-        self.requeue_count += other.requeue_count;
-        self.timeout_count += other.timeout_count;
-        self.zone_local_count += other.zone_local_count;
-        self.region_local_count += other.region_local_count;
-        self.global_count += other.global_count;
-        add_latency(&mut self.latency, other.latency);
-        for (id, figures) in other.consumers {
-            if let Some(known) = self.consumers.get_mut(&id) {
-                known.in_flight_count += figures.in_flight_count;
-                known.message_count += figures.message_count;
-                known.finish_count += figures.finish_count;
-                known.requeue_count += figures.requeue_count;
-            }
-        }
-    }
-}
-
-fn add_latency(all: &mut Option<Histogram<u64>>, more: Option<Histogram<u64>>) {
-    match (all, more) {
-        (Some(all), Some(more)) => all.add(&more).expect("all latencies have the same bounds"),
-        (all @ None, more) => *all = more,
-        (Some(_), None) => {}
-    }
-}
-
 impl<D: grapevine_storage::Disk> Topic<D> {
     /// Figures at `now`; `wants` chooses the channels.
     pub fn stats(&mut self, now: Now, wants: &dyn Fn(&ChannelName) -> bool) -> TopicStats {
@@ -150,7 +88,6 @@ impl<D: grapevine_storage::Disk> Topic<D> {
             false => depth.saturating_sub(memory_max),
         };
         let depth = self.depth();
-        let released = self.released;
         let mut latency: Option<Histogram<u64>> = None;
         let mut channels = Vec::new();
         for (name, channel) in &mut self.channels {
@@ -162,7 +99,7 @@ impl<D: grapevine_storage::Disk> Topic<D> {
                 }
             }
             if wants(name) {
-                let depth = channel.depth(released);
+                let depth = channel.depth();
                 let is_ephemeral = is_ephemeral || name.is_ephemeral();
                 let mut stats = channel.stats(name, depth, backend(depth, is_ephemeral));
                 stats.latency = channel_latency;

@@ -8,11 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{ChannelSave, Disk, Lock, Log, LogOptions, TopicFiles};
+use grapevine_storage::{
+    CHAPTER_STATE_FILE, Disk, Frame, Journal, Lock, Log, LogOptions, PartId, PartName, TopicFiles,
+};
 use parking_lot::MutexGuard;
 
 use crate::{
-    Checkpoint, Deleted, FileTask, Notice, Now, Settings, Topic, TopicOwner, Wakes, WhichLog,
+    Copier, Deleted, FileTask, Forgotten, KnownPart, Letter, Notice, Now, PublishError, Searched,
+    Settings, Stored, Topic, TopicOwner, Wakes,
 };
 
 /// Number of quiet rounds after which a topic frees its buffers and file handles, and removes all
@@ -25,9 +28,9 @@ const EXPIRY_ROUNDS: u64 = 60;
 /// Options for a topic's files.
 #[derive(Clone, Debug)]
 pub struct FileOptions {
-    /// Options of the log.
+    /// Options of the own log, and of parts with copies.
     pub log: LogOptions,
-    /// Options of the side log.
+    /// Options of side parts.
     pub side: LogOptions,
     /// `--durability=fsync`: a checkpoint counts as written only after a sync.
     pub is_fsync: bool,
@@ -36,29 +39,34 @@ pub struct FileOptions {
 /// A broker's topic behind a short lock, with its files.
 pub struct StoredTopic<D: Disk> {
     core: Lock<Topic<D>>,
-    /// `None` for an ephemeral topic, which has no files.
-    files: Option<TopicFiles<D>>,
+    /// The disk of the side log. `None` for an ephemeral topic, which has no files.
+    side: Option<D>,
     options: FileOptions,
-    /// Whether other nodes have copies.
-    pub(crate) is_chapter: bool,
-    /// Held while files are written. So an older snapshot never overwrites a newer one, and nothing
-    /// is written after a deletion. `true` once the topic's files are gone.
-    is_gone: Lock<bool>,
-    /// Whether the files are being removed or gone. For syncs, which do not wait for `is_gone`.
+    /// Held while files are written. So an older snapshot never follows a newer one, and nothing is
+    /// written after a deletion.
+    files: Lock<Files<D>>,
+    /// Whether the files are being removed or gone. For syncs, which do not wait for `files`.
     pub(crate) is_deleted: AtomicBool,
-    /// One for each log, held during a sync until the log has the result. The system reports a
-    /// failure only once, so a second sync would seem to succeed.
-    pub(crate) device: [Lock<()>; 2],
+    /// Whether the start has found messages, and no saved state that names their channels.
+    pub(crate) lacks_channels: AtomicBool,
     /// Whether data must be written again after a failed sync.
     pub(crate) is_doubtful: AtomicBool,
     /// Messages appended since the last background sync.
     pub(crate) unsynced: AtomicU64,
-    /// Whether a checkpoint was written and not synced.
-    has_unsynced_checkpoint: AtomicBool,
+    /// Whether the journal has a channel or a pause that is not synced.
+    has_unsynced_names: AtomicBool,
     /// Whether anything happened since the last round.
     is_touched: AtomicBool,
     /// Number of rounds in a row without activity.
     quiet_rounds: AtomicU64,
+    /// Whether the next move of messages with copies includes the newest segments.
+    is_thorough: AtomicBool,
+}
+
+struct Files<D> {
+    /// `None` for an ephemeral topic.
+    journal: Option<Journal<D>>,
+    is_gone: bool,
 }
 
 impl<D: Disk> StoredTopic<D> {
@@ -73,26 +81,31 @@ impl<D: Disk> StoredTopic<D> {
         options: FileOptions,
         settings: Arc<Settings>,
     ) -> io::Result<Self> {
-        let (log, _) = Log::open(files.log.clone(), options.log.clone())?;
-        let files = (!name.is_ephemeral()).then_some(files);
+        let (log, _) = Log::open(files.log, options.log.clone())?;
+        let files = (!name.is_ephemeral()).then(|| (Journal::new(files.journal), files.side));
         Ok(Self::new(Topic::new(name, log, settings), files, options))
     }
 
-    pub(crate) fn new(core: Topic<D>, files: Option<TopicFiles<D>>, options: FileOptions) -> Self {
+    pub(crate) fn new(
+        core: Topic<D>,
+        files: Option<(Journal<D>, D)>,
+        options: FileOptions,
+    ) -> Self {
         let is_doubtful = AtomicBool::new(core.is_doubtful());
+        let (journal, side) = files.unzip();
         Self {
             core: Lock::new(core),
-            files,
+            side,
             options,
-            is_chapter: false,
-            is_gone: Lock::new(false),
+            files: Lock::new(Files { journal, is_gone: false }),
             is_deleted: AtomicBool::new(false),
-            device: Default::default(),
+            lacks_channels: AtomicBool::new(false),
             is_doubtful,
             unsynced: AtomicU64::new(0),
-            has_unsynced_checkpoint: AtomicBool::new(false),
+            has_unsynced_names: AtomicBool::new(false),
             is_touched: AtomicBool::new(true),
             quiet_rounds: AtomicU64::new(0),
+            is_thorough: AtomicBool::new(false),
         }
     }
 
@@ -118,63 +131,30 @@ impl<D: Disk> StoredTopic<D> {
 
     /// Runs `work` unless the topic's files are gone. Meanwhile no file is written or removed.
     pub fn unless_gone<R>(&self, work: impl FnOnce() -> R) -> Option<R> {
-        let is_gone = self.is_gone.lock();
-        (!*is_gone).then(work)
+        let files = self.files.lock();
+        (!files.is_gone).then(work)
     }
 
-    fn has_channel(&self, channel: &str) -> bool {
-        self.lock().has_channel(channel)
+    /// Returns `true` once, if the start has found messages but not their channels. Then create all
+    /// channels that other nodes know together: the first one would take the messages alone.
+    pub fn takes_lack_of_channels(&self) -> bool {
+        self.lacks_channels.swap(false, Ordering::Relaxed)
     }
 
-    /// Saves a new channel; `false` if that failed.
-    pub fn channel_created(&self, channel: &ChannelName, now: Now, owner: &dyn TopicOwner) -> bool {
-        let is_written = self.save_channels(channel.is_ephemeral(), now, owner);
-        let marked = self.unless_gone(|| match &self.files {
-            // With a mark, the next start knows the channel even without its checkpoint.
-            Some(files) if !channel.is_ephemeral() && self.has_channel(channel) => {
-                files.mark_channel(channel)
-            }
-            Some(_) | None => Ok(()),
-        });
-        if let Some(marked @ Err(_)) = &marked {
-            owner.tell(Notice::Tried(FileTask::Checkpoint, marked));
-        }
-        is_written
-    }
-
-    /// Saves that a channel was deleted, then calls `remove` for its files. Does not call it if the
-    /// channel exists again by now, with files of its own, or if the topic is gone.
-    pub fn channel_deleted(
-        &self,
-        channel: &str,
-        is_ephemeral: bool,
-        now: Now,
-        owner: &dyn TopicOwner,
-        remove: impl FnOnce(),
-    ) {
-        // First the topic's state: without channels, new messages wait in the topic.
-        self.save_channels(is_ephemeral, now, owner);
-        self.unless_gone(|| {
-            if !self.has_channel(channel) {
-                remove();
-            }
-        });
-    }
-
-    /// Saves that a channel was created or deleted.
+    /// Saves that a channel was created or deleted; `false` if that failed.
     ///
-    /// An ephemeral channel has no file. While there are others, the regular round saves the topic:
-    /// thousands of channels may come and go together.
-    fn save_channels(&self, is_ephemeral: bool, now: Now, owner: &dyn TopicOwner) -> bool {
+    /// An ephemeral channel is not saved. While there are others, the regular round saves the
+    /// topic: thousands of channels may come and go together.
+    pub fn save_channel(&self, channel: &ChannelName, now: Now, owner: &dyn TopicOwner) -> bool {
         let has_others = || self.lock().channel_names().nth(1).is_some();
-        (is_ephemeral && has_others()) || self.save(now, owner)
+        (channel.is_ephemeral() && has_others()) || self.save(now, owner)
     }
 
     /// Refuses all operations from now on, and calls `remove` for the files.
     pub fn delete(&self, remove: impl FnOnce()) -> Deleted {
         let deleted = self.lock().exit();
-        let mut is_gone = self.is_gone.lock();
-        *is_gone = true;
+        let mut files = self.files.lock();
+        files.is_gone = true;
         self.is_deleted.store(true, Ordering::SeqCst);
         remove();
         deleted
@@ -183,73 +163,93 @@ impl<D: Disk> StoredTopic<D> {
     /// Saves all changes, then removes finished segments. `false` if a write failed; the next round
     /// tries again.
     pub fn save(&self, now: Now, owner: &dyn TopicOwner) -> bool {
-        self.save_files(self.options.is_fsync, now, owner)
+        let mut files = self.files.lock();
+        if files.is_gone {
+            return false;
+        }
+        let (checkpoint, is_whole) = {
+            let mut core = self.lock();
+            let is_whole =
+                files.journal.as_ref().is_some_and(|it| it.wants_whole(core.saved_bytes()));
+            (core.checkpoint(now, is_whole), is_whole)
+        };
+        let written = match (&mut files.journal, &checkpoint.frame) {
+            (Some(journal), Some(frame)) => {
+                self.write(journal, frame, (is_whole, checkpoint.has_side), owner)
+            }
+            (None, _) | (_, None) => Ok(()),
+        };
+        if written.is_err() {
+            files.journal.iter_mut().for_each(Journal::miss_frame);
+            self.touch(); // the next round tries again
+        }
+        owner.tell(Notice::Tried(FileTask::Checkpoint, &written));
+        let forgotten = self.lock().checkpointed(&checkpoint, written.is_ok());
+        forgotten.iter().for_each(|forgotten| remove_segments(forgotten, owner));
+        written.is_ok()
+    }
+
+    fn write(
+        &self,
+        journal: &mut Journal<D>,
+        frame: &Frame,
+        (is_whole, has_side): (bool, bool),
+        owner: &dyn TopicOwner,
+    ) -> io::Result<()> {
+        #[cfg(feature = "mutants")]
+        let frame = &with_planted_bugs(frame, is_whole);
+        if has_side {
+            self.sync(PartId::SIDE, owner)?;
+        }
+        if !frame.created.is_empty() {
+            self.has_unsynced_names.store(true, Ordering::Relaxed);
+        }
+        let is_durable = self.options.is_fsync || has_side;
+        if !is_whole {
+            return journal.append(frame, is_durable);
+        }
+        owner.before_journal()?;
+        journal.rewrite(frame, is_durable)
     }
 
     /// The last save before the process ends. Call [`sync_all`](Self::sync_all) afterwards.
     pub fn save_last(&self, now: Now, owner: &dyn TopicOwner) -> bool {
         mutant!(Y04, self.lock().forget_attempts());
         self.lock().touch_grown();
-        // With `--durability=fsync`, each file is synced before it replaces the old one. After a
-        // failed sync the old file stays, so the next start reads only what is on the device.
-        self.save_files(self.options.is_fsync, now, owner)
-    }
-
-    fn save_files(&self, is_durable: bool, now: Now, owner: &dyn TopicOwner) -> bool {
-        let is_gone = self.is_gone.lock();
-        if *is_gone {
-            return false;
-        }
-        let checkpoint = self.lock().checkpoint(now, false);
-        let is_durable = is_durable || checkpoint.has_side;
-        if !is_durable && (checkpoint.state.is_some() || !checkpoint.channels.is_empty()) {
-            self.has_unsynced_checkpoint.store(true, Ordering::Relaxed);
-        }
-        let written = self.files.as_ref().map_or(Ok(()), |files| {
-            if checkpoint.has_side {
-                self.sync(WhichLog::Side, owner)?;
-            }
-            write(files, &checkpoint, is_durable, owner)?;
-            let must_sync = self.is_chapter && self.lock().would_release(&checkpoint);
-            if must_sync { files.sync_checkpoints() } else { Ok(()) }
-        });
-        if written.is_err() {
-            self.touch(); // the next round tries again
-        }
-        owner.tell(Notice::Tried(FileTask::Checkpoint, &written));
-        let (forgotten, disk, side_disk) = {
-            let mut core = self.lock();
-            let forgotten = core.checkpointed(&checkpoint, written.is_ok());
-            let (disk, side_disk) = core.disks();
-            (forgotten, disk, side_disk)
-        };
-        // Removed through the log's own disks, which would otherwise keep the files open.
-        remove_segments(&disk, &forgotten.log, owner);
-        if let Some(side_disk) = side_disk {
-            remove_segments(&side_disk, &forgotten.side, owner);
-        }
-        written.is_ok()
+        self.save(now, owner)
     }
 
     /// Whether written data may not be synced yet.
     pub fn is_unsynced(&self) -> bool {
-        self.unsynced_messages() > 0 || self.has_unsynced_checkpoint.load(Ordering::Relaxed)
+        self.unsynced_messages() > 0
+            || self.files.lock().journal.as_ref().is_some_and(Journal::is_unsynced)
     }
 
-    /// Syncs the log and the checkpoints before the process ends.
+    /// Syncs the logs and the journal before the process ends.
     ///
     /// # Errors
     ///
     /// A sync fails.
     pub fn sync_all(&self, owner: &dyn TopicOwner) -> io::Result<()> {
         // Needed even without new messages: `--durability=memory` may write old ones only now.
-        let synced = self.sync(WhichLog::Main, owner);
-        if let Some(files) = &self.files
-            && self.has_unsynced_checkpoint.swap(false, Ordering::Relaxed)
-        {
-            files.sync_checkpoints()?;
+        let synced = self.sync_logs(owner);
+        self.sync_journal().and(synced)
+    }
+
+    /// Syncs the journal if it has new channels. Lost power would take their messages with them.
+    pub(crate) fn sync_names(&self) -> io::Result<()> {
+        if self.has_unsynced_names.swap(false, Ordering::Relaxed) {
+            self.sync_journal()
+        } else {
+            Ok(())
         }
-        synced
+    }
+
+    fn sync_journal(&self) -> io::Result<()> {
+        let Files { journal: Some(journal), is_gone: false } = &mut *self.files.lock() else {
+            return Ok(());
+        };
+        journal.sync().inspect_err(|_| self.touch()) // the next round writes it anew
     }
 
     /// The regular round: writes a checkpoint, and moves old messages to the side log. Returns
@@ -272,11 +272,12 @@ impl<D: Disk> StoredTopic<D> {
         if is_quiet || lacks_room {
             self.lock().give_up_last();
         }
-        self.lock().retention.yields = lacks_room;
+        self.lock().lacks_room = lacks_room;
         self.drop_excess(now, owner);
         let mut is_written = self.save(now, owner);
         let damaged = self.lock().take_damage();
         owner.tell(Notice::Damaged(&damaged));
+        self.is_thorough.fetch_or(is_quiet || lacks_room, Ordering::Relaxed);
         if self.make_room(is_quiet || lacks_room, owner) {
             is_written = self.save(now, owner);
             // There may be more to move.
@@ -288,23 +289,113 @@ impl<D: Disk> StoredTopic<D> {
         Some(is_written)
     }
 
-    /// See [`Topic::give`]. The message is safe once [`save`](Self::save) has succeeded.
+    /// The regular round for parts with copies: ends a move of old messages, and begins the next.
+    /// Returns whether the copies have [news](Topic::news).
+    pub fn move_copied(&self, copier: &mut dyn Copier<D>, owner: &dyn TopicOwner) -> bool {
+        let has_moved = self.lock().end_move(copier);
+        if has_moved {
+            self.touch();
+            owner.tell(Notice::Moved);
+        }
+        let is_thorough = self.is_thorough.load(Ordering::Relaxed);
+        if self.lock().is_moving() || !has_moved && !is_thorough && self.quiet_rounds() > 0 {
+            return has_moved;
+        }
+        let begun = self.lock().begin_move(is_thorough, copier);
+        // There may be more to move.
+        self.is_thorough.fetch_and(matches!(begun, Ok(Some(_))), Ordering::Relaxed);
+        let result = match begun {
+            Ok(Some(to)) => self.sync(to.part, owner).inspect_err(|_| self.lock().give_up_move()),
+            Err(PublishError::Disk(error)) => Err(error),
+            Ok(None) | Err(_) => Ok(()),
+        };
+        if result.is_err() {
+            self.touch(); // the next round tries again
+        }
+        owner.tell(Notice::Tried(FileTask::Move, &result));
+        true
+    }
+
+    /// See [`Topic::keep_for`]. The messages are on the device afterwards.
     ///
     /// # Errors
     ///
-    /// The disk's error; `Unsupported` for an ephemeral topic.
-    pub fn give(
+    /// The disk's error, or too few nodes for the copies. `Unsupported` for an ephemeral topic.
+    pub fn keep_for(
         &self,
-        channel: &str,
-        letter: (u64, i64, &[u8]),
+        (channel, letters): (&str, &[Letter]),
+        copier: Option<&mut dyn Copier<D>>,
+        now: Now,
         wakes: &mut Wakes,
-    ) -> io::Result<bool> {
-        let Some(files) = &self.files else { return Err(io::ErrorKind::Unsupported.into()) };
-        let side_options = &self.options.side;
-        let mut open = || Log::open(files.side.clone(), side_options.clone()).map(|(log, _)| log);
-        let given = self.unless_gone(|| self.lock().give(channel, letter, &mut open, wakes));
+        owner: &dyn TopicOwner,
+    ) -> Result<Option<Stored>, PublishError> {
+        let mut open = || self.open_side();
+        let given =
+            self.unless_gone(|| self.lock().keep_for(channel, letters, (&mut open, copier), wakes));
         self.touch();
-        given.unwrap_or(Ok(false))
+        let Some(stored) = given.transpose()?.flatten() else { return Ok(None) };
+        self.sync(stored.part, owner)?;
+        match self.save(now, owner) {
+            true => Ok(Some(stored)),
+            false => Err(io::Error::other("cannot write a checkpoint").into()),
+        }
+    }
+
+    fn open_side(&self) -> io::Result<Log<D>> {
+        let side = self.side.clone().ok_or(io::ErrorKind::Unsupported)?;
+        Ok(Log::open(side, self.options.side.clone())?.0)
+    }
+
+    /// Opens a part that another process wrote, and gives it to the channels. Returns the channels
+    /// that were created for it, and its highest message id.
+    ///
+    /// # Errors
+    ///
+    /// The log cannot be read; or as [`Topic::add_part`].
+    pub fn add_part(
+        &self,
+        (name, disk): (PartName, D),
+        known: KnownPart,
+        now: Now,
+        wakes: &mut Wakes,
+        owner: &dyn TopicOwner,
+    ) -> io::Result<(Vec<ChannelName>, u64)> {
+        let (log, recovery) = crate::kept::open_copy(disk, self.options.log.clone())?;
+        owner.tell(Notice::Opened(&recovery));
+        let from = self.lock().search_from(name, &known);
+        let searched = Searched::new(log, from, &known, now)?;
+        let mut core = self.lock();
+        let created = core.add_part(name, (searched, known), now, wakes)?;
+        self.is_doubtful.fetch_or(core.is_doubtful(), Ordering::Relaxed);
+        self.touch();
+        Ok((created, recovery.highest_id))
+    }
+
+    /// Takes a part out of the topic, and ends all writes to its files. Take the
+    /// [news](Topic::news) first. `is_kept`: the files stay, as a copy for another node.
+    ///
+    /// # Errors
+    ///
+    /// A part that is kept cannot be written or synced. It is still in the topic then.
+    pub fn close_part(
+        &self,
+        name: PartName,
+        is_kept: bool,
+        wakes: &mut Wakes,
+        owner: &dyn TopicOwner,
+    ) -> io::Result<()> {
+        let Some((id, _)) = self.lock().part(name) else { return Ok(()) };
+        if is_kept {
+            // With `--durability=memory`, some records may exist only in memory.
+            self.lock().parts.get_mut(id).map_or(Ok(()), |part| part.log.flush())?;
+            self.sync(id, owner)?;
+        }
+        let (_files, device) = (self.files.lock(), self.device(id));
+        let _no_sync = device.lock();
+        let log = self.lock().remove_part(id, wakes);
+        log.into_iter().for_each(|log| log.disk().close_idle());
+        self.touch();
+        Ok(())
     }
 
     /// Drops messages that are too old or too many, in steps. The lock is free between two steps.
@@ -314,18 +405,14 @@ impl<D: Disk> StoredTopic<D> {
         }
         // The next pull meets the same error and reports it.
         while self.lock().drop_excess(now).unwrap_or(false) {}
-        // The topic reports the losses of its chapters.
-        if !self.is_chapter && self.lock().takes_first_loss() {
+        if self.lock().takes_first_loss() {
             owner.tell(Notice::Bounded);
         }
     }
 
     /// Moves old unfinished messages to the side log. Returns whether there were any.
     fn make_room(&self, is_thorough: bool, owner: &dyn TopicOwner) -> bool {
-        // The places of a chapter's messages are the same at every node.
-        let Some(files) = self.files.as_ref().filter(|_| !self.is_chapter) else { return false };
-        let side_options = &self.options.side;
-        let mut open = || Log::open(files.side.clone(), side_options.clone()).map(|(log, _)| log);
+        let mut open = || self.open_side();
         let moved = self.unless_gone(|| self.lock().relocate(is_thorough, &mut open));
         let (has_moved, result) = match moved.unwrap_or(Ok(false)) {
             Ok(has_moved) => (has_moved, Ok(())),
@@ -342,58 +429,25 @@ impl<D: Disk> StoredTopic<D> {
     }
 }
 
-/// Writes the changed channels, then the topic's state.
-fn write<D: Disk>(
-    files: &TopicFiles<D>,
-    checkpoint: &Checkpoint,
-    is_durable: bool,
-    owner: &dyn TopicOwner,
-) -> io::Result<()> {
-    for (channel, save) in &checkpoint.channels {
-        write_channel(files, channel, save, is_durable, owner)?;
-    }
-    match &checkpoint.state {
-        Some(state) => files.write_state(&state.encode(), is_durable),
-        None => Ok(()),
-    }
-}
-
-fn write_channel<D: Disk>(
-    files: &TopicFiles<D>,
-    channel: &ChannelName,
-    save: &ChannelSave,
-    is_durable: bool,
-    owner: &dyn TopicOwner,
-) -> io::Result<()> {
-    mutant!(Y02, return files.save_channel(channel, &without_entries(save), is_durable));
-    mutant!(Y09 && files.load_channel(channel).is_ok_and(|stored| !stored.is_gone), return Ok(()));
-    if let ChannelSave::Changes { .. } = save {
-        owner.before_changes(channel)?;
-    }
-    files.save_channel(channel, save, is_durable)?;
-    if let ChannelSave::Whole { had_changes: true, .. } = save {
-        owner.after_changes(channel);
-    }
-    Ok(())
-}
-
-fn remove_segments<D: Disk>(disk: &D, names: &[String], owner: &dyn TopicOwner) {
-    for segment in names {
-        if let Err(error) = disk.remove(segment) {
-            owner.tell(Notice::NotRemoved { segment, error: &error });
+fn remove_segments<D: Disk>(forgotten: &Forgotten<D>, owner: &dyn TopicOwner) {
+    let Forgotten { disk, segments, has_copies } = forgotten;
+    // The state says that the records are finished. Without it a start takes the gap for damage.
+    let synced = if *has_copies { disk.sync_replaced(&[CHAPTER_STATE_FILE]) } else { Ok(()) };
+    for segment in segments {
+        let removed = synced.is_ok().then(|| disk.remove(segment));
+        if let Err(error) = removed.as_ref().unwrap_or(&synced) {
+            owner.tell(Notice::NotRemoved { segment, error });
         }
     }
 }
 
-/// The bug Y02.
+/// The bugs Y02 and Y09.
 #[cfg(feature = "mutants")]
-fn without_entries(save: &ChannelSave) -> ChannelSave {
-    let mut save = save.clone();
-    match &mut save {
-        ChannelSave::Whole { state, .. } => state.entries.clear(),
-        ChannelSave::Changes { changes, .. } => changes.entries.clear(),
-    }
-    save
+fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
+    let mut frame = frame.clone();
+    mutant!(Y02, frame.channels.iter_mut().for_each(|(_, entry)| entry.state.held.clear()));
+    mutant!(Y09 && !is_whole, frame.channels.retain(|(name, _)| frame.created.contains(name)));
+    frame
 }
 
 #[cfg(test)]
@@ -402,26 +456,26 @@ mod tests {
     use std::time::Duration;
 
     use grapevine_protocol::Moment;
-    use grapevine_storage::{Batch, MemoryDisk, Mode, Ranges};
+    use grapevine_storage::{Batch, MemoryDisk, Mode};
 
     use super::*;
-    use crate::{IdSource, KnownChapter, Loss};
+    use crate::{IdSource, Loss};
 
     static IDS: IdSource = IdSource::new(1, 0);
     const NOW: Now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
 
-    /// Records losses. Refuses files of changes while `refuses_changes` is set.
+    /// Records losses. Refuses a journal while `refuses_journal` is set.
     #[derive(Default)]
     struct Owner {
         losses: Mutex<Vec<String>>,
-        refuses_changes: AtomicBool,
+        refuses_journal: AtomicBool,
     }
 
     impl TopicOwner for Owner {
         fn tell(&self, notice: Notice<'_>) {
             if let Notice::Lost(loss) = notice {
                 let text = match loss {
-                    Loss::Checkpoint { channel, error: None, messages } => {
+                    Loss::Channel { channel, messages } => {
                         format!("{channel} gets {messages} again")
                     }
                     other => format!("{other:?}"),
@@ -430,19 +484,17 @@ mod tests {
             }
         }
 
-        fn before_changes(&self, _: &ChannelName) -> io::Result<()> {
-            match self.refuses_changes.load(Ordering::Relaxed) {
+        fn before_journal(&self) -> io::Result<()> {
+            match self.refuses_journal.load(Ordering::Relaxed) {
                 true => Err(io::ErrorKind::StorageFull.into()),
                 false => Ok(()),
             }
         }
-
-        fn after_changes(&self, _: &ChannelName) {}
     }
 
     fn files() -> TopicFiles<MemoryDisk> {
         let disk = MemoryDisk::default();
-        TopicFiles { log: disk.clone(), side: MemoryDisk::default(), checkpoints: disk }
+        TopicFiles { log: disk.clone(), side: MemoryDisk::default(), journal: disk }
     }
 
     fn options(mode: Mode) -> FileOptions {
@@ -470,7 +522,7 @@ mod tests {
         let topic = StoredTopic::create(name(), files.clone(), options(mode), settings()).unwrap();
         let channel = ChannelName::new("c").expect("a name");
         assert!(topic.lock().create_channel(&channel, NOW, &mut Wakes::default()));
-        assert!(topic.channel_created(&channel, NOW, &Owner::default()));
+        assert!(topic.save_channel(&channel, NOW, &Owner::default()));
         topic
     }
 
@@ -508,68 +560,28 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_without_its_checkpoint_is_known_and_gets_everything_again() {
+    fn a_flipped_byte_in_the_journal_loses_no_channel_and_no_message() {
         let files = files();
         let topic = topic(&files, Mode::WriteThrough);
         publish(&topic);
-        topic.save(NOW, &Owner::default());
-        files.checkpoints.remove("c.channel").unwrap();
-        assert_eq!(load(&files), (1, vec!["c gets 1 again".to_owned()]));
+        topic.save_last(NOW, &Owner::default());
+        for at in 0..files.journal.read("journal").unwrap().unwrap().len() {
+            let disk = files.log.snapshot();
+            disk.damage("journal", |bytes| bytes[at] ^= 0x10);
+            let files = TopicFiles { log: disk.clone(), journal: disk, side: files.side.clone() };
+            assert_eq!(load(&files).0, 1, "byte {at}");
+        }
     }
 
     #[test]
-    fn changes_are_not_written_while_older_builds_could_open_them() {
-        let (files, owner) = (files(), Owner::default());
-        let topic = topic(&files, Mode::WriteThrough);
-        topic.lock().set_whole_bytes_max(0);
-        let has_changes = || files.checkpoints.read("c.changes").unwrap().is_some();
-        let save = || {
-            publish(&topic);
-            topic.lock().touch_grown();
-            topic.save(NOW, &owner)
-        };
-        assert!(save() && !has_changes(), "the first checkpoint is whole");
-        owner.refuses_changes.store(true, Ordering::Relaxed);
-        assert!(!save() && !has_changes());
-        owner.refuses_changes.store(false, Ordering::Relaxed);
-        assert!(save() && !has_changes(), "the one after a failure is whole");
-        assert!(save() && has_changes());
-    }
-
-    #[test]
-    fn a_chapter_that_lost_its_end_with_the_power_gets_it_from_another_copy() {
-        let (other, files, owner) = (files(), files(), Owner::default());
-        let writer = topic(&other, Mode::WriteThrough);
-        (0..6).for_each(|_| publish(&writer));
-        let send = |to: &StoredTopic<MemoryDisk>, bytes_max: usize| {
-            let (mut bytes, end) = (Vec::new(), to.lock().end());
-            let span = writer.lock().read_span(end, bytes_max, &mut bytes).unwrap().unwrap();
-            to.lock().append_span(span, &bytes, NOW, &mut Wakes::default()).unwrap();
-        };
-        let send_all = |to: &StoredTopic<MemoryDisk>| {
-            while to.lock().end() < writer.lock().end() {
-                send(to, 10_000);
-            }
-        };
-        let copy = topic(&files, Mode::WriteThrough).as_chapter();
-        send(&copy, 1);
-        copy.sync_all(&owner).unwrap();
-        let kept = copy.lock().end();
-        send_all(&copy);
-        copy.lock().touch_grown();
-        assert!(copy.save(NOW, &owner));
-        files.checkpoints.sync_replaced(&["c.channel", "topic.state"]).unwrap();
-        files.log.crash(&mut |_| 0);
-
-        let options = options(Mode::WriteThrough);
-        let channels = [(ChannelName::new("c").expect("a name"), Ranges::new())].into();
-        let known = KnownChapter { channels: &channels, is_early: false, tries: None };
-        let loaded =
-            StoredTopic::load_chapter(name(), files, options, settings(), NOW, &owner, known);
-        let copy = loaded.unwrap().0;
-        assert_eq!(copy.lock().end(), kept, "not where the checkpoint says");
-        send_all(&copy);
-        assert_eq!(copy.lock().stats(NOW, &|_| true).channels[0].depth, 6);
+    fn no_journal_is_written_while_older_builds_could_open_the_topic() {
+        let (files, owner, options) = (files(), Owner::default(), options(Mode::WriteThrough));
+        let topic = StoredTopic::create(name(), files.clone(), options, settings()).unwrap();
+        let has_journal = || files.journal.read("journal").unwrap().is_some();
+        owner.refuses_journal.store(true, Ordering::Relaxed);
+        assert!(!topic.save(NOW, &owner) && !has_journal());
+        owner.refuses_journal.store(false, Ordering::Relaxed);
+        assert!(topic.save(NOW, &owner) && has_journal());
     }
 
     #[test]

@@ -1,19 +1,18 @@
-//! A topic: an append-only log of messages, and the channels that read it.
+//! A topic: its parts, which are append-only logs of messages, and the channels that read them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Batch, Cursor, Damage, Disk, Log, Record};
+use grapevine_storage::{Batch, Cursor, Damage, Disk, Log, PartId, SavedPart};
 
 use crate::bounds::Bounds;
 use crate::checkpoint::WHOLE_BYTES_MAX;
-use crate::clock::{ClockSteps, Due, Now};
+use crate::clock::{ClockSteps, Now};
 use crate::in_flight::Held;
-use crate::latency::Latency;
-use crate::relocate::{Emptying, Unsaved};
-use crate::retention::Retention;
+use crate::moving::Move;
+use crate::part::{DeferredPublish, Parts};
 use crate::{Channel, IdSource, Signal};
 
 /// Settings shared by all topics of a node.
@@ -59,6 +58,9 @@ pub enum PublishError {
     /// The topic was deleted or the node is stopping.
     #[error("exiting")]
     Exiting,
+    /// Too few nodes are in reach for the copies.
+    #[error("not enough replicas")]
+    TooFew,
     /// The log could not be written. `Display` gives the operating system's message.
     #[error("{0}")]
     Disk(#[from] std::io::Error),
@@ -78,30 +80,34 @@ const MEMORY_BYTES_UNSWEPT_MAX: u64 = 1 << 20;
 pub struct Topic<D: Disk> {
     pub(crate) name: TopicName,
     pub(crate) settings: Arc<Settings>,
-    pub(crate) log: Log<D>,
-    /// Messages moved out of old segments (see `relocate`).
-    pub(crate) side: Option<Log<D>>,
+    pub(crate) parts: Parts<D>,
+    /// The open parts with copies: for publishes, and for moved messages.
+    pub(crate) written: Option<PartId>,
+    pub(crate) moved_to: Option<PartId>,
+    pub(crate) moving: Option<Move>,
+    /// Parts of the last process that the topic does not deliver yet (see `take_over`).
+    pub(crate) resting: BTreeMap<PartId, SavedPart>,
+    /// The highest number of any part.
+    pub(crate) last_part: PartId,
     pub(crate) channels: BTreeMap<ChannelName, Channel>,
-    /// End of the part of the log that channels may read. A new channel starts here.
-    pub(crate) released: Cursor,
-    /// Deferred publishes at or above `released`.
-    pub(crate) deferred_unreleased: Vec<DeferredPublish>,
     pub(crate) is_paused: bool,
     pub(crate) is_exiting: bool,
+    /// Changes since the last checkpoint: of the topic itself, of its parts with copies, and new
+    /// records in the side log.
     pub(crate) is_dirty: bool,
-    /// `released` at the last checkpoint of the topic itself.
+    pub(crate) has_new_parts: bool,
+    pub(crate) has_unsaved_side: bool,
+    /// Lasting channels that were deleted, and that were created, since the last checkpoint.
+    pub(crate) unsaved_names: (BTreeSet<ChannelName>, BTreeSet<ChannelName>),
+    /// How far the own log was released at the last checkpoint.
     pub(crate) known_released: Cursor,
-    /// For the log and the side log: the segment whose messages were moved last.
-    pub(crate) emptying: [Emptying; 2],
     /// Size up to which a channel's checkpoint is written whole each time.
     pub(crate) whole_bytes_max: u64,
-    pub(crate) unsaved: Unsaved,
     /// Whether finished segments stay.
     pub(crate) keeps_finished: bool,
     pub(crate) bounds: Bounds,
-    pub(crate) retention: Retention,
-    /// Whether this chapter is withheld from consumers, because another one has its leftovers.
-    pub(crate) is_withheld: bool,
+    /// Whether retention is off because the disk is full.
+    pub(crate) lacks_room: bool,
     /// No later than the `next_due` of any channel.
     pub(crate) next_due: Moment,
     pub(crate) message_count: u64,
@@ -111,33 +117,34 @@ pub struct Topic<D: Disk> {
 impl<D: Disk> Topic<D> {
     /// A topic without saved state.
     pub fn new(name: TopicName, log: Log<D>, settings: Arc<Settings>) -> Self {
-        let released = log.start();
         Self {
             name,
             settings,
-            log,
-            side: None,
+            known_released: log.start(),
+            parts: Parts::new(log),
+            written: None,
+            moved_to: None,
+            moving: None,
+            resting: BTreeMap::new(),
+            last_part: PartId::SIDE,
             channels: BTreeMap::new(),
-            released,
-            deferred_unreleased: Vec::new(),
             is_paused: false,
             is_exiting: false,
             is_dirty: true,
-            known_released: released,
-            emptying: Default::default(),
+            has_new_parts: false,
+            has_unsaved_side: false,
+            unsaved_names: Default::default(),
             whole_bytes_max: WHOLE_BYTES_MAX,
-            unsaved: Unsaved::default(),
             keeps_finished: false,
             bounds: Bounds::default(),
-            retention: Retention::default(),
-            is_withheld: false,
+            lacks_room: false,
             next_due: Moment::MAX,
             message_count: 0,
             message_bytes: 0,
         }
     }
 
-    /// Appends a batch and releases it to the channels.
+    /// Appends a batch to the own log, and releases it to the channels.
     ///
     /// Returns the new end of the log: with `--durability=fsync` the owner waits until that is on
     /// the device. An ephemeral topic that is paused or has no channels keeps `mem_queue_size`
@@ -153,54 +160,52 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<Cursor, PublishError> {
+        self.accept(batch)?;
+        self.store(PartId::OWN, batch, ids, now, wakes)
+    }
+
+    /// Checks that the topic takes a batch. Cuts a divisible one to what fits.
+    pub(crate) fn accept(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
         if self.is_exiting {
             return Err(PublishError::Exiting);
         }
-        if self.bounds.is_used {
-            self.check_room(batch)?;
-        }
+        if self.bounds.is_used { self.check_room(batch) } else { Ok(()) }
+    }
+
+    /// Appends a batch to an open part, and releases it. Returns the new end of the part.
+    pub(crate) fn store(
+        &mut self,
+        id: PartId,
+        batch: &mut Batch,
+        ids: &IdSource,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Result<Cursor, PublishError> {
         let (count, bytes) = (batch.len() as u64, batch.body_bytes());
-        if self.name.is_ephemeral() && self.is_held_back() {
+        let is_ephemeral = self.name.is_ephemeral();
+        if is_ephemeral && self.is_held_back() {
             batch.truncate(self.settings.mem_queue_size.saturating_sub(self.depth()) as usize);
         }
+        let part = self.parts.get_mut(id).ok_or(PublishError::Exiting)?;
         if !batch.is_empty() {
             let first_id = ids.reserve(batch.len() as u64, now.wall);
-            let first = self.log.append(batch, first_id, IdSource::STEP, now.wall)?;
+            let first = part.log.append(batch, first_id, IdSource::STEP, now.wall)?;
             if batch.has_deferred() {
-                self.note_deferred(batch, first, now);
+                part.deferred.extend(deferred(batch, (id, first), is_ephemeral, now));
             }
         }
+        let end = part.log.end();
+        part.retention.last = Some(now.mono);
         self.message_count += count;
         self.message_bytes += bytes;
-        self.retention.last = Some(now.mono);
-        self.release(now, wakes);
+        self.release(id, now, wakes);
         if self.bounds.is_used {
             drop(self.drop_excess(now)); // the next pull reports an error
         }
-        if self.name.is_ephemeral() {
+        if is_ephemeral {
             self.free_memory();
         }
-        Ok(self.log.end())
-    }
-
-    /// Notes the deferred publishes of a batch that was just appended at `first`.
-    fn note_deferred(&mut self, batch: &Batch, first: Cursor, now: Now) {
-        let keeps_bodies = self.name.is_ephemeral();
-        for message in batch.deferred() {
-            let seq = first.seq + message.index as u64;
-            let offset = first.offset + message.offset as u64;
-            let held = Held {
-                cursor: Cursor { seq, offset },
-                is_side: false,
-                id: message.id,
-                attempts: 0,
-                timestamp: message.timestamp,
-                is_saved: false,
-                body: keeps_bodies.then(|| bytes::Bytes::copy_from_slice(message.body)),
-            };
-            let due = now.due(message.deliver_at, message.timestamp);
-            self.deferred_unreleased.push(DeferredPublish { held, due });
-        }
+        Ok(end)
     }
 
     /// Whether published messages stay in the topic for now.
@@ -210,47 +215,26 @@ impl<D: Disk> Topic<D> {
 
     /// Messages published and not yet released to channels.
     pub(crate) fn depth(&self) -> u64 {
-        self.log.end().seq - self.released.seq
+        self.parts.iter().map(|(_, part)| part.backlog()).sum()
     }
 
     /// Frees the messages that all channels of an ephemeral topic have finished. Its log needs no
     /// checkpoint first.
     fn free_memory(&mut self) {
-        let held = self.log.end().offset - self.log.start().offset;
-        if held > MEMORY_BYTES_UNSWEPT_MAX {
-            self.log.release(self.floor());
+        let log = &self.parts.own.log;
+        if log.end().offset - log.start().offset > MEMORY_BYTES_UNSWEPT_MAX {
+            let floor = self.floor(PartId::OWN);
+            self.parts.own.log.release(floor);
         }
     }
 
-    /// All channels have finished the log below this place.
-    pub(crate) fn floor(&self) -> Cursor {
-        self.channels.values().map(Channel::floor).fold(self.released, Cursor::min)
-    }
-
-    /// Releases all messages to the channels, unless the topic is paused or has none.
-    pub(crate) fn release(&mut self, now: Now, wakes: &mut Wakes) {
-        let (from, to) = (self.released, self.log.end());
-        if self.is_held_back() || from == to {
-            return;
-        }
-        self.released = to;
-        let count = to.seq - from.seq;
-        let deferred = std::mem::take(&mut self.deferred_unreleased);
-        for (name, channel) in &mut self.channels {
-            channel.message_count += count;
-            let mut kept = count;
-            if name.is_ephemeral() || self.name.is_ephemeral() {
-                kept = keep_what_fits(channel, from, to, self.settings.mem_queue_size);
-            }
-            for publish in &deferred {
-                if publish.held.cursor.seq < from.seq + kept {
-                    channel.deferred_ahead += 1;
-                    channel.defer(publish.held.clone(), publish.due.after_step(now));
-                }
-            }
-            channel.wake_for(kept, wakes);
-            self.next_due = self.next_due.min(channel.next_due);
-        }
+    /// All channels have finished a part below this place.
+    pub(crate) fn floor(&self, id: PartId) -> Cursor {
+        let Some(part) = self.parts.get(id) else { return Cursor::default() };
+        self.channels.values().fold(part.released, |floor, channel| {
+            let next = channel.readings.get(id).map_or(floor, |reading| reading.next.min(floor));
+            channel.floor(id, next)
+        })
     }
 
     /// Whether the channel exists.
@@ -267,22 +251,50 @@ impl<D: Disk> Topic<D> {
     ///
     /// The first channel gets the topic's backlog, later ones what is released from now on.
     pub fn create_channel(&mut self, channel: &ChannelName, now: Now, wakes: &mut Wakes) -> bool {
-        if self.is_exiting || self.channels.contains_key(channel) {
-            return false;
+        !self.create_channels([channel], now, wakes).is_empty()
+    }
+
+    /// Creates channels together, so that each gets the topic's backlog. Returns the new ones.
+    pub fn create_channels<'a>(
+        &mut self,
+        channels: impl IntoIterator<Item = &'a ChannelName>,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Vec<ChannelName> {
+        let mut created = Vec::new();
+        for channel in channels {
+            if !self.is_exiting && !self.has_channel(channel) {
+                self.insert_channel(channel, now);
+                created.push(channel.clone());
+            }
         }
-        let latency = self.settings.latency_window.map(|window| Latency::new(window, now.mono));
-        let mut created = Channel::new(self.released, latency);
-        created.rules = self.rules_for(channel);
-        self.channels.insert(channel.clone(), created);
+        if !created.is_empty() {
+            self.release_all(now, wakes);
+        }
+        created
+    }
+
+    /// Adds a channel, and releases nothing.
+    pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
+        let mut created = Channel::new(self.parts.own.released, &self.settings, now);
+        created.rules = self.rules_for(name);
+        self.channels.insert(name.clone(), created);
         self.is_dirty = true;
-        self.release(now, wakes);
-        true
+        if !name.is_ephemeral() {
+            self.unsaved_names.1.insert(name.clone());
+            self.list_channel(name);
+        }
     }
 
     /// Deletes a channel with everything in it; `None` if there is none.
     pub fn delete_channel(&mut self, channel: &str) -> Option<Deleted> {
-        let channel = self.channels.remove(channel)?;
+        let (name, channel) = self.channels.remove_entry(channel)?;
         self.is_dirty = true;
+        if !name.is_ephemeral() {
+            self.unlist_channel(&name);
+            self.unsaved_names.1.remove(&name);
+            self.unsaved_names.0.insert(name);
+        }
         let consumers = channel.consumers.values().map(|consumer| Arc::clone(&consumer.signal));
         Some(Deleted { consumers: consumers.collect() })
     }
@@ -290,6 +302,7 @@ impl<D: Disk> Topic<D> {
     /// Refuses further publishes and subscriptions. The owner then deletes or stores the topic.
     pub fn exit(&mut self) -> Deleted {
         self.is_exiting = true;
+        self.end_parts();
         let consumers = self.channels.values().flat_map(|channel| channel.consumers.values());
         Deleted { consumers: consumers.map(|consumer| Arc::clone(&consumer.signal)).collect() }
     }
@@ -299,15 +312,20 @@ impl<D: Disk> Topic<D> {
         self.is_exiting
     }
 
-    /// Where the log ends.
-    pub fn end(&self) -> Cursor {
-        self.log.end()
+    /// Where a part's log ends.
+    pub fn end_of(&self, part: PartId) -> Cursor {
+        self.parts.get(part).map(|part| part.log.end()).unwrap_or_default()
+    }
+
+    /// Keeps the files of finished messages, whatever the policies say.
+    pub const fn keep_finished(&mut self) {
+        self.keeps_finished = true;
     }
 
     /// Bytes of the topic's message files. No I/O.
     pub fn disk_bytes(&self) -> u64 {
-        let logs = std::iter::once(&self.log).chain(&self.side);
-        logs.flat_map(Log::segments).map(|segment| segment.bytes).sum()
+        let segments = self.parts.iter().flat_map(|(_, part)| part.log.segments());
+        segments.map(|segment| segment.bytes).sum()
     }
 
     /// Writes what is only in memory (`--durability=memory`).
@@ -316,34 +334,29 @@ impl<D: Disk> Topic<D> {
     ///
     /// When the log cannot be written.
     pub fn flush(&mut self) -> std::io::Result<()> {
-        self.log.flush()
+        self.parts.iter_mut().map(|(_, part)| part.log.flush()).fold(Ok(()), Result::and)
     }
 
     /// Whether storing this batch takes disk space.
     pub fn needs_disk(&self, batch: &Batch) -> bool {
-        self.log.needs_disk(batch)
+        let written = self.written.and_then(|id| self.parts.get(id));
+        written.unwrap_or(&self.parts.own).log.needs_disk(batch)
     }
 
     /// Lets the next checkpoint remove the last segments too, if everything in them is finished.
     /// For a quiet topic or a full disk.
     pub fn give_up_last(&mut self) {
-        self.log.give_up_last();
-        if let Some(side) = &mut self.side {
-            side.give_up_last();
-        }
+        self.parts.iter_mut().for_each(|(_, part)| part.log.give_up_last());
     }
 
     /// Releases file handles and buffers.
     pub fn rest(&mut self) {
-        self.log.go_idle();
-        if let Some(side) = &mut self.side {
-            side.go_idle();
-        }
+        self.parts.iter_mut().for_each(|(_, part)| part.log.go_idle());
     }
 
     /// Damage found while reading since the last call.
     pub fn take_damage(&mut self) -> Vec<Damage> {
-        self.log.take_damage()
+        self.parts.iter_mut().flat_map(|(_, part)| part.log.take_damage()).collect()
     }
 
     /// The time of the next [`expire`](Self::expire), or an earlier one.
@@ -368,7 +381,7 @@ impl<D: Disk> Topic<D> {
         let mut consumed =
             self.channels.values().filter(|it| !it.is_paused && !it.consumers.is_empty());
         consumed.any(|it| {
-            it.unfinished(self.released) > it.held.deferred_len() as u64
+            it.unfinished() > it.held.deferred_len() as u64
                 || it.held.next_due().is_some_and(|due| due < end)
         })
     }
@@ -380,9 +393,12 @@ impl<D: Disk> Topic<D> {
 
     /// Pauses or resumes the release of messages to channels.
     pub fn set_paused(&mut self, is_paused: bool, now: Now, wakes: &mut Wakes) {
-        self.is_dirty |= self.is_paused != is_paused;
-        self.is_paused = is_paused;
-        self.release(now, wakes);
+        if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
+            self.is_dirty = true;
+            mutant!(K01, return self.release_all(now, wakes));
+            self.end_parts();
+        }
+        self.release_all(now, wakes);
     }
 
     /// Stops or resumes a channel's deliveries; `false` if there is no such channel.
@@ -395,10 +411,7 @@ impl<D: Disk> Topic<D> {
         let Some(channel) = self.channels.get_mut(channel) else {
             return false;
         };
-        if channel.is_paused != is_paused {
-            channel.is_paused = is_paused;
-            channel.write_whole(); // a file of changes cannot hold pauses
-        }
+        channel.is_dirty |= std::mem::replace(&mut channel.is_paused, is_paused) != is_paused;
         for consumer in channel.consumers.values() {
             // Paused: to flush what is buffered. Resumed: to pull.
             wakes.push(&consumer.signal);
@@ -406,65 +419,35 @@ impl<D: Disk> Topic<D> {
         true
     }
 
-    /// Drops the messages not yet released to channels.
-    pub fn empty(&mut self) {
-        let (from, to) = (self.released, self.log.end());
-        if from == to {
-            return;
-        }
-        for channel in self.channels.values_mut() {
-            channel.skip(from.seq, to);
-            channel.is_dirty = true;
-        }
-        self.deferred_unreleased.clear();
-        self.released = to;
-        self.is_dirty = true;
-    }
-
     /// Drops all unfinished messages of a channel. Returns `false` if there is no such channel.
     pub fn empty_channel(&mut self, channel: &str, wakes: &mut Wakes) -> bool {
-        let released = self.released;
-        let Some(channel) = self.channels.get_mut(channel) else {
+        let Some(found) = self.channels.get_mut(channel) else {
             return false;
         };
-        channel.empty(released, wakes);
+        found.empty(wakes);
+        self.finish_resting(channel);
         true
     }
 }
 
-/// A deferred publish on its way to the channels.
-#[derive(Clone, Debug)]
-pub(crate) struct DeferredPublish {
-    pub(crate) held: Held,
-    pub(crate) due: Due,
-}
-
-/// The deferred publishes from `first` to the end of a log that was just opened.
-pub(crate) fn deferred_between<D: Disk>(
-    log: &mut Log<D>,
-    first: Cursor,
+/// The deferred publishes of a batch that was just appended at `first`.
+fn deferred(
+    batch: &Batch,
+    (part, first): (PartId, Cursor),
+    keeps_bodies: bool,
     now: Now,
-) -> std::io::Result<Vec<DeferredPublish>> {
-    let mut deferred = Vec::new();
-    let until = log.end().seq;
-    log.read(first, until, &mut |record: Record<'_>| {
-        if record.deliver_at != 0 {
-            let held = Held::new(&record);
-            deferred
-                .push(DeferredPublish { held, due: now.due(record.deliver_at, record.timestamp) });
-        }
-        std::ops::ControlFlow::Continue(())
-    })?;
-    Ok(deferred)
-}
-
-/// Drops new messages that an ephemeral channel has no room for. Returns how many it keeps.
-fn keep_what_fits(channel: &mut Channel, from: Cursor, to: Cursor, memory_max: u64) -> u64 {
-    let count = to.seq - from.seq;
-    // With a queue of 0 only waiting consumers get messages (nsqd's unbuffered channel).
-    let room = memory_max.max(channel.waiting_room()).saturating_sub(channel.depth(from));
-    if room < count {
-        channel.skip(from.seq + room, to);
-    }
-    room.min(count)
+) -> impl Iterator<Item = DeferredPublish> {
+    batch.deferred().map(move |message| {
+        let seq = first.seq + message.index as u64;
+        let held = Held {
+            part,
+            cursor: Cursor { seq, offset: first.offset + message.offset as u64 },
+            id: message.id,
+            attempts: 0,
+            timestamp: message.timestamp,
+            is_saved: false,
+            body: keeps_bodies.then(|| bytes::Bytes::copy_from_slice(message.body)),
+        };
+        DeferredPublish { held, due: now.due(message.deliver_at, message.timestamp) }
+    })
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_storage::{ChannelSave, MemoryDisk};
+use grapevine_storage::MemoryDisk;
 
 use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, topic_named};
 use crate::steps::steps_of;
@@ -106,10 +106,8 @@ fn publishing_without_a_queue_does_not_look_at_all_that_wait() {
 fn changed(topic: &mut Topic<MemoryDisk>, now: Now) -> usize {
     let checkpoint = topic.checkpoint(now, false);
     topic.checkpointed(&checkpoint, true);
-    match &checkpoint.channels[..] {
-        [(_, ChannelSave::Changes { changes, .. })] => changes.gone.len() + changes.entries.len(),
-        other => panic!("{} channels written whole", other.len()),
-    }
+    let entry = &checkpoint.frame.expect("it has changes").channels[0].1;
+    entry.left.as_ref().expect("it is not whole").len() + entry.state.held.len()
 }
 
 #[test]
@@ -129,7 +127,7 @@ fn a_checkpoint_names_as_many_messages_as_have_changed() {
         topic.pull("c", by, limits, NOW, &mut Wakes::default(), deliver).expect("reads");
     }
     let first = topic.checkpoint(NOW, false);
-    assert!(matches!(first.channels[..], [(_, ChannelSave::Whole { .. })]));
+    assert_eq!(first.frame.as_ref().expect("it is new").channels[0].1.left, None);
     topic.checkpointed(&first, true);
 
     // Finished and requeued out of order, and some new ones.

@@ -12,12 +12,11 @@ use super::topic::ATTEMPTS_MAX;
 use super::{ImportError, ImportLimits, take_over};
 use crate::node::{Clock, Startup, Wake};
 use grapevine_broker::{
-    ChannelFile, ConsumerId, ConsumerSettings, IdSource, Locality, PullLimits, Settings, Topic,
-    Wakes,
+    ConsumerId, ConsumerSettings, IdSource, Locality, PullLimits, Settings, Topic, Wakes,
 };
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    CacheBudget, ChannelCheckpoint, DataPath, DirDisk, Log, LogOptions, Mode, TopicState,
+    CacheBudget, DataPath, DirDisk, Journal, Log, LogOptions, Mode, SavedTopic,
 };
 
 const LIMITS: ImportLimits = ImportLimits {
@@ -35,7 +34,7 @@ fn ids() -> IdSource {
 }
 
 /// Loads a topic as a node does, with its channels.
-fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, TopicState) {
+fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, SavedTopic) {
     let dir = data_path.topic_dir(name);
     let options = LogOptions {
         mode: Mode::WriteThrough,
@@ -44,12 +43,8 @@ fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, TopicState) {
     };
     let (log, recovery) = Log::open(dir.disk(), options).unwrap();
     assert!(recovery.damaged.is_empty() && recovery.torn_bytes == 0, "{recovery:?}");
-    let state = TopicState::decode(&dir.read_state().unwrap().unwrap()).unwrap();
-    let channels = dir.channels().unwrap().into_iter().map(|name| {
-        let bytes = dir.read_channel(&name).unwrap().unwrap();
-        let checkpoint = Some(ChannelCheckpoint::decode(&bytes).unwrap());
-        ChannelFile { name: ChannelName::new(&name).unwrap(), checkpoint }
-    });
+    let (_, found) = Journal::open(dir.disk()).unwrap();
+    let state = found.topic.unwrap();
     let settings = Settings {
         mem_queue_size: 0,
         msg_timeout_max: Duration::from_secs(900),
@@ -58,9 +53,7 @@ fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, TopicState) {
         clock_steps: Default::default(),
     };
     let (name, now) = (TopicName::new(name).unwrap(), Clock::start().now());
-    let channels = channels.collect();
-    let topic =
-        Topic::recover(name, log, None, Some(state), channels, Arc::new(settings), now).unwrap();
+    let topic = Topic::recover(name, log, None, found, Arc::new(settings), now).unwrap();
     (topic, state)
 }
 
@@ -173,11 +166,11 @@ fn pauses_and_what_is_not_released_stay_as_they_were() {
     let now = Clock::start().now();
     let stats = |topic: &mut Topic<DirDisk>| topic.stats(now, &|_| true);
     let (mut topic, state) = load(&data_path, "p");
-    assert!(state.paused);
+    assert!(state.is_paused);
     let shown = stats(&mut topic);
     assert_eq!((shown.depth, shown.channels[0].depth), (3, 2), "its backlog is kept back");
     let (mut topic, state) = load(&data_path, "alone");
-    assert!(!state.paused);
+    assert!(!state.is_paused);
     assert_eq!(stats(&mut topic).depth, 2);
     let first = ChannelName::new("first").unwrap();
     topic.create_channel(&first, now, &mut Wakes::default());
@@ -324,8 +317,8 @@ fn attempts_beyond_the_limit_start_over_and_no_message_is_lost() {
         .unwrap();
 
     let data_path = DataPath::open(folder.path()).unwrap();
-    let bytes = data_path.topic_dir("t").read_channel("c").unwrap().unwrap();
-    let entries = ChannelCheckpoint::decode(&bytes).unwrap().entries;
+    let (_, mut found) = Journal::open(data_path.topic_dir("t").disk()).unwrap();
+    let entries = found.channels.remove("c").unwrap().state.unwrap().held;
     assert_eq!(entries.len(), ATTEMPTS_MAX);
     assert!(entries.iter().all(|entry| entry.attempts == 2));
     let stats = load(&data_path, "t").0.stats(Clock::start().now(), &|_| true);
@@ -337,7 +330,8 @@ fn a_topic_that_is_here_already_is_never_replaced() {
     let folder = tempfile::tempdir().unwrap();
     write_all_kinds(folder.path());
     let data_path = DataPath::open(folder.path()).unwrap();
-    data_path.topic_dir("t").write_channel("mine", b"", false).unwrap();
+    let mine = grapevine_storage::Frame { created: vec!["mine".to_owned()], ..Default::default() };
+    Journal::new(data_path.topic_dir("t").disk()).rewrite(&mine, false).unwrap();
     let before = files_of(folder.path());
     let error =
         take_over(&data_path, &ids(), &LIMITS, &Startup::default()).unwrap_err().to_string();

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use grapevine_broker::IdSource;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, ChannelCheckpoint, CheckpointEntry, Cursor, DirDisk, Jump, Log, LogOptions,
-    Mode, TopicDir, TopicState,
+    Batch, CacheBudget, Cursor, DirDisk, Journal, Jump, Log, LogOptions, Mode, PartId,
+    SavedChannel, SavedMessage, SavedReading, SavedTopic, TopicDir, format_1,
 };
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -78,15 +78,14 @@ pub(super) fn import_topic(
     let end = writer.end();
     let is_open = !topic.is_paused && !topic.channels.is_empty();
     let released = if is_open { end } else { own };
-    let checkpoints: Vec<(&ChannelName, ChannelCheckpoint)> = channels
+    let checkpoints: Vec<(&ChannelName, SavedChannel)> = channels
         .into_iter()
         .map(|(name, channel)| (name, channel.checkpoint(own, released)))
         .collect();
-    let state = TopicState { paused: topic.is_paused, released };
-    for (channel, checkpoint) in &checkpoints {
-        dir.write_channel(channel, &checkpoint.encode(), false).map_err(at())?;
-    }
-    dir.write_state(&state.encode(), false).map_err(at())?;
+    let state = SavedTopic { is_paused: topic.is_paused, released, ..SavedTopic::default() };
+    // In format 1, which any build can finish after a crash. The start converts it.
+    let channels = checkpoints.iter().map(|(name, state)| (&***name, state));
+    format_1::write(&dir.disk(), (PartId::OWN, &state), channels).map_err(at())?;
     let Writer { log, parts, imported, ids, .. } = writer;
     drop(log);
     if ids.renamed() > 0 {
@@ -101,25 +100,25 @@ pub(super) fn import_topic(
 struct Written {
     is_paused: bool,
     /// Messages that were delivered before.
-    entries: Vec<CheckpointEntry>,
+    entries: Vec<SavedMessage>,
     /// Begin and end of the other messages.
     new: (Cursor, Cursor),
 }
 
 impl Written {
     /// The checkpoint of the channel. `own`: where the topic's own queue begins.
-    fn checkpoint(self, own: Cursor, released: Cursor) -> ChannelCheckpoint {
+    fn checkpoint(self, own: Cursor, released: Cursor) -> SavedChannel {
         let (next, end) = self.new;
         let jump = Jump { at: end.seq, to: own };
-        ChannelCheckpoint {
-            paused: self.is_paused,
+        let reading = SavedReading {
             next,
             deferred_ahead: 0,
             jumps: if end < own { vec![jump] } else { Vec::new() },
-            entries: self.entries,
             // Not the end of the log: messages that are not released yet would count too.
             known_end: released,
-        }
+        };
+        let readings = [(PartId::OWN, reading)].into();
+        SavedChannel { is_paused: self.is_paused, readings, held: self.entries }
     }
 }
 
@@ -169,9 +168,9 @@ impl Writer<'_> {
         self.begin_part();
         let mut entries = Vec::new();
         let unread = self.queue(&planned.queue, Pick::Tried, &mut |record, (cursor, id)| {
-            entries.push(CheckpointEntry {
+            entries.push(SavedMessage {
                 cursor,
-                side: false,
+                part: PartId::OWN,
                 id,
                 attempts: record.attempts,
                 timestamp: record.timestamp,
@@ -313,16 +312,16 @@ fn read_back(
 fn read_back_states(
     name: &TopicName,
     dir: &TopicDir,
-    state: &TopicState,
-    checkpoints: &[(&ChannelName, ChannelCheckpoint)],
+    state: &SavedTopic,
+    checkpoints: &[(&ChannelName, SavedChannel)],
 ) -> Result<(), ImportError> {
     let at = || ImportError::at(dir.path());
-    let read = dir.read_state().map_err(at())?.unwrap_or_default();
-    let mut is_same = TopicState::decode(&read).as_ref() == Ok(state);
-    for (channel, checkpoint) in checkpoints {
-        let read = dir.read_channel(channel).map_err(at())?.unwrap_or_default();
-        is_same &= ChannelCheckpoint::decode(&read).as_ref() == Ok(checkpoint);
-    }
+    let (_, found) = Journal::open(dir.disk()).map_err(at())?;
+    let read = found.topic.map(|topic| (topic.is_paused, topic.released));
+    let is_same = read == Some((state.is_paused, state.released))
+        && checkpoints.iter().all(|(name, state)| {
+            found.channels.get(&***name).is_some_and(|found| found.state.as_ref() == Some(state))
+        });
     let reason = "what is remembered of its channels is not what was written";
     is_same.then_some(()).ok_or(ImportError::ReadBack { topic: name.to_string(), reason })
 }

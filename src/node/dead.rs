@@ -10,7 +10,7 @@ use grapevine_net::task;
 use grapevine_protocol::documents::LetterView;
 use grapevine_protocol::{ChannelName, MessageId};
 use grapevine_storage::Batch;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::registry::Registry;
 use super::topic::{StoreError, Topic};
@@ -96,35 +96,28 @@ async fn move_letters_of(
 /// Stores letters in their topic. Then the channel forgets them.
 async fn store(
     registry: &Registry,
-    topic: &Topic,
+    topic: &Arc<Topic>,
     dead: &Arc<Topic>,
     letters: &[&DeadLetter],
 ) -> Result<(), StoreError> {
     let now = registry.now().wall;
     let first = registry.ids.reserve(letters.len() as u64, now);
-    let (mut batch, mut notes) = (Batch::new(), Vec::new());
+    let mut batch = Batch::new();
     for (letter, place) in letters.iter().zip(0..) {
         let id = first + place * grapevine_broker::IdSource::STEP;
-        batch.push_stored(&letter.body, id, letter.timestamp, 0);
-        notes.push(LetterView {
-            id: MessageId::from_u64(id).to_string(),
+        let origin = LetterView {
             was: MessageId::from_u64(letter.id).to_string(),
             reason: "max_attempts".to_owned(),
             attempts: letter.attempts,
             topic: topic.name().to_string(),
             channel: letter.channel.to_string(),
-            timestamp: letter.timestamp,
             died: now,
-            bytes: letter.body.len() as u64,
             ..LetterView::default()
-        });
+        };
+        let origin = serde_json::to_vec(&origin).unwrap_or_default();
+        batch.push_letter(&letter.body, id, letter.timestamp, &origin);
     }
     dead.keep_letters(&mut batch).await?;
     topic.bury(letters);
-    let noting = Arc::clone(dead);
-    let noted = task::blocking(move || noting.note_letters(&notes)).await;
-    if let Err(error) = noted.map_err(io::Error::other).flatten() {
-        warn!(topic = %dead.name(), %error, "cannot note where dead letters come from");
-    }
     Ok(())
 }

@@ -28,6 +28,7 @@ mod replication;
 mod room;
 mod saving;
 mod session;
+mod settings;
 mod side_by_side;
 pub(crate) mod stalls;
 mod start;

@@ -10,11 +10,11 @@ use grapevine_broker::{ConsumerId, FileOptions, IdSource, PublishError, Settings
 use grapevine_net::task;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    CacheBudget, DataPath, DirDisk, Lock, LogOptions, Mode, OlderBuilds, Reserve, TopicFiles, Wait,
+    CacheBudget, DataPath, DirDisk, Lock, LogOptions, Mode, Reserve, TopicFiles, Wait,
 };
 use parking_lot::MutexGuard;
 use tokio::sync::{Notify, Semaphore};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 mod load;
 
@@ -61,7 +61,8 @@ pub struct Registry {
     numbers: AtomicU64,
     is_exiting: AtomicBool,
     data_path: DataPath,
-    pub(crate) older_builds: OlderBuilds,
+    /// Whether the data path says that it has this build's format.
+    is_marked: Lock<bool>,
     options: RegistryOptions,
     settings: Arc<Settings>,
     cache: Arc<CacheBudget>,
@@ -101,7 +102,7 @@ impl Registry {
             syncs: Semaphore::new((super::process_limit() / 16).clamp(8, 512)),
             numbers: AtomicU64::new(1),
             is_exiting: AtomicBool::new(false),
-            older_builds: OlderBuilds::of(&data_path),
+            is_marked: Lock::new(false),
             reserve: Reserve::open(data_path.dir()),
             startup: Arc::default(),
             handles: Handles::of_process(Arc::clone(data_path.open_files())),
@@ -152,11 +153,6 @@ impl Registry {
     /// Settings of every topic.
     pub(crate) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.settings)
-    }
-
-    /// `--max-bytes-per-file`.
-    pub(crate) const fn segment_bytes_max(&self) -> u64 {
-        self.options.segment_bytes_max
     }
 
     /// `--init-grace`.
@@ -230,11 +226,18 @@ impl Registry {
         self.startup.advance(1);
     }
 
-    /// Lets older builds open the data path if it holds nothing that they do not know.
-    pub(crate) fn admit_older_builds(&self) {
-        if let Err(error) = self.older_builds.admit() {
-            error!(%error, "cannot let older builds open the data path");
+    /// Keeps out older builds, which cannot read this build's files.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error. No such file must be written then.
+    pub(crate) fn mark_format(&self) -> std::io::Result<()> {
+        let mut is_marked = self.is_marked.lock();
+        if !*is_marked {
+            self.data_path.mark_format()?;
+            *is_marked = true;
         }
+        Ok(())
     }
 
     /// The topic, created if it does not exist.
@@ -254,11 +257,11 @@ impl Registry {
         self.cluster.first_sync(self.options.init_grace).await;
         let channels = self.cluster.channels_at_lookupds(name).await;
         super::pacemaker::before_waiting().await;
-        let created = Wait::Likely.run(|| self.create_topic(name, channels));
+        let created = Wait::Likely.run(|| self.create_topic(name, channels, |_| ()));
         match &created {
             Ok(_) => self.health.succeeded(Task::Create, Some(name)),
             Err(PublishError::Disk(error)) => self.health.failed(Task::Create, Some(name), error),
-            Err(PublishError::Exiting | PublishError::Full(_)) => {}
+            Err(PublishError::Exiting | PublishError::Full(_) | PublishError::TooFew) => {}
         }
         created
     }
@@ -272,12 +275,11 @@ impl Registry {
     pub(crate) fn topic_of_copies(
         self: &Arc<Self>,
         name: &TopicName,
-        channels: BTreeSet<ChannelName>,
     ) -> Result<Arc<Topic>, PublishError> {
         if let Some(topic) = self.existing_topic(name) {
             return Ok(topic);
         }
-        let topic = self.create_topic(name, channels)?;
+        let topic = self.create_topic(name, BTreeSet::new(), Topic::follow_orders)?;
         let (registry, created) = (Arc::clone(self), Arc::clone(&topic));
         task::spawn(async move {
             for channel in registry.cluster.channels_at_lookupds(created.name()).await {
@@ -287,10 +289,12 @@ impl Registry {
         Ok(topic)
     }
 
+    /// `prepare` gets a new topic before any client does.
     fn create_topic(
         self: &Arc<Self>,
         name: &TopicName,
         mut channels: BTreeSet<ChannelName>,
+        prepare: impl FnOnce(&Arc<Topic>),
     ) -> Result<Arc<Topic>, PublishError> {
         let creation = self.creating_one(name);
         if let Some(topic) = self.existing_topic(name) {
@@ -310,7 +314,7 @@ impl Registry {
         let no_disk = || DirDisk::new("");
         let files = match &dir {
             Some(dir) => dir.files(),
-            None => TopicFiles { log: no_disk(), side: no_disk(), checkpoints: no_disk() },
+            None => TopicFiles { log: no_disk(), side: no_disk(), journal: no_disk() },
         };
         let (options, settings) = (self.file_options(name), Arc::clone(&self.settings));
         let core = StoredTopic::create(name.clone(), files, options, settings)?;
@@ -323,6 +327,7 @@ impl Registry {
         for channel in &channels {
             topic.create_channel(channel);
         }
+        prepare(&topic);
         self.topics.insert(name.clone(), Arc::clone(&topic));
         drop(creation);
         Ok(topic)

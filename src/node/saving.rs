@@ -28,7 +28,6 @@ impl Registry {
         self.follow_clock();
         let mut topics = self.all_topics();
         for_each(&topics, |topic| topic.save_last());
-        self.admit_older_builds();
         if let Err(error) = self.save_ids() {
             error!(%error, "cannot store the message id mark");
         }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{IdSource, Settings};
+use grapevine_broker::IdSource;
 use grapevine_gossip::{Handle, Producer};
 use grapevine_net::task::{self, Tasks};
-use grapevine_protocol::{Limits, ServerSettings, VERSION};
+use grapevine_protocol::VERSION;
 use grapevine_storage::DataPath;
 use rustls::ServerConfig;
 use tokio::sync::watch;
@@ -23,21 +23,18 @@ use super::listeners::Listeners;
 use super::lookup::LookupServer;
 use super::lookupd::Lookupds;
 use super::policies::{self, PolicyFile};
-use super::registry::{IDS_FILE, Registry, RegistryOptions};
-use super::replication::{self, ReplicationOptions};
-use super::session::SessionOptions;
+use super::registry::{IDS_FILE, Registry};
+use super::replication;
+use super::settings::{import_limits, registry_options, session_options};
 use super::upgrade::Tls;
 use super::{dead, drain, http, lookup_tcp, statsd, storekeeper};
-use crate::config::{Options, TlsRequired};
+use crate::config::Options;
 use crate::http_auth::HttpAuth;
 use crate::import::{self, ImportError, ImportLimits};
 use crate::tools::nsqadmin;
 
 /// Maximum time for clients' tasks to return their messages when the node stops.
 pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// The name of the experiment in `--enable-experiment`.
-const TOPOLOGY_AWARE: &str = "topology-aware-consumption";
 
 /// Why a node cannot start; `Display` is one line for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -229,8 +226,12 @@ async fn load(
 ) -> Result<bool, StartError> {
     let loading = Arc::clone(registry);
     let loaded = task::blocking(move || {
+        loading.data_path().check_format().map_err(StartError::Load)?;
         import::take_over(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
+        // On a full disk the node starts all the same. The first journal tries again.
+        drop(loading.mark_format());
         loading.load_wishes().map_err(StartError::Load)?;
+        loading.load_orders().map_err(StartError::Load)?;
         let highest_id = loading.load().map_err(StartError::Load)?;
         loading.load_chapters().map_err(StartError::Load)?;
         Ok(highest_id)
@@ -424,77 +425,4 @@ fn producer(options: &Options, listeners: &Listeners, hostname: &str) -> Produce
         topology_zone: options.topology_zone.clone(),
         topology_region: options.topology_region.clone(),
     }
-}
-
-fn registry_options(options: &Options) -> RegistryOptions {
-    let has_percentiles = !options.e2e_processing_latency_percentiles.is_empty();
-    RegistryOptions {
-        settings: Settings {
-            mem_queue_size: options.mem_queue_size,
-            msg_timeout_max: options.max_msg_timeout,
-            channel_consumers_max: usize::try_from(options.max_channel_consumers)
-                .unwrap_or(usize::MAX),
-            latency_window: has_percentiles.then_some(options.e2e_processing_latency_window_time),
-            clock_steps: Default::default(),
-        },
-        durability: options.durability,
-        segment_bytes_max: options.max_bytes_per_file,
-        sync_every: options.sync_every,
-        init_grace: options.init_grace,
-        replication: ReplicationOptions {
-            replicas: options.replicas.clone(),
-            min_replicas: u8::try_from(options.min_replicas).unwrap_or(u8::MAX),
-            timeout: options.replication_timeout,
-            takeover_after: options.takeover_after,
-            repair_after: options.repair_after,
-            repair_rate: options.repair_rate,
-            forget_after: options.forget_after,
-            message_bytes_max: usize::try_from(options.max_msg_size).unwrap_or(usize::MAX),
-        },
-    }
-}
-
-fn import_limits(options: &Options) -> ImportLimits {
-    ImportLimits {
-        message_bytes_max: options.max_msg_size,
-        segment_bytes_max: options.max_bytes_per_file,
-        wall_ns: super::clock::wall_ns(),
-    }
-}
-
-fn session_options(
-    options: &Options,
-    tls: Option<Arc<ServerConfig>>,
-    auth: Option<Arc<Authenticator>>,
-) -> Arc<SessionOptions> {
-    let is_topology_aware = options.enable_experiment.iter().any(|name| name == TOPOLOGY_AWARE);
-    let place = (options.topology_zone.clone(), options.topology_region.clone());
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let limits = Limits {
-        msg_bytes_max: u32::try_from(options.max_msg_size).unwrap_or(u32::MAX),
-        body_bytes_max: u32::try_from(options.max_body_size).unwrap_or(u32::MAX),
-        rdy_max: options.max_rdy_count,
-        req_timeout_ms_max: millis(options.max_req_timeout),
-        defer_ms_max: millis(options.max_defer_timeout),
-    };
-    let server = ServerSettings {
-        max_rdy_count: options.max_rdy_count,
-        msg_timeout: options.msg_timeout,
-        max_msg_timeout: options.max_msg_timeout,
-        max_heartbeat_interval: options.max_heartbeat_interval,
-        max_output_buffer_size: options.max_output_buffer_size,
-        output_buffer_timeout: options.output_buffer_timeout,
-        min_output_buffer_timeout: options.min_output_buffer_timeout,
-        max_output_buffer_timeout: options.max_output_buffer_timeout,
-        max_deflate_level: options.max_deflate_level,
-        tls_v1: tls.is_some(),
-        deflate: options.deflate,
-        snappy: options.snappy,
-        auth_required: auth.is_some(),
-        topology_region: options.topology_region.clone(),
-        topology_zone: options.topology_zone.clone(),
-    };
-    let place = is_topology_aware.then_some(place);
-    let is_tls_required = options.tls_required != TlsRequired::No;
-    Arc::new(SessionOptions { limits, server, place, tls, is_tls_required, auth })
 }

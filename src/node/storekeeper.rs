@@ -38,7 +38,6 @@ pub(crate) async fn run(registry: Arc<Registry>) {
                 registry.all_topics().into_iter().partition(|topic| topic.is_touched());
             quiet.iter().for_each(|topic| topic.round(lacks_room));
             for_each(&busy, |topic| topic.round(lacks_room));
-            registry.admit_older_builds();
             see_what_is_over(&registry);
             saved_ids
         });

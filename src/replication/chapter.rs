@@ -5,7 +5,7 @@ use std::fmt;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::Ranges;
+use grapevine_storage::{PartName, Ranges};
 
 /// A part of a topic, with a log of its own. Only one process of one node ever adds messages to it.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -30,9 +30,19 @@ impl Chapter {
         (chapter.folder() == name).then_some(chapter)
     }
 
+    /// The chapter that is this part of `topic`.
+    pub fn of(topic: &TopicName, PartName { epoch, writer, number }: PartName) -> Self {
+        Self { topic: topic.clone(), writer: NodeId(writer), epoch, number }
+    }
+
+    /// Its name within the topic.
+    pub const fn name(&self) -> PartName {
+        PartName { epoch: self.epoch, writer: self.writer.0, number: self.number }
+    }
+
     /// Name of the chapter's folder, within the topic's: `<writer>-<epoch>-<number>`.
     pub fn folder(&self) -> String {
-        format!("{}-{}-{}", self.writer, self.epoch, self.number)
+        self.name().to_string()
     }
 }
 
@@ -60,10 +70,10 @@ pub struct Claim {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct State {
     /// The channels that get the chapter, each with its finished records. Empty until the topic has
-    /// a channel.
+    /// a channel. [`BACKLOG`](grapevine_storage::BACKLOG) may be among them.
     pub channels: BTreeMap<ChannelName, Ranges>,
-    /// Whether the topic had no channel at first. Finished records then stay until the chapter is
-    /// forgotten: the sides of a partition may create different first channels.
+    /// Whether the topic was paused or had no channel at first. Finished records then stay until
+    /// the chapter is forgotten: the sides of a partition may release them to different channels.
     pub is_early: bool,
     /// Nodes that may have a copy.
     pub holders: BTreeSet<NodeId>,
@@ -91,7 +101,7 @@ impl State {
         self.is_deleted |= other.is_deleted;
     }
 
-    /// Adds what the checkpoints of this node say, by the names of channels.
+    /// Adds what files of format 1 say, by the names of channels.
     pub fn join_finished(&mut self, finished: impl IntoIterator<Item = (String, Ranges)>) {
         let named = finished.into_iter();
         let named = named.filter_map(|(name, done)| Some((ChannelName::new(name).ok()?, done)));

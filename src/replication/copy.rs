@@ -33,6 +33,8 @@ pub(crate) struct Copy {
     recent_from: u64,
     /// The version in the state's file, or on its way there. 0: the disk has refused it.
     pub(crate) saved: u64,
+    /// The first record that a copy must have, as that version says.
+    pub(crate) saved_kept: u64,
     /// Whether the state has a file. Without one, the next start removes the copy.
     pub(crate) is_on_disk: bool,
     /// The version and the end for which a durable save was asked, with all records finished.
@@ -116,6 +118,7 @@ impl Copy {
             recent: BTreeMap::new(),
             recent_from: 1,
             saved: 0,
+            saved_kept: 0,
             is_on_disk: false,
             clearing: None,
             cleared: 0,

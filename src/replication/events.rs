@@ -1,6 +1,6 @@
 //! Inputs, outputs and settings of a [`Replicator`](crate::Replicator).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -8,6 +8,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Cursor, Ranges, Span, Tries};
 
 use crate::chapter::{Chapter, State};
+use crate::order::{Order, Subject};
 use crate::wish::Wish;
 
 /// Periods and limits.
@@ -60,6 +61,15 @@ pub struct Member {
     pub is_suspect: bool,
     /// Whether the node is in this node's zone.
     pub is_near: bool,
+    /// The newest version of gossip that it speaks; 0: not known yet.
+    pub wire: u8,
+}
+
+impl Member {
+    /// Whether the node knows orders, the origins of dead letters, and the backlog of a part.
+    pub const fn knows_parts(&self) -> bool {
+        self.wire >= 3
+    }
 }
 
 /// Whether a node hands its chapters over to other nodes.
@@ -106,13 +116,6 @@ pub enum Input<'a> {
         /// Whether this node was away for longer than `-forget-after`. Then it serves the copy only
         /// if another node knows the chapter, or if an operator asks for it.
         is_old: bool,
-    },
-    /// The channels of a topic at this node, without ephemeral ones.
-    Channels {
-        /// The topic.
-        topic: TopicName,
-        /// Its channels.
-        channels: BTreeSet<ChannelName>,
     },
     /// This node has appended records to a chapter that it writes.
     Appended {
@@ -162,7 +165,10 @@ pub enum Input<'a> {
     /// A chapter could not be given to consumers, for example because its files cannot be read or
     /// the disk is full. [`Output::Serve`] comes again after a while.
     NotServed(&'a Chapter),
-    /// What a channel has finished of a chapter that this node serves, or has served.
+    /// Such a chapter can be given to consumers at once.
+    ServeAgain(&'a Chapter),
+    /// What a channel has finished of a chapter that this node serves, or has served. A channel
+    /// that is new gets the chapter from here on.
     Finished {
         /// The chapter.
         chapter: &'a Chapter,
@@ -171,8 +177,7 @@ pub enum Input<'a> {
         /// The finished records. Those of earlier inputs may be left out.
         done: &'a Ranges,
     },
-    /// Earlier deliveries in a chapter that this node serves: all unfinished messages of one
-    /// channel.
+    /// Earlier deliveries in a chapter that this node serves. They add to those of earlier inputs.
     Tried {
         /// The chapter.
         chapter: &'a Chapter,
@@ -183,8 +188,10 @@ pub enum Input<'a> {
     },
     /// A topic was deleted here, with the chapters of it that this node serves.
     Deleted(&'a TopicName),
-    /// No channel needs a chapter that this node serves.
-    Unneeded(&'a Chapter),
+    /// The state of a chapter has something that nothing else here remembers. It is saved at once.
+    Keep(&'a Chapter),
+    /// An operator has paused, resumed or deleted something here, perhaps before this start.
+    Order(&'a Subject, Order),
     /// An operator has set the number of copies of a topic, perhaps before this start.
     Wish {
         /// The topic.
@@ -258,8 +265,8 @@ pub enum Output {
         /// Their bytes.
         bytes: Vec<u8>,
     },
-    /// Remove files that have only finished records of a copy. First sync the last saved state,
-    /// which shows these records as finished.
+    /// Files that have only finished records may go. First sync the last saved state, which shows
+    /// these records as finished.
     Free {
         /// The chapter.
         chapter: Chapter,
@@ -268,14 +275,16 @@ pub enum Output {
     },
     /// Remove a copy with all its files.
     Remove(Chapter),
+    /// All nodes forget a finished chapter that this node has served. Remove its state. The log may
+    /// stay, for this node alone.
+    Forget(Chapter),
     /// Start delivering a chapter to consumers.
     Serve {
         /// The chapter.
         chapter: Chapter,
         /// Its channels, each with its finished records.
         channels: BTreeMap<ChannelName, Ranges>,
-        /// Whether finished records must stay: the chapter began without a channel, and another
-        /// first channel may have been made in a partition.
+        /// See [`State::is_early`].
         is_early: bool,
         /// Earlier deliveries of unfinished messages.
         tries: BTreeMap<ChannelName, Tries>,
@@ -299,6 +308,8 @@ pub enum Output {
         /// Number of nodes that should have each message; 0: as the flags say.
         replicas: u8,
     },
+    /// There is a new order. Store all [orders](crate::Replicator::orders) for the next start.
+    Ordered,
     /// Answer the publishers of records below `through`.
     Settled {
         /// The chapter.

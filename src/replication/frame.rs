@@ -60,6 +60,8 @@ pub(crate) enum Word<'a> {
     Wish { at: u64, node: NodeId, replicas: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
     Tried { channel: &'a str, tries: Vec<SentTry> },
+    /// An [`Order`](crate::Order) about the topic. Only for members that speak version 3.
+    Order { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
 }
 
 /// The purpose of a note.

@@ -2,12 +2,13 @@
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Ranges, Span};
+use grapevine_storage::{Cursor, ORIGIN_BYTES_MAX, Span};
 
 use crate::chapter::{Chapter, State};
 use crate::copy::{Copy, Role};
 use crate::events::Output;
 use crate::frame::{Frame, FrameError, Kind, News, Place, Word, cursor, place};
+use crate::order::{Order, Subject};
 use crate::replicator::Replicator;
 use crate::ship::SPAN_BYTES_MAX;
 use crate::stream::Run;
@@ -15,6 +16,9 @@ use crate::wish::{REPLICAS_MAX, Wish};
 
 /// Bytes of a record besides its body.
 const RECORD_HEAD_BYTES: u64 = 40;
+
+/// Most bytes that a record has beside its head and its body: an origin, a key and an id.
+const BESIDE_BYTES_MAX: usize = ORIGIN_BYTES_MAX + 22;
 
 /// The sender of a frame, and how far the sender has read.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +81,10 @@ impl Replicator {
                 self.has_stored(now, heard, &chapter, end);
             }
             Word::Tried { channel, tries } => self.hear_tries(&chapter, channel, tries)?,
+            Word::Order { at, node, subject, is_paused } => {
+                let subject = Subject::of(chapter.topic, subject).ok_or(FrameError::Name)?;
+                self.take_order(&subject, Order { at, node, is_paused }, Some(from));
+            }
             Word::Wish { replicas, .. } if replicas > REPLICAS_MAX => {
                 return Err(FrameError::TooLong);
             }
@@ -94,7 +102,7 @@ impl Replicator {
         let count = end.seq.checked_sub(first.seq).filter(|&count| count > 0);
         let bytes = end.offset.checked_sub(first.offset);
         let (Some(count), Some(bytes)) = (count, bytes) else { return Err(FrameError::Turn) };
-        let longest = RECORD_HEAD_BYTES + self.config.record_bytes_max as u64;
+        let longest = RECORD_HEAD_BYTES + (self.config.record_bytes_max + BESIDE_BYTES_MAX) as u64;
         if bytes > longest.max(SPAN_BYTES_MAX as u64) || bytes / RECORD_HEAD_BYTES < count {
             return Err(FrameError::TooLong);
         }
@@ -132,7 +140,7 @@ impl Replicator {
                 return self.send(heard.from, &chapter, Word::Nothing);
             };
             state.holders.extend([heard.from, self.me]);
-            mutant!(C19, state.channels = self.own_channels(&chapter));
+            mutant!(C19, state.channels.pop_first());
             self.copies.insert(chapter.clone(), Copy::new(state, Cursor::default(), now));
             // Saved before the records: after lost power, a start removes records without a state.
             self.save(&chapter, true);
@@ -238,10 +246,7 @@ impl Replicator {
         if let Some(copy) = self.copies.get_mut(chapter) {
             copy.is_old = false; // another node knows the chapter
         }
-        mutant!(
-            C19,
-            news.channels.retain(|channel, _| self.own_channels(chapter).contains_key(channel))
-        );
+        mutant!(C19, news.channels.pop_first());
         self.learn(now, chapter, &news, Some(from));
         let Some(copy) = self.copies.get(chapter) else { return };
         let claim = copy.state.claim;
@@ -290,14 +295,5 @@ impl Replicator {
         self.settle(now, chapter);
         self.ship(now, chapter, heard.from);
         self.decide(now, chapter);
-    }
-
-    /// For the planted bug C19: the topic's channels at this node.
-    fn own_channels(
-        &self,
-        chapter: &Chapter,
-    ) -> std::collections::BTreeMap<grapevine_protocol::ChannelName, Ranges> {
-        let channels = self.channels.get(&chapter.topic);
-        channels.into_iter().flatten().map(|name| (name.clone(), Ranges::new())).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Copies of messages on other nodes, without a quorum.
 //!
 //! A [`Chapter`] is a part of a topic that one node writes between two starts. It has its own log
-//! and a fixed list of channels. Some nodes hold copies of it, byte for byte. All else about a
+//! and a list of channels. Some nodes hold copies of it, byte for byte. All else about a
 //! chapter is its [`State`], which only grows. Nodes join the states that they receive. So a late
 //! or lost one does no harm, and there is no vote.
 //!
@@ -28,6 +28,7 @@
 //! | `ship` | sending records to other nodes |
 //! | `tend` | which node serves a chapter |
 //! | `serve` | which nodes have copies of it, and when it is forgotten |
+//! | `wish`, `order` | numbers of copies, pauses and deletions, which all nodes know |
 //! | `report` | figures for operators |
 
 #[cfg(test)]
@@ -39,6 +40,7 @@ mod frame;
 mod hear;
 #[cfg(test)]
 mod model_tests;
+mod order;
 mod publish;
 mod replicator;
 mod report;
@@ -55,6 +57,7 @@ pub use chapter::{Chapter, Claim, State};
 pub use copy::Role;
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use frame::{FrameError, HOLDERS_MAX, PIECE_BYTES_MAX, RANGES_MAX, answered_chapter};
+pub use order::{ORDERS_MAX, Order, Orders, Subject};
 pub use publish::{TooFew, Wanted};
 pub use replicator::Replicator;
 pub use report::{Figures, Holding, Report, Summary};

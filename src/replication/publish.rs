@@ -36,7 +36,7 @@ const LATE_TIMEOUTS_MAX: u32 = 5;
 
 impl Replicator {
     /// Begins a chapter of `topic`, to which this node writes from now on. `channels` get it,
-    /// without ephemeral ones. If there are none, the topic's first channel gets it.
+    /// without ephemeral ones. `is_early`: see [`State::is_early`].
     ///
     /// # Errors
     ///
@@ -45,7 +45,7 @@ impl Replicator {
         &mut self,
         now: Moment,
         topic: &TopicName,
-        channels: &BTreeSet<ChannelName>,
+        (channels, is_early): (&BTreeSet<ChannelName>, bool),
         wanted: Wanted,
     ) -> Result<Chapter, TooFew> {
         let others = usize::from(wanted.replicas.saturating_sub(1));
@@ -62,7 +62,7 @@ impl Replicator {
         let chapter = Chapter { topic: topic.clone(), writer, epoch, number };
         let state = State {
             channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
-            is_early: channels.is_empty(),
+            is_early,
             holders: keepers.iter().copied().chain([self.me]).collect(),
             claim: Claim { term: 0, node: self.me, epoch },
             replicas: wanted.replicas,
@@ -76,14 +76,19 @@ impl Replicator {
         }
         copy.keepers = keepers;
         self.copies.insert(chapter.clone(), copy);
-        self.open.insert(topic.clone(), chapter.clone());
+        self.open.insert(chapter.clone());
         self.save(&chapter, true);
         Ok(chapter)
     }
 
-    /// The chapter of `topic` to which this node writes.
-    pub fn written_chapter(&self, topic: &str) -> Option<&Chapter> {
-        self.open.get(topic)
+    /// The chapters to which this node writes.
+    pub fn written_chapters(&self) -> impl Iterator<Item = &Chapter> {
+        self.open.iter()
+    }
+
+    /// Whether all members [know parts](crate::Member::knows_parts).
+    pub fn all_know_parts(&self) -> bool {
+        self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::knows_parts))
     }
 
     /// Nodes that can take copies now.
@@ -118,8 +123,7 @@ impl Replicator {
             copy.is_written = false;
             copy.hurry(now);
         }
-        if self.open.get(&chapter.topic) == Some(chapter) {
-            self.open.remove(&chapter.topic);
+        if self.open.remove(chapter) {
             self.unsettled.insert(chapter.clone());
         }
         self.clear_if_over(chapter);
@@ -131,7 +135,7 @@ impl Replicator {
         let copies = &self.copies;
         self.unsettled
             .retain(|chapter| copies.get(chapter).is_some_and(|copy| copy.settled < copy.end.seq));
-        let chapters = Vec::from_iter(self.open.values().chain(&self.unsettled).cloned());
+        let chapters = Vec::from_iter(self.open.iter().chain(&self.unsettled).cloned());
         let peers =
             chapters.iter().filter_map(|chapter| copies.get(chapter)).flat_map(|it| &it.peers);
         for (node, peer) in peers {

@@ -6,7 +6,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::Ranges;
 
-use crate::chapter::{Chapter, Claim};
+use crate::chapter::{Chapter, Claim, State};
 use crate::copy::{Copy, Role};
 use crate::replicator::Replicator;
 
@@ -130,6 +130,16 @@ impl Replicator {
         let copy = self.copies.get(chapter)?;
         let others = copy.peers.values().filter_map(|peer| peer.has);
         Some(usize::from(copy.is_on_disk) + others.filter(|has| has.seq >= end).count())
+    }
+
+    /// The state of a chapter, and what this node does with it; `None` without a copy.
+    pub fn state(&self, chapter: &Chapter) -> Option<(&State, Role)> {
+        self.copies.get(chapter).map(|copy| (&copy.state, copy.role))
+    }
+
+    /// Whether no channel needs a record of this node's copy.
+    pub fn is_over(&self, chapter: &Chapter) -> bool {
+        self.copies.get(chapter).is_some_and(Copy::is_over)
     }
 
     /// The known finished records of a chapter, by channel; `None` without a copy.

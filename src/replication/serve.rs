@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::Ranges;
 
 use crate::chapter::{Chapter, Claim, State};
 use crate::copy::{Copy, Role};
@@ -26,9 +25,11 @@ impl Copy {
 impl Replicator {
     /// Does the regular work for a chapter that this node serves.
     pub(crate) fn serve(&mut self, now: Moment, chapter: &Chapter) {
-        self.release(now, chapter);
         if self.forget_if_clear(now, chapter) {
             return;
+        }
+        if self.copies.get(chapter).is_some_and(|copy| copy.saved != copy.version) {
+            self.save(chapter, false); // files of finished records go only after this
         }
         self.give(now, chapter); // records may have come from another copy
         let keepers = self.choose_keepers(now, chapter);
@@ -47,26 +48,6 @@ impl Replicator {
         self.tell_tries(chapter);
         self.hand_over(now, chapter);
         self.drop_others(now, chapter);
-    }
-
-    /// Gives a chapter without channels to the topic's channels, once there are any.
-    pub(crate) fn release(&mut self, now: Moment, chapter: &Chapter) {
-        let copy = self.copies.get_mut(chapter);
-        let Some(copy) = copy.filter(|copy| copy.state.channels.is_empty()) else { return };
-        let names = self.channels.get(&chapter.topic).into_iter().flatten();
-        let channels: std::collections::BTreeMap<_, _> =
-            names.map(|name| (name.clone(), Ranges::new())).collect();
-        if channels.is_empty() || copy.role != Role::Serving {
-            return;
-        }
-        // Later messages may be for other channels.
-        if copy.is_written && !std::mem::replace(&mut copy.is_ending, true) {
-            self.outputs.push_back(Output::End(chapter.clone()));
-        }
-        let news = State { channels: channels.clone(), ..State::default() };
-        self.learn(now, chapter, &news, None);
-        self.save(chapter, true);
-        self.outputs.push_back(Output::Learned { chapter: chapter.clone(), channels });
     }
 
     /// Forgets a finished chapter once no node can return with an older copy. Returns whether the
@@ -122,11 +103,10 @@ impl Replicator {
             let (through, copies) = (copy.end.seq, usize::from(copy.state.replicas));
             self.outputs.push_back(Output::Settled { chapter: chapter.clone(), through, copies });
         }
-        if copy.role == Role::Serving {
-            self.outputs.push_back(Output::Cease(chapter.clone()));
-        }
         self.untold.remove(chapter);
-        self.outputs.push_back(Output::Remove(chapter.clone()));
+        let is_history = copy.role == Role::Serving && !copy.state.is_deleted;
+        let output = if is_history { Output::Forget } else { Output::Remove };
+        self.outputs.push_back(output(chapter.clone()));
     }
 
     /// Chooses the other nodes that should have a copy. Nodes that have most of it come first.

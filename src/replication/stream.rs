@@ -17,7 +17,8 @@ pub(crate) struct Stream {
     pub(crate) heard_at: Moment,
     /// Whether the node was late with records, and has said nothing since. No topic waits for it.
     pub(crate) is_silent: bool,
-
+    /// Whether the node was sent all orders.
+    pub(crate) knows_orders: bool,
     /// The other node's epoch.
     pub(crate) epoch: u64,
     /// Number of frames sent, and of frames read.
@@ -83,6 +84,7 @@ impl Stream {
             full_at: None,
             heard_at: Moment::default(),
             is_silent: false,
+            knows_orders: false,
             heard: 0,
             news: None,
             run: None,

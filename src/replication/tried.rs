@@ -1,13 +1,13 @@
 //! Earlier deliveries of unfinished messages. The next server continues their attempts and delays.
 //!
-//! Nodes keep them only in memory, and only for the first messages of a channel. Without them, a
+//! Nodes keep them only in memory, and only for so many messages of a channel. Without them, a
 //! message has too few attempts or comes before its time.
 
 use std::collections::BTreeMap;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{TRIES_MAX, Tries, Try};
+use grapevine_storage::{Ranges, TRIES_MAX, Tries, Try};
 
 use crate::chapter::Chapter;
 use crate::copy::{Copy, Peer, Role};
@@ -17,29 +17,33 @@ use crate::replicator::Replicator;
 /// A [`Try`] as it is sent: number of the record, attempts, due time.
 pub(crate) type SentTry = (u64, u16, i64);
 
+/// Most tries in one frame. Older builds refuse more.
+const FRAME_TRIES_MAX: usize = 1_000;
+
 impl Copy {
-    /// Replaces the tries of a channel by those of this node's consumers. Returns the new ones.
-    fn replace_tries(&mut self, channel: &ChannelName, tries: Tries) -> Tries {
+    /// Adds tries of unfinished messages. Returns the new ones.
+    fn join_tries(&mut self, channel: &ChannelName, mut tries: Tries) -> Tries {
+        let Some(done) = self.state.channels.get(channel) else { return Tries::new() };
         let known = self.tries.entry(channel.clone()).or_default();
-        let news = tries.iter().filter(|(seq, tried)| tried.is_after(known.get(*seq)));
-        let news = news.map(|(&seq, &tried)| (seq, tried)).collect();
-        *known = tries;
-        news
+        tries.retain(|&seq, tried| {
+            let before = known.get(&seq);
+            let has_room = before.is_some() || known.len() < TRIES_MAX;
+            let is_new = has_room && !done.contains(seq) && tried.is_after(before);
+            if is_new {
+                known.insert(seq, *tried);
+            }
+            is_new
+        });
+        tries
     }
 
-    /// Adds tries that the server of the chapter has sent.
-    fn join_tries(&mut self, channel: &ChannelName, tries: Vec<SentTry>) {
-        let Some(done) = self.state.channels.get(channel) else { return };
-        let known = self.tries.entry(channel.clone()).or_default();
-        for (seq, attempts, due) in tries {
-            let tried = Try { attempts, due };
-            if tried.is_after(known.get(&seq)) {
-                known.insert(seq, tried);
+    /// Forgets the tries of messages that are finished.
+    pub(crate) fn forget_tries(&mut self, finished: &BTreeMap<ChannelName, Ranges>) {
+        for (channel, done) in finished {
+            let Some(known) = self.tries.get_mut(channel) else { continue };
+            for (from, until) in done.iter() {
+                known.extract_if(from..until, |_, _| true).for_each(drop);
             }
-        }
-        known.retain(|&seq, _| !done.contains(seq));
-        if let Some(&first) = known.keys().nth(TRIES_MAX) {
-            drop(known.split_off(&first));
         }
     }
 }
@@ -49,7 +53,7 @@ impl Replicator {
     pub(crate) fn tried(&mut self, chapter: &Chapter, channel: &ChannelName, tries: Tries) {
         let copy = self.copies.get_mut(chapter).filter(|copy| copy.role == Role::Serving);
         let Some(copy) = copy else { return };
-        let news = BTreeMap::from([(channel.clone(), copy.replace_tries(channel, tries))]);
+        let news = BTreeMap::from([(channel.clone(), copy.join_tries(channel, tries))]);
         // Holders that know no tries yet get all of them in the next round.
         let told = copy.peers.iter().filter(|(_, peer)| peer.knows_tries).map(|(&node, _)| node);
         for node in Vec::from_iter(told) {
@@ -68,14 +72,17 @@ impl Replicator {
             peer.knows_tries = true;
             node
         });
-        let (untold, tries) = (Vec::from_iter(untold), copy.tries.clone());
+        let untold = Vec::from_iter(untold);
+        let tries = if untold.is_empty() { BTreeMap::new() } else { copy.tries.clone() };
         untold.into_iter().for_each(|node| self.send_tries(node, chapter, &tries));
     }
 
     fn send_tries(&mut self, to: NodeId, chapter: &Chapter, all: &BTreeMap<ChannelName, Tries>) {
         for (channel, tries) in all.iter().filter(|(_, tries)| !tries.is_empty()) {
             let tries = tries.iter().map(|(&seq, tried)| (seq, tried.attempts, tried.due));
-            self.send(to, chapter, Word::Tried { channel, tries: tries.collect() });
+            for some in Vec::from_iter(tries).chunks(FRAME_TRIES_MAX) {
+                self.send(to, chapter, Word::Tried { channel, tries: some.to_vec() });
+            }
         }
     }
 
@@ -87,11 +94,12 @@ impl Replicator {
         tries: Vec<SentTry>,
     ) -> Result<(), FrameError> {
         let channel = ChannelName::new(channel).map_err(|_| FrameError::Name)?;
-        if tries.len() > TRIES_MAX {
+        if tries.len() > FRAME_TRIES_MAX {
             return Err(FrameError::TooLong);
         }
         if let Some(copy) = self.copies.get_mut(chapter).filter(|copy| copy.role != Role::Serving) {
-            copy.join_tries(&channel, tries);
+            let tries = tries.into_iter().map(|(seq, attempts, due)| (seq, Try { attempts, due }));
+            copy.join_tries(&channel, tries.collect());
         }
         Ok(())
     }

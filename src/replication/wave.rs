@@ -21,6 +21,7 @@ impl Output {
                 | Self::Free { .. }
                 | Self::Serve { .. }
                 | Self::Remove(_)
+                | Self::Forget(_)
         )
     }
 
@@ -35,9 +36,14 @@ impl Output {
             | Self::Learned { chapter, .. }
             | Self::Settled { chapter, .. }
             | Self::Remove(chapter)
+            | Self::Forget(chapter)
             | Self::Cease(chapter)
             | Self::End(chapter) => Some(chapter),
-            Self::Send { .. } | Self::Close { .. } | Self::HangUp(_) | Self::Wished { .. } => None,
+            Self::Send { .. }
+            | Self::Close { .. }
+            | Self::HangUp(_)
+            | Self::Wished { .. }
+            | Self::Ordered => None,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Messages to append to a log.
 
-use crate::record::{HEADER_BYTES, Header, encode, seal, set_origin, u32_at};
+use crate::record::{
+    HEADER_BYTES, Header, ORIGIN_BYTES_MAX, encode, mark_origin, seal, set_stamp, u32_at,
+};
 
 /// Messages encoded as records before the topic's lock is taken.
 ///
@@ -52,8 +54,18 @@ impl Batch {
         debug_assert!(self.is_stored || self.is_empty(), "a batch is of one kind or the other");
         let at = self.buffer.len();
         self.push(body, deliver_at);
-        set_origin(&mut self.buffer[at..], id, timestamp);
+        set_stamp(&mut self.buffer[at..], id, timestamp);
         self.is_stored = true;
+    }
+
+    /// As [`push_stored`](Self::push_stored), for a dead letter. Its record has `origin` too, or
+    /// the first [`ORIGIN_BYTES_MAX`] bytes of it.
+    pub fn push_letter(&mut self, body: &[u8], id: u64, timestamp: i64, origin: &[u8]) {
+        let (at, origin) = (self.buffer.len(), &origin[..origin.len().min(ORIGIN_BYTES_MAX)]);
+        let len = (origin.len() as u16).to_le_bytes();
+        self.push_stored(&[body, origin, &len].concat(), id, timestamp, 0);
+        mark_origin(&mut self.buffer[at..]);
+        self.body_bytes -= (origin.len() + len.len()) as u64;
     }
 
     /// Number of messages.

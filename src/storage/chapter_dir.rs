@@ -3,23 +3,19 @@
 //! ```text
 //! <data>/chapters/<topic>.topic/<node>-<epoch>-<number>/00000000000000000000.seg   its log
 //!                                                       chapter.state   its state
-//!                                                       topic.state, <channel>.channel, ...
 //! ```
-//! The last line has the files of a topic, once this node has served the chapter. Chapters are not
-//! in the topics' own folders, because most nodes with a copy do not have the topic. A deleted
-//! topic is remembered here until all nodes with copies know.
+//! Chapters are not in the topics' own folders, because most nodes with a copy do not have the
+//! topic. A deleted topic is remembered here until all nodes with copies know.
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use crate::chapter_files::CHAPTER_STATE_FILE;
 use crate::data_path::{DataPath, is_valid_name, remove_dir};
 use crate::disk::{Disk as _, of_file};
 use crate::files::{DirDisk, create_dir, sync_dir};
 use crate::open_files::OpenFiles;
-use crate::topic_files::TopicFiles;
 use crate::waiting::Wait;
 
 /// The directory of one chapter.
@@ -35,16 +31,14 @@ impl ChapterDir {
         &self.dir
     }
 
-    /// The files in the form of a topic. The topic's log has the records of the chapter.
-    pub fn files(&self) -> TopicFiles<DirDisk> {
-        let disk = |dir: PathBuf| DirDisk::sharing(dir, Arc::clone(&self.open_files));
-        let (log, checkpoints) = (disk(self.dir.to_path_buf()), disk(self.dir.to_path_buf()));
-        TopicFiles { log, side: disk(self.dir.join(SIDE_DIR)), checkpoints }
+    /// The directory as the disk of the chapter's log.
+    pub fn disk(&self) -> DirDisk {
+        DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
     }
 
     /// What is known of the chapter, encoded; `None` if there is no such file.
     pub fn read_state(&self) -> io::Result<Option<Vec<u8>>> {
-        self.files().read_chapter()
+        self.disk().read(CHAPTER_STATE_FILE).map_err(|error| of_file(CHAPTER_STATE_FILE, error))
     }
 
     /// Replaces the state file atomically. Creates the directory if it is missing. `durable`: the
@@ -52,7 +46,7 @@ impl ChapterDir {
     pub fn write_state(&self, bytes: &[u8], durable: bool) -> io::Result<()> {
         let is_new = !self.dir.join(CHAPTER_STATE_FILE).try_exists()?;
         create_dir(&self.dir)?;
-        self.files().write_chapter(bytes, durable)?;
+        self.disk().replace(CHAPTER_STATE_FILE, bytes, durable)?;
         if is_new && durable {
             self.dir.ancestors().skip(1).take(ANCESTORS).try_for_each(sync_dir)?;
         }
@@ -61,13 +55,18 @@ impl ChapterDir {
 
     /// Syncs the state file.
     pub fn sync_state(&self) -> io::Result<()> {
-        self.files().sync_chapter()
+        self.disk().sync_replaced(&[CHAPTER_STATE_FILE])
+    }
+
+    /// Removes the state file. The log stays, as a part of this node alone.
+    pub fn remove_state(&self) -> io::Result<()> {
+        self.disk().remove(CHAPTER_STATE_FILE)
     }
 
     /// Removes the chapter with everything in it. Succeeds if there is none.
     pub fn remove_all(&self) -> io::Result<()> {
         // First what makes it a chapter: a crash may leave the rest, which is then removed.
-        self.files().checkpoints.remove(CHAPTER_STATE_FILE)?;
+        self.remove_state()?;
         remove_dir(&self.dir)?;
         if let Some(topic) = self.dir.parent() {
             drop(Wait::Likely.run(|| fs::remove_dir(topic))); // only if it was the last chapter
@@ -114,10 +113,11 @@ fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Has what is known of the chapter. Without this file no other node has it.
+pub const CHAPTER_STATE_FILE: &str = "chapter.state";
 const CHAPTERS_DIR: &str = "chapters";
 /// Topic names may be `.` or `..`, hence the suffix.
 const TOPIC_SUFFIX: &str = ".topic";
-const SIDE_DIR: &str = "~.side";
 /// The directories between a chapter and the data path, and that one.
 const ANCESTORS: usize = 3;
 

@@ -2,13 +2,10 @@
 //!
 //! ```text
 //! <data>/topics/<topic>.topic/00000000000000000000.seg   a segment of the topic's log
-//!                             topic.state                 TopicState
-//!                             <channel>.channel           ChannelCheckpoint; the channel exists
-//!                             <channel>.changes           changes to it, see `channel_file`
-//!                             <channel>.known             empty: shows that a checkpoint was lost
+//!                             journal, journal.old        see `journal`
 //!                             ~.side/                     the side log of the topic
 //! <data>/chapters/                                        see `chapter_dir`
-//! <data>/importing/                                       see `staging` and `older_builds`
+//! <data>/importing/                                       see `staging` and `format`
 //! <data>/reserve                                          see `reserve`
 //! <data>/<name>                                           files of the node itself
 //! ```
@@ -22,13 +19,12 @@ use std::sync::Arc;
 use rustix::fs::{FlockOperation, flock, syncfs};
 use tracing::warn;
 
-use crate::channel_file::CHANNEL_SUFFIX;
 use crate::disk::{Disk as _, of_file};
 use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, read_file, remove_file, replace_file, sync_dir,
 };
+use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
-use crate::topic_files::{STATE_FILE, TopicFiles};
 use crate::waiting::Wait;
 
 /// The directory of a node's files. It is locked against a second node while any clone of this
@@ -170,8 +166,9 @@ impl TopicDir {
     /// Whether the topic has no message and no channel. True if there is no directory.
     pub fn is_empty(&self) -> io::Result<bool> {
         let names = self.disk().list()?;
-        let is_nothing = |name: &String| name == STATE_FILE || name.ends_with(TEMPORARY_SUFFIX);
-        Ok(names.iter().all(is_nothing))
+        let is_state = |name: &str| name.starts_with(JOURNAL_FILE) || name == "topic.state";
+        let is_nothing = |name: &String| is_state(name) || name.ends_with(TEMPORARY_SUFFIX);
+        Ok(names.iter().all(is_nothing) && Journal::open(self.disk())?.1.channels.is_empty())
     }
 
     /// Creates the directory unless it exists. `durable`: synced before returning.
@@ -214,46 +211,8 @@ impl TopicDir {
 
     /// The disks of the topic.
     pub fn files(&self) -> TopicFiles<DirDisk> {
-        let side = self.side_disk(SIDE_LOG);
-        TopicFiles { log: self.disk(), side, checkpoints: self.disk() }
-    }
-
-    /// Names of the channels, as [`TopicFiles::channels`] has them.
-    pub fn channels(&self) -> io::Result<Vec<String>> {
-        self.files().channels()
-    }
-
-    /// A channel's encoded checkpoint; `None` if there is none.
-    pub fn read_channel(&self, channel: &str) -> io::Result<Option<Vec<u8>>> {
-        let name = format!("{channel}{CHANNEL_SUFFIX}");
-        self.disk().read(&name).map_err(|error| of_file(&name, error))
-    }
-
-    /// Replaces a channel's checkpoint, atomically. The first one creates the channel.
-    pub fn write_channel(&self, channel: &str, bytes: &[u8], durable: bool) -> io::Result<()> {
-        self.disk().replace(&format!("{channel}{CHANNEL_SUFFIX}"), bytes, durable)
-    }
-
-    /// Removes all files of a channel.
-    pub fn remove_channel(&self, channel: &str) -> io::Result<()> {
-        self.files().remove_channel(channel)?;
-        remove_dir(&self.dir.join(format!("{channel}{SIDE_SUFFIX}")))
-    }
-
-    /// The topic's encoded state; `None` if there is none.
-    pub fn read_state(&self) -> io::Result<Option<Vec<u8>>> {
-        self.files().read_state()
-    }
-
-    /// Replaces the topic's state, atomically.
-    pub fn write_state(&self, bytes: &[u8], durable: bool) -> io::Result<()> {
-        self.files().write_state(bytes, durable)
-    }
-
-    /// The disk of a side log in the directory `<channel>.side`, which the first write creates.
-    pub fn side_disk(&self, channel: &str) -> DirDisk {
-        let dir = self.dir.join(format!("{channel}{SIDE_SUFFIX}"));
-        DirDisk::sharing(dir, Arc::clone(&self.open_files))
+        let side = DirDisk::sharing(self.dir.join(SIDE_DIR), Arc::clone(&self.open_files));
+        TopicFiles { log: self.disk(), side, journal: self.disk() }
     }
 }
 
@@ -310,8 +269,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 const NAME_BYTES_MAX: usize = 64;
 pub(crate) const TOPICS_DIR: &str = "topics";
 const TOPIC_SUFFIX: &str = ".topic";
-const SIDE_SUFFIX: &str = ".side";
-/// Name of the topic's side log. No channel name can have a `~`.
-const SIDE_LOG: &str = "~";
+/// The folder of the side log.
+const SIDE_DIR: &str = "~.side";
 /// Written and removed to see whether the directory can be written at all.
 const PROBE_FILE: &str = ".writable";

@@ -20,37 +20,38 @@
 //! | `tries` | [`Try`]: how often an unfinished message was delivered |
 //! | `tail`, `blocks` | what is kept in memory: the recent tail, and read-ahead of older data |
 //! | `budget` | [`CacheBudget`]: the node-wide bound on both |
-//! | `checkpoint` | [`ChannelCheckpoint`], [`TopicState`] |
-//! | `channel_file` | [`ChannelSave`], [`StoredChannel`]: a channel's files |
+//! | `part` | [`PartId`], [`PartName`]: the logs of one topic |
+//! | `saved`, `codec` | [`Frame`], [`Found`]: the state of a topic and its channels |
+//! | `journal` | [`Journal`]: the file with that state |
+//! | `format_1` | the files with that state in format 1 |
 //! | `disk`, `files`, `memory_disk` | [`Disk`], and its two implementations |
 //! | `dry_disk`, `mend` | [`DryDisk`]: reading without a change; [`mend`]: taking damage out |
 //! | `open_files` | [`OpenFiles`]: the node-wide bound on open segment files |
 //! | `chapter_dir` | [`ChapterDir`]: the files of a copy that other nodes have too |
-//! | `chapter_files` | what these are beside those of a topic, on any disk |
 //! | `data_path` | [`DataPath`]: the lock, and the files of the data path |
-//! | `topic_files` | [`TopicFiles`]: the files of one topic, on any disk |
-//! | `older_builds` | [`OlderBuilds`]: keeps them out while there are files that they do not know |
+//! | `format` | the number of its format, and the note that keeps older builds out |
 //! | `reserve` | [`Reserve`]: disk space for freeing a full disk |
 //! | `staging` | [`Staging`]: importing topics, which then appear together |
 
 mod batch;
 mod blocks;
 mod budget;
-mod channel_file;
 mod chapter_dir;
-mod chapter_files;
-mod checkpoint;
+mod codec;
 mod data_path;
 mod disk;
 mod dry_disk;
 mod files;
+mod format;
+pub mod format_1;
 mod holes;
+mod journal;
 mod log;
 mod memory_disk;
 mod mend;
-mod older_builds;
 mod open_files;
 mod options;
+mod part;
 mod ranges;
 mod record;
 mod recovery;
@@ -58,38 +59,42 @@ mod reserve;
 mod resync;
 mod rewrite;
 mod run;
+mod saved;
 mod segment;
 mod segment_files;
 mod staging;
 mod tail;
-mod topic_files;
 mod tries;
 mod waiting;
 
 pub use batch::{Batch, DeferredMessage};
 pub use budget::CacheBudget;
-pub use channel_file::{ChannelChanges, ChannelSave, StoredChannel};
-pub use chapter_dir::ChapterDir;
-pub use checkpoint::{ChannelCheckpoint, CheckpointEntry, CheckpointError, Jump, TopicState};
+pub use chapter_dir::{CHAPTER_STATE_FILE, ChapterDir};
+pub use codec::DecodeError;
 pub use data_path::{DataPath, DataPathError, TopicDir};
 pub use disk::{Disk, SyncHandle};
 pub use dry_disk::{DryDisk, NothingToSync};
 pub use files::{DirDisk, DirHandle, create_dir, replace_file, sync_dir};
+pub use format::FORMAT;
 pub use holes::cut_at_hole;
+pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use log::{Gap, Log, Synced, Syncing};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
 pub use mend::mend;
-pub use older_builds::OlderBuilds;
 pub use open_files::{OpenFiles, lacks_handles};
 pub use options::{LogOptions, Mode};
+pub use part::{BACKLOG, PartId, PartName};
 pub use ranges::Ranges;
-pub use record::{Cursor, Record};
+pub use record::{Cursor, ORIGIN_BYTES_MAX, Record};
 pub use recovery::{Damage, Recovery};
 pub use reserve::{Reserve, lacks_room};
 pub use rewrite::{Rewrite, Rewritten};
 pub use run::Span;
+pub use saved::{
+    ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedMessage, SavedPart,
+    SavedReading, SavedTopic,
+};
 pub use segment::SegmentInfo;
 pub use staging::Staging;
-pub use topic_files::TopicFiles;
 pub use tries::{TRIES_MAX, Tries, Try};
 pub use waiting::{Lock, Runner, Wait, set_runner};

@@ -274,7 +274,8 @@ impl Disk for MemoryDisk {
         }
         let moved = state.files.remove(from).ok_or(io::ErrorKind::NotFound)?;
         let old = state.files.remove(to);
-        let is_named = old.as_ref().is_some_and(|old| old.is_named);
+        // After lost power the file has one of its two names, never none.
+        let is_named = old.as_ref().map_or(moved.is_named, |old| old.is_named);
         let before = old.map(|old| old.before.clone().unwrap_or_else(|| old.on_device()));
         state.files.insert(to.to_owned(), File { is_named, before, ..moved });
         Ok(())

@@ -20,7 +20,7 @@ impl Ranges {
         all
     }
 
-    /// All numbers. A deleted channel has finished all of them.
+    /// All numbers.
     pub fn all() -> Self {
         Self::below(u64::MAX)
     }

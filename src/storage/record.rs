@@ -7,7 +7,15 @@
 //! Little-endian. `len` counts the body. The checksum is CRC-32C over the body *followed by* header
 //! bytes 8..40. So the body's part is computed before the topic's lock is taken, and only 32 bytes
 //! remain to be added under it. `index` is the record's seq minus the segment's `index_base`: after
-//! damage, a reader finds its position by it. `flags` is zero in format version 1.
+//! damage, a reader finds its position by it.
+//!
+//! `flags` say what else `len` counts and the checksum covers. They are zero in format 1.
+//!
+//! | bit | |
+//! |---|---|
+//! | 0 | after the body: the origin of a dead letter, then its length in two bytes |
+//! | 1 | before the body: 4 bytes for a key |
+//! | 2 | before the body, after a key: 16 bytes for the publisher's id of the message |
 
 use crc32c::{crc32c, crc32c_append};
 
@@ -37,7 +45,16 @@ pub struct Record<'a> {
     pub deliver_at: i64,
     /// The message itself.
     pub body: &'a [u8],
+    /// Where a dead letter comes from. Empty for all other messages.
+    pub origin: &'a [u8],
 }
+
+const HAS_ORIGIN: u32 = 1;
+const HAS_KEY: u32 = 2;
+const HAS_ID: u32 = 4;
+
+/// Most bytes of an origin.
+pub const ORIGIN_BYTES_MAX: usize = 1_000;
 
 /// The fixed part of a record, decoded but not yet checked.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -66,6 +83,17 @@ impl Header {
         })
     }
 
+    /// Whether the format knows all flags.
+    pub(crate) const fn has_known_flags(&self) -> bool {
+        self.flags <= HAS_ORIGIN | HAS_KEY | HAS_ID
+    }
+
+    /// Splits the bytes after the header into the body and the origin.
+    #[inline]
+    pub(crate) fn split<'a>(&self, content: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+        if self.flags == 0 { (content, &[]) } else { split_by(self.flags, content) }
+    }
+
     /// Bytes of the whole record, header and body.
     pub(crate) const fn record_bytes(&self) -> u64 {
         HEADER_BYTES as u64 + self.len as u64
@@ -88,8 +116,25 @@ pub(crate) fn encode(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64) {
     buffer.extend_from_slice(body);
 }
 
+#[cold]
+fn split_by(flags: u32, content: &[u8]) -> (&[u8], &[u8]) {
+    let bytes_of = |flag: u32, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
+    let content = content.get(bytes_of(HAS_KEY, 4) + bytes_of(HAS_ID, 16)..).unwrap_or_default();
+    match content.split_last_chunk() {
+        Some((both, len)) if flags & HAS_ORIGIN != 0 => {
+            both.split_at(both.len().saturating_sub(u16::from_le_bytes(*len).into()))
+        }
+        Some(_) | None => (content, &[]),
+    }
+}
+
+/// Notes in an encoded record that its body ends with an origin and the length of that.
+pub(crate) fn mark_origin(record: &mut [u8]) {
+    record[12..16].copy_from_slice(&HAS_ORIGIN.to_le_bytes());
+}
+
 /// Notes the id and the timestamp of an encoded record before it is sealed.
-pub(crate) fn set_origin(record: &mut [u8], id: u64, timestamp: i64) {
+pub(crate) fn set_stamp(record: &mut [u8], id: u64, timestamp: i64) {
     record[16..24].copy_from_slice(&timestamp.to_le_bytes());
     record[24..32].copy_from_slice(&id.to_le_bytes());
 }

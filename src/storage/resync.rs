@@ -110,7 +110,7 @@ impl<D: Disk> Search<'_, D> {
     /// Whether the header belongs to a whole, intact record.
     fn is_record(&mut self, offset: u64, header: &Header) -> io::Result<bool> {
         let bytes = header.record_bytes();
-        if header.flags != 0 || bytes > self.segment.end.offset - offset {
+        if !header.has_known_flags() || bytes > self.segment.end.offset - offset {
             return Ok(false);
         }
         let Some(left) = self.checked_bytes_max.checked_sub(bytes) else { return Ok(false) };

@@ -68,10 +68,11 @@ impl Run {
         while cursor.seq < seqs.end
             && let Some((head, after)) = rest.split_first_chunk::<HEADER_BYTES>()
             && let Some(header) = Header::decode(head)
-            && let Some((body, after)) = after.split_at_checked(header.len as usize)
+            && let Some((content, after)) = after.split_at_checked(header.len as usize)
         {
             let next =
                 Cursor { seq: cursor.seq + 1, offset: cursor.offset + header.record_bytes() };
+            let (body, origin) = header.split(content);
             let record = Record {
                 cursor,
                 next,
@@ -79,6 +80,7 @@ impl Run {
                 timestamp: header.timestamp,
                 deliver_at: header.deliver_at,
                 body,
+                origin,
             };
             let is_wanted = cursor.seq >= seqs.start;
             cursor = next;

@@ -137,7 +137,9 @@ pub(crate) fn walk(bytes: &[u8], from: Cursor, index_base: u64, end_offset: u64)
             break Stop::Damaged("cut short in a header");
         }
         let Some(header) = Header::decode(rest) else { break Stop::Partial(HEADER_BYTES as u64) };
-        if u64::from(header.index) != walk.end.seq.wrapping_sub(index_base) || header.flags != 0 {
+        if u64::from(header.index) != walk.end.seq.wrapping_sub(index_base)
+            || !header.has_known_flags()
+        {
             break Stop::Damaged("not the record expected here");
         }
         let record_bytes = header.record_bytes();

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use crate::data_path::{DataPath, TOPICS_DIR, TopicDir, remove_dir};
 use crate::files::{create_dir, read_file, replace_file, sync_dir};
-use crate::older_builds::is_note;
+use crate::format::is_note;
 
 /// The directory in which topics are built. The data path stays locked while this value exists.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ impl Staging {
         &self.dir
     }
 
-    /// Whether there is an import, complete or not. The note of `OlderBuilds` does not count.
+    /// Whether there is an import, complete or not. The note of `format` does not count.
     pub fn exists(&self) -> io::Result<bool> {
         if self.dir.join(TOPICS_DIR).try_exists()? {
             return Ok(true);
@@ -146,6 +146,7 @@ pub(crate) const COMMIT_FILE: &str = "commit";
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Disk as _;
 
     #[test]
     fn topics_appear_with_the_commit_and_not_before() {
@@ -153,7 +154,8 @@ mod tests {
         let data_path = DataPath::open(folder.path()).unwrap();
         let staging = Staging::of(&data_path);
         assert!(!staging.exists().unwrap());
-        staging.topic_dir("t").write_state(b"state", false).unwrap();
+        staging.topic_dir("t").create(false).unwrap();
+        staging.topic_dir("t").disk().replace("topic.state", b"state", false).unwrap();
         assert!(staging.exists().unwrap());
         assert_eq!(staging.committed().unwrap(), None);
         assert!(data_path.topics().unwrap().is_empty());
@@ -164,7 +166,7 @@ mod tests {
         for _ in 0..2 {
             staging.take_place("t").unwrap();
             staging.sync_places().unwrap();
-            let state = data_path.topic_dir("t").read_state().unwrap();
+            let state = data_path.topic_dir("t").disk().read("topic.state").unwrap();
             assert_eq!(state.as_deref(), Some(&b"state"[..]), "the second time changes nothing");
         }
         staging.remove().unwrap();
@@ -179,9 +181,10 @@ mod tests {
         let data_path = DataPath::open(folder.path()).unwrap();
         let staging = Staging::of(&data_path);
         staging.topic_dir("t").create(false).unwrap();
-        data_path.topic_dir("t").write_channel("c", b"", false).unwrap();
+        data_path.topic_dir("t").create(false).unwrap();
+        data_path.topic_dir("t").disk().replace("c.channel", b"", false).unwrap();
         let error = staging.take_place("t").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(data_path.topic_dir("t").channels().unwrap(), ["c"]);
+        assert_eq!(data_path.topic_dir("t").disk().list().unwrap(), ["c.channel"]);
     }
 }

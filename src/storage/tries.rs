@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-/// Most messages of a channel whose tries other nodes get. The other messages lose their attempts
-/// or delay in a takeover.
-pub const TRIES_MAX: usize = 1_000;
+/// Most messages of a channel in one part whose tries other nodes get. The other messages lose
+/// their attempts or delay in a takeover.
+pub const TRIES_MAX: usize = 100_000;
 
 /// Smallest difference of two due times, in nanoseconds, that makes one of them later. A node
 /// computes them from two clocks each time, so they vary slightly.

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::{ArgAction, Parser};
 use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOwner};
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::TopicName;
 use grapevine_storage::{
-    CacheBudget, Cursor, Damage, DataPath, Disk, DryDisk, Log, LogOptions, Mode, Recovery,
+    CacheBudget, Cursor, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Recovery,
     TopicFiles, mend,
 };
 use parking_lot::Mutex;
@@ -19,6 +19,8 @@ use super::command_line::{self, Checked};
 use crate::cli::{EXIT_FAILURE, logging, terminal};
 use crate::config::values::boolean;
 use crate::node::{Clock, stored_policies};
+
+mod format;
 
 /// Messages read between two collections of damage. The log remembers only some of it.
 const READ_TOGETHER: u64 = 1_000;
@@ -29,10 +31,13 @@ const CACHE_BYTES: u64 = 16 << 20;
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine check [flags] PATH")]
 pub(super) struct Flags {
-    /// take damaged parts out, and write damaged checkpoints anew; copy the data path first
+    /// take damaged parts out, and write damaged journals anew; copy the data path first
     #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
     #[arg(value_parser = boolean)]
     repair: bool,
+    /// write the data path in format 1, for builds that do not know the journal
+    #[arg(long, value_name = "int")]
+    write_format: Option<String>,
     #[arg(skip)]
     path: String,
 }
@@ -41,6 +46,9 @@ impl Checked for Flags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         let [path] = <[String; 1]>::try_from(rest).map_err(|_| "name one data path")?;
         self.path = path;
+        if self.write_format.as_ref().is_some_and(|format| format != "1") {
+            return Err("-write-format takes only 1; a node writes format 2 itself".to_owned());
+        }
         Ok(())
     }
 }
@@ -53,6 +61,12 @@ pub(super) fn main(args: Vec<String>) -> ExitCode {
     };
     logging::install("", Arc::default());
     match check(&flags) {
+        Ok(0) if flags.write_format.is_some() => {
+            terminal::out(
+                "The data path has format 1. The next start of this build converts it.\n",
+            );
+            ExitCode::SUCCESS
+        }
         Ok(0) => {
             terminal::out("Nothing is damaged.\n");
             ExitCode::SUCCESS
@@ -82,6 +96,10 @@ fn check(flags: &Flags) -> Result<usize, String> {
     if ["topics", "chapters", "node.id"].iter().all(|name| !data_path.dir().join(name).exists()) {
         return Err(format!("{} is not the data path of a node", flags.path));
     }
+    data_path.check_format().map_err(failed)?;
+    if flags.repair {
+        data_path.mark_format().map_err(failed)?;
+    }
     let mut count = 0;
     if let Err(why) = stored_policies(&data_path) {
         terminal::out(&format!("{why}\n"));
@@ -91,7 +109,8 @@ fn check(flags: &Flags) -> Result<usize, String> {
     let topics =
         topics.into_iter().map(|name| (name.clone(), data_path.topic_dir(&name).files(), false));
     let copies = data_path.chapters().map_err(failed)?.into_iter().map(|(topic, folder)| {
-        let files = data_path.chapter_dir(&topic, &folder).files();
+        let disk = data_path.chapter_dir(&topic, &folder).disk();
+        let files = TopicFiles { log: disk.clone(), side: disk.clone(), journal: disk };
         (format!("{topic} (copy {folder})"), files, true)
     });
     for (name, files, is_copy) in topics.chain(copies) {
@@ -103,6 +122,11 @@ fn check(flags: &Flags) -> Result<usize, String> {
         let findings = findings.map_err(|error| format!("topic {name}: {error}"))?;
         findings.iter().for_each(|line| terminal::out(&format!("{name}: {line}\n")));
         count += findings.len();
+    }
+    if flags.write_format.is_some() && count == 0 {
+        format::write_format_1(&data_path)?;
+    } else if flags.write_format.is_some() {
+        terminal::out("The format stays as it is, until nothing is found.\n");
     }
     Ok(count)
 }
@@ -117,14 +141,14 @@ fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Re
             mend(disk, &damage)?;
         }
     }
-    // A start finds the rest: unfinished writes, checkpoints, files that are gone.
+    // A start finds the rest: unfinished writes, the journal, files that are gone.
     let findings = Findings::default();
     match repairs {
         true => start(name, files.clone(), &findings)?,
         false => {
             let dry = |disk: &D| DryDisk(disk.clone());
             let (log, side) = (dry(&files.log), dry(&files.side));
-            let files = TopicFiles { log, side, checkpoints: dry(&files.checkpoints) };
+            let files = TopicFiles { log, side, journal: dry(&files.journal) };
             start(name, files, &findings)?;
         }
     }
@@ -174,7 +198,7 @@ fn start<D: Disk>(name: &str, files: TopicFiles<D>, findings: &Findings) -> io::
     topic.lock().keep_finished(); // policies with `retention` are not known here
     let is_saved = topic.save_last(now, findings);
     topic.sync_all(findings)?;
-    if is_saved { Ok(()) } else { Err(io::Error::other("cannot write its checkpoints")) }
+    if is_saved { Ok(()) } else { Err(io::Error::other("cannot write its journal")) }
 }
 
 fn options() -> LogOptions {
@@ -200,16 +224,14 @@ impl TopicOwner for Findings {
             Notice::Opened(Recovery { torn_bytes: bytes @ 1.., .. }) => {
                 format!("{bytes} bytes of an unfinished write at the end; nothing acknowledged")
             }
-            Notice::Lost(Loss::Changes { channel, bytes }) => {
-                format!("{channel}.changes: {bytes} bytes are unfinished; messages may come again")
+            Notice::Lost(Loss::File(Flaw { file, reason })) => {
+                format!("{file}: {reason}; finished messages may come again")
             }
-            Notice::Lost(Loss::Checkpoint { channel, error, messages }) => {
-                let error = error.map_or("it is gone".to_owned(), |error| error.to_string());
-                format!("{channel}.channel: {error}; {messages} messages come again")
+            Notice::Lost(Loss::Channel { channel, messages }) => {
+                format!("channel {channel}: its state is lost; {messages} messages come again")
             }
-            Notice::Lost(Loss::State(error)) => {
-                let error = error.map_or("it is gone".to_owned(), |error| error.to_string());
-                format!("topic.state: {error}; the topic is not paused")
+            Notice::Lost(Loss::Topic) => {
+                "journal: the topic's state is lost; its next channels get all messages".to_owned()
             }
             Notice::Lost(Loss::Messages(lost)) => {
                 format!("{}: gone or cut; {} messages are missing", lost.file, lost.messages)
@@ -218,17 +240,11 @@ impl TopicOwner for Findings {
         };
         self.0.lock().push(line);
     }
-
-    fn before_changes(&self, _: &ChannelName) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn after_changes(&self, _: &ChannelName) {}
 }
 
 #[cfg(test)]
 mod tests {
-    use grapevine_storage::{Batch, ChannelCheckpoint, ChannelSave, TopicState};
+    use grapevine_storage::{Batch, Frame, Journal, SavedTopic};
 
     use super::*;
 
@@ -240,13 +256,16 @@ mod tests {
         let mut batch = Batch::new();
         (0..10).for_each(|_| batch.push(&[b'x'; 50], 0));
         log.append(&mut batch, 1 << 16, 1 << 16, 1).unwrap();
-        let state = TopicState { paused: false, released: log.end() };
-        files.write_state(&state.encode(), false).unwrap();
-        let state = ChannelCheckpoint { known_end: log.end(), ..ChannelCheckpoint::default() };
-        let save = ChannelSave::Whole { state, had_changes: false };
-        files.save_channel("c", &save, false).unwrap();
+        let topic = SavedTopic { released: log.end(), ..SavedTopic::default() };
+        Journal::new(files.journal.clone())
+            .rewrite(&Frame { topic, ..Frame::default() }, false)
+            .unwrap();
         drop((log, files));
-        let flags = |repair| Flags { repair, path: folder.path().display().to_string() };
+        let flags = |repair| Flags {
+            repair,
+            write_format: None,
+            path: folder.path().display().to_string(),
+        };
         assert_eq!(check(&flags(false)), Ok(0));
         let policies = folder.path().join("policies");
         std::fs::write(&policies, b"\0\0").unwrap();
@@ -258,14 +277,16 @@ mod tests {
         let mut bytes = std::fs::read(&segment).unwrap();
         bytes[80 + 3 * 90 + 45] ^= 1;
         std::fs::write(&segment, &bytes).unwrap();
-        std::fs::write(topic.join("c.channel"), "damaged").unwrap();
-        assert_eq!(check(&flags(false)), Ok(2), "a record and a checkpoint");
+        let mut journal = std::fs::read(topic.join("journal")).unwrap();
+        journal[50] ^= 1;
+        std::fs::write(topic.join("journal"), &journal).unwrap();
+        assert_eq!(check(&flags(false)), Ok(2), "a record and a frame");
         assert_eq!(std::fs::read(&segment).unwrap(), bytes, "it was only read");
         assert_eq!(check(&flags(true)), Ok(2));
         assert!(topic.join("00000000000000000004.seg").exists(), "the good rest");
-        assert!(std::fs::read(topic.join("c.channel")).unwrap().starts_with(b"gvch"));
+        assert_eq!(check(&flags(false)), Ok(0));
         for path in ["/no/such".into(), topic.display().to_string()] {
-            assert!(check(&Flags { repair: false, path }).is_err(), "no data path");
+            assert!(check(&Flags { path, ..flags(false) }).is_err(), "no data path");
         }
     }
 }

@@ -313,7 +313,7 @@ fn a_starting_node_is_found_when_it_serves_and_not_before() {
     assert!(cluster.nodes[1].terminate().success());
     cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[]);
     // The node joins the others, but cannot load its topic yet.
-    let file = cluster.nodes[1].data_path().join("topics/t.topic/topic.state");
+    let file = cluster.nodes[1].data_path().join("topics/t.topic/journal");
     let state = std::fs::read(&file).expect("the topic's state");
     let joined = cluster.nodes[0].log().matches("member up").count();
     put_pipe(&file);

@@ -13,7 +13,7 @@ use crate::support::{
 
 /// Longest time until other nodes serve the messages of a killed node. They notice after 1 to 2 s,
 /// and wait for `-takeover-after`.
-const TAKEOVER_MAX: Duration = Duration::from_secs(20);
+pub(crate) const TAKEOVER_MAX: Duration = Duration::from_secs(20);
 
 const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];
 
@@ -29,7 +29,7 @@ fn cluster(flags: &[&str]) -> Cluster {
 }
 
 /// Publishes to a topic until another node has a message of it.
-fn wait_for_copies(node: &Nsqd, topic: &str) {
+pub(crate) fn wait_for_copies(node: &Nsqd, topic: &str) {
     eventually(Duration::from_secs(10), "a message has a copy", || {
         node.post_ok(&format!("/pub?topic={topic}"), b"x");
         let replicas = node.get(&format!("/replicas?topic={topic}")).json();

@@ -2,20 +2,52 @@
 //!
 //! - `format-1`: the first builds, stopped with SIGTERM.
 //! - `changes`: builds that write changes beside a large checkpoint, ended by `kill -9`.
+//! - `side-log`: 0f9d746, ended by `kill -9`, with a message that was moved.
+//! - `copies`: a pair of 0f9d746 with `-replicas=2`, ended by `kill -9`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::support::{Nsqd, is_reference};
+use crate::copies::TAKEOVER_MAX;
+use crate::support::{Nsqd, command_of, eventually, is_reference, run_to_exit};
 
-/// A node on a copy of the stored data path `name`.
+/// A node on a copy of the stored data path `name`, not started yet.
+fn prepare(name: &str, flags: &[&str]) -> Nsqd {
+    let node = Nsqd::prepare(flags);
+    copy(&stored(name), &node.data_path());
+    node
+}
+
+fn stored(name: &str) -> std::path::PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/data").join(name)
+}
+
 #[track_caller]
 fn open(name: &str) -> Nsqd {
-    let mut node = Nsqd::prepare(&[]);
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/data").join(name);
-    copy(&stored, &node.data_path());
+    let mut node = prepare(name, &[]);
     node.launch();
     node
+}
+
+/// Waits until channel `c` of topic `t` has so many waiting messages, and one deferred.
+#[track_caller]
+fn wait_for(node: &Nsqd, depth: u64) {
+    eventually(TAKEOVER_MAX, "the messages are there", || {
+        let channel = node.channel_stats("t", "c");
+        channel["depth"] == depth && channel["deferred_count"] == 1
+    });
+}
+
+/// Stops a node, and takes the way back. Returns the names of the files of topic `t`.
+#[track_caller]
+fn write_format_1(node: &mut Nsqd) -> BTreeSet<String> {
+    assert!(node.terminate().success());
+    let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
+    command.args(["check", "-write-format=1"]).arg(node.data_path());
+    assert_eq!(run_to_exit(command).code, Some(0));
+    assert!(!node.data_path().join("format").exists());
+    let files = std::fs::read_dir(node.data_path().join("topics/t.topic")).expect("the topic");
+    files.map(|entry| entry.expect("a file").file_name().to_string_lossy().into_owned()).collect()
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -80,6 +112,60 @@ fn changes_beside_a_checkpoint_are_read_after_a_kill() {
     };
     assert_eq!(held(&node), numbers().count() as u64);
     node.restart();
-    assert!(!node.data_path().join("importing").exists(), "older builds are let in again");
+    assert!(node.data_path().join("importing/commit").exists(), "older builds are kept out");
     assert_eq!(held(&node), numbers().count() as u64);
+}
+
+#[test]
+fn a_moved_message_is_found_half_converted_and_after_the_way_back() {
+    if is_reference() {
+        return;
+    }
+    let mut node = open("side-log");
+    wait_for(&node, 1);
+    // A crash has come after the journal was written, and before the old files were removed.
+    assert!(node.terminate().success());
+    assert!(node.data_path().join("topics/t.topic/journal").exists());
+    copy(&stored("side-log/topics"), &node.data_path().join("topics"));
+    node.launch();
+    wait_for(&node, 1);
+    let files = write_format_1(&mut node);
+    assert!(files.contains("c.channel") && !files.contains("journal"), "{files:?}");
+    node.launch();
+    wait_for(&node, 1);
+    assert_eq!(node.consumer("t", "c", 1).take(), "new");
+}
+
+#[test]
+fn copies_of_format_1_are_served_by_their_writer_and_by_their_keeper() {
+    if is_reference() {
+        return;
+    }
+    for name in ["copies/writer", "copies/keeper"] {
+        let mut node = prepare(name, &["-replicas=2", "-takeover-after=1s", "-init-grace=1s"]);
+        node.launch();
+        if name == "copies/writer" {
+            wait_for(&node, 6);
+            write_format_1(&mut node);
+            node.launch();
+            wait_for(&node, 6);
+            node.post_ok("/topic/unpause?topic=p", b"");
+        }
+        eventually(TAKEOVER_MAX, "the backlog", || node.channel_stats("p", "c")["depth"] == 10);
+        has(&node, "p", "c", (0..10).map(|number| number.to_string()), 0);
+        has(&node, "t", "c", (4..10).map(|number| number.to_string()), 0);
+        assert_eq!(node.channel_stats("t", "c")["deferred_count"], 1, "{name}");
+    }
+}
+
+#[test]
+fn a_later_format_is_refused_by_its_number() {
+    if is_reference() {
+        return;
+    }
+    let node = prepare("side-log", &[]);
+    std::fs::write(node.data_path().join("format"), "3\n").expect("a file");
+    let outcome = run_to_exit(node.command());
+    assert!(outcome.stderr.contains("the data path has format 3"), "{}", outcome.stderr);
+    assert!(outcome.code == Some(1) && !node.data_path().join("topics/t.topic/journal").exists());
 }

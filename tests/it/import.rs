@@ -230,7 +230,7 @@ fn killed_in_the_middle_of_an_import_nothing_is_lost_and_nothing_comes_twice() {
     }
     let old = files(&node.data_path().join("nsqd-files-imported"));
     assert_eq!(old.len() as u64, 1 + 4 * TOPICS);
-    assert!(!node.data_path().join("importing").exists());
+    assert!(!node.data_path().join("importing/topics").exists());
 }
 
 #[test]

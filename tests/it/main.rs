@@ -21,6 +21,7 @@ mod import;
 mod interop;
 mod lookupd;
 mod nsqadmin;
+mod parts;
 mod queues;
 mod restart;
 mod simulate;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use grapevine_storage::ChannelCheckpoint;
+use grapevine_storage::{DirDisk, Journal, PartId};
 use rustix::process::Signal;
 
 use crate::support::{Frame, Nsqd, RawClient, eventually, is_reference, publish_until_killed};
@@ -155,11 +155,11 @@ fn messages_finished_well_before_a_kill_do_not_come_again() {
         consumer.take();
     }
     node.wait_for_stat("t", "c", "in_flight_count", 0);
-    let file = node.data_path().join("topics/t.topic/c.channel");
+    let folder = node.data_path().join("topics/t.topic");
     eventually(Duration::from_secs(10), "the checkpoint knows that all is finished", || {
-        let bytes = std::fs::read(&file).unwrap_or_default();
-        ChannelCheckpoint::decode(&bytes)
-            .is_ok_and(|checkpoint| checkpoint.next.seq == 3 && checkpoint.entries.is_empty())
+        let found = Journal::open(DirDisk::new(folder.clone())).map(|(_, found)| found);
+        let saved = found.ok().and_then(|mut found| found.channels.remove("c")?.state);
+        saved.is_some_and(|it| it.readings[&PartId::OWN].next.seq == 3 && it.held.is_empty())
     });
     node.kill();
     node.launch();
@@ -255,13 +255,9 @@ fn a_damaged_checkpoint_brings_messages_again_rather_than_losing_any() {
         return;
     }
     let mut node = stopped_node_with_ten_messages();
-    let checkpoints = files_with_extension(&node.data_path(), "channel");
-    assert_eq!(checkpoints.len(), 1, "{checkpoints:?}");
-    std::fs::write(&checkpoints[0], b"this is not a checkpoint").unwrap();
+    std::fs::write(node.data_path().join("topics/t.topic/journal"), b"this is no journal").unwrap();
     node.launch();
-    let path = checkpoints[0].display().to_string();
-    let log = node.log();
-    assert!(log.contains("checkpoint") || log.contains(&path), "the log says so: {log}");
+    assert!(node.log().contains("file=journal"), "the log says so");
     assert_eq!(take_all(&node, 10), messages(0..10));
 }
 

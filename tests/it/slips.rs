@@ -213,6 +213,9 @@ fn the_messages_of_a_pause_reach_all_channels_after_a_takeover() {
     });
     first.kill();
     cluster.wait_for_lookup(SPREAD_MAX, "t", &[1], &[1]);
+    let topic = || cluster.nodes[1].get("/stats?format=json&topic=t").json()["topics"][0].clone();
+    eventually(SPREAD_MAX, "the backlog", || topic()["depth"] == 1 && topic()["paused"] == true);
+    cluster.nodes[1].post_ok("/topic/unpause?topic=t", b"");
     for channel in ["a", "b"] {
         assert_eq!(cluster.nodes[1].consumer("t", channel, 1).take(), "x");
     }

@@ -43,8 +43,8 @@ pub fn copies(answers: &[(String, ReplicasDocument)]) -> Copies {
         .iter()
         .flat_map(|(address, found)| found.chapters.iter().map(move |chapter| (address, chapter)));
     for (address, chapter) in chapters.filter(|(_, chapter)| chapter.unfinished() > 0) {
-        let is_served = chapter.role == "serving";
-        if !is_served && !chapter.old {
+        let is_served = chapter.role == "serving" && !chapter.deleted;
+        if !is_served && !chapter.old && !chapter.deleted {
             continue; // counted at the node that delivers it
         }
         let row = rows.entry(&chapter.topic).or_default();

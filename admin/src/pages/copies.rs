@@ -59,9 +59,9 @@ fn verdict(found: &Copies) -> Markup {
         }
         @if old > 0 {
             p class="bad" {
-                (count(old)) " messages wait for you: their nodes were away for so long that \
-                 nobody knows which are finished. POST /replicas/serve?node=ID at such a node, \
-                 with its own id, delivers them all."
+                (count(old)) " messages wait for you: their topic was deleted, or their nodes were \
+                 away for so long that nobody knows which are finished. POST \
+                 /replicas/serve?node=ID at such a node, with its own id, delivers them all."
             }
         }
     }

@@ -35,6 +35,9 @@ pub struct ChapterDocument {
     /// Whether the copy waits for an operator, because the node was away for longer than
     /// `-forget-after`.
     pub old: bool,
+    /// Whether the copy waits for an operator, because its topic was deleted after its last
+    /// message.
+    pub deleted: bool,
     /// Number of messages written.
     pub messages: u64,
     /// Number of messages before the first unfinished one.

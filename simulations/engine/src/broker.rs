@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use grapevine_broker::Rules;
-use grapevine_replication::{Leaving, Wanted};
+use grapevine_replication::{Chapter, Leaving, Wanted};
 use grapevine_storage::Mode;
 use serde::Serialize;
 
@@ -141,6 +141,8 @@ pub(crate) struct Host {
     pub(crate) leaving: Leaving,
     /// Work on copies that waits for the disk. All later outputs wait behind it.
     pub(crate) wave: Vec<grapevine_replication::Output>,
+    /// The finished messages in answers that wait behind an `Output::Cease`.
+    pub(crate) answers: BTreeMap<Chapter, wires::Done>,
 }
 
 /// All brokers of a run.
@@ -187,6 +189,7 @@ impl Brokers {
                 up_since: 0,
                 leaving: Leaving::No,
                 wave: Vec::new(),
+                answers: BTreeMap::new(),
             }
         };
         let luck = Domain::new(plan.seed, "broker");

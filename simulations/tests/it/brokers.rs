@@ -115,7 +115,7 @@ fn each_planted_bug_breaks_its_rule() {
         for (mutant, rule) in Mutant::on(shelf).zip(rules) {
             let run = |seed| plant(Some(mutant), || execute(&scenario.plan(seed), None)).violation;
             let found: Vec<String> = (0..40).filter_map(run).map(|it| it.rule).collect();
-            assert!(found.contains(*rule), "{mutant}: {found:?}");
+            assert!(found.iter().any(|it| it == rule), "{mutant}: {found:?}");
         }
     }
 }

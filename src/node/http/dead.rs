@@ -6,10 +6,10 @@ use axum::extract::State;
 use axum::response::Response;
 use grapevine_admin::lookup::topic_and_channel;
 use grapevine_admin::{ApiError, Query, json};
-use grapevine_broker::dead_topic;
+use grapevine_broker::{Letter, dead_topic};
 use grapevine_net::task;
 use grapevine_protocol::documents::{LetterView, LettersDocument};
-use grapevine_protocol::{ChannelName, MessageId};
+use grapevine_protocol::{ChannelName, MessageId, TopicName};
 use tracing::error;
 
 use super::inside::readable;
@@ -27,14 +27,15 @@ pub(super) async fn show(
     query: Query,
 ) -> Result<Response, ApiError> {
     let (_, _, dead) = letters_of(&node, &query)?;
-    blocking(move || {
+    blocking(move || -> std::io::Result<_> {
         let (letters, _) = dead.kept_letters(None)?;
         let mut notes = dead.letter_notes()?;
-        let letters = letters.into_iter().map(|(id, timestamp, body)| {
+        let letters = letters.into_iter().map(|Letter { id, timestamp, body, origin }| {
             let id = MessageId::from_u64(id).to_string();
             let shown = &body[..body.len().min(BODY_BYTES_MAX)];
             let (encoding, text) = readable(shown, body.len() as u64);
-            let note = notes.remove(&id).unwrap_or_default();
+            let note = serde_json::from_slice(&origin).ok().or_else(|| notes.remove(&id));
+            let note = note.unwrap_or_default();
             let (bytes, encoding) = (body.len() as u64, encoding.to_owned());
             LetterView { id, timestamp, bytes, encoding, body: text, ..note }
         });
@@ -52,47 +53,64 @@ pub(super) async fn give_back(
     query: Query,
 ) -> Result<Response, ApiError> {
     let (topic, channel, dead) = letters_of(&node, &query)?;
+    let topic = match node.registry.existing_topic(&topic) {
+        Some(topic) => topic,
+        // The letters may have come from another node, without their topic.
+        None if node
+            .registry
+            .cluster()
+            .channels_for_new_topic(&topic)
+            .iter()
+            .any(|it| **it == *channel) =>
+        {
+            node.registry.topic(&topic).await.map_err(failed)?
+        }
+        None => return Err(ApiError::not_found("TOPIC_NOT_FOUND")),
+    };
     if !topic.has_channel(&channel) {
         return Err(CHANNEL_NOT_FOUND);
     }
     if !dead.channel_names().is_empty() {
         return Err(ApiError::bad_request("DEAD_LETTERS_HAVE_CONSUMERS"));
     }
-    blocking(move || {
-        let (mut from, mut count) = (None, 0);
-        loop {
-            let (letters, end) = dead.kept_letters(from)?;
-            // The channel stores the messages before the letters go. So none is lost, but some may
-            // come twice.
-            if letters.is_empty() || !topic.take_back(&channel, &letters)? || !dead.drop_kept(end) {
-                return Ok(json(&serde_json::json!({ "returned": count })));
-            }
-            count += letters.len();
-            from = Some(end);
+    let (mut from, mut count) = (None, 0);
+    loop {
+        let (reading, taking, name) = (Arc::clone(&dead), Arc::clone(&topic), channel.clone());
+        let (letters, end) = blocking(move || reading.kept_letters(from)).await?;
+        let more = letters.len();
+        if more == 0 {
+            break;
         }
-    })
-    .await
+        // The channel stores the messages before the letters go. So none is lost, but some may come
+        // twice.
+        let Some(stored) = blocking(move || taking.take_back(&name, letters)).await? else { break };
+        topic.kept(stored).await.map_err(failed)?;
+        if !dead.drop_kept(end) {
+            break;
+        }
+        (from, count) = (Some(end), count + more);
+    }
+    Ok(json(&serde_json::json!({ "returned": count })))
 }
 
 /// The topic and channel of the query, and the topic that has their dead letters.
 fn letters_of(
     node: &Node,
     query: &Query,
-) -> Result<(Arc<Topic>, ChannelName, Arc<Topic>), ApiError> {
+) -> Result<(TopicName, ChannelName, Arc<Topic>), ApiError> {
     let (topic, channel) = topic_and_channel(query)?;
-    let existing = |name: &str| node.registry.existing_topic(name);
-    let dead = existing(&dead_topic(&topic, &channel)).ok_or(NO_LETTERS)?;
-    let topic = existing(&topic).ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
+    let dead = node.registry.existing_topic(&dead_topic(&topic, &channel)).ok_or(NO_LETTERS)?;
     Ok((topic, channel, dead))
 }
 
 /// Runs work that reads and writes files.
-async fn blocking(
-    work: impl FnOnce() -> std::io::Result<Response> + Send + 'static,
-) -> Result<Response, ApiError> {
-    let done = task::blocking(work).await.map_err(|_| ApiError::INTERNAL_ERROR)?;
-    done.map_err(|error| {
-        error!(%error, "cannot read or move dead letters");
-        ApiError::INTERNAL_ERROR
-    })
+async fn blocking<T: Send + 'static, E: std::fmt::Display + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, ApiError> {
+    task::blocking(work).await.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(failed)
+}
+
+fn failed(error: impl std::fmt::Display) -> ApiError {
+    error!(%error, "cannot read or move dead letters");
+    ApiError::INTERNAL_ERROR
 }

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use data_encoding::BASE64;
 use grapevine_admin::{ApiError, Query, json};
-use grapevine_broker::{Part, PeekLimits, Seen, Target};
+use grapevine_broker::{MessageState, PeekLimits, Seen, Target};
 use grapevine_net::task;
 use grapevine_protocol::MessageId;
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
@@ -25,8 +25,11 @@ const SHOWN: (u64, u64) = (10, 100);
 /// Bytes shown of each body: default and maximum.
 const BODY_BYTES: (u64, u64) = (1 << 10, 16 << 10);
 
-const PARTS: [(&str, Part); 3] =
-    [("waiting", Part::Waiting), ("in_flight", Part::InFlight), ("deferred", Part::Deferred)];
+const STATES: [(&str, MessageState); 3] = [
+    ("waiting", MessageState::Waiting),
+    ("in_flight", MessageState::InFlight),
+    ("deferred", MessageState::Deferred),
+];
 
 /// `GET /channel/peek?topic=T&channel=C`: messages that wait, are in flight, or deferred.
 pub(super) async fn peek(
@@ -36,7 +39,7 @@ pub(super) async fn peek(
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let state = query.first("state");
     let wanted: Vec<_> =
-        PARTS.into_iter().filter(|(name, _)| state.is_none_or(|state| state == *name)).collect();
+        STATES.into_iter().filter(|(name, _)| state.is_none_or(|state| state == *name)).collect();
     if wanted.is_empty() {
         return Err(ApiError::bad_request("INVALID_ARG_STATE"));
     }
@@ -47,8 +50,8 @@ pub(super) async fn peek(
     // `peek` may read files.
     let looked = task::blocking(move || {
         let mut messages = Vec::new();
-        for (name, part) in wanted {
-            let Some(seen) = topic.peek(&channel, part, limits)? else { return Ok(None) };
+        for (name, state) in wanted {
+            let Some(seen) = topic.peek(&channel, state, limits)? else { return Ok(None) };
             messages.extend(seen.into_iter().map(|seen| view(&node, name, seen)));
         }
         Ok::<_, std::io::Error>(Some(MessagesDocument { messages }))
@@ -91,7 +94,6 @@ pub(super) fn drops(query: &Query) -> Result<bool, ApiError> {
 pub(super) fn refusal(error: &SeekError) -> ApiError {
     match error {
         SeekError::Ephemeral => ApiError::bad_request("EPHEMERAL_HAS_NO_PAST"),
-        SeekError::Copies => ApiError::bad_request("TOPIC_HAS_COPIES"),
         SeekError::NoChannel => CHANNEL_NOT_FOUND,
         SeekError::NoMessage => ApiError::not_found("MESSAGE_NOT_FOUND"),
         SeekError::Future => ApiError::bad_request("TIME_IS_IN_THE_FUTURE"),

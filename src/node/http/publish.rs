@@ -134,7 +134,7 @@ async fn topic(node: &Node, query: &Query) -> Result<Arc<Topic>, ApiError> {
 fn refusal(error: &StoreError) -> ApiError {
     match error {
         StoreError::Draining => DRAINING,
-        StoreError::TooFew(_) | StoreError::TooFewCopies => NOT_ENOUGH_REPLICAS,
+        StoreError::Publish(PublishError::TooFew) | StoreError::TooFewCopies => NOT_ENOUGH_REPLICAS,
         StoreError::Publish(PublishError::Full(_)) => QUEUE_FULL,
         StoreError::Publish(_) => EXITING,
     }

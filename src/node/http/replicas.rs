@@ -23,7 +23,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
     json(&ReplicasDocument {
         node: replication.identity().0.to_string(),
         copies_missing: replication.messages_short_of_copies(),
-        chapters: wanted.map(document).collect(),
+        chapters: wanted.map(|it| document(replication.is_deleted(&it.chapter), it)).collect(),
     })
 }
 
@@ -142,7 +142,7 @@ fn absent_node(node: &Node, query: &Query) -> Result<NodeId, ApiError> {
     Ok(NodeId(id))
 }
 
-fn document(report: Report) -> ChapterDocument {
+fn document(deleted: bool, report: Report) -> ChapterDocument {
     let holders = report.holders.iter().map(|(node, holding)| HolderDocument {
         node: node.to_string(),
         in_reach: holding.is_in_reach,
@@ -161,6 +161,7 @@ fn document(report: Report) -> ChapterDocument {
         server: report.claim.node.to_string(),
         replicas: report.replicas as u64,
         old: report.is_old,
+        deleted,
         messages: report.records,
         finished: report.finished,
         holders: holders.collect(),

@@ -38,7 +38,7 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
             Some(stream) = accepted.recv() => {
                 task::spawn(streams::accept(Arc::clone(&driver.registry), stream));
             }
-            () = tokio::time::sleep_until(wake_at) => driver.wake(),
+            () = tokio::time::sleep_until(wake_at) => driver.wake().await,
         }
     }
 }
@@ -50,12 +50,11 @@ pub(crate) async fn hand_over(registry: &Arc<Registry>) {
         return;
     }
     let replication = &registry.replication;
-    for topic in registry.all_topics() {
-        topic.end_chapter(None);
-        topic.forget_consumed(false);
+    for topic in replication.places.topics() {
+        // The next server must not deliver again what was finished a moment ago.
+        topic.end_parts();
     }
-    // The next server must not deliver again what was finished a moment ago.
-    replication.places.served().iter().for_each(|served| served.report_finished());
+    registry.save_orders();
     replication.set_leaving(registry.clock.moment(), Leaving::Stops);
     let is_given = async {
         // The messages to other nodes wait behind saves.
@@ -102,12 +101,12 @@ impl Driver {
         wake.min(self.look_at).min(self.report_at)
     }
 
-    fn wake(&mut self) {
+    async fn wake(&mut self) {
         let now = Instant::now();
+        self.replication().stalls(self.registry.clock.moment());
         if self.report_at <= now {
             self.report_at = now + FINISHED_PERIOD;
-            let served = self.replication().places.served();
-            served.iter().for_each(|served| served.report_finished());
+            self.replication().places.topics().iter().for_each(|topic| topic.tell_news());
         }
         if self.note_at <= now {
             self.note_at = now + ALIVE_PERIOD;
@@ -119,18 +118,22 @@ impl Driver {
         if self.look_at <= now {
             self.look_at = now + members::PERIOD;
             self.registry.save_wishes();
+            self.registry.save_orders();
             if self.is_in_cluster {
                 members::look(&self.registry);
             }
-            let served = self.replication().places.served().into_iter();
-            served.filter(|served| served.is_over()).for_each(|served| self.worker.keep(&served));
-            self.worker.tend_lingering();
-            for topic in self.registry.all_topics() {
-                topic.limit_chapters();
-                topic.forget_consumed(false);
-            }
+            self.tend_parts().await;
         }
         self.replication().tell(self.registry.clock.moment(), Input::Wake);
+    }
+
+    /// Adds and closes the parts that no output concerns. No output is carried out meanwhile.
+    async fn tend_parts(&self) {
+        let mut chores = self.worker.chores().into_iter().peekable();
+        while chores.peek().is_some() {
+            self.side_by_side(chores.by_ref().take(WAVE_JOBS_MAX).collect(), Worker::do_chore)
+                .await;
+        }
     }
 
     async fn carry_out_all(&self) {
@@ -168,9 +171,13 @@ impl Driver {
     /// syncs in little more than the time of one.
     async fn carry_out_wave(&self, first: Output) {
         let jobs = self.replication().state.lock().core.wave(first, WAVE_JOBS_MAX);
+        self.side_by_side(jobs, Worker::do_job).await;
+    }
+
+    async fn side_by_side<J: Send + 'static>(&self, jobs: Vec<J>, work: fn(&Worker, J)) {
         let running = Vec::from_iter(jobs.into_iter().map(|job| {
             let worker = self.worker.clone();
-            task::blocking(move || worker.do_job(job))
+            task::blocking(move || work(&worker, job))
         }));
         for job in running {
             if let Err(error) = job.await {

@@ -1,19 +1,18 @@
-//! Opens the files of chapters: all at the start, and one to serve it.
+//! Opens the files of chapters: all at the start, and one when it is needed.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{KeptChapter, KnownChapter, StoredTopic};
+use grapevine_broker::{KeptCopy, KnownPart};
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, Input, State};
-use grapevine_storage::cut_at_hole;
+use grapevine_storage::{ChapterDir, DirDisk, Disk as _, cut_at_hole, format_1};
 use tracing::{debug, warn};
 
 use super::places::Place;
 use crate::node::health::Task;
 use crate::node::registry::Registry;
-use crate::node::topic::{Owner, Served};
 
 /// When this node ran last, in Unix seconds.
 const ALIVE_FILE: &str = "last-alive";
@@ -21,10 +20,9 @@ const NS_PER_SECOND: i64 = 1_000_000_000;
 
 impl Registry {
     /// Opens the log of a copy.
-    pub(super) fn open_copy(&self, chapter: &Chapter) -> io::Result<Place> {
+    pub(super) fn open_copy(&self, chapter: &Chapter) -> io::Result<Arc<KeptCopy<DirDisk>>> {
         let dir = self.data_path().chapter_dir(&chapter.topic, &chapter.folder());
-        let kept = KeptChapter::open(dir.files().log, self.copy_options())?;
-        Ok(Place::Kept(Arc::new(kept)))
+        KeptCopy::open(dir.disk(), self.copy_options()).map(Arc::new)
     }
 
     /// The background sync of copies for other nodes; their own topics have another.
@@ -40,22 +38,6 @@ impl Registry {
                 }
             }
         }
-    }
-
-    /// Loads a chapter to serve it.
-    pub(super) fn load_served(
-        self: &Arc<Self>,
-        chapter: &Chapter,
-        known: KnownChapter<'_>,
-    ) -> io::Result<Served> {
-        let dir = self.data_path().chapter_dir(&chapter.topic, &chapter.folder());
-        let (options, settings) = (self.file_options(&chapter.topic), self.settings());
-        let (now, owner) = (self.clock.now(), Owner { name: &chapter.topic, registry: self });
-        let topic = chapter.topic.clone();
-        let (core, highest_id) =
-            StoredTopic::load_chapter(topic, dir.files(), options, settings, now, &owner, known)?;
-        self.ids.raise(highest_id);
-        Ok(Served::new(chapter.clone(), core, self))
     }
 
     /// Loads all chapters from the disk, at the start.
@@ -77,25 +59,23 @@ impl Registry {
                 io::Error::new(error.kind(), format!("{}: {error}", dir.path().display()))
             };
             let Some(bytes) = dir.read_state().map_err(in_dir)? else {
-                dir.remove_all().map_err(in_dir)?; // left by an unfinished removal
+                self.load_alone(&chapter, &dir).map_err(in_dir)?;
                 continue;
             };
-            self.older_builds.bar_for_chapter()?;
             let mut state = State::decode(&bytes).unwrap_or_else(|| {
                 warn!(%chapter, "damaged state of a copy skipped; its messages may come again");
                 State::default()
             });
-            state.join_finished(dir.files().finished().map_err(in_dir)?);
+            self.convert(&chapter, &dir, &mut state).map_err(in_dir)?;
             if state.holders.len() > 1 {
                 let is_needed = |from, to| state.needs_any(from, to);
-                if cut_at_hole(&dir.files().log, is_needed).map_err(in_dir)? {
+                if cut_at_hole(&dir.disk(), is_needed).map_err(in_dir)? {
                     warn!(%chapter, "a copy ends before a gap; other nodes have the rest");
                 }
             }
-            let place = self.open_copy(&chapter).map_err(in_dir)?;
-            let Place::Kept(kept) = &place else { continue };
+            let kept = self.open_copy(&chapter).map_err(in_dir)?;
             let end = kept.end();
-            self.replication.places.set(&chapter, place);
+            self.replication.places.set(&chapter, Place::Kept(kept));
             // What only this node has, no other can have finished.
             let has_others = state.holders.iter().any(|&node| node != self.replication.me);
             let found = Input::Found { chapter, state, end, is_old: is_old && has_others };
@@ -112,6 +92,38 @@ impl Registry {
             );
         }
         Ok(())
+    }
+
+    /// Loads a chapter that the other nodes have forgotten, if its topic still keeps it. Any other
+    /// folder without a state was left by an unfinished removal.
+    fn load_alone(&self, chapter: &Chapter, dir: &ChapterDir) -> io::Result<()> {
+        let topic = self.existing_topic(&chapter.topic);
+        let Some(topic) = topic.filter(|it| it.resting_parts().contains(&(chapter.name(), true)))
+        else {
+            return dir.remove_all();
+        };
+        topic.add_part(chapter.name(), KnownPart::default())?;
+        self.replication.places.set(chapter, Place::Alone(topic));
+        self.keep_copies();
+        Ok(())
+    }
+
+    /// Takes over the files of format 1 in a chapter's folder. They go once the chapter's state and
+    /// the topic's journal have all that they say.
+    fn convert(&self, chapter: &Chapter, dir: &ChapterDir, state: &mut State) -> io::Result<()> {
+        let disk = dir.disk();
+        let found = format_1::read(&disk, &disk.list()?)?;
+        if found.topic.is_none() && found.channels.is_empty() {
+            return Ok(());
+        }
+        let channels = found.channels.iter();
+        let finished = channels.filter_map(|(name, it)| Some((name.clone(), it.state.as_ref()?)));
+        state.join_finished(finished.map(|(name, saved)| (name, format_1::finished(saved))));
+        let topic = self.existing_topic(&chapter.topic);
+        let is_saved = topic.is_none_or(|topic| topic.adopt_part(chapter.name(), found));
+        // On a full disk the next start tries again.
+        let saved = self.mark_format().and_then(|()| dir.write_state(&state.encode(), true));
+        if is_saved && saved.is_ok() { format_1::remove(&disk) } else { Ok(()) }
     }
 
     /// How long this node was stopped before this start, to a minute.

@@ -36,6 +36,7 @@ pub(super) fn look(registry: &Arc<Registry>) {
         takes_copies: member.record.as_ref().is_some_and(|record| !record.draining),
         is_suspect: member.state == "suspect",
         is_near: !own_zone.is_empty() && zone(member) == own_zone,
+        wire: member.record.as_ref().map_or(0, |record| record.wire),
     });
     let members = members.collect();
     replication.tell(registry.clock.moment(), Input::Members(members));

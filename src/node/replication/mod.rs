@@ -11,22 +11,25 @@
 mod driver;
 mod load;
 mod members;
+mod orders;
 mod outputs;
 mod places;
+mod serve;
 mod streams;
 mod wishes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use grapevine_broker::{NewPart, PartNews};
 use grapevine_gossip::NodeId;
-use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{
     Chapter, Config, Figures, Holding, Input, Leaving, Replicator, Report, Role, Summary, TooFew,
     Wanted,
 };
-use grapevine_storage::{Cursor, Ranges};
+use grapevine_storage::Cursor;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -36,7 +39,10 @@ use places::Places;
 use streams::Streams;
 
 pub(crate) use driver::{hand_over, run};
-pub(crate) use places::Place;
+pub(crate) use places::{Awaited, Place};
+
+/// Gossip declares no node dead that has stood still for a shorter time.
+const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// `-replicas` and related flags.
 #[derive(Clone, Debug)]
@@ -89,8 +95,12 @@ pub(crate) struct Replication {
     is_active: AtomicBool,
     /// Whether the file lacks new wishes.
     has_new_wishes: AtomicBool,
-    /// Whether the core was told of the topics that were there before.
-    knows_topics: AtomicBool,
+    /// Whether the file lacks new orders.
+    has_new_orders: AtomicBool,
+    /// Chapters that are not served, because their topic was deleted after their last message.
+    deleted: Mutex<BTreeMap<Chapter, serve::Deleted>>,
+    /// When this process last ran, and how often it has stood still.
+    awake: Mutex<(Option<Moment>, u64)>,
     /// Publishes by what became of them: all copies stored, fewer, or too few.
     outcomes: [AtomicU64; 3],
 }
@@ -123,7 +133,9 @@ impl Replication {
             has_work: Notify::new(),
             is_active: AtomicBool::new(is_on),
             has_new_wishes: AtomicBool::new(false),
-            knows_topics: AtomicBool::new(false),
+            has_new_orders: AtomicBool::new(false),
+            deleted: Mutex::default(),
+            awake: Mutex::default(),
             outcomes: Default::default(),
         }
     }
@@ -194,10 +206,10 @@ impl Replication {
         &self,
         now: Moment,
         topic: &TopicName,
-        channels: &BTreeSet<ChannelName>,
+        part: &NewPart,
         wanted: Wanted,
     ) -> Result<Chapter, TooFew> {
-        let begun = self.state.lock().core.begin(now, topic, channels, wanted);
+        let begun = self.state.lock().core.begin(now, topic, (&part.listed, part.is_early), wanted);
         self.has_work.notify_one();
         begun
     }
@@ -212,27 +224,36 @@ impl Replication {
         self.tell(now, Input::Ended { chapter, end });
     }
 
-    /// Tells the core which messages of a chapter a channel has finished.
-    pub(crate) fn finished(
-        &self,
-        now: Moment,
-        chapter: &Chapter,
-        channel: &ChannelName,
-        done: &Ranges,
-    ) {
-        self.tell(now, Input::Finished { chapter, channel, done });
+    /// Tells the core what has happened to a chapter in its topic.
+    pub(crate) fn tell_news(&self, now: Moment, chapter: &Chapter, news: PartNews) {
+        let core = &mut self.state.lock().core;
+        if let Some(end) = news.ended {
+            core.handle(now, Input::Ended { chapter, end });
+        }
+        for (channel, done) in &news.finished {
+            core.handle(now, Input::Finished { chapter, channel, done });
+        }
+        for (channel, tries) in news.tried {
+            core.handle(now, Input::Tried { chapter, channel: &channel, tries });
+        }
+        if news.must_save {
+            core.handle(now, Input::Keep(chapter));
+        }
+        self.has_work.notify_one();
     }
 
-    /// Tells the core the channels of a topic, without ephemeral ones.
-    pub(crate) fn set_channels(
-        &self,
-        now: Moment,
-        topic: &TopicName,
-        channels: BTreeSet<ChannelName>,
-    ) {
-        if self.is_active() {
-            self.tell(now, Input::Channels { topic: topic.clone(), channels });
-        }
+    /// Whether all members can read the records of dead letters.
+    pub(crate) fn all_know_parts(&self) -> bool {
+        self.state.lock().core.all_know_parts()
+    }
+
+    /// Notes that this process runs. Returns how often it has stood still for so long that another
+    /// node may have taken its chapters over.
+    pub(crate) fn stalls(&self, now: Moment) -> u64 {
+        let (last, stalls) = &mut *self.awake.lock();
+        *stalls += u64::from(last.is_some_and(|last| now.since(last) >= STALL_MIN));
+        *last = (*last).max(Some(now));
+        *stalls
     }
 
     /// Tells the core that a topic was deleted.
@@ -248,7 +269,7 @@ impl Replication {
             |report: &&Report| report.claim.node == node || node == self.me && report.is_old;
         let count = self.report().iter().filter(is_served).count();
         self.tell(now, Input::Dead(node));
-        count
+        count + self.allow_deleted(now, node)
     }
 
     /// Forgets a node that never comes back. Returns the known number of chapters that it served.
@@ -257,11 +278,6 @@ impl Replication {
         let count = self.report().iter().filter(has_claim).count();
         self.tell(now, Input::Forget(node));
         count
-    }
-
-    /// Tells the core that no channel needs a chapter.
-    pub(crate) fn give_up(&self, now: Moment, chapter: &Chapter) {
-        self.tell(now, Input::Unneeded(chapter));
     }
 
     /// Tells the core whether this node stops or drains.
@@ -323,12 +339,8 @@ impl Replication {
 impl Registry {
     /// Takes part in keeping copies from now on. Tells the core what it has missed.
     fn keep_copies(&self) {
-        self.replication.is_active.store(true, Ordering::Release);
-        if self.replication.knows_topics.swap(true, Ordering::AcqRel) {
+        if self.replication.is_active.swap(true, Ordering::AcqRel) {
             return;
-        }
-        for topic in self.all_topics() {
-            topic.tell_channels();
         }
         if self.drain.is_on() {
             self.replication.set_leaving(self.clock.moment(), Leaving::Drains);

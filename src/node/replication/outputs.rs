@@ -1,39 +1,37 @@
 //! Carries out what the core wants done with files and topics.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use grapevine_broker::KnownChapter;
-use grapevine_protocol::ChannelName;
+use grapevine_broker::KnownPart;
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
-use grapevine_storage::{ChapterDir, Cursor, Ranges, Span};
+use grapevine_storage::{ChapterDir, Cursor, Span};
 use parking_lot::Mutex;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use super::Replication;
 use super::places::Place;
 use crate::node::health::Task;
 use crate::node::registry::Registry;
-use crate::node::topic::{Served, full};
-
-/// Most finished chapters of a topic that stay for its ephemeral channels.
-const LINGERING_MAX: usize = 16;
+use crate::node::topic::{Topic, full};
 
 /// Carries out outputs. Clones work side by side, each on another chapter.
 #[derive(Clone)]
 pub(super) struct Worker {
-    registry: Arc<Registry>,
-    /// Chapters that the core has forgotten, and that ephemeral channels still read.
-    lingering: Arc<Mutex<BTreeMap<Chapter, Arc<Served>>>>,
+    pub(super) registry: Arc<Registry>,
+    /// Topics with parts of the last process that they do not deliver yet.
+    pub(super) with_resting: Arc<Mutex<Vec<Arc<Topic>>>>,
 }
 
 impl Worker {
     pub(super) fn new(registry: Arc<Registry>) -> Self {
-        Self { registry, lingering: Arc::default() }
+        let mut topics = registry.all_topics();
+        topics.retain(|topic| !topic.resting_parts().is_empty());
+        Self { registry, with_resting: Arc::new(Mutex::new(topics)) }
     }
 
-    fn replication(&self) -> &Replication {
+    pub(super) fn replication(&self) -> &Replication {
         &self.registry.replication
     }
 
@@ -53,11 +51,11 @@ impl Worker {
         }
     }
 
-    fn tell(&self, input: Input<'_>) {
+    pub(super) fn tell(&self, input: Input<'_>) {
         self.replication().state.lock().core.handle(self.registry.clock.moment(), input);
     }
 
-    fn dir(&self, chapter: &Chapter) -> ChapterDir {
+    pub(super) fn dir(&self, chapter: &Chapter) -> ChapterDir {
         self.registry.data_path().chapter_dir(&chapter.topic, &chapter.folder())
     }
 
@@ -66,9 +64,7 @@ impl Worker {
             Output::Send { .. } | Output::Close { .. } | Output::HangUp(_) => {}
             Output::Read { chapter, to, from } => {
                 let mut bytes = Vec::new();
-                let place = self.place(&chapter);
-                let span = place.and_then(|place| place.read(from, SPAN_BYTES_MAX, &mut bytes));
-                let span = span.unwrap_or_else(|error| {
+                let span = self.read(&chapter, from, &mut bytes).unwrap_or_else(|error| {
                     error!(%chapter, %error, "cannot read messages for their copies");
                     None
                 });
@@ -81,38 +77,60 @@ impl Worker {
             Output::Write { .. } => self.write_all(&[output]),
             Output::Free { chapter, below } => self.free(&chapter, below),
             Output::Remove(chapter) => self.remove(&chapter),
+            Output::Forget(chapter) => self.forget(&chapter),
             Output::Serve { chapter, channels, is_early, tries } => {
-                let known = KnownChapter { channels: &channels, is_early, tries: Some(&tries) };
-                if let Err(error) = self.serve(&chapter, known) {
-                    error!(%chapter, %error, "cannot serve a copy; trying again in a while");
-                    self.tell(Input::NotServed(&chapter));
-                }
+                self.serve(&chapter, KnownPart { channels, is_early, tries });
             }
             Output::Cease(chapter) => {
-                if let Some(Place::Served(served)) = self.replication().places.get(&chapter) {
-                    served.cease();
-                }
+                self.replication().deleted.lock().remove(&chapter);
+                self.topic_of(&chapter).into_iter().for_each(|it| it.cease_part(chapter.name()));
             }
             Output::Learned { chapter, channels } => {
-                if let Some(Place::Served(served)) = self.replication().places.get(&chapter) {
-                    let (channels, is_early) = (&channels, false);
-                    served.learn(KnownChapter { channels, is_early, tries: None });
-                    if let Some(topic) = self.registry.existing_topic(&chapter.topic) {
-                        topic.attach(&served);
-                    }
-                }
+                self.topic_of(&chapter)
+                    .into_iter()
+                    .for_each(|it| it.hear(chapter.name(), &channels));
             }
             Output::End(chapter) => {
-                if let Some(topic) = self.registry.existing_topic(&chapter.topic) {
-                    topic.end_chapter(Some(&chapter));
-                }
+                let end = self.topic_of(&chapter).and_then(|topic| topic.end_part(chapter.name()));
+                // The core needs an answer even if the part is gone, or never began.
+                self.tell(Input::Ended { chapter: &chapter, end: end.unwrap_or_default() });
             }
             Output::Wished { topic, replicas: _ } => self.registry.follow_wish(&topic),
+            Output::Ordered => self.replication().has_new_orders.store(true, Ordering::Relaxed),
             Output::Settled { chapter, through, copies } => {
-                if let Some(Place::Served(served)) = self.replication().places.get(&chapter) {
-                    served.settle(through, copies);
+                if let Some(awaited) = self.replication().places.awaited(&chapter) {
+                    awaited.settle(through, copies);
                 }
             }
+        }
+    }
+
+    /// The topic that has a chapter as one of its parts.
+    pub(super) fn topic_of(&self, chapter: &Chapter) -> Option<Arc<Topic>> {
+        match self.replication().places.get(chapter)? {
+            Place::Served(topic) | Place::Alone(topic) => Some(topic),
+            Place::Kept(_) => None,
+        }
+    }
+
+    fn read(
+        &self,
+        chapter: &Chapter,
+        from: Cursor,
+        bytes: &mut Vec<u8>,
+    ) -> io::Result<Option<Span>> {
+        match self.place(chapter)? {
+            Place::Kept(kept) => kept.read(from, SPAN_BYTES_MAX, bytes),
+            Place::Served(topic) | Place::Alone(topic) => {
+                topic.read_span(chapter.name(), from, bytes)
+            }
+        }
+    }
+
+    fn sync(&self, chapter: &Chapter) -> io::Result<()> {
+        match self.place(chapter)? {
+            Place::Kept(kept) => kept.sync(),
+            Place::Served(topic) | Place::Alone(topic) => topic.sync_part(chapter.name()),
         }
     }
 
@@ -124,7 +142,7 @@ impl Worker {
             Some((*from, self.write(chapter, *after, *span, bytes)))
         }));
         let must_sync = self.registry.is_fsync && written.iter().any(|(_, end)| end.is_ok());
-        let synced = if must_sync { self.place(chapter).and_then(|it| it.sync()) } else { Ok(()) };
+        let synced = if must_sync { self.sync(chapter) } else { Ok(()) };
         for (from, end) in written {
             let (end, topic) = (synced.as_ref().and(end.as_ref().copied()), Some(&chapter.topic));
             match end {
@@ -147,27 +165,25 @@ impl Worker {
         if self.registry.reserve.is_given_up() {
             return Err(full());
         }
-        let place = self.place(chapter)?;
-        if place.is_doubtful() {
-            place.sync()?;
+        match self.place(chapter)? {
+            Place::Kept(kept) if kept.is_doubtful() => {
+                kept.sync().and_then(|()| kept.write(after, span, bytes))
+            }
+            Place::Kept(kept) => kept.write(after, span, bytes),
+            Place::Served(topic) | Place::Alone(topic) => {
+                topic.append_span(chapter.name(), (after, span, bytes))
+            }
         }
-        let end = place.write(after, span, bytes, self.registry.now())?;
-        if let Place::Served(served) = &place
-            && let Some(topic) = self.registry.existing_topic(&chapter.topic)
-        {
-            topic.attach_again(served);
-        }
-
-        Ok(end)
     }
 
     fn save(&self, chapter: &Chapter, state: Vec<u8>, version: u64, is_durable: bool) {
-        // Another node has brought the chapter back, so its folder begins anew.
-        self.end_lingering(chapter);
+        if let Some(Place::Alone(_)) = self.replication().places.get(chapter) {
+            self.remove(chapter); // another node has brought it back, so its folder begins anew
+        }
         let (dir, registry) = (self.dir(chapter), &self.registry);
         // Records on the device are worth nothing without the state: the next start removes them.
         let is_durable = is_durable || registry.is_fsync && !dir.path().exists();
-        let saved = write_state(registry, &dir, &state, is_durable);
+        let saved = registry.mark_format().and_then(|()| dir.write_state(&state, is_durable));
         let topic = Some(&chapter.topic);
         match &saved {
             Ok(()) => self.registry.health.succeeded(Task::Copy, topic),
@@ -177,149 +193,45 @@ impl Worker {
     }
 
     /// Where a chapter is. Opens the log of a copy if it is not in use. The first record makes one.
-    fn place(&self, chapter: &Chapter) -> io::Result<Place> {
+    pub(super) fn place(&self, chapter: &Chapter) -> io::Result<Place> {
         if let Some(place) = self.replication().places.get(chapter) {
             return Ok(place);
         }
-        let place = self.registry.open_copy(chapter)?;
+        let place = Place::Kept(self.registry.open_copy(chapter)?);
         self.replication().places.set(chapter, place.clone());
         Ok(place)
     }
 
     fn free(&self, chapter: &Chapter, below: u64) {
-        let dir = self.dir(chapter);
-        let place = self.place(chapter);
-        if let Err(error) = place.and_then(|place| place.free(below, || dir.sync_state())) {
+        let registry = &self.registry;
+        // This node may deliver the chapter later, and then replays it.
+        let is_history =
+            registry.policies.policies().rules(&chapter.topic, None).retention.is_some()
+                && !registry.room.is_low();
+        let freed = self.place(chapter).and_then(|place| match place {
+            Place::Kept(_) if is_history => Ok(()),
+            Place::Kept(kept) => kept.free(below, || self.dir(chapter).sync_state()),
+            Place::Served(topic) | Place::Alone(topic) => {
+                topic.free_part(chapter.name(), below);
+                Ok(())
+            }
+        });
+        if let Err(error) = freed {
             warn!(%chapter, %error, "finished messages of a copy keep their disk space");
         }
     }
 
-    fn remove(&self, chapter: &Chapter) {
-        let served = match self.replication().places.remove(chapter) {
-            Some(Place::Served(served)) => Some(served),
-            Some(Place::Kept(_)) | None => None,
-        };
-        match served {
-            Some(served) if served.is_still_read() => {
-                served.resume();
-                if let Some(topic) = self.registry.existing_topic(&chapter.topic) {
-                    topic.attach(&served);
-                }
-                self.lingering.lock().insert(chapter.clone(), served);
-            }
-            served => self.remove_files(chapter, served),
-        }
-    }
-
-    /// Removes the lingering chapters that are read to their end, or too many.
-    pub(super) fn tend_lingering(&self) {
-        let (all, mut counts) = (self.lingering.lock().clone(), BTreeMap::new());
-        let lacks_room = self.registry.room.is_over() || self.registry.reserve.is_given_up();
-        for (chapter, served) in all.iter().rev() {
-            let count = counts.entry(&chapter.topic).or_insert(0);
-            *count += 1;
-            if *count > LINGERING_MAX || lacks_room || !served.is_still_read() {
-                self.end_lingering(chapter);
-            }
-        }
-    }
-
-    fn end_lingering(&self, chapter: &Chapter) {
-        let served = self.lingering.lock().remove(chapter);
-        if served.is_some() {
-            self.remove_files(chapter, served);
-        }
-    }
-
-    fn remove_files(&self, chapter: &Chapter, served: Option<Arc<Served>>) {
-        if let Some(served) = &served
-            && let Some(topic) = self.registry.existing_topic(&chapter.topic)
-        {
-            topic.detach(served);
-        }
-
+    /// Removes a chapter with all its files.
+    pub(super) fn remove(&self, chapter: &Chapter) {
+        let replication = self.replication();
         // First end all writes to the folder.
-        served.iter().for_each(|served| served.end());
-        match self.dir(chapter).remove_all() {
-            Ok(()) => self.registry.older_builds.chapter_removed(),
-            Err(error) => error!(%chapter, %error, "cannot remove a copy"),
+        let closed =
+            self.topic_of(chapter).map_or(Ok(()), |it| it.close_part(chapter.name(), false));
+        replication.places.remove(chapter);
+        replication.places.end_waiting(chapter);
+        replication.deleted.lock().remove(chapter);
+        if let Err(error) = closed.and_then(|()| self.dir(chapter).remove_all()) {
+            error!(%chapter, %error, "cannot remove a copy");
         }
     }
-
-    /// Closes a chapter that another node serves now. No message of it is in flight here.
-    pub(super) fn keep(&self, served: &Arc<Served>) {
-        served.report_finished();
-        // With `-durability=memory`, some records may exist only in this node's memory.
-        if let Err(error) = served.core.lock().flush() {
-            return self.registry.health.failed(Task::Copy, Some(&served.chapter.topic), &error);
-        }
-        if let Some(topic) = self.registry.existing_topic(&served.chapter.topic) {
-            topic.detach(served);
-        }
-        served.save(self.registry.now());
-        served.end();
-        self.replication().places.remove(&served.chapter);
-        // The next write or takeover opens the log again.
-    }
-
-    /// The channels that get a chapter. One that another node has written during a pause names
-    /// none, and is for all that the cluster knows.
-    fn channels_of(
-        &self,
-        chapter: &Chapter,
-        known: KnownChapter<'_>,
-    ) -> BTreeMap<ChannelName, Ranges> {
-        let mut all = known.channels.clone();
-        let is_untouched = known.is_early && all.values().all(|done| *done == Ranges::new());
-        if is_untouched && chapter.writer != self.replication().me {
-            let names = self.registry.cluster.channels_for_new_topic(&chapter.topic);
-            for channel in names.iter().flat_map(ChannelName::new) {
-                self.tell(Input::Finished { chapter, channel: &channel, done: &Ranges::new() });
-                all.entry(channel).or_default();
-            }
-        }
-        all
-    }
-
-    /// Gives a chapter to consumers.
-    fn serve(&self, chapter: &Chapter, known: KnownChapter<'_>) -> io::Result<()> {
-        let all = self.channels_of(chapter, known);
-        let known = KnownChapter { channels: &all, ..known };
-        let channels = known.live().cloned().collect();
-        let topic = self.registry.topic_of_copies(&chapter.topic, channels);
-        let topic = topic.map_err(io::Error::other)?;
-        let before = self.replication().places.remove(chapter);
-        let served = match before {
-            // This node served the chapter before, and consumers still have messages of it.
-            Some(Place::Served(served)) => {
-                served.resume();
-                served.learn(known);
-                served
-            }
-            Some(Place::Kept(_)) | None => Arc::new(self.registry.load_served(chapter, known)?),
-        };
-        for channel in known.live() {
-            topic.create_channel(channel);
-        }
-        topic.attach(&served);
-        self.replication().places.set(chapter, Place::Served(Arc::clone(&served)));
-        let messages = served.messages();
-        if chapter.writer != self.replication().me && messages > 0 {
-            let (topic, writer) = (&chapter.topic, chapter.writer);
-            info!(%topic, %writer, messages, "serving the messages of another node");
-        }
-        Ok(())
-    }
-}
-
-fn write_state(
-    registry: &Registry,
-    dir: &ChapterDir,
-    state: &[u8],
-    is_durable: bool,
-) -> io::Result<()> {
-    if !dir.path().try_exists()? {
-        registry.older_builds.bar_for_chapter()?;
-    }
-    dir.write_state(state, is_durable)
 }

@@ -1,58 +1,97 @@
-//! The place of each chapter's records: a log alone, or a topic that consumers read.
+//! The place of each chapter's records: a log alone, or a part of a topic that consumers read.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use grapevine_broker::{KeptChapter, Now, Wakes};
+use grapevine_broker::{KeptCopy, Waited};
 use grapevine_replication::Chapter;
-use grapevine_storage::{Cursor, DirDisk, Span};
+use grapevine_storage::{Cursor, DirDisk};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
-use crate::node::topic::Served;
+use crate::node::topic::Topic;
+
+/// Longest wait of a publisher for the number of copies. The core reports it earlier, unless the
+/// node stops.
+const SETTLED_MAX: Duration = Duration::from_secs(10);
+
+/// Most entries of `settled`. Older ones are kept for publishers that read it late.
+const CHANGES_MAX: usize = 32;
 
 /// The place of one chapter.
 #[derive(Clone)]
 pub(crate) enum Place {
     /// A copy that is kept for another node.
-    Kept(Arc<KeptChapter<DirDisk>>),
-    /// A chapter that consumers get, or that they still have messages of.
-    Served(Arc<Served>),
+    Kept(Arc<KeptCopy<DirDisk>>),
+    /// A part of this topic.
+    Served(Arc<Topic>),
+    /// A part of this topic that the core has forgotten.
+    Alone(Arc<Topic>),
 }
 
 /// The places of all chapters.
 #[derive(Default)]
-pub(crate) struct Places(Mutex<BTreeMap<Chapter, Place>>);
+pub(crate) struct Places {
+    all: Mutex<BTreeMap<Chapter, Place>>,
+    /// Of the chapters that this process wrote. Publishers may outlast the topic.
+    awaited: Mutex<BTreeMap<Chapter, Arc<Awaited>>>,
+}
+
+/// What the publishers of one chapter wait for.
+#[derive(Default)]
+pub(crate) struct Awaited {
+    pub(crate) synced: Arc<tokio::sync::Mutex<Waited>>,
+    /// Runs of records with the same number of copies: the end of each run, and that number.
+    settled: watch::Sender<Vec<(u64, usize)>>,
+}
 
 impl Places {
     pub(crate) fn get(&self, chapter: &Chapter) -> Option<Place> {
-        self.0.lock().get(chapter).cloned()
+        self.all.lock().get(chapter).cloned()
     }
 
     pub(crate) fn set(&self, chapter: &Chapter, place: Place) {
-        self.0.lock().insert(chapter.clone(), place);
+        self.all.lock().insert(chapter.clone(), place);
     }
 
     pub(crate) fn remove(&self, chapter: &Chapter) -> Option<Place> {
-        self.0.lock().remove(chapter)
+        self.all.lock().remove(chapter)
     }
 
-    /// All chapters whose place is `Served`.
-    pub(crate) fn served(&self) -> Vec<Arc<Served>> {
-        let places = self.0.lock();
-        let served = places.values().filter_map(|place| match place {
-            Place::Served(served) => Some(Arc::clone(served)),
+    /// Notes a chapter that this process begins.
+    pub(crate) fn begin(&self, chapter: &Chapter, topic: &Arc<Topic>) {
+        self.set(chapter, Place::Served(Arc::clone(topic)));
+        self.awaited.lock().insert(chapter.clone(), Arc::default());
+    }
+
+    pub(crate) fn awaited(&self, chapter: &Chapter) -> Option<Arc<Awaited>> {
+        self.awaited.lock().get(chapter).cloned()
+    }
+
+    /// Notes that no publisher will wait for a chapter any more.
+    pub(crate) fn end_waiting(&self, chapter: &Chapter) {
+        self.awaited.lock().remove(chapter);
+    }
+
+    /// The topics that have parts with copies.
+    pub(crate) fn topics(&self) -> Vec<Arc<Topic>> {
+        let places = self.all.lock();
+        let topics = places.values().filter_map(|place| match place {
+            Place::Served(topic) | Place::Alone(topic) => Some(topic),
             Place::Kept(_) => None,
         });
-        served.collect()
+        let mut topics = Vec::from_iter(topics);
+        topics.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        topics.into_iter().cloned().collect()
     }
 
     /// The copies kept for other nodes.
-    pub(crate) fn kept(&self) -> Vec<(Chapter, Arc<KeptChapter<DirDisk>>)> {
-        let places = self.0.lock();
+    pub(crate) fn kept(&self) -> Vec<(Chapter, Arc<KeptCopy<DirDisk>>)> {
+        let places = self.all.lock();
         let kept = places.iter().filter_map(|(chapter, place)| match place {
             Place::Kept(kept) => Some((chapter.clone(), Arc::clone(kept))),
-            Place::Served(_) => None,
+            Place::Served(_) | Place::Alone(_) => None,
         });
         kept.collect()
     }
@@ -63,62 +102,28 @@ impl Places {
     }
 }
 
-impl Place {
-    /// See [`grapevine_storage::Log::read_span`].
-    pub(crate) fn read(
-        &self,
-        from: Cursor,
-        bytes_max: usize,
-        bytes: &mut Vec<u8>,
-    ) -> io::Result<Option<Span>> {
-        match self {
-            Self::Kept(kept) => kept.read(from, bytes_max, bytes),
-            Self::Served(served) => served.core.lock().read_span(from, bytes_max, bytes),
-        }
-    }
-
-    /// Adds records of another copy. Fails if the log ends before `after`, because an earlier write
-    /// has failed. Returns where the log ends then.
-    pub(crate) fn write(
-        &self,
-        after: Cursor,
-        span: Span,
-        bytes: &[u8],
-        now: Now,
-    ) -> io::Result<Cursor> {
-        match self {
-            Self::Kept(kept) => kept.write(after, span, bytes),
-            Self::Served(served) => {
-                let mut wakes = Wakes::default();
-                let written = served.core.write_span(after, span, bytes, now, &mut wakes);
-                wakes.wake();
-                written
+impl Awaited {
+    /// Notes that records below `through` are on `copies` nodes.
+    pub(crate) fn settle(&self, through: u64, copies: usize) {
+        self.settled.send_modify(|changes| match changes.last_mut() {
+            Some(last) if last.1 == copies => last.0 = through,
+            Some(_) | None => {
+                if changes.len() == CHANGES_MAX {
+                    changes.remove(0);
+                }
+                changes.push((through, copies));
             }
-        }
+        });
     }
 
-    /// Whether a sync has failed that only another [`sync`](Self::sync) mends.
-    pub(crate) fn is_doubtful(&self) -> bool {
-        match self {
-            Self::Kept(kept) => kept.is_doubtful(),
-            Self::Served(_) => false, // its rounds mend it
-        }
-    }
-
-    /// Brings the records to the device.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        match self {
-            Self::Kept(kept) => kept.sync(),
-            Self::Served(served) => served.sync(),
-        }
-    }
-
-    /// Removes files of a copy that have only records before `seq`. Calls `before` first, if there
-    /// are any.
-    pub(crate) fn free(&self, seq: u64, before: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        match self {
-            Self::Kept(kept) => kept.free(seq, before),
-            Self::Served(_) => Ok(()), // it has checkpoints
+    /// Waits for the number of nodes that have all records below `end`.
+    pub(crate) async fn copies(&self, end: Cursor) -> usize {
+        let mut settled = self.settled.subscribe();
+        let has_it = |change: &(u64, usize)| change.0 >= end.seq;
+        let known = settled.wait_for(|changes| changes.last().is_some_and(has_it));
+        match tokio::time::timeout(SETTLED_MAX, known).await {
+            Ok(Ok(changes)) => changes.iter().find(|change| has_it(change)).map_or(1, |of| of.1),
+            Ok(Err(_)) | Err(_) => 1,
         }
     }
 }

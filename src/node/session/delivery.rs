@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, Locality, PullLimits, Pulled, SubscribeError, Unanswered,
+    ConsumerId, ConsumerSettings, Locality, Now, PullLimits, Pulled, SubscribeError, Unanswered,
+    Wakes,
 };
 use grapevine_protocol::{
     ChannelName, ClientError, ClientState, MessageId, Moment, TopicName, Verb, frame,
@@ -14,7 +15,7 @@ use grapevine_protocol::{
 use tracing::error;
 
 use super::{PULL_BYTES_MAX, Session};
-use crate::node::topic::{Answers, Topic};
+use crate::node::topic::{Core, Topic};
 
 /// Maximum number of messages in a pull. Limits the time that the topic's lock is held.
 const PULL_MESSAGES_MAX: u64 = 512;
@@ -116,8 +117,9 @@ impl Session {
         let (channel, id) = (&subscription.channel, self.client.id);
         let (answers, output) = (&mut self.answers, &mut self.output);
         let now = self.registry.now();
-        let refused =
-            subscription.topic.turn(now, |core| refuse(answers, core, channel, id, output));
+        let refused = subscription.topic.with_at(now, |core, now, wakes| {
+            refuse(answers, (core, now, wakes), channel, id, output)
+        });
         self.has_responses |= refused;
     }
 
@@ -132,9 +134,9 @@ impl Session {
         let room = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
         let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: room };
         let now = self.registry.now();
-        let (refused, pulled) = subscription.topic.turn(now, |core| {
-            let refused = refuse(answers, core, channel, id, output);
-            let pulled = core.pull(channel, id, limits, &mut |message| {
+        let (refused, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
+            let refused = refuse(answers, (core, now, wakes), channel, id, output);
+            let pulled = core.pull(channel, id, limits, now, wakes, &mut |message| {
                 frame::message(
                     output,
                     message.timestamp,
@@ -188,7 +190,7 @@ impl Session {
 /// Applies FIN, REQ, TOUCH and RDY. Writes an error frame for each failure; `true` if any.
 fn refuse(
     answers: &mut Vec<Answer>,
-    core: &mut Answers<'_>,
+    (core, now, wakes): (&mut Core, Now, &mut Wakes),
     channel: &ChannelName,
     by: ConsumerId,
     output: &mut BytesMut,
@@ -202,13 +204,15 @@ fn refuse(
                 continue;
             }
             Answer::Finish(id) => {
-                (Verb::Fin, id, number(&id).and_then(|id| core.finish(channel, by, id)))
+                (Verb::Fin, id, number(&id).and_then(|id| core.finish(channel, by, id, now)))
             }
-            Answer::Requeue(id, delay) => {
-                (Verb::Req, id, number(&id).and_then(|id| core.requeue(channel, by, id, delay)))
-            }
+            Answer::Requeue(id, delay) => (
+                Verb::Req,
+                id,
+                number(&id).and_then(|id| core.requeue(channel, by, id, delay, now, wakes)),
+            ),
             Answer::Touch(id) => {
-                (Verb::Touch, id, number(&id).and_then(|id| core.touch(channel, by, id)))
+                (Verb::Touch, id, number(&id).and_then(|id| core.touch(channel, by, id, now)))
             }
         };
         if let Err(unanswered) = result {

@@ -1,5 +1,7 @@
 //! Writes a topic's checkpoints and removes its finished segments.
 
+use std::sync::Arc;
+
 use tracing::error;
 
 use super::Topic;
@@ -8,7 +10,6 @@ impl Topic {
     /// Saves all changes, then removes what is finished.
     pub(crate) fn save(&self) {
         self.core.save(self.now(), &self.owner());
-        self.for_each_chapter(|served| served.save(self.now()));
     }
 
     /// Writes messages that are only in memory, before the node stops.
@@ -19,38 +20,26 @@ impl Topic {
                 "cannot write the topic log; messages in memory are lost"
             );
         }
-        self.write_chapters();
     }
 
     /// The last save. The stopping node syncs all topics together afterwards.
     pub(crate) fn save_last(&self) {
         self.core.save_last(self.now(), &self.owner());
-        self.for_each_chapter(|served| {
-            served.core.save_last(self.now(), &self.owner());
-        });
     }
 
     /// Number of messages since the last background sync.
     pub(crate) fn unsynced_messages(&self) -> u64 {
-        let mut messages = self.core.unsynced_messages();
-        self.for_each_chapter(|served| messages += served.core.unsynced_messages());
-        messages
+        self.core.unsynced_messages()
     }
 
     /// Whether written data may not be synced yet.
     pub(crate) fn is_unsynced(&self) -> bool {
-        let mut is_unsynced = self.core.is_unsynced();
-        self.for_each_chapter(|served| is_unsynced |= served.core.is_unsynced());
-        is_unsynced
+        self.core.is_unsynced()
     }
 
     /// Background sync of `--durability=os`; returns whether there was anything to do.
     pub(crate) fn sync_now(&self) -> bool {
-        let mut is_due = self.core.sync_now(&self.owner()).is_some();
-        self.for_each_chapter(|served| {
-            is_due |= served.core.sync_now(&self.owner()).is_some();
-        });
-        is_due
+        self.core.sync_now(&self.owner()).is_some()
     }
 
     /// Syncs the log and the checkpoints.
@@ -58,11 +47,6 @@ impl Topic {
         if let Err(error) = self.core.sync_all(&self.owner()) {
             error!(topic = %self.name, %error, "cannot sync the topic");
         }
-        self.for_each_chapter(|served| {
-            if let Err(error) = served.core.sync_all(&self.owner()) {
-                error!(chapter = %served.chapter, %error, "cannot sync the topic");
-            }
-        });
     }
 
     /// Bytes of finished messages that only retention keeps.
@@ -83,20 +67,15 @@ impl Topic {
 
     /// Whether the next round has something to do.
     pub(crate) fn is_touched(&self) -> bool {
-        let mut is_touched = self.core.is_touched();
-        self.for_each_chapter(|served| is_touched |= served.core.is_touched());
-        is_touched
+        self.core.is_touched()
     }
 
-    /// The regular round: writes a checkpoint, and moves old messages to the side log.
+    /// The regular round: writes a checkpoint, and moves old messages to a side part.
     ///
     /// `lacks_room`: the disk is full, so all finished data must go.
-    pub(crate) fn round(&self, lacks_room: bool) {
-        self.keep_bounds(self.now());
-        self.core.round(lacks_room, self.now(), &self.owner());
-        self.for_each_chapter(|served| {
-            served.core.round(lacks_room, self.now(), &self.owner());
-        });
+    pub(crate) fn round(self: &Arc<Self>, lacks_room: bool) {
+        let has_worked = self.core.round(lacks_room, self.now(), &self.owner()).is_some();
+        self.round_of_copies(has_worked);
     }
 }
 
@@ -176,10 +155,11 @@ mod tests {
         while !ids.is_empty() {
             ids.clear();
             let limits = PullLimits { messages_max: 100, bytes_max: 1 << 20 };
-            topic.turn(now, |core| {
+            topic.with_at(now, |core, now, wakes| {
                 core.set_ready("c", BY, 10);
-                core.pull("c", BY, limits, &mut |message| ids.push(message.id)).unwrap();
-                ids.iter().for_each(|&id| core.finish("c", BY, id).unwrap());
+                core.pull("c", BY, limits, now, wakes, &mut |message| ids.push(message.id))
+                    .unwrap();
+                ids.iter().for_each(|&id| core.finish("c", BY, id, now).unwrap());
             });
         }
     }
@@ -194,10 +174,11 @@ mod tests {
     async fn finished_segments_go_even_if_no_checkpoint_can_be_written() {
         let folder = tempfile::tempdir().unwrap();
         let topic = topic(folder.path()).await;
-        // Like a full disk: the checkpoint cannot be replaced.
-        let checkpoint = folder.path().join("topics/t.topic/c.channel");
+        // Like a full disk: the journal cannot be written.
+        let checkpoint = folder.path().join("topics/t.topic/journal");
         std::fs::remove_file(&checkpoint).unwrap();
-        std::fs::create_dir_all(checkpoint.join("in the way")).unwrap();
+        let in_the_way = [checkpoint.clone(), checkpoint.with_extension("new")];
+        in_the_way.iter().for_each(|it| std::fs::create_dir_all(it.join("in the way")).unwrap());
 
         publish_and_finish(&topic);
         assert!(segments(folder.path()) > 10);
@@ -205,7 +186,7 @@ mod tests {
         assert!(!topic.registry.health.is_ok());
         assert!(segments(folder.path()) <= 2, "a full disk would stay full");
 
-        std::fs::remove_dir_all(&checkpoint).unwrap();
+        in_the_way.iter().for_each(|it| std::fs::remove_dir_all(it).unwrap());
         topic.round(false);
         assert!(checkpoint.is_file(), "tried again although nothing else happened");
     }
@@ -266,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_channel_whose_checkpoint_is_gone_gets_its_messages_again() {
+    async fn messages_stay_in_their_topic_if_the_journal_is_gone() {
         let folder = tempfile::tempdir().unwrap();
         let topic = topic(folder.path()).await;
         let mut batch = Batch::new();
@@ -274,22 +255,17 @@ mod tests {
         topic.publish(&mut batch, topic.registry.now()).unwrap();
         topic.save();
         let copy = copy_of(folder.path());
-        std::fs::remove_file(copy.path().join("topics/t.topic/c.channel")).unwrap();
+        std::fs::remove_file(copy.path().join("topics/t.topic/journal")).unwrap();
         let registry = registry(copy.path()).await;
         registry.load().unwrap();
-        let stats = registry.existing_topic("t").unwrap().stats(&|_| true);
-        assert_eq!((&*stats.channels[0].name, stats.channels[0].depth), ("c", 1));
-
-        topic.delete_channel("c");
-        assert!(copy_of(folder.path()).path().join("topics/t.topic").is_dir());
-        assert!(!folder.path().join("topics/t.topic/c.known").exists());
+        assert_eq!(registry.existing_topic("t").unwrap().stats(&|_| true).depth, 1);
     }
 
     #[tokio::test]
     async fn a_file_that_cannot_be_read_is_named() {
         let folder = tempfile::tempdir().unwrap();
         topic(folder.path()).await.save();
-        for name in ["00000000000000000000.seg", "topic.state"] {
+        for name in ["00000000000000000000.seg", "journal"] {
             let copy = copy_of(folder.path());
             let path = copy.path().join("topics/t.topic").join(name);
             drop(std::fs::remove_file(&path));
@@ -339,38 +315,5 @@ mod tests {
             topic.round(false);
         }
         assert!(topic.core.quiet_rounds() > QUIET_ROUNDS_MAX);
-    }
-
-    #[tokio::test]
-    async fn a_clean_stop_leaves_files_that_every_build_can_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let topic = topic(folder.path()).await;
-        let publish = |late: usize| {
-            let now = topic.registry.now();
-            let mut batch = Batch::new();
-            (0..late).for_each(|_| batch.push(b"late", now.wall + 3_600_000_000_000));
-            batch.push(b"finished at once", 0);
-            topic.publish(&mut batch, now).unwrap();
-            topic.turn(now, |core| {
-                let (limits, mut id) = (PullLimits { messages_max: 1, bytes_max: 1 << 20 }, 0);
-                core.set_ready("c", BY, 1);
-                core.pull("c", BY, limits, &mut |message| id = message.id).unwrap();
-                core.finish("c", BY, id).unwrap();
-            });
-            topic.round(false);
-        };
-        let changes = folder.path().join("topics/t.topic/c.changes");
-        let note = folder.path().join("importing/commit");
-        publish(2_000);
-        assert!(!changes.exists() && !note.exists());
-        publish(1);
-        topic.registry.admit_older_builds();
-        assert!(changes.exists() && note.exists(), "older builds would not know these changes");
-
-        topic.save_last();
-        topic.registry.admit_older_builds();
-        assert!(!changes.exists() && !folder.path().join("importing").exists());
-        let state = topic.dir.as_ref().unwrap().files().load_channel("c").unwrap().state.unwrap();
-        assert_eq!(state.entries.len(), 2_001);
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{
-    BoundFigures, Moved, Now, Part, PeekLimits, Policies, Seek, Seen, Target, keep_bounds,
+    BoundFigures, MessageState, Moved, PeekLimits, Policies, Seek, Seen, Target,
 };
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, Moment};
@@ -18,9 +18,6 @@ pub(crate) enum SeekError {
     /// An ephemeral topic or channel keeps nothing to go back to.
     #[error("an ephemeral channel cannot go back")]
     Ephemeral,
-    /// Other nodes remember finished messages, and would finish them again.
-    #[error("a topic with copies on other nodes cannot go back")]
-    Copies,
     /// There is no such channel.
     #[error("no such channel")]
     NoChannel,
@@ -38,30 +35,8 @@ pub(crate) enum SeekError {
 impl Topic {
     /// Sets the policies of the topic and its channels.
     pub(crate) fn set_policies(&self, policies: &Arc<Policies>) {
-        let mut core = self.core.lock();
-        core.set_policies(policies);
-        self.for_each_chapter(|served| served.core.lock().obey_like(&core));
-        drop(core);
+        self.core.lock().set_policies(policies);
         self.core.touch();
-    }
-
-    /// Drops messages that are too old or too many, if the topic has chapters. One bound holds for
-    /// all parts of a queue.
-    pub(super) fn keep_bounds(&self, now: Now) {
-        if !self.chapters.is_used() || !self.core.lock().is_bounded() {
-            return;
-        }
-        let all = self.chapters.served();
-        {
-            let mut core = self.core.lock();
-            let served = all.iter().filter(|served| !served.is_ceased());
-            let mut locked: Vec<_> = served.map(|served| served.core.lock()).collect();
-            let chapters = locked.iter_mut().map(|chapter| &mut **chapter);
-            let mut parts: Vec<_> = std::iter::once(&mut *core).chain(chapters).collect();
-            // The next pull meets the same error and reports it.
-            let _ = keep_bounds(&mut parts, now);
-        }
-        all.iter().for_each(|served| served.note_news());
     }
 
     /// Whether any of the topic's queues has bounds.
@@ -71,15 +46,10 @@ impl Topic {
 
     /// Counters of the messages that policies have refused, dropped or made dead letters.
     pub(crate) fn bound_figures(&self) -> BoundFigures {
-        let mut figures = self.core.lock().bound_figures();
-        if self.chapters.is_used() {
-            self.for_each_chapter(|served| figures.add(&served.core.lock().bound_figures()));
-            figures.add(&self.chapters.past_bounds.lock());
-        }
-        figures
+        self.core.lock().bound_figures()
     }
 
-    /// Returns messages of a channel in one `part` and changes nothing. `None`: there is no such
+    /// Returns messages of a channel in one `state` and changes nothing. `None`: there is no such
     /// channel.
     ///
     /// # Errors
@@ -88,7 +58,7 @@ impl Topic {
     pub(crate) fn peek(
         self: &Arc<Self>,
         channel: &str,
-        part: Part,
+        state: MessageState,
         limits: PeekLimits,
     ) -> io::Result<Option<Vec<Seen>>> {
         let now = self.now();
@@ -96,15 +66,7 @@ impl Topic {
         if is_due {
             self.expire();
         }
-        let Some(mut all) = self.core.lock().peek(channel, part, limits, now)? else {
-            return Ok(None);
-        };
-        for served in self.chapters.served().iter().filter(|served| !served.is_ceased()) {
-            let messages_max = limits.messages_max.saturating_sub(all.len());
-            let limits = PeekLimits { messages_max, ..limits };
-            all.extend(served.core.lock().peek(channel, part, limits, now)?.into_iter().flatten());
-        }
-        Ok(Some(all))
+        self.core.lock().peek(channel, state, limits, now)
     }
 
     /// Messages of a channel that wait, are in flight or deferred. `None`: there is no such
@@ -115,11 +77,7 @@ impl Topic {
 
     /// Whether consumers have messages, or can get some before `end`.
     pub(crate) fn has_work_until(&self, end: Moment) -> bool {
-        let mut has_work = self.core.lock().has_work_until(end);
-        self.for_each_chapter(|it| {
-            has_work |= !it.is_ceased() && it.core.lock().has_work_until(end)
-        });
-        has_work
+        self.core.lock().has_work_until(end)
     }
 
     /// Moves a channel, or only counts what that would do. `drops`: see [`Seek::new`].
@@ -139,7 +97,7 @@ impl Topic {
             (Target::Newest, _) => (is_preview || self.empty_channel(channel))
                 .then_some(Moved { dropped, ..Moved::default() }),
             (_, true) => self.core.lock().preview(channel, &seek),
-            (_, false) => self.with(|core, now, wakes| core.seek(channel, &seek, now, wakes)),
+            (_, false) => self.change(|core, now, wakes| core.seek(channel, &seek, now, wakes)),
         };
         let Moved { again, dropped, waiting } = moved.ok_or(SeekError::NoChannel)?;
         if !is_preview {
@@ -198,6 +156,6 @@ impl Topic {
         if channel.is_ephemeral() || self.name.is_ephemeral() {
             return Err(SeekError::Ephemeral);
         }
-        if self.chapters.is_used() { Err(SeekError::Copies) } else { Ok(()) }
+        Ok(())
     }
 }

@@ -4,25 +4,20 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{DeadLetter, Letter, Wakes};
+use grapevine_broker::{Copier, DeadLetter, KeptEnd, Letter, PublishError, Wakes};
 use grapevine_protocol::documents::LetterView;
-use grapevine_storage::{Batch, Cursor, Disk};
+use grapevine_storage::{Batch, DirDisk, Disk};
 
-use super::{Source, StoreError, Stored, Topic};
+use super::{Source, StoreError, Topic};
 
-/// File in the folder of a topic with dead letters: the origin of each, one JSON object a line.
-/// Older builds ignore the file and deliver the letters.
+/// File of older builds in the folder of a topic with dead letters: the origin of each, one JSON
+/// object a line.
 const NOTES_FILE: &str = "letters.notes";
-
-/// Size of `NOTES_FILE` in bytes above which its older half is dropped.
-const NOTES_BYTES_MAX: u64 = 4 << 20;
 
 impl Topic {
     /// Whether [`dead_letters`](Self::dead_letters) would return any. No I/O.
     pub(crate) fn has_dead_letters(&self) -> bool {
-        let mut has_any = self.core.lock().has_dead_letters();
-        self.for_each_dying(|chapter| has_any |= chapter.has_dead_letters());
-        has_any
+        self.core.lock().has_dead_letters()
     }
 
     /// Messages to store as dead letters.
@@ -31,42 +26,16 @@ impl Topic {
     ///
     /// When the log cannot be read.
     pub(crate) fn dead_letters(&self) -> io::Result<Vec<DeadLetter>> {
-        let mut letters = self.core.lock().dead_letters();
-        self.for_each_dying(|chapter| {
-            if letters.as_ref().is_ok_and(Vec::is_empty) {
-                letters = chapter.dead_letters();
-            }
-        });
-        letters
-    }
-
-    /// Runs `work` on the chapters that may give up messages. A draining node hands its chapters
-    /// over as they are.
-    fn for_each_dying(&self, mut work: impl FnMut(&mut super::Core)) {
-        if !self.registry.drain.is_on() {
-            self.for_each_chapter(|served| {
-                if !served.is_ceased() {
-                    work(&mut served.core.lock());
-                }
-            });
-        }
+        self.core.lock().dead_letters()
     }
 
     /// Finishes messages that are stored as dead letters.
-    pub(crate) fn bury(&self, letters: &[&DeadLetter]) {
-        let bury = |part: &mut super::Core| {
-            letters.iter().for_each(|letter| part.bury(&letter.channel, letter.id));
-        };
-        bury(&mut self.core.lock());
-        self.core.touch();
-        self.for_each_chapter(|served| {
-            bury(&mut served.core.lock());
-            served.touch();
-        });
+    pub(crate) fn bury(self: &Arc<Self>, letters: &[&DeadLetter]) {
+        self.with(|core, _, _| letters.iter().for_each(|it| core.bury(&it.channel, it.id)));
     }
 
-    /// Stores dead letters of another topic of this node, even if the node drains. They have no
-    /// copies on other nodes.
+    /// Stores dead letters of another topic of this node, even if the node drains. They get copies
+    /// if the topic has them, and if all members can read a letter's record.
     ///
     /// # Errors
     ///
@@ -75,8 +44,18 @@ impl Topic {
         self: &Arc<Self>,
         letters: &mut Batch,
     ) -> Result<(), StoreError> {
-        let end = self.store_from(Source::Topic, &self.core, letters, self.now())?;
-        self.kept(Stored { chapter: None, end }).await
+        let with_copies = self.copies.are_wanted() && self.registry.replication.all_know_parts();
+        let stored = match self.store(Source::Topic, with_copies, letters, self.now()) {
+            Err(StoreError::Publish(PublishError::TooFew)) => {
+                self.store(Source::Topic, false, letters, self.now())
+            }
+            stored => stored,
+        };
+        match self.kept(stored?).await {
+            // They are stored, and get their copies later.
+            Ok(()) | Err(StoreError::TooFewCopies) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Letters that this topic keeps. `from`: the end that the last call returned.
@@ -84,70 +63,44 @@ impl Topic {
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub(crate) fn kept_letters(&self, from: Option<Cursor>) -> io::Result<(Vec<Letter>, Cursor)> {
+    pub(crate) fn kept_letters(&self, from: Option<KeptEnd>) -> io::Result<(Vec<Letter>, KeptEnd)> {
         self.core.lock().kept_letters(from)
     }
 
     /// Drops the letters before `end`. `false`: the topic has a channel, which got them.
-    pub(crate) fn drop_kept(&self, end: Cursor) -> bool {
-        let is_dropped = self.core.lock().drop_kept(end);
+    pub(crate) fn drop_kept(self: &Arc<Self>, end: KeptEnd) -> bool {
+        let is_dropped = self.change(|core, _, _| core.drop_kept(end));
         self.save();
         is_dropped
     }
 
-    /// Stores messages for one of the topic's channels alone. `false`: there is no such channel.
+    /// Stores messages for one of the topic's channels alone. Wait for [`kept`](Self::kept) before
+    /// they go elsewhere. `None`: there is no such channel.
     ///
     /// # Errors
     ///
-    /// The disk's error. Some of them may have been delivered already.
+    /// The disk's error, or too few nodes for the copies. They may be delivered all the same.
     pub(crate) fn take_back(
         self: &Arc<Self>,
         channel: &str,
-        letters: &[Letter],
-    ) -> io::Result<bool> {
-        let mut wakes = Wakes::default();
-        for (_, timestamp, body) in letters {
+        mut letters: Vec<Letter>,
+    ) -> Result<Option<super::Stored>, StoreError> {
+        let (now, mut wakes) = (self.now(), Wakes::default());
+        for letter in &mut letters {
             // The same letter may be stored twice, so each copy gets a new id.
-            let id = self.registry.ids.reserve(1, self.now().wall);
-            let given = self.core.give(channel, (id, *timestamp, body), &mut wakes);
-            if !matches!(given, Ok(true)) {
-                wakes.wake();
-                return given;
-            }
+            letter.id = self.registry.ids.reserve(1, now.wall);
         }
+        let mut copier = self.copier(now);
+        let wanted = self.copies.are_wanted().then_some(&mut copier as &mut dyn Copier<DirDisk>);
+        let given = self.core.keep_for((channel, &letters), wanted, now, &mut wakes, &self.owner());
+        // Before the records go out, their holders must know that other channels need none of them.
+        self.change(|_, _, _| ());
         // Consumers wake after the save, so that each message is stored before it is finished.
-        let is_saved = self.core.save(self.now(), &self.owner());
         wakes.wake();
-        if is_saved { Ok(true) } else { Err(io::Error::other("cannot write a checkpoint")) }
+        Ok(given?.map(|stored| copier.awaited(stored)))
     }
 
-    /// Writes the origins of new letters to `NOTES_FILE`.
-    ///
-    /// # Errors
-    ///
-    /// The disk's error.
-    pub(crate) fn note_letters(&self, notes: &[LetterView]) -> io::Result<()> {
-        let Some(dir) = &self.dir else { return Ok(()) };
-        let (disk, mut text) = (dir.disk(), Vec::new());
-        for note in notes {
-            text.push(b'\n'); // first, because a crash may have cut the last line
-            serde_json::to_writer(&mut text, note)?;
-        }
-        let noted = self.core.unless_gone(|| {
-            let len = match disk.len(NOTES_FILE) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-                len => len?,
-            };
-            if len <= NOTES_BYTES_MAX {
-                return disk.append(NOTES_FILE, len, &text);
-            }
-            let old = disk.read(NOTES_FILE)?.unwrap_or_default();
-            disk.replace(NOTES_FILE, &[&old[old.len() / 2..], &text].concat(), false)
-        });
-        noted.unwrap_or(Ok(()))
-    }
-
-    /// The notes about letters, by the ids of the letters. Damaged lines are left out.
+    /// The notes of older builds about letters, by their ids. Damaged lines are left out.
     ///
     /// # Errors
     ///

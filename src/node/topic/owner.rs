@@ -3,8 +3,8 @@
 use std::io;
 
 use grapevine_broker::{FileTask, Loss, Notice, TopicOwner};
-use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Damage, Recovery};
+use grapevine_protocol::TopicName;
+use grapevine_storage::{Damage, Flaw, JOURNAL_FILE, Recovery};
 use tracing::{error, info, warn};
 
 use crate::node::health::Task;
@@ -26,28 +26,18 @@ impl TopicOwner for Owner<'_> {
             Notice::Bounded => {
                 warn!(%topic, "policies keep messages out; /metrics counts them");
             }
-            Notice::Moved => info!(%topic, "old unfinished messages moved to the side log"),
+            Notice::Moved => info!(%topic, "old unfinished messages moved to a side part"),
             Notice::NotRemoved { segment, error } => {
                 error!(%topic, segment, %error, "cannot remove a finished segment");
             }
             Notice::Damaged(damaged) => report_damage(topic, damaged),
             Notice::Opened(recovery) => report_recovery(topic, recovery),
-            Notice::NotBarred { channel, error } => {
-                error!(
-                    %topic, %channel, %error,
-                    "cannot keep older builds from opening the data path"
-                );
-            }
             Notice::Lost(loss) => report_loss(topic, &loss),
         }
     }
 
-    fn before_changes(&self, channel: &ChannelName) -> io::Result<()> {
-        self.registry.older_builds.bar(self.name, channel)
-    }
-
-    fn after_changes(&self, channel: &ChannelName) {
-        self.registry.older_builds.removed(self.name, Some(channel));
+    fn before_journal(&self) -> io::Result<()> {
+        self.registry.mark_format()
     }
 }
 
@@ -63,25 +53,16 @@ impl From<FileTask> for Task {
 
 fn report_loss(topic: &TopicName, loss: &Loss<'_>) {
     match *loss {
-        Loss::Changes { channel, bytes } => warn!(
-            %topic, %channel, bytes,
-            "unfinished or damaged end of the channel's changes skipped; messages may come again"
+        Loss::File(Flaw { file, reason }) => {
+            warn!(%topic, file, reason, "damaged saved state skipped; messages may come again");
+        }
+        Loss::Channel { channel, messages } => {
+            warn!(%topic, channel, messages, "a channel's state is lost; its messages come again");
+        }
+        Loss::Topic => warn!(
+            %topic, file = JOURNAL_FILE,
+            "the topic's state is lost; it is not paused, and its next channels get all messages"
         ),
-        Loss::Checkpoint { channel, error: None, messages } => {
-            let file = format!("{channel}.channel");
-            warn!(%topic, file, messages, "channel checkpoint is gone; its messages come again");
-        }
-        Loss::Checkpoint { channel, error: Some(error), messages } => warn!(
-            %topic, %channel, %error, messages,
-            "damaged channel checkpoint skipped; its messages come again"
-        ),
-        Loss::State(None) => {
-            let file = "topic.state";
-            warn!(%topic, file, "topic state is gone; the topic is not paused");
-        }
-        Loss::State(Some(error)) => {
-            warn!(%topic, %error, "damaged topic state skipped; the topic is not paused");
-        }
         Loss::Messages(lost) => {
             let (file, messages) = (&lost.file, lost.messages);
             warn!(

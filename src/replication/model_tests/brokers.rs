@@ -1,6 +1,7 @@
 //! The brokers of the machines: deliveries, FINs and checkpoints.
 
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::ChannelName;
+use grapevine_storage::Ranges;
 
 use super::machine::Done;
 use super::world::{Checked, SLOTS, World, check, join, slot};
@@ -16,8 +17,24 @@ impl World {
             if let Some(chapter) = self.machines[x].writes.clone() {
                 self.end_chapter(x, &chapter)?;
             }
-            let (topic, channels) = (TopicName::new("t").unwrap(), self.channels.clone());
-            self.tell(x, Input::Channels { topic, channels })?;
+            self.release(x)?;
+        }
+        Ok(())
+    }
+
+    /// Gives served chapters without channels to the topic's channels, if there are any.
+    pub(super) fn release(&mut self, x: usize) -> Checked {
+        let (machine, channels) = (&self.machines[x], self.channels.clone());
+        let Some(core) = machine.core.as_ref().filter(|_| !channels.is_empty()) else {
+            return Ok(());
+        };
+        let served = machine.served.iter().filter(|(_, served)| served.is_served);
+        let early = served.filter(|(it, _)| core.finished(it).is_some_and(Done::is_empty));
+        for chapter in &Vec::from_iter(early.map(|(chapter, _)| chapter.clone())) {
+            for channel in &channels {
+                self.tell(x, Input::Finished { chapter, channel, done: &Ranges::new() })?;
+            }
+            self.owe(chapter, channels.iter());
         }
         Ok(())
     }

@@ -125,12 +125,10 @@ impl World {
     pub(super) fn take_work(&mut self, x: usize) -> Checked {
         let Some(core) = &mut self.machines[x].core else { return Ok(()) };
         let new: Vec<Output> = std::iter::from_fn(|| core.poll()).collect();
-        let mut ceased = None;
         for output in &new {
             match output {
                 Output::Serve { chapter, .. } => self.serves(x, chapter)?,
-                Output::Cease(chapter) => ceased = Some(chapter),
-                Output::Remove(chapter) if ceased == Some(chapter) => self.forgets(x, chapter)?,
+                Output::Forget(chapter) => self.forgets(x, chapter)?,
                 Output::Close { reason, .. } => return Err(format!("{x} closes: {reason}")),
                 _ => {}
             }
@@ -176,7 +174,7 @@ impl World {
                 self.tell(x, Input::Written { chapter, from, end, is_written: true })
             }
             Output::Free { chapter, below } => self.free(x, &chapter, below),
-            Output::Remove(chapter) => self.removed(x, &chapter),
+            Output::Remove(chapter) | Output::Forget(chapter) => self.removed(x, &chapter),
             Output::Serve { chapter, channels, .. } => {
                 self.log(|| format!("{x} serves {}", chapter.folder()));
                 let remembered = self.machines[x].disk.get(&chapter).map(|file| file.done.clone());
@@ -187,7 +185,7 @@ impl World {
                 served.is_served = true;
                 join(&mut served.done, &channels);
                 join(&mut served.done, &remembered.unwrap_or_default());
-                Ok(())
+                self.release(x)
             }
             Output::Cease(chapter) => {
                 if let Some(served) = self.machines[x].served.get_mut(&chapter) {
@@ -207,7 +205,9 @@ impl World {
                 self.answer(x, &chapter, through, copies);
                 Ok(())
             }
-            Output::Close { .. } | Output::HangUp(_) | Output::Wished { .. } => Ok(()),
+            Output::Close { .. } | Output::HangUp(_) | Output::Wished { .. } | Output::Ordered => {
+                Ok(())
+            }
         }
     }
 
@@ -266,7 +266,9 @@ impl World {
                 let (topic, channels) = (TopicName::new("t").unwrap(), self.channels.clone());
                 let wanted = Wanted { replicas: self.replicas, min: self.replicas_min };
                 let Some(core) = &mut self.machines[x].core else { return Ok(()) };
-                let Ok(chapter) = core.begin(self.now, &topic, &channels, wanted) else {
+                let Ok(chapter) =
+                    core.begin(self.now, &topic, (&channels, channels.is_empty()), wanted)
+                else {
                     self.count("refused");
                     return Ok(());
                 };
@@ -398,6 +400,7 @@ impl World {
             takes_copies: self.machines[slot(node)].leaving == Leaving::No,
             is_suspect: false,
             is_near: false,
+            wire: 3,
         });
         let members = Vec::from_iter(members);
         self.tell(x, Input::Members(members)).expect("no rule is about that");
@@ -428,12 +431,10 @@ impl World {
             let (chapter, end) = (chapter.clone(), file.end());
             core.handle(self.now, Input::Found { chapter, state, end, is_old: false });
         }
-        machine.writes = core.written_chapter("t").cloned(); // only with the bug C03
+        machine.writes = core.written_chapters().next().cloned(); // only with the bug C03
         if let Some(chapter) = machine.writes.clone() {
             machine.served.insert(chapter, Served { is_served: true, ..Served::default() });
         }
-        let (topic, channels) = (TopicName::new("t").unwrap(), self.channels.clone());
-        core.handle(self.now, Input::Channels { topic, channels });
         core.handle(self.now, Input::Leaving(machine.leaving));
         machine.core = Some(core);
         self.look_at_all(x);

@@ -405,8 +405,7 @@ impl Nsqd {
     #[track_caller]
     pub(crate) fn channel_stats(&self, topic: &str, channel: &str) -> Value {
         let path = format!("/stats?format=json&include_mem=false&topic={topic}&channel={channel}");
-        let mut stats = self.get(&path).json();
-        stats["topics"][0]["channels"][0].take()
+        self.get(&path).json()["topics"][0]["channels"][0].clone()
     }
 
     /// Waits until a counter of a channel has this value.

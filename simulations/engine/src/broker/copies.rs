@@ -1,13 +1,14 @@
 //! The messages of brokers with copies, and checks of the rules R1 to R9.
 //!
 //! The rules M1 to M7 check each broker alone. With copies, any node may deliver a message, so
-//! these rules check all brokers together.
+//! these rules check all brokers together. A message that was moved has several places.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_replication::{Chapter, Report, Role, State};
-use grapevine_storage::{Log, LogOptions, Mode, cut_at_hole};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Log, LogOptions, Mode, cut_at_hole};
 
+use super::ledger::Handed;
 use super::names;
 use super::store::Store;
 use super::wires::Done;
@@ -87,9 +88,10 @@ pub(crate) const RULES: &[Rule] = &[
 
 #[derive(Debug)]
 struct Message {
-    chapter: Chapter,
-    /// Number of the record in the chapter.
-    seq: u64,
+    /// Chapter and record of its publication, then those of each move.
+    places: Vec<(Chapter, u64)>,
+    /// End of a deferred publish: by the wall clock, and in ns of the run.
+    due: (i64, u64),
     /// Number of nodes that had the message when it was acknowledged; 0 if it was not.
     promised: usize,
     /// Number of copies that faults have destroyed.
@@ -106,6 +108,8 @@ pub(crate) struct CopyLedger {
     messages: BTreeMap<u64, Message>,
     /// Finished messages that a new server learned from answers, by node and chapter.
     known: BTreeMap<(usize, Chapter), Done>,
+    /// What each process has delivered.
+    pub(crate) handed: Handed,
     /// Messages acknowledged with fewer copies than wanted.
     pub(crate) degraded: u64,
     /// Messages delivered again after a FIN.
@@ -123,20 +127,24 @@ pub(crate) struct Delivery<'a> {
     pub(crate) told: &'a dyn Fn(&Chapter) -> Option<Done>,
     /// Whether nothing has gone wrong in this run so far.
     pub(crate) is_calm: bool,
+    /// The node's wall clock, and the time of the run in ns.
+    pub(crate) now: (i64, u64),
 }
 
 impl CopyLedger {
-    /// Notes a batch that was stored in a chapter, from record `first` on.
+    /// Notes a batch that was stored in a chapter, from record `first` on. `due`: see
+    /// [`Message::due`].
     pub(crate) fn stored(
         &mut self,
         numbers: &[u64],
         (chapter, first): (&Chapter, u64),
         channels: &[u32],
+        due: (i64, u64),
     ) {
         for (seq, &number) in (first..).zip(numbers) {
             let message = Message {
-                chapter: chapter.clone(),
-                seq,
+                places: vec![(chapter.clone(), seq)],
+                due,
                 promised: 0,
                 lost: 0,
                 channels: channels.iter().copied().collect(),
@@ -145,6 +153,28 @@ impl CopyLedger {
             };
             self.messages.insert(number, message);
         }
+    }
+
+    /// Notes the records of a side part as new places of their messages.
+    pub(crate) fn moved(&mut self, records: Records) {
+        for (place, number) in records {
+            if let Some(message) = self.messages.get_mut(&number)
+                && !message.places.contains(&place)
+            {
+                message.places.push(place);
+            }
+        }
+    }
+
+    /// Whether a fault may have left a message in two places at once.
+    pub(crate) fn was_moved(&self, number: u64) -> bool {
+        self.messages.get(&number).is_none_or(|message| message.places.len() > 1)
+    }
+
+    /// Notes that a node begins or ceases to deliver a chapter.
+    pub(crate) fn server_changed(&mut self, node: usize, chapter: &Chapter) {
+        let is_there = |message: &Message| message.places.iter().any(|(of, _)| of == chapter);
+        self.handed.forget(node, |number| self.messages.get(&number).is_none_or(is_there));
     }
 
     /// Notes that publishers got an OK.
@@ -168,25 +198,33 @@ impl CopyLedger {
     /// Forgets the answers to a process that ended. The next process asks again before it serves.
     pub(crate) fn ended(&mut self, node: usize) {
         self.known.retain(|(of, _), _| *of != node);
+        self.handed.forget(node, |_| true);
     }
 
     /// Checks that a consumer may get a message, and notes it.
     pub(crate) fn delivered(&mut self, delivery: Delivery<'_>) -> Result {
-        let Delivery { node, channel, number, told, is_calm } = delivery;
+        let Delivery { node, channel, number, told, is_calm, now } = delivery;
         // Messages of refused publishes may be delivered too.
         let Some(message) = self.messages.get_mut(&number) else { return Ok(()) };
-        message.got.insert(channel);
+        if message.got.insert(channel) && now.0 < message.due.0 && now.1 < message.due.1 {
+            let what = format!("message={number} early={}ms", (message.due.0 - now.0) / 1_000_000);
+            return Err(violation("M5", "not-early", node, what));
+        }
         if !message.finished.contains(&channel) {
             return Ok(());
         }
         self.redelivered += 1;
-        let (name, seq) = (names::channel(channel), message.seq);
-        let has = |done: &Done| done.get(&name).is_some_and(|done| done.contains(seq));
-        let what = format!("chapter={} record={seq} channel={name}", message.chapter);
-        if told(&message.chapter).is_some_and(|done| has(&done)) {
+        let (name, (chapter, seq)) = (names::channel(channel), &message.places[0]);
+        let what = format!("chapter={chapter} record={seq} channel={name}");
+        let has = |done: &Done, seq: u64| done.get(&name).is_some_and(|done| done.contains(seq));
+        let is_told = |(of, seq): &(Chapter, u64)| told(of).is_some_and(|done| has(&done, *seq));
+        let is_answered = |(of, seq): &(Chapter, u64)| {
+            self.known.get(&(node, of.clone())).is_some_and(|done| has(done, *seq))
+        };
+        if message.places.iter().all(is_told) {
             return Err(violation("R3", "finished-stays", node, what));
         }
-        if self.known.get(&(node, message.chapter.clone())).is_some_and(has) {
+        if message.places.iter().all(|place| is_told(place) || is_answered(place)) {
             return Err(violation("R4", "asks-first", node, what));
         }
         if is_calm { Err(violation("R5", "once", node, what)) } else { Ok(()) }
@@ -199,16 +237,17 @@ impl CopyLedger {
         }
     }
 
-    /// Notes the messages that a policy has dropped from a chapter's channel. `left`: the messages
-    /// that remain. `end`: the first record that the node lacks.
+    /// Notes the messages that a policy has dropped from a channel. `left`: the messages that
+    /// remain. `parts`: those that the node delivers, with the first record that it lacks of each.
     pub(crate) fn dropped(
         &mut self,
-        (chapter, channel): (&Chapter, u32),
+        channel: u32,
         left: &BTreeSet<u64>,
-        end: u64,
+        parts: &BTreeMap<Chapter, u64>,
     ) {
         let all = self.messages.iter_mut().filter(|(number, message)| {
-            message.chapter == *chapter && message.seq < end && !left.contains(number)
+            let is_here = |(of, seq): &(Chapter, u64)| parts.get(of).is_some_and(|end| seq < end);
+            message.places.iter().all(is_here) && !left.contains(number)
         });
         for (_, message) in all.filter(|(_, message)| message.channels.contains(&channel)) {
             message.got.insert(channel);
@@ -234,7 +273,8 @@ impl CopyLedger {
             let is_owed = message.promised > message.lost;
             let missing = message.channels.iter().find(|channel| !message.got.contains(channel));
             if let Some(channel) = missing.filter(|_| is_owed) {
-                let Message { chapter, seq, promised, lost, .. } = message;
+                let (Message { promised, lost, .. }, (chapter, seq)) =
+                    (message, &message.places[0]);
                 let what = format!(
                     "message={number} chapter={chapter} record={seq} channel=c{channel} \
                      never-came copies={promised} lost={lost}"
@@ -251,18 +291,21 @@ pub(crate) type Records = BTreeMap<(Chapter, u64), u64>;
 
 /// Reads the chapters of a disk without changing it.
 pub(crate) fn records(store: &Store) -> Records {
+    records_in(store, store.chapters())
+}
+
+/// Reads some chapters of a disk without changing it.
+pub(crate) fn records_in(store: &Store, chapters: impl IntoIterator<Item = Chapter>) -> Records {
     let mut records = Records::new();
-    for chapter in store.chapters() {
+    for chapter in chapters {
         let Some(dir) = store.chapter_dir(&chapter) else { continue };
         let options = LogOptions {
             mode: Mode::WriteThrough,
             segment_bytes_max: u64::MAX,
             cache: std::sync::Arc::default(),
         };
-        let files = dir.files();
-        let state = files.read_chapter().ok().flatten().and_then(|bytes| State::decode(&bytes));
-        let mut state = state.unwrap_or_default();
-        state.join_finished(files.finished().unwrap_or_default());
+        let state = dir.main.read(CHAPTER_STATE_FILE).ok().flatten();
+        let state = state.and_then(|bytes| State::decode(&bytes)).unwrap_or_default();
         // The next start cuts the log in the same way.
         let disk = dir.main.snapshot();
         cut_at_hole(&disk, |from, to| state.needs_any(from, to)).ok();

@@ -14,10 +14,12 @@ use super::shell::{Answer, Delivered};
 use crate::oracle::violation;
 use crate::outcome::Violation;
 
+mod copied;
 mod faults;
 mod policies;
 mod settle;
 
+pub(crate) use copied::Handed;
 pub(crate) use faults::Survival;
 pub(crate) use settle::Left;
 
@@ -228,11 +230,11 @@ impl Ledger {
     /// Notes a consumer's answer. `is_taken`: the broker accepted it from this consumer.
     pub(crate) fn answered(
         &mut self,
-        (node, topic, channel, conn): (usize, u32, u32, u64),
+        whose @ (node, topic, channel, _): (usize, u32, u32, u64),
         number: u64,
         answer: Answer,
         is_taken: bool,
-        (now, msg_timeout): (Now, Duration),
+        time: (Now, Duration),
     ) -> Result<(), Violation> {
         if self.homes.get(&number) != Some(&(node, topic)) {
             return Ok(());
@@ -240,25 +242,7 @@ impl Ledger {
         let Some(owner) = self.owners.get_mut(&(node, topic)) else { return Ok(()) };
         let copy = owner.messages.get_mut(&number).and_then(|all| all.copies.get_mut(&channel));
         let Some(copy) = copy else { return Ok(()) };
-        let Place::InFlight { conn: holder, deadline } = copy.place else { return Ok(()) };
-        let is_wrong =
-            if is_taken { holder != conn } else { holder == conn && deadline > now.mono };
-        if is_wrong {
-            let what = format!(
-                "topic=m{topic:03} channel=c{channel} message={number} answer-taken={is_taken}"
-            );
-            return Err(violation("M2", "one-place", node, what));
-        }
-        if !is_taken {
-            return Ok(());
-        }
-        copy.place = match answer {
-            Answer::Finish => Place::Finished,
-            Answer::Requeue(delay) if delay.is_zero() => Place::Waiting(None),
-            Answer::Requeue(delay) => Place::Waiting(Some(now.mono + delay)),
-            Answer::Touch => Place::InFlight { conn, deadline: now.mono + msg_timeout },
-        };
-        Ok(())
+        copy.answered(whose, number, (answer, is_taken), time)
     }
 
     /// Notes the end of a connection. Its messages in flight wait again.
@@ -361,6 +345,35 @@ impl Copy {
             saved: None,
             due_wall: None,
         }
+    }
+
+    /// Checks and notes a consumer's answer.
+    fn answered(
+        &mut self,
+        (node, topic, channel, conn): (usize, u32, u32, u64),
+        number: u64,
+        (answer, is_taken): (Answer, bool),
+        (now, msg_timeout): (Now, Duration),
+    ) -> Result<(), Violation> {
+        let Place::InFlight { conn: holder, deadline } = self.place else { return Ok(()) };
+        let is_wrong =
+            if is_taken { holder != conn } else { holder == conn && deadline > now.mono };
+        if is_wrong {
+            let what = format!(
+                "topic=m{topic:03} channel=c{channel} message={number} answer-taken={is_taken}"
+            );
+            return Err(violation("M2", "one-place", node, what));
+        }
+        if !is_taken {
+            return Ok(());
+        }
+        self.place = match answer {
+            Answer::Finish => Place::Finished,
+            Answer::Requeue(delay) if delay.is_zero() => Place::Waiting(None),
+            Answer::Requeue(delay) => Place::Waiting(Some(now.mono + delay)),
+            Answer::Touch => Place::InFlight { conn, deadline: now.mono + msg_timeout },
+        };
+        Ok(())
     }
 
     /// The rule that a delivery at this moment breaks, if any.

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{
-    DeadLetter, Now, Overflow, Part, Pattern, PeekLimits, Policies, Policy, Rules, Topic,
+    DeadLetter, MessageState, Now, Overflow, Pattern, PeekLimits, Policies, Policy, Rules, Topic,
 };
-use grapevine_replication::Chapter;
 use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 
 use super::names;
@@ -86,15 +85,6 @@ pub(crate) struct Dropped {
     pub(crate) left: BTreeSet<u64>,
 }
 
-/// Messages that policies have dropped from a channel of a chapter.
-pub(crate) struct DroppedCopies {
-    pub(crate) chapter: Chapter,
-    pub(crate) channel: u32,
-    pub(crate) left: BTreeSet<u64>,
-    /// The first record that the node does not have.
-    pub(crate) end: u64,
-}
-
 /// Dropped messages that a process has counted, by topic and channel.
 pub(crate) type Counted = BTreeMap<(u32, Option<u32>), u64>;
 
@@ -121,32 +111,6 @@ impl Shell {
         Ok(all)
     }
 
-    /// Channels of chapters from which policies have taken messages since the last call.
-    pub(crate) fn dropped_copies(
-        &mut self,
-        topic: u32,
-        now: Now,
-    ) -> io::Result<Vec<DroppedCopies>> {
-        let (mut all, Some(hosted)) = (Vec::new(), self.topics.get_mut(&topic)) else {
-            return Ok(Vec::new());
-        };
-        for part in &mut hosted.parts {
-            let mut core = part.stored.lock();
-            let figures = core.bound_figures();
-            if figures == part.known {
-                continue;
-            }
-            let end = core.end().seq;
-            for channel in core.channel_names().cloned().collect::<Vec<_>>() {
-                let Some(channel) = names::channel_number(&channel) else { continue };
-                let left = left(&mut core, Some(channel), now)?;
-                all.push(DroppedCopies { chapter: part.chapter.clone(), channel, left, end });
-            }
-            part.known = figures;
-        }
-        Ok(all)
-    }
-
     /// Drops messages that are too old or too many.
     pub(crate) fn drop_excess(&mut self, topic: u32, now: Now) {
         if let Some(hosted) = self.topics.get(&topic) {
@@ -160,28 +124,22 @@ impl Shell {
     pub(crate) fn bury(&mut self, topic: u32) -> io::Result<(Vec<DeadLetter>, Vec<DeadLetter>)> {
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Default::default()) };
         let stored = self.letters.remove(&topic).unwrap_or_default();
-        let mut next = Vec::new();
-        for part in hosted.all_parts() {
-            if !stored.is_empty() {
-                part.touch();
-            }
-            let mut core = part.lock();
-            stored.iter().for_each(|letter| core.bury(&letter.channel, letter.id));
-            next.extend(core.dead_letters()?);
+        if !stored.is_empty() {
+            hosted.stored.touch();
         }
+        let mut core = hosted.stored.lock();
+        stored.iter().for_each(|letter| core.bury(&letter.channel, letter.id));
+        let next = core.dead_letters()?;
         self.letters.insert(topic, next.clone());
         Ok((stored, next))
     }
 
     /// The messages of a channel that wait to become dead letters.
     pub(crate) fn set_aside(&self, topic: u32, channel: u32) -> io::Result<Vec<u64>> {
-        let (mut numbers, name) = (Vec::new(), names::channel(channel));
-        for part in self.topics.get(&topic).into_iter().flat_map(|hosted| hosted.all_parts()) {
-            let letters = part.lock().dead_letters()?;
-            let of_channel = letters.iter().filter(|letter| letter.channel == name);
-            numbers.extend(of_channel.filter_map(|letter| number(&letter.body)));
-        }
-        Ok(numbers)
+        let Some(hosted) = self.topics.get(&topic) else { return Ok(Vec::new()) };
+        let (letters, name) = (hosted.stored.lock().dead_letters()?, names::channel(channel));
+        let of_channel = letters.iter().filter(|letter| letter.channel == name);
+        Ok(of_channel.filter_map(|letter| number(&letter.body)).collect())
     }
 }
 
@@ -190,8 +148,8 @@ fn left(core: &mut Topic<MemoryDisk>, channel: Option<u32>, now: Now) -> io::Res
     let mut left = BTreeSet::new();
     let limits = PeekLimits { messages_max: usize::MAX, body_bytes_max: 8 };
     if let Some(channel) = channel.map(names::channel) {
-        for part in [Part::Waiting, Part::InFlight, Part::Deferred] {
-            let seen = core.peek(&channel, part, limits, now)?.unwrap_or_default();
+        for state in [MessageState::Waiting, MessageState::InFlight, MessageState::Deferred] {
+            let seen = core.peek(&channel, state, limits, now)?.unwrap_or_default();
             left.extend(seen.iter().filter_map(|seen| number(&seen.body)));
         }
         return Ok(left);
@@ -202,7 +160,7 @@ fn left(core: &mut Topic<MemoryDisk>, channel: Option<u32>, now: Now) -> io::Res
         if letters.is_empty() {
             return Ok(left);
         }
-        left.extend(letters.iter().filter_map(|(_, _, body)| number(body)));
+        left.extend(letters.iter().filter_map(|letter| number(&letter.body)));
         from = Some(end);
     }
 }

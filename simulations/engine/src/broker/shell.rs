@@ -8,18 +8,19 @@ use std::time::Duration;
 use grapevine_broker::{
     ConsumerId, ConsumerSettings, DeadLetter, FileOptions, IdSource, Locality, Now, Policies,
     PublishError, PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered, Waited,
-    Wakes, WhichLog,
+    Wakes,
 };
 use grapevine_gossip::mutant;
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Batch, CacheBudget, Cursor, LogOptions, MemoryDisk, Mode, Syncing};
+use grapevine_storage::{
+    Batch, CacheBudget, Cursor, LogOptions, MemoryDisk, Mode, PartId, Syncing,
+};
 
 use super::names;
 use super::policies::Counted;
 use super::store::Store;
 use chapters::{Copies, CopyOptions};
 use files::NoLog;
-use parts::Part;
 
 pub(crate) mod chapters;
 mod files;
@@ -94,12 +95,6 @@ pub(super) struct Hosted {
     waited: Waited,
     /// Whether the last checkpoint was written.
     is_saved: bool,
-    /// Whether the topic may have chapters. `parts` has those that consumers get or still hold
-    /// messages of.
-    has_chapters: bool,
-    pub(super) parts: Vec<Part>,
-    /// The channel of each subscribed connection, for later chapters.
-    consumers: BTreeMap<u64, u32>,
 }
 
 /// A request that waits until the node knows the cluster's channels.
@@ -135,6 +130,8 @@ pub(crate) struct Shell {
     pub(super) dropped: Counted,
     /// Dead letters that are being stored, by topic.
     pub(super) letters: BTreeMap<u32, Vec<DeadLetter>>,
+    /// Channels that were created for parts, with their topics. The cluster does not know them yet.
+    pub(crate) created: Vec<(u32, u32)>,
     /// The core of copies with its files, if messages have copies.
     pub(crate) copies: Option<Copies>,
 }
@@ -148,6 +145,9 @@ impl std::fmt::Debug for Shell {
 impl Shell {
     fn file_options(&self) -> FileOptions {
         let mode = match self.options.mode {
+            // With copies nothing stays in memory, so a crash takes only what the disk loses. The
+            // rules can count that.
+            _ if self.options.copies.is_some() => Mode::WriteThrough,
             // A planted bug: published messages stay in the process's memory for a while.
             Mode::WriteThrough if mutant!(Y01) => Mode::WriteBehind { messages_max: 1_000 },
             mode => mode,
@@ -186,6 +186,7 @@ impl Shell {
             armed_at: u64::MAX,
             dropped: Counted::new(),
             letters: BTreeMap::new(),
+            created: Vec::new(),
             copies: None,
         }
     }
@@ -232,7 +233,7 @@ impl Shell {
         let (options, settings) = (self.file_options(), Arc::clone(&self.settings));
         let stored = StoredTopic::create(names::topic(topic), dir.files(), options, settings)?;
         stored.lock().set_policies(&self.options.policies);
-        let mut hosted = Hosted::new(stored, self.options.copies.is_some());
+        let mut hosted = Hosted::new(stored);
         hosted.is_saved = hosted.stored.save(now, &NoLog);
         self.topics.insert(topic, hosted);
         Ok(())
@@ -245,9 +246,9 @@ impl Shell {
             return false;
         }
         if let Some(hosted) = self.topics.get_mut(&topic) {
-            hosted.is_saved = hosted.stored.channel_created(channel, now, &NoLog);
+            hosted.is_saved = hosted.stored.save_channel(channel, now, &NoLog);
         }
-        self.channel_came(topic, now);
+        self.tell_news(now);
         true
     }
 
@@ -288,9 +289,9 @@ impl Shell {
     pub(crate) fn end_sync(&mut self, topic: u32) -> (Vec<u64>, Vec<u64>, bool) {
         let Some(hosted) = self.topics.get_mut(&topic) else { return Default::default() };
         let Some((begun, end)) = hosted.syncing.take() else { return Default::default() };
-        let end_sync = |syncing| hosted.stored.end_sync(WhichLog::Main, syncing, &NoLog);
+        let end_sync = |syncing| hosted.stored.end_sync(PartId::OWN, syncing, &NoLog);
         let result = begun.and_then(|syncing| syncing.map_or(Ok(()), end_sync));
-        let log_end = hosted.stored.lock().end().offset;
+        let log_end = hosted.stored.lock().end_of(PartId::OWN).offset;
         hosted.waited.ended(end, log_end, &result);
         let (mut done, mut refused) = (Vec::new(), Vec::new());
         for (through, numbers) in std::mem::take(&mut hosted.waiting) {
@@ -309,12 +310,9 @@ impl Shell {
         self.conns += 1;
         let conn = self.conns;
         let name = names::channel(channel);
-        {
-            let mut core = self.topics.get(&topic)?.stored.lock();
-            core.subscribe(&name, self.consumer(conn)).ok()?;
-            core.set_ready(&name, ConsumerId(conn), rdy);
-        }
-        self.subscribe_to_chapters(topic, channel, conn);
+        let mut core = self.topics.get(&topic)?.stored.lock();
+        core.subscribe(&name, self.consumer(conn)).ok()?;
+        core.set_ready(&name, ConsumerId(conn), rdy);
         Some(conn)
     }
 
@@ -332,7 +330,8 @@ impl Shell {
 
     /// Removes a consumer. Its messages in flight are ready again.
     pub(crate) fn unsubscribe(&mut self, topic: u32, channel: u32, conn: u64) {
-        self.unsubscribe_from_all(topic, &names::channel(channel), conn);
+        let name = names::channel(channel);
+        self.with(topic, |core, wakes| core.unsubscribe(&name, ConsumerId(conn), wakes));
     }
 
     /// Takes the messages that a consumer may have.
@@ -345,14 +344,10 @@ impl Shell {
     ) -> io::Result<(Vec<Delivered>, Pulled)> {
         let name = names::channel(channel);
         let mut got = Vec::new();
-        let pulled = self.topics.get(&topic).map(|hosted| {
-            hosted.turn(now, |turn| {
-                turn.pull(&name, ConsumerId(conn), PULL, &mut |message| {
-                    let number =
-                        message.body.first_chunk().map(|number| u64::from_le_bytes(*number));
-                    let number = number.unwrap_or(u64::MAX);
-                    got.push(Delivered { id: message.id, attempts: message.attempts, number });
-                })
+        let pulled = self.with(topic, |core, wakes| {
+            core.pull(&name, ConsumerId(conn), PULL, now, wakes, &mut |message| {
+                let number = super::policies::number(message.body).unwrap_or(u64::MAX);
+                got.push(Delivered { id: message.id, attempts: message.attempts, number });
             })
         });
         Ok((got, pulled.transpose()?.unwrap_or_default()))
@@ -361,13 +356,8 @@ impl Shell {
     /// Lets the next message wake the consumer. Returns false if a message is ready.
     pub(crate) fn park(&mut self, topic: u32, channel: u32, conn: u64, now: Now) -> bool {
         let name = names::channel(channel);
-        let mut is_parked = true;
-        if let Some(hosted) = self.topics.get(&topic) {
-            hosted.on_parts(false, |core, wakes| {
-                is_parked &= core.park(&name, ConsumerId(conn), now, wakes);
-            });
-        }
-        is_parked
+        self.with(topic, |core, wakes| core.park(&name, ConsumerId(conn), now, wakes))
+            != Some(false)
     }
 
     /// Applies FIN, REQ or TOUCH. An error changes nothing.
@@ -379,23 +369,22 @@ impl Shell {
         now: Now,
     ) -> Result<(), Unanswered> {
         let (name, by) = (names::channel(channel), ConsumerId(conn));
-        let Some(hosted) = self.topics.get(&topic) else { return Err(Unanswered::NotInFlight) };
-        hosted.turn(now, |turn| match answer {
-            Answer::Finish => turn.finish(&name, by, id),
-            Answer::Requeue(delay) => turn.requeue(&name, by, id, delay),
-            Answer::Touch => turn.touch(&name, by, id),
-        })
+        let answered = self.with(topic, |core, wakes| match answer {
+            Answer::Finish => core.finish(&name, by, id, now),
+            Answer::Requeue(delay) => core.requeue(&name, by, id, delay, now, wakes),
+            Answer::Touch => core.touch(&name, by, id, now),
+        });
+        answered.unwrap_or(Err(Unanswered::NotInFlight))
     }
 
     /// When [`expire`](Self::expire) is next needed.
     pub(crate) fn next_due(&self) -> Option<Moment> {
-        let parts = self.topics.values().flat_map(Hosted::all_parts);
-        parts.filter_map(|stored| stored.lock().next_due()).min()
+        self.topics.values().filter_map(|hosted| hosted.stored.lock().next_due()).min()
     }
 
     /// Makes messages ready that timed out or whose deferral is over.
     pub(crate) fn expire(&mut self, now: Now) {
-        for stored in self.topics.values().flat_map(Hosted::all_parts) {
+        for Hosted { stored, .. } in self.topics.values() {
             let due = stored.lock().next_due();
             if due.is_some_and(|at| at <= now.mono) {
                 stored.touch();
@@ -438,7 +427,7 @@ pub(crate) enum Answer {
 }
 
 impl Hosted {
-    fn new(stored: StoredTopic<MemoryDisk>, has_chapters: bool) -> Self {
+    fn new(stored: StoredTopic<MemoryDisk>) -> Self {
         // Channels hold little here, but must save their changes like those that hold much.
         stored.lock().set_whole_bytes_max(0);
         Self {
@@ -447,9 +436,6 @@ impl Hosted {
             waiting: Vec::new(),
             waited: Waited::default(),
             is_saved: false,
-            has_chapters,
-            parts: Vec::new(),
-            consumers: BTreeMap::new(),
         }
     }
 
@@ -459,8 +445,8 @@ impl Hosted {
             return false;
         }
         let mut core = self.stored.lock();
-        let begun = core.begin_sync(WhichLog::Main);
-        self.syncing = Some((begun, core.end().offset));
+        let begun = core.begin_sync(PartId::OWN);
+        self.syncing = Some((begun, core.end_of(PartId::OWN).offset));
         true
     }
 }

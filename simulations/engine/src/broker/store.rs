@@ -18,7 +18,7 @@ const PART_SHARE: f64 = 0.3;
 /// The files of one topic.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicDir {
-    /// Its log, `topic.state`, and a `.channel` file for each channel.
+    /// Its log and its journal.
     pub(crate) main: MemoryDisk,
     /// Its side log.
     pub(crate) side: MemoryDisk,
@@ -28,7 +28,7 @@ impl TopicDir {
     /// The disks of the topic.
     pub(crate) fn files(&self) -> TopicFiles<MemoryDisk> {
         let (log, side) = (self.main.clone(), self.side.clone());
-        TopicFiles { log, side, checkpoints: self.main.clone() }
+        TopicFiles { log, side, journal: self.main.clone() }
     }
 
     fn disks(&self) -> [&MemoryDisk; 2] {

@@ -262,7 +262,7 @@ impl World<'_> {
         let is_fsync = b.is_fsync();
         b.figures.published += count;
         if b.has_copies() {
-            self.publish_with_copies(b, (index, topic), (&mut batch, numbers))?;
+            self.publish_with_copies(b, (index, topic), (&mut batch, numbers), deliver_at)?;
             return self.see_dropped(b, index, topic);
         }
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
@@ -347,9 +347,15 @@ impl World<'_> {
     fn create_channel(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
         let now = self.broker_now(index);
         let Some(shell) = &mut b.hosts[index].shell else { return };
-        if !shell.create_channel(topic, &names::channel(channel), now) {
-            return;
+        if shell.create_channel(topic, &names::channel(channel), now) {
+            self.channel_made(b, index, topic, channel);
         }
+    }
+
+    /// Tells the ledger and the cluster of a new channel.
+    fn channel_made(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
+        let now = self.broker_now(index);
+        let Some(shell) = &b.hosts[index].shell else { return };
         b.ledger.channel_made(index, topic, channel, self.now);
         b.registrations.push((index, topic, Some(channel)));
         // Creating a channel saves the whole topic, unless the save fails.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::lives::CLUSTER;
 use super::node::Node;
 use super::outputs::LEAVE_NS_MAX;
+use super::outputs::Wire;
 use super::queue::Event;
 use super::{Cause, World, nanos};
 use crate::luck::Domain;
@@ -14,7 +15,7 @@ use crate::trace::What;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::encode;
 use grapevine_gossip::coverage;
-use grapevine_gossip::envelope::{Seal, Sender, WIRE_VERSION};
+use grapevine_gossip::envelope::{Seal, Sender};
 use grapevine_gossip::message::Datagram;
 
 /// Longest random datagram, in bytes. It is longer than any that a node sends.
@@ -211,13 +212,13 @@ impl World<'_> {
     fn update_nodes(&mut self) -> Result<(), Violation> {
         for index in 0..self.nodes.len() {
             let faults = self.plan.faults.iter().zip(&self.active);
-            let (mut slow, mut wire, mut troubles) = (None, WIRE_VERSION, Vec::new());
+            let (mut slow, mut wire, mut troubles) = (None, Wire::OWN, Vec::new());
             for (timed, _) in faults.filter(|(_, active)| **active) {
                 match &timed.fault {
                     Fault::SlowCpu { node, per_input } if *node == index => {
                         slow = slow.max(Some(nanos(*per_input)));
                     }
-                    Fault::Wire { node, version } if *node == index => wire = *version,
+                    Fault::Wire { node, version } if *node == index => wire = Wire::other(*version),
                     Fault::Disk { node, trouble } if *node == index => troubles.push(*trouble),
                     _ => {}
                 }

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use grapevine_gossip::cluster::{Cluster, ConnId};
-use grapevine_gossip::envelope::WIRE_VERSION;
 use grapevine_gossip::{NodeId, ProducerId};
 
 use super::NodeView;
 use super::clock::{Clock, WALL_OFF_MS_MAX, WALL_OFF_WITH_COPIES_MS_MAX};
 use super::outputs::Parcel;
+use super::outputs::Wire;
 use crate::disk::{Disk, Write};
 use crate::luck::Domain;
 use crate::plan::{DiskFate, Plan};
@@ -176,7 +176,7 @@ pub(super) struct Node {
     pub(super) conns: BTreeMap<ConnId, (u32, u8)>,
     pub(super) accepted: u64,
     /// The version of the wire format that the node speaks.
-    pub(super) wire: u8,
+    pub(super) wire: Wire,
     /// Topics and channels that the node's nsqd has on disk.
     pub(super) made: BTreeSet<Made>,
     /// Changes of `made`, for backups: time, item, and whether it was created.
@@ -217,7 +217,7 @@ impl Node {
             inbox: Inbox::default(),
             conns: BTreeMap::new(),
             accepted: 0,
-            wire: WIRE_VERSION,
+            wire: Wire::OWN,
             made: BTreeSet::new(),
             made_log: Vec::new(),
             foreign: (0..plan.workload.foreign).map(|_| Foreign::default()).collect(),

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use grapevine_gossip::cluster::{ClusterEvent, Output};
-use grapevine_gossip::envelope::WIRE_VERSION;
 
 use super::node::{Arrival, translated};
 use super::queue::Event;
@@ -30,9 +29,6 @@ pub(super) const LEAVE_NS_MAX: u64 = 1_500_000_000;
 
 /// Index that stands for a sender outside the cluster.
 pub(super) const OUTSIDE: u32 = u32::MAX;
-
-/// A version of the wire format that no node speaks.
-const NO_VERSION: u8 = u8::MAX;
 
 /// A datagram on its way.
 #[derive(Clone, Debug)]
@@ -121,11 +117,7 @@ impl World<'_> {
             lamport: node.lamport,
             bytes,
         };
-        if node.wire != WIRE_VERSION
-            && let Some(version) = parcel.bytes.first_mut()
-        {
-            *version = node.wire;
-        }
+        node.wire.translate(&mut parcel.bytes);
         match self.network.carry(from, to, parcel.bytes.len(), self.now) {
             Fate::Lost(reason) => {
                 self.drop_parcel(to, &parcel, reason);
@@ -161,10 +153,8 @@ impl World<'_> {
             self.drop_parcel(to, &parcel, reason);
             return Ok(());
         }
-        if node.wire != WIRE_VERSION
-            && let Some(version) = Rc::make_mut(&mut parcel).bytes.first_mut()
-        {
-            *version = understood(*version, node.wire);
+        if node.wire != Wire::OWN {
+            node.wire.translate(&mut Rc::make_mut(&mut parcel).bytes);
         }
         self.give(to, Arrival::Datagram(parcel))
     }
@@ -258,11 +248,22 @@ impl World<'_> {
     }
 }
 
-/// The version byte as a receiver that speaks `wire` reads it. The receiver's core always expects
-/// the version of this build.
-pub(super) fn understood(version: u8, wire: u8) -> u8 {
-    if wire == WIRE_VERSION || (version != wire && version != WIRE_VERSION) {
-        return version;
+/// The wire versions that a node pretends to speak. Its core always speaks those of this build.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Wire(u8);
+
+impl Wire {
+    /// The versions of this build.
+    pub(super) const OWN: Self = Self(0);
+
+    /// Versions that only nodes with the same `version` know. This build's versions differ in the
+    /// lowest bit alone, so the mask leaves that bit.
+    pub(super) const fn other(version: u8) -> Self {
+        Self((version % 127 + 1) << 1)
     }
-    if version == wire { WIRE_VERSION } else { NO_VERSION }
+
+    /// Changes the version of an envelope that leaves or reaches the node.
+    pub(super) fn translate(self, bytes: &mut [u8]) {
+        bytes.iter_mut().take(1).for_each(|version| *version ^= self.0);
+    }
 }

@@ -10,7 +10,7 @@ use grapevine_gossip::cluster::ConnId;
 use rustc_hash::FxHashMap;
 
 use super::node::{Arrival, Letter, Node};
-use super::outputs::{OUTSIDE, understood};
+use super::outputs::OUTSIDE;
 use super::queue::Event;
 use super::{End, World, accepted_conn};
 use crate::luck::Domain;
@@ -155,11 +155,7 @@ impl World<'_> {
         let target = (to != OUTSIDE).then_some(to as usize);
         self.record_send(from, target, id, &bytes, true);
         let node = &self.nodes[from];
-        if let Some(version) = bytes.first_mut()
-            && node.wire != grapevine_gossip::envelope::WIRE_VERSION
-        {
-            *version = node.wire;
-        }
+        node.wire.translate(&mut bytes);
         let letter = Letter { id, from: from as u32, lamport: node.lamport };
         let delay = match target {
             Some(to) => {
@@ -287,9 +283,7 @@ impl World<'_> {
             Item::Knock => return Ok(()),
             Item::Connected => Arrival::Connected(conn),
             Item::Frame(mut bytes, letter) => {
-                if let Some(version) = bytes.first_mut() {
-                    *version = understood(*version, self.nodes[index].wire);
-                }
+                self.nodes[index].wire.translate(&mut bytes);
                 Arrival::Frame { conn, bytes, letter }
             }
             Item::Closed { is_refused } => {

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, Cursor, DataPath, DataPathError, DirDisk, Disk, Log, LogOptions, Mode,
+    Batch, Cursor, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogOptions, Mode,
+    PartId, SavedChannel, SavedTopic, format_1,
 };
 
 fn temporary() -> tempfile::TempDir {
@@ -34,6 +35,10 @@ fn open_files(below: &Path) -> usize {
     };
     let links = fs::read_dir("/proc/self/fd").expect("Linux");
     links.filter_map(Result::ok).filter(is_below).count()
+}
+
+fn channel() -> SavedChannel {
+    SavedChannel { readings: [(PartId::OWN, Default::default())].into(), ..Default::default() }
 }
 
 #[test]
@@ -80,11 +85,9 @@ fn topics_and_channels_are_found_again_whatever_their_valid_names() {
         let topic_dir = data_path.topic_dir(topic);
         topic_dir.create(true).unwrap();
         topic_dir.create(false).unwrap();
-        for channel in names {
-            topic_dir.write_channel(channel, channel.as_bytes(), false).unwrap();
-            append(&mut Log::open(topic_dir.side_disk(channel), options()).unwrap().0, &[b"aside"]);
-        }
-        topic_dir.write_state(topic.as_bytes(), true).unwrap();
+        let (topic, channel) = (SavedTopic::default(), channel());
+        let channels = names.map(|name| (name, &channel));
+        format_1::write(&topic_dir.disk(), (PartId::OWN, &topic), channels).unwrap();
     }
     let topics = dir.path().join("topics");
     fs::create_dir(topics.join("not valid.topic")).unwrap();
@@ -96,10 +99,9 @@ fn topics_and_channels_are_found_again_whatever_their_valid_names() {
     assert_eq!(data_path.topics().unwrap(), names);
     for topic in names {
         let topic_dir = data_path.topic_dir(topic);
-        assert_eq!(topic_dir.channels().unwrap(), names);
-        assert_eq!(topic_dir.read_state().unwrap().unwrap(), topic.as_bytes());
-        assert_eq!(topic_dir.read_channel("..").unwrap().unwrap(), b"..");
-        assert_eq!(topic_dir.read_channel("none").unwrap(), None);
+        let found = Journal::open(topic_dir.disk()).unwrap().1;
+        assert_eq!(Vec::from_iter(found.channels.keys()), names);
+        assert!(found.flaws.is_empty() && !topic_dir.is_empty().unwrap());
     }
 }
 
@@ -109,17 +111,9 @@ fn what_is_removed_is_gone_and_removing_it_again_is_fine() {
     let data_path = DataPath::open(dir.path()).unwrap();
     let topic_dir = data_path.topic_dir("orders");
     topic_dir.create(false).unwrap();
-    for channel in ["billing", "shipping"] {
-        topic_dir.write_channel(channel, b"1", false).unwrap();
-        append(&mut Log::open(topic_dir.side_disk(channel), options()).unwrap().0, &[b"aside"]);
-    }
-
-    for _ in 0..2 {
-        topic_dir.remove_channel("billing").unwrap();
-    }
-    assert_eq!(topic_dir.channels().unwrap(), ["shipping"]);
-    assert!(!dir.path().join("topics/orders.topic/billing.side").exists());
-    assert!(dir.path().join("topics/orders.topic/shipping.side").exists());
+    Journal::new(topic_dir.disk()).rewrite(&Frame::default(), true).unwrap();
+    assert!(topic_dir.is_empty().unwrap());
+    append(&mut Log::open(topic_dir.files().side, options()).unwrap().0, &[b"aside"]);
     for _ in 0..2 {
         topic_dir.remove_all().unwrap();
     }

@@ -1,24 +1,24 @@
-//! The chapters of a simulated process: parts of topics with copies on other nodes. A real node has
-//! them in `src/node/replication` and `src/node/topic/chapters.rs`.
+//! The core of copies of a simulated process, and its outputs. A real node has them in
+//! `src/node/replication`.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::{
-    CHAPTER_SEGMENTS_MAX, FileOptions, KeptChapter, KnownChapter, Now, StoredTopic, Wakes, WhichLog,
-};
+use grapevine_broker::{Copier, KeptCopy, KnownPart, NewPart, Now, PublishError, Role};
 use grapevine_gossip::NodeId;
-use grapevine_protocol::ChannelName;
+use grapevine_protocol::TopicName;
 use grapevine_replication::{
     Chapter, Config, Input, Output, Replicator, SPAN_BYTES_MAX, State, Wanted,
 };
-use grapevine_storage::{Batch, Cursor, LogOptions, MemoryDisk, Mode, Span, cut_at_hole};
+use grapevine_storage::{
+    Batch, CHAPTER_STATE_FILE, Cursor, Disk as _, Log, LogOptions, MemoryDisk, PartName, Span,
+    cut_at_hole,
+};
 
 use super::Shell;
 use super::files::NoLog;
-use super::parts::Part;
+use super::parts::waking;
 use crate::broker::names;
 use crate::broker::store::Store;
 
@@ -38,24 +38,49 @@ pub(crate) struct CopyOptions {
 pub(crate) struct Copies {
     /// The core that real nodes run.
     pub(crate) core: Replicator,
+    pub(super) me: NodeId,
     wanted: Wanted,
     /// Copies for other nodes whose logs are open.
-    kept: BTreeMap<Chapter, KeptChapter<MemoryDisk>>,
-    /// The chapter that each topic is written to.
-    written: BTreeMap<u32, Chapter>,
+    pub(super) kept: BTreeMap<Chapter, KeptCopy<MemoryDisk>>,
     /// Publishes that wait for copies: chapter, end of the messages, and their numbers.
     waiting: Vec<(Chapter, u64, Vec<u64>)>,
 }
 
-impl Shell {
-    fn chapter_options(&self) -> FileOptions {
-        let options = self.file_options();
-        // Nothing stays in memory, so a crash takes only what the disk loses. The rules can count
-        // that.
-        let log = LogOptions { mode: Mode::WriteThrough, ..options.log };
-        FileOptions { log, ..options }
+/// The process as the [`Copier`] of a topic.
+struct TopicCopier<'a> {
+    copies: &'a mut Copies,
+    store: &'a mut Store,
+    topic: TopicName,
+    options: LogOptions,
+    now: Now,
+    /// The chapter that got records last.
+    appended: Option<Chapter>,
+}
+
+impl Copier<MemoryDisk> for TopicCopier<'_> {
+    fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<MemoryDisk>), PublishError> {
+        let (Copies { core, wanted, .. }, now) = (&mut *self.copies, self.now.mono);
+        let begun = core.begin(now, &self.topic, (&part.listed, part.is_early), *wanted);
+        let chapter = &begun.map_err(|_| PublishError::TooFew)?;
+        let dir = self.store.create_chapter_dir(chapter);
+        let (log, _) = dir
+            .and_then(|dir| Log::open(dir.main, self.options.clone()))
+            .inspect_err(|_| core.handle(now, Input::Ended { chapter, end: Cursor::default() }))?;
+        Ok((chapter.name(), log))
     }
 
+    fn appended(&mut self, part: PartName, end: Cursor) {
+        let chapter = &Chapter::of(&self.topic, part);
+        self.copies.core.handle(self.now.mono, Input::Appended { chapter, end });
+        self.appended = Some(chapter.clone());
+    }
+
+    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize> {
+        self.copies.core.copies_of(&Chapter::of(&self.topic, part), end.seq)
+    }
+}
+
+impl Shell {
     /// Finds the chapters on the disk and starts the core of copies, if messages have copies.
     pub(crate) fn begin_copies(
         &mut self,
@@ -70,27 +95,34 @@ impl Shell {
         let (mut core, mut kept) = (Replicator::new(me, epoch, config), BTreeMap::new());
         for chapter in store.chapters() {
             let Some(dir) = store.chapter_dir(&chapter) else { continue };
-            let files = dir.files();
-            let Some(bytes) = files.read_chapter()? else {
-                store.remove_chapter(&chapter); // left by an unfinished removal
+            let Some(bytes) = dir.main.read(CHAPTER_STATE_FILE)? else {
+                self.load_alone(store, &chapter, now)?;
                 continue;
             };
-            let mut state = State::decode(&bytes).unwrap_or_default();
-            state.join_finished(files.finished()?);
+            let state = State::decode(&bytes).unwrap_or_default();
             if state.holders.len() > 1 {
-                cut_at_hole(&files.log, |from, to| state.needs_any(from, to))?;
+                cut_at_hole(&dir.main, |from, to| state.needs_any(from, to))?;
             }
-            let copy = KeptChapter::open(files.log, self.chapter_options().log)?;
+            let copy = KeptCopy::open(dir.main, self.file_options().log)?;
             let end = copy.end();
             let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
             core.handle(now.mono, found);
             kept.insert(chapter, copy);
         }
-        let (written, waiting) = (BTreeMap::new(), Vec::new());
-        self.copies = Some(Copies { core, wanted, kept, written, waiting });
-        for topic in self.topics() {
-            self.tell_channels(topic, now);
+        self.copies = Some(Copies { core, me, wanted, kept, waiting: Vec::new() });
+        Ok(())
+    }
+
+    /// Loads a chapter that the other nodes have forgotten, if its topic still keeps it. Any other
+    /// folder without a state was left by an unfinished removal.
+    fn load_alone(&mut self, store: &mut Store, chapter: &Chapter, now: Now) -> io::Result<()> {
+        let hosted = names::topic_number(&chapter.topic).and_then(|topic| self.topics.get(&topic));
+        if hosted
+            .is_some_and(|it| it.stored.lock().resting_parts().contains(&(chapter.name(), true)))
+        {
+            return self.add(store, chapter, KnownPart::default(), now);
         }
+        store.remove_chapter(chapter);
         Ok(())
     }
 
@@ -101,26 +133,8 @@ impl Shell {
         }
     }
 
-    fn tell_channels(&mut self, topic: u32, now: Now) {
-        let Some(hosted) = self.topics.get(&topic).filter(|_| self.copies.is_some()) else {
-            return;
-        };
-        let channels = hosted.stored.lock().channel_names().cloned().collect();
-        self.tell(now, Input::Channels { topic: names::topic(topic), channels });
-    }
-
-    /// Ends the written chapter, since a new channel begins with the next one. Tells the core of
-    /// the channel.
-    pub(super) fn channel_came(&mut self, topic: u32, now: Now) {
-        let written = self.copies.as_ref().and_then(|copies| copies.written.get(&topic)).cloned();
-        if let Some(chapter) = written {
-            self.end_chapter(&chapter, now);
-        }
-        self.tell_channels(topic, now);
-    }
-
-    /// Stores a batch in the topic's present chapter. Returns the chapter and the number of the
-    /// first record. `None`: the batch was refused.
+    /// Stores a batch in the topic's open part. Returns the chapter and the number of the first
+    /// record. `None`: the batch was refused.
     pub(crate) fn publish_with_copies(
         &mut self,
         store: &mut Store,
@@ -128,96 +142,42 @@ impl Shell {
         (batch, numbers): (&mut Batch, Vec<u64>),
         now: Now,
     ) -> Option<(Chapter, u64)> {
-        let bytes_max = CHAPTER_SEGMENTS_MAX * self.options.segment_bytes_max;
-        let written = self.copies.as_ref()?.written.get(&topic).cloned();
-        if let Some(chapter) = &written
-            && self.end_of(chapter).offset >= bytes_max
-        {
-            self.end_chapter(chapter, now);
-        }
-        let written = self.copies.as_ref()?.written.get(&topic).cloned();
-        let chapter = written.or_else(|| self.begin_chapter(store, topic, now))?;
-        let hosted = self.topics.get_mut(&topic)?;
-        hosted.keep_bounds(now);
-        let part = hosted.part(&chapter)?;
-        part.stored.touch();
-        let (mut wakes, first) = (Wakes::default(), part.stored.lock().end().seq);
-        let stored = part.stored.lock().publish(batch, &self.ids, now, &mut wakes);
-        wakes.wake();
-        let end = stored.ok()?;
-        part.stored.appended(batch.len() as u64);
+        let (options, name) = (self.file_options().log, names::topic(topic));
+        let (stored, copies) = (&self.topics.get(&topic)?.stored, self.copies.as_mut()?);
+        let mut copier =
+            TopicCopier { copies, store, topic: name.clone(), options, now, appended: None };
+        stored.touch();
+        let at = waking(|wakes| {
+            stored.lock().publish_with_copies(batch, &self.ids, now, wakes, &mut copier).ok()
+        })?;
+        stored.appended(batch.len() as u64);
         if self.options.is_fsync {
-            part.stored.sync(WhichLog::Main, &NoLog).ok()?;
+            stored.sync(at.part, &NoLog).ok()?;
         }
-        let copies = self.copies.as_mut()?;
-        copies.waiting.push((chapter.clone(), end.seq, numbers));
-        copies.core.handle(now.mono, Input::Appended { chapter: &chapter, end });
-        Some((chapter, first))
+        let chapter = Chapter::of(&name, at.name?);
+        copier.copies.waiting.push((chapter.clone(), at.end.seq, numbers));
+        Some((chapter, at.end.seq - batch.len() as u64))
     }
 
-    fn begin_chapter(&mut self, store: &mut Store, topic: u32, now: Now) -> Option<Chapter> {
-        let hosted = self.topics.get(&topic)?;
-        let channels: Vec<ChannelName> = hosted.stored.lock().channel_names().cloned().collect();
-        let (options, settings) = (self.chapter_options(), Arc::clone(&self.settings));
-        let copies = self.copies.as_mut()?;
-        let (name, lasting) = (names::topic(topic), channels.iter().cloned().collect());
-        let chapter = copies.core.begin(now.mono, &name, &lasting, copies.wanted).ok()?;
-        let created = store.create_chapter_dir(&chapter).and_then(|dir| {
-            StoredTopic::create_chapter(name, dir.files(), options, settings, &channels, now)
-        });
-        let Ok(stored) = created else {
-            let end = Cursor::default();
-            copies.core.handle(now.mono, Input::Ended { chapter: &chapter, end });
-            return None;
-        };
-        copies.written.insert(topic, chapter.clone());
-        self.attach(topic, Part::new(chapter.clone(), stored), now);
-        Some(chapter)
-    }
-
-    /// Where a chapter's log ends.
-    fn end_of(&self, chapter: &Chapter) -> Cursor {
-        let mut parts = self.topics.values().flat_map(|hosted| &hosted.parts);
-        let part = parts.find(|part| part.chapter == *chapter);
-        part.map(|part| part.stored.lock().end()).unwrap_or_default()
-    }
-
-    fn end_chapter(&mut self, chapter: &Chapter, now: Now) {
-        let end = self.end_of(chapter);
-        if let Some(copies) = &mut self.copies {
-            copies.written.retain(|_, written| written != chapter);
-            copies.core.handle(now.mono, Input::Ended { chapter, end });
-        }
-    }
-
-    /// Gives a chapter to consumers. Its topic must exist.
-    pub(crate) fn serve(
+    /// Moves old unfinished messages of a topic to a side part with copies. Returns that part, if
+    /// it got any.
+    pub(crate) fn move_copied(
         &mut self,
-        store: &Store,
-        chapter: &Chapter,
-        known: KnownChapter<'_>,
+        store: &mut Store,
+        topic: u32,
         now: Now,
-    ) -> io::Result<()> {
-        let topic = names::topic_number(&chapter.topic).unwrap_or(u32::MAX);
-        let hosted = self.topics.get_mut(&topic).ok_or(io::ErrorKind::NotFound)?;
-        if let Some(part) = hosted.part(chapter) {
-            let mut wakes = Wakes::default();
-            part.is_ceased = false;
-            let learned = part.stored.learn(known, now, &mut wakes);
-            wakes.wake();
-            return learned;
-        }
-        if let Some(copies) = &mut self.copies {
-            copies.kept.remove(chapter);
-        }
-        let dir = store.chapter_dir(chapter).ok_or(io::ErrorKind::NotFound)?;
-        let (options, settings) = (self.chapter_options(), Arc::clone(&self.settings));
-        let (name, files) = (chapter.topic.clone(), dir.files());
-        let (stored, highest_id) =
-            StoredTopic::load_chapter(name, files, options, settings, now, &NoLog, known)?;
-        self.ids.raise(highest_id);
-        self.attach(topic, Part::new(chapter.clone(), stored), now);
-        Ok(())
+    ) -> Option<Chapter> {
+        let (options, name) = (self.file_options().side, names::topic(topic));
+        let (hosted, copies) = self.topics.get(&topic).zip(self.copies.as_mut())?;
+        let mut copier = TopicCopier { copies, store, topic: name, options, now, appended: None };
+        hosted.stored.move_copied(&mut copier, &NoLog);
+        copier.appended
+    }
+
+    /// Ends the open parts of all topics, because the node leaves.
+    pub(crate) fn end_parts(&mut self, now: Now) {
+        self.topics.values().for_each(|hosted| hosted.stored.lock().end_parts());
+        self.tell_news(now);
     }
 
     /// Ends the wait of publishers of records below `through`. Returns their messages.
@@ -246,8 +206,13 @@ impl Shell {
             }
             Output::Save { chapter, state, version, is_durable } => {
                 let is_durable = is_durable || self.options.is_fsync;
+                let part = self.topic_with(&chapter).and_then(|it| it.lock().part(chapter.name()));
+                if let Some((_, Role::Alone)) = part {
+                    self.remove(store, &chapter); // another node has brought it back
+                }
                 let dir = store.create_chapter_dir(&chapter);
-                let saved = dir.and_then(|dir| dir.files().write_chapter(&state, is_durable));
+                let saved =
+                    dir.and_then(|it| it.main.replace(CHAPTER_STATE_FILE, &state, is_durable));
                 let is_saved = saved.is_ok();
                 self.tell(now, Input::Saved { chapter: &chapter, version, is_saved });
             }
@@ -257,61 +222,46 @@ impl Shell {
                 let end = written.unwrap_or_default();
                 self.tell(now, Input::Written { chapter: &chapter, from, end, is_written });
             }
-            Output::Free { chapter, below } => {
-                if let Ok(Some(kept)) = self.kept(store, &chapter)
-                    && let Some(dir) = store.chapter_dir(&chapter)
-                {
-                    kept.free(below, || dir.files().sync_chapter()).ok();
-                }
-            }
-            Output::Remove(chapter) => {
-                self.detach(&chapter);
-                if let Some(copies) = &mut self.copies {
-                    copies.kept.remove(&chapter);
-                }
-                store.remove_chapter(&chapter);
-            }
+            Output::Free { chapter, below } => self.free(store, &chapter, below),
+            Output::Remove(chapter) => self.remove(store, &chapter),
+            Output::Forget(chapter) => self.forget(store, &chapter, now),
             Output::Cease(chapter) => {
-                self.topics
-                    .values_mut()
-                    .filter_map(|hosted| hosted.part(&chapter))
-                    .for_each(|part| part.is_ceased = true);
+                self.tell_news(now);
+                self.topic_with(&chapter)
+                    .into_iter()
+                    .for_each(|it| it.lock().cease_part(chapter.name()));
             }
             Output::Learned { chapter, channels } => {
-                let known = KnownChapter { channels: &channels, is_early: false, tries: None };
-                if let Some(part) = self.detach(&chapter) {
-                    part.stored.learn(known, now, &mut Wakes::default()).ok();
-                    let topic = names::topic_number(&chapter.topic).unwrap_or(u32::MAX);
-                    self.attach(topic, part, now);
-                }
+                let Some(topic) = self.topic_with(&chapter) else { return };
+                topic.touch();
+                let created =
+                    waking(|wakes| topic.lock().hear(chapter.name(), &channels, now, wakes));
+                self.channels_came(&chapter, &created, now);
             }
-            Output::End(chapter) => self.end_chapter(&chapter, now),
+            Output::End(chapter) => {
+                let end =
+                    self.topic_with(&chapter).and_then(|it| it.lock().end_part(chapter.name()));
+                self.tell(now, Input::Ended { chapter: &chapter, end: end.unwrap_or_default() });
+            }
             Output::Send { .. }
             | Output::Close { .. }
             | Output::HangUp(_)
             | Output::Wished { .. }
+            | Output::Ordered
             | Output::Serve { .. }
             | Output::Settled { .. } => {} // carried out by `World`
         }
     }
 
-    /// The open log of a copy; `None` if consumers get the chapter here.
-    fn kept(
-        &mut self,
-        store: &mut Store,
-        chapter: &Chapter,
-    ) -> io::Result<Option<&KeptChapter<MemoryDisk>>> {
-        let mut parts = self.topics.values().flat_map(|hosted| &hosted.parts);
-        if parts.any(|part| part.chapter == *chapter) {
-            return Ok(None);
-        }
-        let options = self.chapter_options().log;
-        let Some(copies) = &mut self.copies else { return Ok(None) };
+    /// The open log of a copy that is no part of a topic here.
+    fn kept(&mut self, store: &mut Store, chapter: &Chapter) -> io::Result<&KeptCopy<MemoryDisk>> {
+        let options = self.file_options().log;
+        let copies = self.copies.as_mut().ok_or(io::ErrorKind::NotFound)?;
         if !copies.kept.contains_key(chapter) {
             let dir = store.create_chapter_dir(chapter)?;
-            copies.kept.insert(chapter.clone(), KeptChapter::open(dir.files().log, options)?);
+            copies.kept.insert(chapter.clone(), KeptCopy::open(dir.main, options)?);
         }
-        Ok(copies.kept.get(chapter))
+        Ok(&copies.kept[chapter])
     }
 
     fn read(
@@ -321,11 +271,10 @@ impl Shell {
         from: Cursor,
         bytes: &mut Vec<u8>,
     ) -> io::Result<Option<Span>> {
-        if let Some(kept) = self.kept(store, chapter)? {
-            return kept.read(from, SPAN_BYTES_MAX, bytes);
+        match self.topic_with(chapter) {
+            Some(topic) => topic.lock().read_span(chapter.name(), from, SPAN_BYTES_MAX, bytes),
+            None => self.kept(store, chapter)?.read(from, SPAN_BYTES_MAX, bytes),
         }
-        let part = self.topics.values_mut().find_map(|hosted| hosted.part(chapter));
-        part.map_or(Ok(None), |part| part.stored.lock().read_span(from, SPAN_BYTES_MAX, bytes))
     }
 
     fn write(
@@ -336,43 +285,30 @@ impl Shell {
         bytes: &[u8],
         now: Now,
     ) -> io::Result<Cursor> {
-        let is_fsync = self.options.is_fsync;
-        if let Some(kept) = self.kept(store, chapter)? {
+        let (is_fsync, name) = (self.options.is_fsync, chapter.name());
+        let Some(topic) = self.topic_with(chapter) else {
+            let kept = self.kept(store, chapter)?;
             let end = kept.write(after, span, bytes)?;
             return if is_fsync { kept.sync().map(|()| end) } else { Ok(end) };
-        }
-        let part = self.topics.values_mut().find_map(|hosted| hosted.part(chapter));
-        let part = part.ok_or(io::ErrorKind::NotFound)?;
-        let mut wakes = Wakes::default();
-        let written = part.stored.write_span(after, span, bytes, now, &mut wakes);
-        wakes.wake();
-        let end = written?;
-        if is_fsync { part.stored.sync(WhichLog::Main, &NoLog).map(|()| end) } else { Ok(end) }
+        };
+        topic.touch();
+        let records = (after, span, bytes);
+        let (end, created) = waking(|wakes| topic.lock().append_span(name, records, now, wakes))?;
+        topic.appended(span.end.seq - span.first.seq);
+        let part = topic.lock().part(name).filter(|_| is_fsync);
+        let synced = part.map_or(Ok(()), |(part, _)| topic.sync(part, &NoLog));
+        self.channels_came(chapter, &created, now);
+        synced.map(|()| end)
     }
 
-    /// Reports finished messages to the core. Closes chapters that other nodes serve, once no
-    /// consumer here holds messages of them.
-    pub(crate) fn report_finished(&mut self, now: Now) {
-        let Some(copies) = &mut self.copies else { return };
-        for hosted in self.topics.values_mut() {
-            for part in &hosted.parts {
-                let chapter = &part.chapter;
-                for (channel, done) in &part.stored.finished() {
-                    copies.core.handle(now.mono, Input::Finished { chapter, channel, done });
-                }
-                for (channel, tries) in part.stored.tries(now) {
-                    let channel = &channel;
-                    copies.core.handle(now.mono, Input::Tried { chapter, channel, tries });
-                }
-            }
-            hosted.parts.retain(|part| {
-                let is_awaited = copies.waiting.iter().any(|(of, ..)| *of == part.chapter);
-                let is_over = part.is_ceased && !is_awaited && !part.stored.lock().has_in_flight();
-                if is_over {
-                    part.stored.save(now, &NoLog);
-                }
-                !is_over
-            });
+    fn free(&mut self, store: &mut Store, chapter: &Chapter, below: u64) {
+        if let Some(topic) = self.topic_with(chapter) {
+            topic.lock().free_part(chapter.name(), below);
+            topic.touch();
+        } else if let Some(dir) = store.chapter_dir(chapter)
+            && let Ok(kept) = self.kept(store, chapter)
+        {
+            kept.free(below, || dir.main.sync_replaced(&[CHAPTER_STATE_FILE])).ok();
         }
     }
 

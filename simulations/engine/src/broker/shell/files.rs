@@ -4,10 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{ChannelStats, IdSource, Notice, Now, StoredTopic, TopicOwner};
-use grapevine_protocol::ChannelName;
 use grapevine_storage::Disk as _;
 
-use super::parts::Part;
 use super::{Hosted, Options, Shell};
 use crate::broker::names;
 use crate::broker::store::Store;
@@ -15,17 +13,11 @@ use crate::broker::store::Store;
 /// Holds the mark below which message ids were used.
 const IDS_FILE: &str = "message-ids";
 
-/// Ignores all events: a simulated node has no log, and older builds never open its files.
+/// Ignores all events: a simulated node has no log.
 pub(super) struct NoLog;
 
 impl TopicOwner for NoLog {
     fn tell(&self, _: Notice<'_>) {}
-
-    fn before_changes(&self, _: &ChannelName) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn after_changes(&self, _: &ChannelName) {}
 }
 
 impl Shell {
@@ -42,8 +34,7 @@ impl Shell {
             let (stored, highest_id) = loaded?;
             shell.ids.raise(highest_id);
             stored.lock().set_policies(&shell.options.policies);
-            let has_chapters = shell.options.copies.is_some();
-            shell.topics.insert(topic, Hosted::new(stored, has_chapters));
+            shell.topics.insert(topic, Hosted::new(stored));
         }
         // On a full disk ids still follow the clock.
         drop(shell.save_ids(store));
@@ -68,10 +59,6 @@ impl Shell {
     /// The regular round over one topic. Returns whether its state was written. `None`: no change.
     pub(crate) fn round(&mut self, topic: u32, now: Now) -> Option<bool> {
         let hosted = self.topics.get_mut(&topic)?;
-        hosted.keep_bounds(now);
-        for part in &hosted.parts {
-            part.stored.round(false, now, &NoLog);
-        }
         hosted.is_saved = hosted.stored.round(false, now, &NoLog)?;
         Some(hosted.is_saved)
     }
@@ -86,9 +73,6 @@ impl Shell {
     /// The background sync of one topic. Returns whether all published messages are on the device.
     pub(crate) fn sync_now(&self, topic: u32) -> bool {
         let Some(hosted) = self.topics.get(&topic) else { return false };
-        for part in &hosted.parts {
-            part.stored.sync_now(&NoLog);
-        }
         matches!(hosted.stored.sync_now(&NoLog), Some(Ok(())))
     }
 
@@ -97,12 +81,7 @@ impl Shell {
     pub(crate) fn stop(&mut self, store: &Store, now: Now) -> Vec<(u32, bool)> {
         self.is_exiting = true;
         let mut kept = Vec::new();
-        for (&topic, Hosted { stored, parts, .. }) in &self.topics {
-            for Part { stored, .. } in parts {
-                stored.lock().exit();
-                stored.save_last(now, &NoLog);
-                stored.sync_all(&NoLog).ok();
-            }
+        for (&topic, Hosted { stored, .. }) in &self.topics {
             stored.lock().exit();
             let is_flushed = stored.lock().flush().is_ok();
             let is_saved = stored.save_last(now, &NoLog);

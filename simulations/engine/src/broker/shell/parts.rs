@@ -1,156 +1,198 @@
-//! The parts of a topic: its own log, and the chapters that this process gives to consumers.
+//! Makes chapters parts of their topics, and takes them out again. A real node does that in
+//! `src/node/replication/serve.rs` and `src/node/topic/parts.rs`.
 
-use grapevine_broker::{
-    BoundFigures, ConsumerId, ConsumerSettings, Now, StoredTopic, Topic, Turn, Wakes, keep_bounds,
-};
+use std::collections::BTreeMap;
+use std::io;
+
+use grapevine_broker::{KnownPart, Now, Role as PartRole, StoredTopic, Wakes};
 use grapevine_protocol::ChannelName;
-use grapevine_replication::Chapter;
-use grapevine_storage::MemoryDisk;
+use grapevine_replication::{Chapter, Input, Role};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, MemoryDisk, Ranges};
 
-use super::{Hosted, Shell};
+use super::Shell;
+use super::files::NoLog;
 use crate::broker::names;
-
-/// A chapter that consumers get, or still hold messages of.
-pub(in crate::broker) struct Part {
-    pub(in crate::broker) chapter: Chapter,
-    pub(in crate::broker) stored: StoredTopic<MemoryDisk>,
-    /// The figures of policies that the ledger knows.
-    pub(in crate::broker) known: BoundFigures,
-    /// Whether another node serves the chapter.
-    pub(super) is_ceased: bool,
-}
-
-impl Part {
-    /// A chapter that this node serves from here on.
-    pub(super) fn new(chapter: Chapter, stored: StoredTopic<MemoryDisk>) -> Self {
-        Self { chapter, stored, known: BoundFigures::default(), is_ceased: false }
-    }
-}
-
-impl Hosted {
-    /// The topic's own log, then its chapters.
-    pub(in crate::broker) fn all_parts(&self) -> impl Iterator<Item = &StoredTopic<MemoryDisk>> {
-        std::iter::once(&self.stored).chain(self.parts.iter().map(|part| &part.stored))
-    }
-
-    /// Runs `work` on the topic's own log, then on its chapters; without `all`, only on those that
-    /// this node serves.
-    pub(super) fn on_parts(
-        &self,
-        all: bool,
-        mut work: impl FnMut(&mut Topic<MemoryDisk>, &mut Wakes),
-    ) {
-        let chapters = self.parts.iter().filter(|part| all || !part.is_ceased);
-        for stored in std::iter::once(&self.stored).chain(chapters.map(|part| &part.stored)) {
-            stored.touch();
-            let mut wakes = Wakes::default();
-            work(&mut stored.lock(), &mut wakes);
-            wakes.wake();
-        }
-    }
-
-    /// Runs a consumer's turn with the locks of all parts.
-    pub(super) fn turn<R>(
-        &self,
-        now: Now,
-        answers: impl FnOnce(&mut Turn<'_, MemoryDisk>) -> R,
-    ) -> R {
-        self.stored.touch();
-        self.parts.iter().for_each(|part| part.stored.touch());
-        let mut wakes = Wakes::default();
-        let result = {
-            let mut core = self.stored.lock();
-            let mut locked: Vec<_> = self.parts.iter().map(|part| part.stored.lock()).collect();
-            let chapters = locked.iter_mut().zip(&self.parts);
-            let chapters = chapters.map(|(core, part)| (&mut **core, !part.is_ceased)).collect();
-            let (core, has_chapters, wakes) = (&mut *core, self.has_chapters, &mut wakes);
-            answers(&mut Turn { core, has_chapters, chapters, now, wakes })
-        };
-        wakes.wake();
-        result
-    }
-
-    /// Drops messages that are too old or too many from the parts that this node serves.
-    pub(super) fn keep_bounds(&self, now: Now) {
-        if !self.has_chapters || !self.stored.lock().is_bounded() {
-            return;
-        }
-        let mut core = self.stored.lock();
-        let served = self.parts.iter().filter(|part| !part.is_ceased);
-        let mut locked: Vec<_> = served.map(|part| part.stored.lock()).collect();
-        let chapters = locked.iter_mut().map(|chapter| &mut **chapter);
-        let mut parts: Vec<_> = std::iter::once(&mut *core).chain(chapters).collect();
-        // The next pull meets the same error and reports it.
-        let _ = keep_bounds(&mut parts, now);
-    }
-
-    pub(super) fn part(&mut self, chapter: &Chapter) -> Option<&mut Part> {
-        self.parts.iter_mut().find(|part| part.chapter == *chapter)
-    }
-}
-
-/// Adds a consumer to a chapter that has its channel.
-fn subscribe(stored: &StoredTopic<MemoryDisk>, channel: &ChannelName, consumer: ConsumerSettings) {
-    let mut core = stored.lock();
-    if core.has_channel(channel) && !core.has_consumer(channel, consumer.id) {
-        core.subscribe(channel, consumer).ok();
-    }
-}
+use crate::broker::store::Store;
 
 impl Shell {
-    /// Gives a chapter to the consumers of its topic.
-    pub(super) fn attach(&mut self, topic: u32, part: Part, now: Now) {
-        let Some(hosted) = self.topics.get(&topic) else { return };
-        let consumers: Vec<(u64, u32)> = hosted.consumers.iter().map(|(&a, &b)| (a, b)).collect();
-        for (conn, channel) in consumers {
-            let consumer = self.consumer(conn);
-            consumer.signal.wake();
-            subscribe(&part.stored, &names::channel(channel), consumer);
-        }
-        let Some(hosted) = self.topics.get_mut(&topic) else { return };
-        {
-            let (core, mut chapter) = (hosted.stored.lock(), part.stored.lock());
-            chapter.pause_like(&core, now, &mut Wakes::default());
-            chapter.obey_like(&core);
-        }
-        hosted.parts.push(part);
-        hosted
-            .parts
-            .sort_by(|a, b| (a.chapter.epoch, &a.chapter).cmp(&(b.chapter.epoch, &b.chapter)));
+    /// The topic of a chapter, if the process has it.
+    fn topic_for(&self, chapter: &Chapter) -> Option<&StoredTopic<MemoryDisk>> {
+        Some(&self.topics.get(&names::topic_number(&chapter.topic)?)?.stored)
     }
 
-    /// Adds a consumer to the chapters of its topic.
-    pub(super) fn subscribe_to_chapters(&mut self, topic: u32, channel: u32, conn: u64) {
-        let Some(hosted) = self.topics.get(&topic) else { return };
-        for part in &hosted.parts {
-            subscribe(&part.stored, &names::channel(channel), self.consumer(conn));
-        }
-        if let Some(hosted) = self.topics.get_mut(&topic) {
-            hosted.consumers.insert(conn, channel);
-        }
+    /// The topic that has a chapter as one of its parts.
+    pub(super) fn topic_with(&self, chapter: &Chapter) -> Option<&StoredTopic<MemoryDisk>> {
+        self.topic_for(chapter).filter(|topic| topic.lock().part(chapter.name()).is_some())
     }
 
-    /// Takes a chapter away from consumers.
-    pub(super) fn detach(&mut self, chapter: &Chapter) -> Option<Part> {
-        let hosted = self.topics.values_mut();
-        let mut all = hosted.filter_map(|hosted| {
-            let at = hosted.parts.iter().position(|part| part.chapter == *chapter)?;
-            let part = hosted.parts.remove(at);
-            let mut wakes = Wakes::default();
-            part.stored.lock().wake_holders(&mut wakes);
-            wakes.wake();
-            Some(part)
+    /// The parts with copies that a topic delivers, and the number of records in each.
+    pub(crate) fn given(&self, topic: u32) -> BTreeMap<Chapter, u64> {
+        let Some(core) = self.topics.get(&topic).map(|hosted| hosted.stored.lock()) else {
+            return BTreeMap::new();
+        };
+        let given = core.part_names().into_iter().filter_map(|name| {
+            let (id, _) = core.part(name).filter(|(_, role)| *role == PartRole::Given)?;
+            Some((Chapter::of(&names::topic(topic), name), core.end_of(id).seq))
         });
-        all.next()
+        given.collect()
     }
 
-    /// Removes a consumer from all parts of its topic.
-    pub(super) fn unsubscribe_from_all(&mut self, topic: u32, channel: &str, conn: u64) {
-        if let Some(hosted) = self.topics.get_mut(&topic) {
-            hosted.consumers.remove(&conn);
-            hosted.on_parts(true, |core, wakes| {
-                core.unsubscribe(channel, ConsumerId(conn), wakes);
-            });
+    /// Tells the core of copies what has happened in all topics.
+    pub(crate) fn tell_news(&mut self, now: Now) {
+        let Some(copies) = &mut self.copies else { return };
+        for (&topic, hosted) in &self.topics {
+            for (name, news) in hosted.stored.lock().news() {
+                let chapter = &Chapter::of(&names::topic(topic), name);
+                let mut tell = |input: Input<'_>| copies.core.handle(now.mono, input);
+                news.ended.into_iter().for_each(|end| tell(Input::Ended { chapter, end }));
+                for (channel, done) in &news.finished {
+                    tell(Input::Finished { chapter, channel, done });
+                }
+                for (channel, tries) in news.tried {
+                    tell(Input::Tried { chapter, channel: &channel, tries });
+                }
+                if news.must_save {
+                    tell(Input::Keep(chapter));
+                }
+            }
         }
     }
+
+    /// Saves channels that were created for a part, and notes them for the cluster.
+    pub(super) fn channels_came(&mut self, chapter: &Chapter, created: &[ChannelName], now: Now) {
+        let Some(topic) = names::topic_number(&chapter.topic) else { return };
+        if let Some(hosted) = self.topics.get_mut(&topic).filter(|_| !created.is_empty()) {
+            hosted.is_saved = hosted.stored.save(now, &NoLog);
+        }
+        let channels = created.iter().filter_map(|name| names::channel_number(name));
+        self.created.extend(channels.map(|channel| (topic, channel)));
+        self.tell_news(now);
+    }
+
+    /// Gives a chapter to consumers. Its topic must exist.
+    pub(crate) fn serve(
+        &mut self,
+        store: &Store,
+        chapter: &Chapter,
+        mut known: KnownPart,
+        now: Now,
+    ) -> io::Result<()> {
+        self.close(chapter, now)?;
+        if let Some(finished) = self.finished(chapter) {
+            known.channels = finished;
+        }
+        self.add(store, chapter, known, now)
+    }
+
+    fn finished(&self, chapter: &Chapter) -> Option<BTreeMap<ChannelName, Ranges>> {
+        self.copies.as_ref()?.core.finished(chapter).cloned()
+    }
+
+    pub(super) fn add(
+        &mut self,
+        store: &Store,
+        chapter: &Chapter,
+        known: KnownPart,
+        now: Now,
+    ) -> io::Result<()> {
+        let found = self.topic_for(chapter).zip(store.chapter_dir(chapter));
+        let (topic, dir) = found.ok_or(io::ErrorKind::NotFound)?;
+        let part = (chapter.name(), dir.main);
+        let (created, highest_id) =
+            waking(|wakes| topic.add_part(part, known, now, wakes, &NoLog))?;
+        self.ids.raise(highest_id);
+        self.channels_came(chapter, &created, now);
+        Ok(())
+    }
+
+    /// Closes the log of a chapter, with all its records on the device.
+    fn close(&mut self, chapter: &Chapter, now: Now) -> io::Result<()> {
+        self.tell_news(now);
+        if let Some(topic) = self.topic_with(chapter) {
+            return waking(|wakes| topic.close_part(chapter.name(), true, wakes, &NoLog));
+        }
+        let Some(copies) = &mut self.copies else { return Ok(()) };
+        if let Some(kept) = copies.kept.get(chapter).filter(|kept| kept.must_sync()) {
+            kept.sync()?;
+        }
+        copies.kept.remove(chapter);
+        Ok(())
+    }
+
+    /// Removes a chapter with all its files.
+    pub(super) fn remove(&mut self, store: &mut Store, chapter: &Chapter) {
+        if let Some(topic) = self.topic_with(chapter) {
+            waking(|wakes| topic.close_part(chapter.name(), false, wakes, &NoLog)).ok();
+        }
+        if let Some(copies) = &mut self.copies {
+            copies.kept.remove(chapter);
+        }
+        store.remove_chapter(chapter);
+    }
+
+    /// Forgets a finished chapter. Its log stays if its topic needs it (rule K7).
+    pub(super) fn forget(&mut self, store: &mut Store, chapter: &Chapter, now: Now) {
+        self.wake(store, chapter, now);
+        let is_needed = |topic: &&StoredTopic<MemoryDisk>| {
+            let mut core = topic.lock();
+            core.forget_part(chapter.name());
+            !core.unneeded_parts(now).contains(&(chapter.name(), PartRole::Alone))
+        };
+        let Some(topic) = self.topic_with(chapter).filter(is_needed) else {
+            return self.remove(store, chapter);
+        };
+        topic.save(now, &NoLog);
+        store.chapter_dir(chapter).map(|dir| dir.main.remove(CHAPTER_STATE_FILE));
+    }
+
+    /// Adds a finished chapter to its topic, if it rests there. Retention may keep its messages.
+    fn wake(&mut self, store: &Store, chapter: &Chapter, now: Now) {
+        let Some(topic) = self.topic_for(chapter) else { return };
+        if !topic.lock().resting_parts().iter().any(|(name, _)| *name == chapter.name()) {
+            return;
+        }
+        let all = topic.lock().channel_names().map(|name| (name.clone(), Ranges::all())).collect();
+        let known =
+            KnownPart { channels: self.finished(chapter).unwrap_or(all), ..Default::default() };
+        if self.close(chapter, now).and_then(|()| self.add(store, chapter, known, now)).is_err() {
+            self.topic_for(chapter)
+                .into_iter()
+                .for_each(|it| it.lock().drop_resting(chapter.name()));
+        }
+    }
+
+    /// Adds and closes the parts that no output concerns.
+    pub(crate) fn tend_parts(&mut self, store: &mut Store, now: Now) {
+        for topic in self.topics() {
+            let chapter = |name| Chapter::of(&names::topic(topic), name);
+            let resting = self.topics[&topic].stored.lock().resting_parts();
+            for chapter in resting.into_iter().map(|(name, _)| chapter(name)) {
+                let Some(copies) = &self.copies else { return };
+                let state = copies.core.state(&chapter);
+                match state.filter(|(state, _)| state.claim.node == copies.me) {
+                    Some((_, Role::Serving)) if copies.core.is_over(&chapter) => {
+                        self.wake(store, &chapter, now);
+                    }
+                    Some(_) => {}
+                    None => self.topics[&topic].stored.lock().drop_resting(chapter.name()),
+                }
+            }
+            let unneeded = self.topics[&topic].stored.lock().unneeded_parts(now);
+            for (name, role) in unneeded {
+                match role {
+                    PartRole::Alone => self.remove(store, &chapter(name)),
+                    // The next call tries again.
+                    PartRole::Given | PartRole::Ceased => drop(self.close(&chapter(name), now)),
+                }
+            }
+        }
+    }
+}
+
+/// Runs `work`, then wakes the consumers concerned.
+pub(super) fn waking<R>(work: impl FnOnce(&mut Wakes) -> R) -> R {
+    let mut wakes = Wakes::default();
+    let result = work(&mut wakes);
+    wakes.wake();
+    result
 }

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use grapevine_broker::KnownChapter;
+use grapevine_broker::KnownPart;
 use grapevine_gossip::NodeId;
+use grapevine_gossip::envelope::WIRE_VERSION;
 use grapevine_replication::{
     Chapter, Input, Leaving, Member, Output, Report, Role, WAVE_JOBS_MAX, answered_chapter,
 };
@@ -50,6 +51,7 @@ impl World<'_> {
         let host = &mut b.hosts[index];
         host.leaving = Leaving::No;
         host.wave.clear();
+        host.answers.clear();
         let Some(shell) = &mut host.shell else { return Ok(()) };
         if let Err(error) = shell.begin_copies(&mut host.store, (id, epoch), now) {
             let what = format!("cannot-load-copies={:?}", error.kind());
@@ -73,11 +75,16 @@ impl World<'_> {
         self.broker_after(TEND_PERIOD, event);
         let now = self.broker_now(index);
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        shell.report_finished(now);
+        shell.tell_news(now);
         if number.is_multiple_of(LOOK_TURNS) && shell.may_create() {
             self.look_at_members(b, index)?;
         }
-        if let Some(shell) = &mut b.hosts[index].shell {
+        let host = &mut b.hosts[index];
+        if let Some(shell) = &mut host.shell {
+            // As at a real node, no output is under way meanwhile.
+            if number.is_multiple_of(LOOK_TURNS) && host.wave.is_empty() {
+                shell.tend_parts(&mut host.store, now);
+            }
             shell.tell(now, Input::Wake);
         }
         self.keep_copies(b, index)
@@ -96,6 +103,7 @@ impl World<'_> {
                 takes_copies,
                 is_suspect: false,
                 is_near: false,
+                wire: WIRE_VERSION,
             });
             let is_up = self.nodes[other].is_up() && b.hosts[other].shell.is_some();
             if is_up && self.network.connects(index, other) && !b.wires.is_open(index, other) {
@@ -142,6 +150,10 @@ impl World<'_> {
                 self.broker_after(b.plan.disk_delay, event);
             }
         }
+        let created = b.hosts[index].shell.as_mut().map(|shell| std::mem::take(&mut shell.created));
+        for (topic, channel) in created.into_iter().flatten() {
+            self.channel_made(b, index, topic, channel);
+        }
         self.settle_broker(b, index);
         Ok(())
     }
@@ -157,6 +169,16 @@ impl World<'_> {
     fn carry_out_for_copies(&mut self, b: &mut Brokers, index: usize, output: Output) -> Result {
         let (now, host) = (self.broker_now(index), &mut b.hosts[index]);
         let Some(shell) = &mut host.shell else { return Ok(()) };
+        if let Output::Serve { chapter, .. } | Output::Cease(chapter) | Output::Remove(chapter) =
+            &output
+        {
+            b.copies.server_changed(index, chapter);
+        }
+        if let (Output::Cease(chapter), Some(copies)) = (&output, &shell.copies) {
+            // The answer to the new server is on the queue already. It lacks the topic's last news.
+            host.answers
+                .extend(copies.core.finished(chapter).map(|it| (chapter.clone(), it.clone())));
+        }
         match output {
             Output::Send { to, frame } => self.send_copy_frame(b, index, to, frame),
             Output::Close { node, .. } | Output::HangUp(node) => {
@@ -177,8 +199,7 @@ impl World<'_> {
                 }
             }
             Output::Serve { chapter, channels, is_early, tries } => {
-                let tries = Some(&tries);
-                let known = KnownChapter { channels: &channels, is_early, tries };
+                let known = KnownPart { channels, is_early, tries };
                 if !self.serve_chapter(b, index, &chapter, known)?
                     && let Some(shell) = &mut b.hosts[index].shell
                 {
@@ -197,15 +218,12 @@ impl World<'_> {
         b: &mut Brokers,
         index: usize,
         chapter: &Chapter,
-        known: KnownChapter<'_>,
+        known: KnownPart,
     ) -> Result<bool> {
         let Some(topic) = names::topic_number(&chapter.topic) else { return Ok(false) };
         let has_topic = b.hosts[index].shell.as_ref().is_some_and(|shell| shell.has_topic(topic));
         if !has_topic && !self.create_topic(b, index, topic)? {
             return Ok(false);
-        }
-        for channel in known.live().filter_map(|channel| names::channel_number(channel)) {
-            self.create_channel(b, index, topic, channel);
         }
         let (now, host) = (self.broker_now(index), &mut b.hosts[index]);
         let Some(shell) = &mut host.shell else { return Ok(false) };
@@ -221,8 +239,9 @@ impl World<'_> {
     fn send_copy_frame(&mut self, b: &mut Brokers, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.copies_at(to) else { return };
         let known = answered_chapter(&bytes).and_then(|chapter| {
-            let copies = b.hosts[from].shell.as_ref()?.copies.as_ref()?;
-            let done = copies.core.finished(&chapter)?.clone();
+            let host = &mut b.hosts[from];
+            let present = || host.shell.as_ref()?.copies.as_ref()?.core.finished(&chapter).cloned();
+            let done = host.answers.remove(&chapter).or_else(present)?;
             Some((chapter, done))
         });
         let delay = self.network.stream_delay(from, to);
@@ -311,6 +330,7 @@ impl World<'_> {
         if std::mem::replace(&mut host.leaving, leaving) != Leaving::No {
             return None;
         }
+        shell.end_parts(now);
         shell.tell(now, Input::Leaving(leaving));
         Some(if is_draining { drain } else { HAND_OVER })
     }
@@ -344,6 +364,7 @@ impl World<'_> {
         b: &mut Brokers,
         (index, topic): (usize, u32),
         (batch, numbers): (&mut Batch, Vec<u64>),
+        deliver_at: i64,
     ) -> Result {
         let (now, host) = (self.broker_now(index), &mut b.hosts[index]);
         let Some(shell) = host.shell.as_mut().filter(|_| host.leaving == Leaving::No) else {
@@ -355,7 +376,14 @@ impl World<'_> {
         let batch = (batch, numbers.clone());
         match shell.publish_with_copies(&mut host.store, topic, batch, now) {
             Some((chapter, first)) => {
-                b.copies.stored(&numbers, (&chapter, first), &channels);
+                // The clock of the node that counts the delay may run a little fast.
+                let delay = u64::try_from(deliver_at - now.wall).unwrap_or(0) / 10 * 9;
+                b.copies.stored(
+                    &numbers,
+                    (&chapter, first),
+                    &channels,
+                    (deliver_at, self.now + delay),
+                );
                 self.record_broker(index, "publish", message);
             }
             None => {
@@ -370,18 +398,26 @@ impl World<'_> {
     pub(super) fn delivered_copy(
         &self,
         b: &mut Brokers,
-        index: usize,
-        channel: u32,
+        whose @ (index, _, channel, _): (usize, u32, u32, u64),
         message: Delivered,
     ) -> Result {
-        let copies = b.hosts[index].shell.as_ref().and_then(|shell| shell.copies.as_ref());
+        let (now, is_calm) = (self.broker_now(index), self.quiet_since == 0);
+        if is_calm || !b.copies.was_moved(message.number) {
+            b.copies.handed.delivered(whose, message, (now, b.plan.msg_timeout))?;
+        } else {
+            b.copies.handed.forget(index, |number| number == message.number);
+        }
+        // Outputs keep their order, so the topic hears the core's news after a wave of disk work.
+        let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].wave.is_empty());
+        let copies = shell.and_then(|shell| shell.copies.as_ref());
         let told = |chapter: &Chapter| copies?.core.finished(chapter).cloned();
         b.copies.delivered(Delivery {
             node: index,
             channel,
             number: message.number,
             told: &told,
-            is_calm: self.quiet_since == 0,
+            is_calm,
+            now: (now.wall, self.now),
         })
     }
 

@@ -157,7 +157,7 @@ impl World<'_> {
             self.record_broker(index, "deliver", message.number);
             let whose = (index, topic, channel, conn);
             if b.has_copies() {
-                self.delivered_copy(b, index, channel, message)?;
+                self.delivered_copy(b, whose, message)?;
             } else {
                 b.ledger.may_come((index, topic, channel), message, &b.rules_at(index), now)?;
                 b.ledger.delivered(whose, message, now, b.plan.msg_timeout)?;
@@ -241,7 +241,9 @@ impl World<'_> {
         };
         self.record_broker(index, op, number);
         let whose = (index, topic, channel, conn);
-        b.ledger.answered(whose, number, answer, is_taken, (now, b.plan.msg_timeout))?;
+        let time = (now, b.plan.msg_timeout);
+        b.ledger.answered(whose, number, answer, is_taken, time)?;
+        b.copies.handed.answered(whose, number, (answer, is_taken), time)?;
         self.settle_broker(b, index);
         self.turn_soon(b, index, conn);
         Ok(())

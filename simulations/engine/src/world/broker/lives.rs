@@ -7,7 +7,7 @@ use grapevine_gossip::ProducerId;
 use grapevine_protocol::Moment;
 
 use super::{BrokerEvent, Result};
-use crate::broker::copies::records;
+use crate::broker::copies::{records, records_in};
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::shell::{Answer, Shell};
 use crate::broker::{Brokers, POWER, ROOM, names};
@@ -104,15 +104,19 @@ impl World<'_> {
         let Some(shell) = &mut host.shell else { return Ok(()) };
         shell.round_of_node(&host.store);
         for topic in shell.topics() {
-            let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
+            let host = &mut b.hosts[index];
+            let Some(shell) = &mut host.shell else { return Ok(()) };
             let is_saved = shell.round(topic, now) == Some(true);
+            let moved_to = shell.move_copied(&mut host.store, topic, now);
+            b.copies.moved(records_in(&host.store, moved_to));
             self.see_dropped(b, index, topic)?;
             if is_saved {
                 b.ledger.saved(index, topic, now);
             }
             let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-            let counts = shell.counts(topic, now);
-            b.ledger.counted(index, topic, &counts)?;
+            if shell.copies.is_none() {
+                b.ledger.counted(index, topic, &shell.counts(topic, now))?;
+            }
             self.see_policies(b, index, topic)?;
         }
         b.hosts[index].store.remember(self.now);
@@ -158,6 +162,7 @@ impl World<'_> {
                 shell.unsubscribe(state.topic, state.channel, conn);
             }
             b.ledger.hung_up((index, state.topic, state.channel, conn));
+            b.copies.handed.hung_up(index, conn);
             let event = BrokerEvent::Connect { consumer: state.consumer, node: index as u32 };
             self.broker_after(Duration::from_millis(500), event);
         }

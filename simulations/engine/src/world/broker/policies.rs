@@ -18,13 +18,17 @@ impl World<'_> {
     pub(super) fn see_dropped(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
         let now = self.broker_now(index);
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        let copies = shell.dropped_copies(topic, now);
-        for gone in copies.map_err(|error| unreadable(index, topic, &error))? {
-            b.copies.dropped((&gone.chapter, gone.channel), &gone.left, gone.end);
-        }
         let all = shell.dropped(topic, now).map_err(|error| unreadable(index, topic, &error))?;
+        let given = (shell.copies.is_some() && !all.is_empty()).then(|| shell.given(topic));
         for dropped in all {
             b.figures.dropped += dropped.count;
+            if let Some(given) = &given {
+                dropped
+                    .channel
+                    .into_iter()
+                    .for_each(|it| b.copies.dropped(it, &dropped.left, given));
+                continue;
+            }
             b.ledger.dropped((index, topic), &dropped, &b.rules, now)?;
         }
         Ok(())

@@ -1,0 +1,64 @@
+//! The rules M2, M3, M5 and M7 for messages with copies.
+//!
+//! Any node may deliver such a message. So these rules hold for one process, from the moment at
+//! which it gets the message's part until it gives that part up. R2 stands for M1 and M4.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use grapevine_broker::Now;
+
+use super::{Copy, Place};
+use crate::broker::shell::{Answer, Delivered};
+use crate::oracle::violation;
+use crate::outcome::Violation;
+
+/// The messages that running processes have delivered, by node, message and channel.
+#[derive(Debug, Default)]
+pub(crate) struct Handed(BTreeMap<(usize, u64, u32), Copy>);
+
+impl Handed {
+    /// Checks that a consumer may receive a message, and notes it.
+    pub(crate) fn delivered(
+        &mut self,
+        (node, topic, channel, conn): (usize, u32, u32, u64),
+        Delivered { attempts, number, .. }: Delivered,
+        (now, msg_timeout): (Now, Duration),
+    ) -> Result<(), Violation> {
+        let taken = Copy::taken(attempts, conn, now.mono + msg_timeout);
+        let before = self.0.insert((node, number, channel), taken);
+        before.and_then(|copy| copy.refusal(attempts, now.mono)).map_or(
+            Ok(()),
+            |(rule, name, what)| {
+                let what = format!("topic=m{topic:03} channel=c{channel} message={number} {what}");
+                Err(violation(rule, name, node, what))
+            },
+        )
+    }
+
+    /// Notes a consumer's answer. `is_taken`: the broker accepted it from this consumer.
+    pub(crate) fn answered(
+        &mut self,
+        whose @ (node, _, channel, _): (usize, u32, u32, u64),
+        number: u64,
+        answer: (Answer, bool),
+        time: (Now, Duration),
+    ) -> Result<(), Violation> {
+        let copy = self.0.get_mut(&(node, number, channel));
+        copy.map_or(Ok(()), |copy| copy.answered(whose, number, answer, time))
+    }
+
+    /// Notes the end of a connection. Its messages in flight wait again.
+    pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
+        for (_, copy) in self.0.range_mut((node, 0, 0)..(node + 1, 0, 0)) {
+            if matches!(copy.place, Place::InFlight { conn: holder, .. } if holder == conn) {
+                copy.place = Place::Waiting(None);
+            }
+        }
+    }
+
+    /// Forgets the messages that `is_meant` selects, because a node gets or loses their part.
+    pub(crate) fn forget(&mut self, node: usize, is_meant: impl Fn(u64) -> bool) {
+        self.0.retain(|&(of, number, _), _| of != node || !is_meant(number));
+    }
+}

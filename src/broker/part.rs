@@ -1,0 +1,211 @@
+//! The parts of a topic. Each is a log: the own log, the side log, or one with copies.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use grapevine_storage::{Cursor, Disk, Lock, Log, PartId, PartName, Record};
+
+use crate::bounds::Oldest;
+use crate::clock::{Due, Now};
+use crate::copied::{Copied, Role};
+use crate::in_flight::Held;
+use crate::moving::Emptying;
+use crate::retention::Retention;
+
+/// Channels read parts in this order. Parts of this process come last: a part that is still written
+/// must not keep one that was taken over waiting.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Age {
+    is_of_this_process: bool,
+    name: PartName,
+}
+
+/// One log of a topic.
+pub(crate) struct Part<D: Disk> {
+    pub(crate) log: Log<D>,
+    /// Channels may read up to here. A new channel begins here.
+    pub(crate) released: Cursor,
+    /// Deferred publishes at or above `released`.
+    pub(crate) deferred: Vec<DeferredPublish>,
+    /// The message at `released`.
+    pub(crate) oldest: Oldest,
+    /// `None`: the part never had copies.
+    pub(crate) copies: Option<Copied>,
+    /// The segment whose messages were moved last.
+    pub(crate) emptying: Emptying,
+    /// The first old position of messages moved since the last written checkpoint. These records
+    /// must stay until the journal has the new positions.
+    pub(crate) unsaved: Option<Cursor>,
+    pub(crate) retention: Retention,
+    /// Held during a sync until the log has the result. The system reports a failure only once, so
+    /// a second sync would seem to succeed.
+    pub(crate) device: Arc<Lock<()>>,
+}
+
+impl<D: Disk> Part<D> {
+    pub(crate) fn new(log: Log<D>, released: Cursor, copies: Option<Copied>) -> Self {
+        Self {
+            log,
+            released,
+            deferred: Vec::new(),
+            oldest: None,
+            copies,
+            emptying: Emptying::default(),
+            unsaved: None,
+            retention: Retention::default(),
+            device: Arc::default(),
+        }
+    }
+
+    pub(crate) fn age(&self) -> Age {
+        self.copies.as_ref().map_or_else(Age::default, |copied| Age {
+            is_of_this_process: copied.is_of_this_process,
+            name: copied.name,
+        })
+    }
+
+    /// What this node does with a part that began with copies.
+    pub(crate) fn role(&self) -> Option<Role> {
+        self.copies.as_ref().map(|copied| copied.role)
+    }
+
+    /// Whether a pause, or the lack of a channel, keeps its messages back.
+    pub(crate) fn may_hold_back(&self) -> bool {
+        self.copies.as_ref().is_none_or(|copied| copied.is_early && copied.role != Role::Ceased)
+    }
+
+    /// Messages that wait for their release.
+    pub(crate) fn backlog(&self) -> u64 {
+        if self.may_hold_back() { self.log.end().seq - self.released.seq } else { 0 }
+    }
+
+    /// Whether new records may come.
+    pub(crate) fn is_open(&self) -> bool {
+        self.copies.as_ref().is_none_or(|copied| copied.is_open)
+    }
+}
+
+/// All parts of a topic.
+pub(crate) struct Parts<D: Disk> {
+    pub(crate) own: Part<D>,
+    others: BTreeMap<PartId, Part<D>>,
+    by_name: BTreeMap<PartName, PartId>,
+}
+
+impl<D: Disk> Parts<D> {
+    pub(crate) fn new(own: Log<D>) -> Self {
+        let released = own.start();
+        let own = Part::new(own, released, None);
+        Self { own, others: BTreeMap::new(), by_name: BTreeMap::new() }
+    }
+
+    pub(crate) fn get(&self, id: PartId) -> Option<&Part<D>> {
+        if id == PartId::OWN { Some(&self.own) } else { self.others.get(&id) }
+    }
+
+    pub(crate) fn get_mut(&mut self, id: PartId) -> Option<&mut Part<D>> {
+        if id == PartId::OWN { Some(&mut self.own) } else { self.others.get_mut(&id) }
+    }
+
+    /// The number of a part with copies.
+    pub(crate) fn id_of(&self, name: PartName) -> Option<PartId> {
+        self.by_name.get(&name).copied()
+    }
+
+    /// Adds any part but the own log.
+    pub(crate) fn insert(&mut self, id: PartId, part: Part<D>) {
+        self.by_name.extend(part.copies.as_ref().map(|copied| (copied.name, id)));
+        self.others.insert(id, part);
+    }
+
+    /// Adds the side log.
+    pub(crate) fn insert_side(&mut self, log: Log<D>) {
+        let end = log.end();
+        self.insert(PartId::SIDE, Part::new(log, end, None));
+    }
+
+    pub(crate) fn remove(&mut self, id: PartId) -> Option<Part<D>> {
+        let part = self.others.remove(&id)?;
+        self.by_name.remove(&part.copies.as_ref()?.name);
+        Some(part)
+    }
+
+    /// Whether there is more than the own log.
+    pub(crate) fn has_others(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    /// Number of parts that began with copies.
+    pub(crate) fn copied_len(&self) -> usize {
+        self.by_name.len()
+    }
+
+    /// All parts, by number.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartId, &Part<D>)> {
+        let others = self.others.iter().map(|(&id, part)| (id, part));
+        std::iter::once((PartId::OWN, &self.own)).chain(others)
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (PartId, &mut Part<D>)> {
+        let others = self.others.iter_mut().map(|(&id, part)| (id, part));
+        std::iter::once((PartId::OWN, &mut self.own)).chain(others)
+    }
+
+    /// The parts that `wants` selects: the own log, then the oldest first.
+    pub(crate) fn oldest_first(&self, wants: impl Fn(PartId, &Part<D>) -> bool) -> Vec<PartId> {
+        let wanted = self.iter().filter(|&(id, part)| wants(id, part));
+        let mut wanted = Vec::from_iter(wanted.map(|(id, part)| (part.age(), id)));
+        wanted.sort_unstable();
+        wanted.into_iter().map(|(_, id)| id).collect()
+    }
+
+    /// The parts with messages that wait for their release, oldest first.
+    pub(crate) fn with_backlog(&self) -> Vec<PartId> {
+        self.oldest_first(|_, part| part.backlog() > 0)
+    }
+
+    /// Passes the body of a held message to `visit`. Returns `false` if its record is damaged.
+    pub(crate) fn body_of(
+        &mut self,
+        held: &Held,
+        visit: &mut dyn FnMut(&[u8]),
+    ) -> io::Result<bool> {
+        if let Some(body) = &held.body {
+            visit(body);
+            return Ok(true);
+        }
+        let Some(part) = self.get_mut(held.part) else { return Ok(false) };
+        part.log.read_one(held.cursor, &mut |record| visit(record.body))
+    }
+}
+
+/// A deferred publish on its way to the channels.
+#[derive(Clone, Debug)]
+pub(crate) struct DeferredPublish {
+    pub(crate) held: Held,
+    pub(crate) due: Due,
+}
+
+impl DeferredPublish {
+    /// `None`: the record is not deferred.
+    pub(crate) fn of(part: PartId, record: &Record<'_>, now: Now) -> Option<Self> {
+        let due = || now.due(record.deliver_at, record.timestamp);
+        (record.deliver_at != 0).then(|| Self { held: Held::new(part, record), due: due() })
+    }
+
+    /// All from `first` to the end of a log.
+    pub(crate) fn all_from<D: Disk>(
+        (part, log): (PartId, &mut Log<D>),
+        first: Cursor,
+        now: Now,
+    ) -> io::Result<Vec<Self>> {
+        let mut all = Vec::new();
+        log.read(first, log.end().seq, &mut |record| {
+            all.extend(Self::of(part, &record, now));
+            ControlFlow::Continue(())
+        })?;
+        Ok(all)
+    }
+}

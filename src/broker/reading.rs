@@ -1,0 +1,221 @@
+//! How far a channel has read each part of its topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_storage::{Cursor, PartId, Ranges, SavedReading, Tries};
+
+use crate::bounds::{Oldest, Waiting};
+use crate::jumps::Jumps;
+use crate::part::Age;
+
+/// A channel's place in one part.
+#[derive(Debug, Default)]
+pub(crate) struct Reading {
+    /// First message never handed out.
+    pub(crate) next: Cursor,
+    /// The channel has got the part up to here.
+    pub(crate) end: Cursor,
+    /// Ranges above `next` that the channel skips (emptied, or dropped when full).
+    pub(crate) jumps: Jumps,
+    /// Deferred publishes at or above `next`, which are not counted as waiting.
+    pub(crate) deferred_ahead: u64,
+    /// Below this place the channel may lack deferred publishes, because it has gone back.
+    pub(crate) deferred_from: Cursor,
+    /// Messages below this place are a replay. Bounds do not count them.
+    pub(crate) new_from: Cursor,
+    pub(crate) oldest: Oldest,
+    /// Messages that are finished at other nodes.
+    pub(crate) elsewhere: Ranges,
+    /// Deliveries at other nodes, of messages at or above `next`.
+    pub(crate) tries: Tries,
+    /// The copies were told that all records below this one are finished.
+    pub(crate) told: u64,
+    age: Age,
+}
+
+impl Reading {
+    /// A reading that begins at `next`, and has got nothing yet.
+    pub(crate) fn new(age: Age, next: Cursor) -> Self {
+        Self { next, end: next, age, ..Self::default() }
+    }
+
+    /// Whether the log has records that the channel has not passed.
+    pub(crate) const fn has_unread(&self) -> bool {
+        self.next.seq < self.end.seq
+    }
+
+    /// Messages that are not handed out yet, without deferred ones.
+    pub(crate) fn depth(&self) -> u64 {
+        let mut passed_over = self.jumps.messages() + self.deferred_ahead;
+        if !self.elsewhere.is_empty() {
+            passed_over += self.elsewhere.count(self.next.seq, self.end.seq);
+        }
+        self.end.seq.saturating_sub(self.next.seq + passed_over)
+    }
+
+    /// The messages that bounds count: `depth` without a replay.
+    pub(crate) fn unread(&self) -> Waiting {
+        let from = self.first_new();
+        Waiting::between(from, self.end, self.depth().saturating_sub(from.seq - self.next.seq))
+    }
+
+    /// The first place from which on no message is part of a replay.
+    pub(crate) fn first_new(&self) -> Cursor {
+        self.next.max(self.new_from)
+    }
+
+    /// Skips the ranges that begin at `next`. Returns the seq up to which it may read from there.
+    pub(crate) fn take_jumps(&mut self) -> u64 {
+        self.next = self.jumps.take(self.next);
+        self.jumps.first_at().map_or(self.end.seq, |at| at.min(self.end.seq))
+    }
+
+    /// Skips all messages from `at` up to `to`.
+    pub(crate) fn skip(&mut self, at: u64, to: Cursor) {
+        self.end = self.end.max(to);
+        if at < to.seq {
+            self.jumps.push(at, to);
+            self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(at, to.seq)]));
+            self.take_jumps();
+        }
+    }
+
+    /// Skips all that the channel has got.
+    pub(crate) fn skip_all(&mut self) {
+        (self.next, self.deferred_ahead) = (self.end, 0);
+        self.jumps.clear();
+        self.tries.clear();
+    }
+
+    /// Notes messages that are finished at other nodes.
+    pub(crate) fn finish_elsewhere(&mut self, done: &Ranges) {
+        let skipped = self.jumps.iter().map(|jump| (jump.at, jump.to.seq));
+        self.elsewhere.union(&done.without(&skipped.collect()));
+        if self.elsewhere.first_missing(self.next.seq) >= self.end.seq {
+            self.next = self.next.max(self.end);
+            self.take_jumps();
+        }
+    }
+
+    /// Whether the channel may meet deferred publishes that it does not hold.
+    pub(crate) fn is_behind_deferred(&self) -> bool {
+        self.next < self.deferred_from
+    }
+
+    /// The reading for the journal.
+    pub(crate) fn saved(&self) -> SavedReading {
+        // After a channel has gone back, a start searches deferred publishes from `next` on.
+        let is_behind = self.is_behind_deferred();
+        SavedReading {
+            next: self.next,
+            known_end: if is_behind { self.next } else { self.end },
+            deferred_ahead: if is_behind { 0 } else { self.deferred_ahead },
+            jumps: self.jumps.iter().copied().collect(),
+        }
+    }
+}
+
+/// The readings of one channel. The sums cost the same for any number of parts.
+#[derive(Debug, Default)]
+pub(crate) struct Readings {
+    own: Reading,
+    others: BTreeMap<PartId, Reading>,
+    /// Those of `others` that have unread records, oldest first.
+    unread: BTreeSet<(Age, PartId)>,
+    /// Sums over `others`.
+    depth: u64,
+    waiting: Waiting,
+}
+
+impl Readings {
+    /// The readings of a channel that begins the own log at `next`.
+    pub(crate) fn new(next: Cursor) -> Self {
+        Self { own: Reading::new(Age::default(), next), ..Self::default() }
+    }
+
+    pub(crate) fn get(&self, part: PartId) -> Option<&Reading> {
+        if part == PartId::OWN { Some(&self.own) } else { self.others.get(&part) }
+    }
+
+    /// Takes a reading out. After a change, [`put`](Self::put) it back.
+    pub(crate) fn take(&mut self, part: PartId) -> Option<Reading> {
+        if part == PartId::OWN {
+            return Some(std::mem::take(&mut self.own));
+        }
+        let reading = self.others.remove(&part)?;
+        self.unread.remove(&(reading.age, part));
+        self.depth -= reading.depth();
+        self.waiting = self.waiting.without(reading.unread());
+        Some(reading)
+    }
+
+    /// Adds the reading of a part that has none.
+    pub(crate) fn put(&mut self, part: PartId, mut reading: Reading) {
+        if !reading.has_unread() {
+            // Deferred publishes that were damaged or lost have been passed as well.
+            reading.deferred_ahead = 0;
+        }
+        if part == PartId::OWN {
+            self.own = reading;
+            return;
+        }
+        if reading.has_unread() {
+            self.unread.insert((reading.age, part));
+        }
+        self.depth += reading.depth();
+        self.waiting = self.waiting.and(reading.unread());
+        self.others.insert(part, reading);
+    }
+
+    /// Changes the reading of a part, if there is one.
+    #[inline] // for each publish
+    pub(crate) fn change<R>(
+        &mut self,
+        part: PartId,
+        change: impl FnOnce(&mut Reading) -> R,
+    ) -> Option<R> {
+        if part == PartId::OWN {
+            return Some(change(&mut self.own));
+        }
+        let mut reading = self.take(part)?;
+        let result = change(&mut reading);
+        self.put(part, reading);
+        Some(result)
+    }
+
+    /// All readings, by the numbers of their parts.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartId, &Reading)> {
+        let others = self.others.iter().map(|(&part, reading)| (part, reading));
+        std::iter::once((PartId::OWN, &self.own)).chain(others)
+    }
+
+    /// The numbers of all parts that have a reading.
+    pub(crate) fn parts(&self) -> Vec<PartId> {
+        self.iter().map(|(part, _)| part).collect()
+    }
+
+    /// The parts with unread records: the own log, then the oldest first.
+    pub(crate) fn with_unread(&self) -> impl Iterator<Item = PartId> {
+        let own = self.own.has_unread().then_some(PartId::OWN);
+        own.into_iter().chain(self.unread.iter().map(|&(_, part)| part))
+    }
+
+    /// The first of [`with_unread`](Self::with_unread).
+    pub(crate) fn first_unread(&self) -> Option<PartId> {
+        match self.own.has_unread() {
+            true => Some(PartId::OWN),
+            false if self.unread.is_empty() => None,
+            false => self.unread.first().map(|&(_, part)| part),
+        }
+    }
+
+    /// Messages that are not handed out yet, without deferred ones.
+    pub(crate) fn depth(&self) -> u64 {
+        self.own.depth() + self.depth
+    }
+
+    /// The messages that bounds count.
+    pub(crate) fn unread(&self) -> Waiting {
+        self.own.unread().and(self.waiting)
+    }
+}

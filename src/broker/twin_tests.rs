@@ -1,0 +1,339 @@
+//! A topic behaves the same with and without copies (rule T1), wherever its parts end, move or are
+//! forgotten (rule T2). In the end another node takes the copies over, and must have the same.
+//!
+//! `GRAPEVINE_TWIN_HISTORIES` sets the number of histories of each kind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::Batch;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::edge_tests::{BY, MINUTE, NOW, Owner, consumer, later};
+use crate::{Now, Overflow, Pattern, Policies, Policy, PullLimits, Rules, Seek, Target, Wakes};
+use server::Server;
+
+mod cases;
+mod server;
+
+const HISTORIES: u64 = 250;
+
+const CHANNELS: [&str; 3] = ["c", "d", "e#ephemeral"];
+
+/// What a history has besides the usual steps.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Kind {
+    /// Restarts. Messages come in the same order.
+    Restarts,
+    /// Restarts and moves. Consumers take all that is ready, since a move changes the order.
+    Moves,
+    /// Restarts, a bound, and a time to live.
+    Bounds,
+    /// Retention and replays.
+    Replays,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Publish { count: u64, delay_ms: u64 },
+    Create(&'static str),
+    Delete(&'static str),
+    Pull { channel: &'static str, rdy: u64 },
+    Finish { channel: &'static str, pick: usize, count: usize },
+    Requeue { channel: &'static str, pick: usize, delay_ms: u64 },
+    Leave(&'static str),
+    Pass { ms: u64 },
+    Pause(bool),
+    PauseChannel(&'static str, bool),
+    EmptyTopic,
+    Empty(&'static str),
+    Replay { channel: &'static str, ms: u64 },
+    Restart,
+    EndParts,
+    Forget,
+    Round { is_thorough: bool },
+}
+
+fn step(kind: Kind, rng: &mut SmallRng) -> Step {
+    let channel = CHANNELS[rng.random_range(0..CHANNELS.len())];
+    let delay_ms = if rng.random_bool(0.8) { 0 } else { rng.random_range(1..200_000) };
+    let pick = rng.random_range(0..100);
+    let rdy = if kind == Kind::Moves { 100_000 } else { rng.random_range(1..20) };
+    match rng.random_range(0..100) {
+        0..18 => Step::Publish { count: rng.random_range(1..12), delay_ms },
+        18..24 => Step::Create(channel),
+        24..26 => Step::Delete(channel),
+        26..42 => Step::Pull { channel, rdy },
+        42..58 => Step::Finish { channel, pick, count: rng.random_range(1..40) },
+        58..64 => Step::Requeue { channel, pick, delay_ms },
+        64..66 => Step::Leave(channel),
+        66..72 => Step::Pass { ms: rng.random_range(1..40_000) },
+        72..77 => Step::Pause(rng.random_bool(0.4)),
+        77 => Step::PauseChannel(channel, rng.random_bool(0.3)),
+        78 => Step::EmptyTopic,
+        79 => Step::Empty(channel),
+        80..83 if kind == Kind::Replays => {
+            Step::Replay { channel, ms: rng.random_range(0..90_000) }
+        }
+        80..83 => Step::Restart,
+        83..87 => Step::EndParts,
+        87..93 => Step::Forget,
+        _ if kind == Kind::Moves => Step::Round { is_thorough: rng.random_bool(0.5) },
+        _ => Step::Forget,
+    }
+}
+
+fn policies(kind: Kind) -> Arc<Policies> {
+    let rules = match kind {
+        Kind::Restarts | Kind::Moves => return Arc::default(),
+        Kind::Bounds => Rules {
+            max_messages: Some(25),
+            overflow: Some(Overflow::DropOldest),
+            message_ttl: Some(2 * MINUTE),
+            ..Rules::default()
+        },
+        Kind::Replays => Rules { retention: Some(600 * MINUTE), ..Rules::default() },
+    };
+    let topic = Pattern::new("*").expect("valid");
+    Arc::new(Policies::new(vec![Policy { topic, channel: None, rules }]))
+}
+
+/// A delivery: the message's number and its attempts.
+type Got = (u64, u16);
+
+/// A server and its consumers.
+struct Twin {
+    server: Server,
+    now: Now,
+    published: u64,
+    /// For each channel with a consumer: the ids of its messages in flight, by their numbers.
+    held: BTreeMap<&'static str, BTreeMap<u64, u64>>,
+}
+
+impl Twin {
+    fn new(server: Server, now: Now) -> Self {
+        Self { server, now, published: 0, held: BTreeMap::new() }
+    }
+
+    /// Takes a step. Returns the deliveries.
+    fn take(&mut self, step: Step) -> Vec<Got> {
+        // Each step has its own moment, so that no two delays end together.
+        self.now = later(self.now, Duration::from_micros(1));
+        let (now, wakes, server) = (self.now, &mut Wakes::default(), &mut self.server);
+        match step {
+            Step::Publish { count, delay_ms } => self.publish(count, delay_ms),
+            Step::Create(channel) => {
+                server.lock().create_channel(
+                    &ChannelName::new(channel).expect("valid"),
+                    now,
+                    wakes,
+                );
+            }
+            Step::Delete(channel) => {
+                server.lock().delete_channel(channel);
+                self.held.remove(channel);
+            }
+            Step::Pull { channel, rdy } => return self.pull(channel, rdy),
+            Step::Finish { channel, pick, count } => {
+                for id in self.pick(channel, pick, count) {
+                    self.server.lock().finish(channel, BY, id, now).ok();
+                }
+            }
+            Step::Requeue { channel, pick, delay_ms } => {
+                for id in self.pick(channel, pick, 1) {
+                    let delay = Duration::from_millis(delay_ms);
+                    self.server.lock().requeue(channel, BY, id, delay, now, wakes).ok();
+                }
+            }
+            Step::Leave(channel) => {
+                server.lock().unsubscribe(channel, BY, wakes);
+                self.held.remove(channel);
+            }
+            Step::Pass { ms } => {
+                self.now = later(now, Duration::from_millis(ms));
+                server.lock().expire(self.now, wakes);
+                while server.lock().drop_excess(self.now).expect("reads") {}
+            }
+            Step::Pause(is_paused) => server.lock().set_paused(is_paused, now, wakes),
+            Step::PauseChannel(channel, is) => {
+                _ = server.lock().set_channel_paused(channel, is, wakes)
+            }
+            Step::EmptyTopic => server.lock().empty(),
+            Step::Empty(channel) => _ = server.lock().empty_channel(channel, wakes),
+            Step::Replay { channel, ms } => {
+                let mut seek =
+                    Seek::new(Target::Time(now.wall - ms.cast_signed() * 1_000_000), true);
+                while !server.lock().search(&mut seek, now).expect("reads") {}
+                server.lock().seek(channel, &seek, now, wakes);
+            }
+            Step::Restart => {
+                server.restart(now);
+                self.held.clear();
+            }
+            Step::EndParts => server.lock().end_parts(),
+            Step::Forget => {
+                assert!(server.topic.save(now, &Owner));
+                server.forget(now);
+            }
+            Step::Round { is_thorough } => server.round(is_thorough, now),
+        }
+        Vec::new()
+    }
+
+    fn publish(&mut self, count: u64, delay_ms: u64) {
+        let mut batch = Batch::new();
+        for index in 0..count {
+            let delay = Duration::from_millis(delay_ms) + Duration::from_nanos(index);
+            let due = if delay_ms == 0 { 0 } else { later(self.now, delay).wall };
+            batch.push(&(self.published + index).to_be_bytes(), due);
+        }
+        self.published += count;
+        assert!(self.server.publish(&mut batch, self.now));
+    }
+
+    fn pull(&mut self, channel: &'static str, rdy: u64) -> Vec<Got> {
+        let (mut topic, mut got) = (self.server.lock(), Vec::new());
+        if !topic.has_channel(channel) {
+            return got;
+        }
+        let held = self.held.entry(channel).or_insert_with(|| {
+            consumer(&mut topic, channel, BY, 0);
+            BTreeMap::new()
+        });
+        topic.set_ready(channel, BY, rdy);
+        let limits = PullLimits { messages_max: 1_000, bytes_max: 1 << 20 };
+        let mut deliver = |message: crate::Delivery<'_>| {
+            let number = u64::from_be_bytes(message.body.try_into().expect("eight bytes"));
+            held.insert(number, message.id);
+            got.push((number, message.attempts));
+        };
+        let wakes = &mut Wakes::default();
+        while topic
+            .pull(channel, BY, limits, self.now, wakes, &mut deliver)
+            .expect("reads")
+            .has_more
+        {}
+        got
+    }
+
+    /// Takes the ids of some messages in flight.
+    fn pick(&mut self, channel: &str, pick: usize, count: usize) -> Vec<u64> {
+        let Some(held) = self.held.get_mut(channel) else { return Vec::new() };
+        let picked = held.keys().copied().skip(pick % held.len().clamp(1, 4)).take(count);
+        Vec::from_iter(picked).iter().filter_map(|number| held.remove(number)).collect()
+    }
+
+    /// The figures of `/stats` that do not say where messages are stored.
+    fn stats(&self) -> String {
+        let stats = self.server.lock().stats(self.now, &|_| true);
+        let channels = stats.channels.iter().map(|it| {
+            let queues = (it.depth, it.in_flight_count, it.deferred_count);
+            let counts = (it.message_count, it.requeue_count, it.timeout_count);
+            format!("{} {queues:?} {counts:?} {}", it.name, it.is_paused)
+        });
+        let topic = (stats.depth, stats.message_count, stats.message_bytes, stats.is_paused);
+        format!("{topic:?} {:?}", Vec::from_iter(channels))
+    }
+
+    /// Takes all that is left for these channels.
+    fn rest(&mut self, channels: &[&'static str]) -> Vec<BTreeSet<u64>> {
+        self.server.lock().set_policies(&Arc::default());
+        let begin = channels.iter().flat_map(|&it| [Step::Create(it), Step::Leave(it)]);
+        let steps = begin.chain([Step::Pause(false), Step::Pass { ms: 1_000_000 }]);
+        steps.for_each(|step| drop(self.take(step)));
+        let of_channel = |&channel| {
+            self.take(Step::PauseChannel(channel, false));
+            self.pull(channel, 100_000).into_iter().map(|(number, _)| number).collect()
+        };
+        channels.iter().map(of_channel).collect()
+    }
+}
+
+/// Runs a history. Returns the first difference.
+fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
+    let twin = |has_copies| Twin::new(Server::new(has_copies, &policies(kind)), NOW);
+    let (mut plain, mut copied) = (twin(false), twin(true));
+    for &step in steps {
+        let [a, b] = [&mut plain, &mut copied].map(|twin| {
+            let mut got = twin.take(step);
+            if kind == Kind::Moves {
+                got.sort_unstable();
+            }
+            (got, twin.stats())
+        });
+        if a != b {
+            return Some(format!("{step:?}\nwithout copies {a:?}\nwith copies    {b:?}"));
+        }
+    }
+    let is_there = |name: &&str| plain.server.lock().has_channel(name);
+    let mut channels = Vec::from_iter(CHANNELS[..2].iter().copied().filter(is_there));
+    if channels.is_empty() {
+        channels.push(CHANNELS[0]);
+    }
+    let mut heir = Twin::new(copied.server.heir(copied.now), copied.now);
+    // A replay ends with a takeover. Backlog goes to a channel that was deleted during the pause.
+    let has_more = heir.server.lock().channel_names().any(|name| !is_there(&&**name));
+    let [a, b, c] = [&mut plain, &mut copied, &mut heir].map(|twin| twin.rest(&channels));
+    let is_same = a == b && (a == c || kind == Kind::Replays || has_more);
+    (!is_same).then(|| format!("left without copies {a:?}\nwith copies {b:?}\nat the heir {c:?}"))
+}
+
+/// Fails with the shortest history that still shows a difference.
+#[expect(clippy::disallowed_methods, reason = "a test may be told how long to run")]
+fn compare(kind: Kind) {
+    let histories = std::env::var("GRAPEVINE_TWIN_HISTORIES").ok().and_then(|it| it.parse().ok());
+    for seed in 0..histories.unwrap_or(HISTORIES) {
+        let rng = &mut SmallRng::seed_from_u64(seed);
+        let mut steps = Vec::from_iter((0..rng.random_range(20..200)).map(|_| step(kind, rng)));
+        let Some(mut found) = difference(kind, &steps) else { continue };
+        for index in (0..steps.len()).rev().cycle().take(3 * steps.len()) {
+            let shorter = [steps.get(..index), steps.get(index + 1..)];
+            let shorter = shorter.map(Option::unwrap_or_default).concat();
+            if let Some(text) = difference(kind, &shorter) {
+                (steps, found) = (shorter, text);
+            }
+        }
+        panic!("{kind:?}, seed {seed}: {steps:?}\n{found}");
+    }
+}
+
+#[test]
+fn copies_change_nothing_that_clients_see() {
+    compare(Kind::Restarts);
+}
+
+#[test]
+fn moves_change_nothing_but_the_order() {
+    compare(Kind::Moves);
+}
+
+#[test]
+fn bounds_drop_the_same_messages() {
+    compare(Kind::Bounds);
+}
+
+#[test]
+fn replays_bring_the_same_messages() {
+    compare(Kind::Replays);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn each_planted_bug_is_found() {
+    use grapevine_gossip::mutant::{Mutant, Shelf, plant};
+
+    let tests: [fn(); 5] = [
+        cases::a_deletion_spares_records_that_this_node_never_had,
+        cases::two_messages_with_one_id_come_one_after_the_other,
+        cases::a_moved_message_is_finished_only_when_it_has_its_copies,
+        copies_change_nothing_that_clients_see,
+        moves_change_nothing_but_the_order,
+    ];
+    let is_missed = |&mutant: &Mutant| {
+        tests.iter().all(|test| std::panic::catch_unwind(|| plant(Some(mutant), test)).is_ok())
+    };
+    assert_eq!(Vec::from_iter(Mutant::on(Shelf::Parts).filter(is_missed)), []);
+}

@@ -1,0 +1,131 @@
+//! Cases with parts that another node wrote.
+
+use grapevine_storage::{Cursor, MemoryDisk, PartName, Ranges};
+
+use super::*;
+
+fn after(steps: &[Step]) -> Twin {
+    let mut twin = Twin::new(Server::new(true, &Arc::default()), NOW);
+    steps.iter().for_each(|&step| drop(twin.take(step)));
+    twin
+}
+
+fn with_messages(count: u64) -> Twin {
+    after(&[Step::Create("c"), Step::Publish { count, delay_ms: 0 }])
+}
+
+fn heir_of(twin: &mut Twin) -> Twin {
+    Twin::new(twin.server.heir(twin.now), twin.now)
+}
+
+fn first_part(twin: &Twin) -> (PartName, server::Part) {
+    let copies = twin.server.copies.as_ref().expect("it has copies");
+    copies.parts.first_key_value().map(|(&name, part)| (name, part.clone())).expect("one part")
+}
+
+fn numbers(got: &[Got]) -> Vec<u64> {
+    got.iter().map(|&(number, _)| number).collect()
+}
+
+/// Brings the records that `to` lacks of the first part.
+fn send(from: &Twin, to: &Twin) {
+    let (name, _) = first_part(from);
+    let (id, _) = to.server.lock().part(name).expect("it has the part");
+    loop {
+        let (end, mut bytes): (Cursor, _) = (to.server.lock().end_of(id), Vec::new());
+        let span = from.server.lock().read_span(name, end, 60, &mut bytes).expect("reads");
+        let Some(span) = span else { return };
+        let wakes = &mut Wakes::default();
+        to.server.lock().append_span(name, (end, span, &bytes), to.now, wakes).expect("writes");
+    }
+}
+
+#[test]
+fn what_was_finished_elsewhere_does_not_come() {
+    let mut heir = heir_of(&mut with_messages(10));
+    assert_eq!(numbers(&heir.pull("c", 3)), [0, 1, 2]);
+    let done = [(ChannelName::new("c").expect("valid"), Ranges::from_iter([(2, 5), (8, 9)]))];
+    heir.server.lock().hear(first_part(&heir).0, &done.into(), NOW, &mut Wakes::default());
+    assert_eq!(heir.server.lock().stats(NOW, &|_| true).channels[0].depth, 4, "5, 6, 7 and 9");
+    heir.take(Step::Finish { channel: "c", pick: 1, count: 1 });
+    assert_eq!(heir.rest(&["c"]), [[0, 5, 6, 7, 9].into()]);
+}
+
+#[test]
+fn records_of_another_copy_come_like_published_ones() {
+    let mut writer = with_messages(1);
+    let mut heir = heir_of(&mut writer);
+    writer.publish(2, 0);
+    writer.publish(1, 5_000);
+    send(&writer, &heir);
+    assert_eq!(heir.pull("c", 100), writer.pull("c", 100));
+    assert_eq!(heir.server.lock().stats(NOW, &|_| true).channels[0].deferred_count, 1);
+}
+
+#[test]
+fn another_node_goes_on_counting_and_waiting() {
+    let mut before = with_messages(3);
+    before.pull("c", 3);
+    for delay_ms in [0, 30_000] {
+        before.take(Step::Requeue { channel: "c", pick: 0, delay_ms });
+    }
+    let mut heir = heir_of(&mut before);
+    assert_eq!(heir.pull("c", 100), [(0, 2), (2, 1)], "a first delivery is not told");
+    heir.take(Step::Pass { ms: 31_000 });
+    assert_eq!(heir.pull("c", 100), [(1, 2)]);
+}
+
+#[test]
+fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
+    let mut writer = with_messages(1);
+    let mut heir = heir_of(&mut writer);
+    heir.server.topic.sync_all(&Owner).expect("syncs");
+    let (name, short) = (first_part(&heir).0, first_part(&heir).1.disk.snapshot());
+    writer.publish(5, 0);
+    send(&writer, &heir);
+    heir.server.copies.iter_mut().flat_map(|it| it.parts.get_mut(&name)).for_each(|part| {
+        part.disk = MemoryDisk::clone(&short);
+    });
+    heir.take(Step::Restart);
+    send(&writer, &heir);
+    assert_eq!(numbers(&heir.pull("c", 100)), [0, 1, 2, 3, 4, 5]);
+}
+
+#[test]
+pub(super) fn a_deletion_spares_records_that_this_node_never_had() {
+    let mut writer = with_messages(2);
+    let mut heir = heir_of(&mut writer);
+    heir.take(Step::Delete("c"));
+    writer.publish(1, 0);
+    send(&writer, &heir);
+    assert_eq!(numbers(&heir.pull("c", 100)), [2]);
+}
+
+#[test]
+pub(super) fn two_messages_with_one_id_come_one_after_the_other() {
+    let mut writer = with_messages(1);
+    let (mut heir, (name, part)) = (heir_of(&mut writer), first_part(&writer));
+    heir.server.add(PartName { writer: 7, ..name }, &part.disk.snapshot(), part.known, NOW);
+    for _ in 0..2 {
+        assert_eq!(heir.pull("c", 100), [(0, 1)]);
+        heir.take(Step::Finish { channel: "c", pick: 0, count: 1 });
+        heir.take(Step::Pass { ms: 1_000 });
+    }
+    assert_eq!(heir.pull("c", 100), []);
+}
+
+#[test]
+pub(super) fn a_moved_message_is_finished_only_when_it_has_its_copies() {
+    let mut twin = after(&[Step::Create("c"), Step::Publish { count: 1, delay_ms: 500_000 }]);
+    (0..40).for_each(|_| twin.publish(1, 0));
+    twin.pull("c", 100);
+    twin.take(Step::Finish { channel: "c", pick: 0, count: 100 });
+    twin.take(Step::EndParts);
+    let (old, _) = first_part(&twin);
+    for is_copied in [false, true] {
+        twin.take(Step::Round { is_thorough: true });
+        twin.take(Step::Forget);
+        assert_eq!(twin.server.lock().part(old).is_none(), is_copied);
+        assert_eq!(heir_of(&mut twin).rest(&["c"]), [[0].into()]);
+    }
+}

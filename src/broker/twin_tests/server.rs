@@ -1,0 +1,202 @@
+//! One node with a topic, and a pretended core of copies that knows all that the node has told.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use grapevine_protocol::TopicName;
+use grapevine_storage::{
+    Batch, CacheBudget, Cursor, Log, LogOptions, MemoryDisk, Mode, PartName, Ranges, TopicFiles,
+};
+use parking_lot::MutexGuard;
+
+use crate::edge_tests::{Owner, settings};
+use crate::{
+    Copier, FileOptions, IdSource, KnownPart, NewPart, Now, Policies, PublishError, Role,
+    StoredTopic, Topic, Wakes,
+};
+
+/// Small, so that ephemeral channels drop messages.
+const MEM_QUEUE_SIZE: u64 = 30;
+
+fn options() -> FileOptions {
+    let cache = Arc::new(CacheBudget::new(1 << 20));
+    let log = LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 300, cache };
+    FileOptions { side: log.clone(), log, is_fsync: false }
+}
+
+/// A part as the other nodes know it.
+#[derive(Clone, Default)]
+pub(super) struct Part {
+    pub(super) disk: MemoryDisk,
+    pub(super) known: KnownPart,
+    end: Cursor,
+    is_ended: bool,
+    /// The part as the other nodes have it, while its last records are on their way.
+    shipped: Option<(MemoryDisk, Cursor)>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Copies {
+    pub(super) parts: BTreeMap<PartName, Part>,
+    last: PartName,
+    /// The disks of parts that the other nodes have forgotten.
+    alone: BTreeMap<PartName, MemoryDisk>,
+}
+
+impl Copier<MemoryDisk> for Copies {
+    fn begin(&mut self, new: &NewPart) -> Result<(PartName, Log<MemoryDisk>), PublishError> {
+        self.last.number += 1;
+        let channels = new.listed.iter().map(|name| (name.clone(), Ranges::new())).collect();
+        let known = KnownPart { channels, is_early: new.is_early, ..KnownPart::default() };
+        let part = self.parts.entry(self.last).or_insert(Part { known, ..Part::default() });
+        Ok((self.last, Log::open(part.disk.clone(), options().log)?.0))
+    }
+
+    fn appended(&mut self, part: PartName, end: Cursor) {
+        self.parts.get_mut(&part).expect("it has begun").end = end;
+    }
+
+    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize> {
+        let is_late = self.parts.get(&part)?.shipped.as_ref().is_some_and(|it| it.1.seq < end.seq);
+        Some(if is_late { 1 } else { 2 })
+    }
+}
+
+pub(super) struct Server {
+    files: TopicFiles<MemoryDisk>,
+    pub(super) topic: StoredTopic<MemoryDisk>,
+    ids: IdSource,
+    policies: Arc<Policies>,
+    /// `None`: messages have no copies.
+    pub(super) copies: Option<Copies>,
+}
+
+fn name() -> TopicName {
+    TopicName::new("t").expect("valid")
+}
+
+impl Server {
+    pub(super) fn new(has_copies: bool, policies: &Arc<Policies>) -> Self {
+        let [log, side, journal] = [(); 3].map(|()| MemoryDisk::default());
+        let files = TopicFiles { log, side, journal };
+        let topic = StoredTopic::create(name(), files.clone(), options(), settings(MEM_QUEUE_SIZE));
+        let topic = topic.expect("a memory disk opens");
+        topic.lock().set_policies(policies);
+        let (ids, copies) = (IdSource::new(1, 0), has_copies.then(Copies::default));
+        Self { files, topic, ids, policies: Arc::clone(policies), copies }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Topic<MemoryDisk>> {
+        self.topic.touch();
+        self.topic.lock()
+    }
+
+    /// Returns whether the batch was taken.
+    pub(super) fn publish(&mut self, batch: &mut Batch, now: Now) -> bool {
+        let (mut core, wakes) = (self.topic.lock(), &mut Wakes::default());
+        self.topic.touch();
+        match &mut self.copies {
+            Some(copies) => core.publish_with_copies(batch, &self.ids, now, wakes, copies).is_ok(),
+            None => core.publish(batch, &self.ids, now, wakes).is_ok(),
+        }
+    }
+
+    /// Passes the topic's news on to the copies.
+    pub(super) fn tell_news(&mut self) {
+        let Some(copies) = &mut self.copies else { return };
+        for (name, news) in self.topic.lock().news() {
+            let part = copies.parts.get_mut(&name).expect("news are about known parts");
+            part.is_ended |= news.ended.is_some();
+            for (channel, done) in news.finished {
+                part.known.channels.entry(channel).or_default().union(&done);
+            }
+            for (channel, tries) in news.tried {
+                part.known.tries.entry(channel).or_default().extend(tries);
+            }
+        }
+    }
+
+    /// Lets the copies forget finished parts and records, and closes the parts that can go.
+    pub(super) fn forget(&mut self, now: Now) {
+        self.tell_news();
+        let Some(Copies { parts, alone, .. }) = &mut self.copies else { return };
+        parts.retain(|&name, part| {
+            let finished = part.known.channels.values().map(|done| done.first_missing(0)).min();
+            let is_over = part.is_ended && finished.unwrap_or(0) >= part.end.seq;
+            if is_over {
+                self.topic.lock().forget_part(name);
+                alone.insert(name, part.disk.clone());
+            } else if !part.known.is_early {
+                self.topic.lock().free_part(name, finished.unwrap_or(0));
+            }
+            !is_over
+        });
+        let unneeded = self.topic.lock().unneeded_parts(now);
+        for (name, role) in unneeded {
+            assert_eq!(role, Role::Alone);
+            self.topic.close_part(name, false, &mut Wakes::default(), &Owner).expect("closes");
+            alone.remove(&name);
+        }
+    }
+
+    /// A regular round, which may move messages. The other nodes get these by the next one.
+    pub(super) fn round(&mut self, is_thorough: bool, now: Now) {
+        self.topic.touch();
+        self.topic.round(is_thorough, now, &Owner);
+        let Some(copies) = &mut self.copies else { return };
+        copies.parts.values_mut().for_each(|part| part.shipped = None);
+        let before = copies.parts.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
+        let mut before = BTreeMap::from_iter(before);
+        self.topic.move_copied(copies, &Owner);
+        for (name, part) in &mut copies.parts {
+            part.shipped =
+                Some(before.remove(name).unwrap_or_default()).filter(|it| it.1 < part.end);
+        }
+        self.topic.lock().end_move(copies);
+    }
+
+    /// Stops in order, and starts again.
+    pub(super) fn restart(&mut self, now: Now) {
+        self.lock().end_parts();
+        self.tell_news();
+        assert!(self.topic.save_last(now, &Owner));
+        let (files, settings) = (self.files.clone(), settings(MEM_QUEUE_SIZE));
+        let loaded = StoredTopic::load(name(), files, options(), settings, now, &Owner);
+        self.topic = loaded.expect("loads").0;
+        self.lock().set_policies(&self.policies);
+        let Some(mut copies) = self.copies.take() else { return };
+        copies.last.epoch += 1;
+        for (&name, disk) in &copies.alone {
+            self.add(name, disk, KnownPart::default(), now);
+        }
+        for (&name, part) in &mut copies.parts {
+            (part.is_ended, part.shipped) = (true, None);
+            self.add(name, &part.disk, part.known.clone(), now);
+        }
+        let resting = self.lock().resting_parts();
+        resting.into_iter().for_each(|(name, _)| self.lock().drop_resting(name));
+        self.copies = Some(copies);
+    }
+
+    pub(super) fn add(&self, name: PartName, disk: &MemoryDisk, known: KnownPart, now: Now) {
+        let (part, wakes) = ((name, disk.clone()), &mut Wakes::default());
+        self.topic.add_part(part, known, now, wakes, &Owner).expect("opens");
+    }
+
+    /// Another node that has nothing but the copies, and takes them over.
+    pub(super) fn heir(&mut self, now: Now) -> Self {
+        self.tell_news();
+        let mut heir = Self::new(true, &self.policies);
+        let mut copies =
+            Copies { last: PartName { epoch: 1_000, ..Default::default() }, ..Default::default() };
+        heir.lock().set_paused(self.topic.lock().is_paused(), now, &mut Wakes::default());
+        for (&name, part) in self.copies.iter().flat_map(|copies| &copies.parts) {
+            let (disk, end) = part.shipped.clone().unwrap_or((part.disk.clone(), part.end));
+            let (disk, known) = (disk.snapshot(), part.known.clone());
+            heir.add(name, &disk, known.clone(), now);
+            copies.parts.insert(name, Part { disk, known, end, is_ended: true, shipped: None });
+        }
+        heir.copies = Some(copies);
+        heir
+    }
+}

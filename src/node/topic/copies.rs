@@ -1,0 +1,213 @@
+//! Publishing with copies on other nodes: beginning parts, and waiting for their copies.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+
+use grapevine_broker::{Copier, NewPart, Now, PublishError, Wakes};
+use grapevine_protocol::documents::ReplicationStats;
+use grapevine_replication::{Chapter, Summary, TooFew, Wanted};
+use grapevine_storage::{Batch, Cursor, DirDisk, Log, PartId, PartName};
+use tracing::{info, warn};
+
+use super::{Core, StoreError, Topic, device};
+use crate::node::replication::Awaited;
+
+/// Where a batch was stored, for [`Topic::kept`].
+pub struct Stored {
+    part: PartId,
+    end: Cursor,
+    /// `None`: the batch has no copies.
+    awaited: Option<Arc<Awaited>>,
+}
+
+impl Stored {
+    pub(super) const fn without_copies(part: PartId, end: Cursor) -> Self {
+        Self { part, end, awaited: None }
+    }
+}
+
+/// The figures and flags of one topic's copies.
+#[derive(Default)]
+pub(super) struct Copies {
+    /// Number of nodes that should have each message.
+    replicas: AtomicU8,
+    /// Whether the topic ever had a part with copies.
+    pub(super) is_used: AtomicBool,
+    /// Whether anything has happened since the last news.
+    pub(super) has_news: AtomicBool,
+    /// How often the process had stood still at the last publish.
+    stalls: AtomicU64,
+    /// Number of publishes with all copies, with fewer, and with too few.
+    outcomes: [AtomicU64; 3],
+    /// Whether the last publish had fewer copies than wanted.
+    is_degraded: AtomicBool,
+}
+
+impl Copies {
+    pub(super) fn new(replicas: u8) -> Self {
+        Self { replicas: AtomicU8::new(replicas), ..Self::default() }
+    }
+
+    /// Whether new messages get copies.
+    pub(super) fn are_wanted(&self) -> bool {
+        self.replicas.load(Ordering::Relaxed) > 1
+    }
+
+    /// Notes that the topic may have news.
+    pub(super) fn touch(&self) {
+        self.has_news.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The node as the [`Copier`] of a topic. New records go out when it is dropped, so drop it after
+/// the topic's lock.
+pub(super) struct NodeCopier<'a> {
+    topic: &'a Arc<Topic>,
+    now: Now,
+    appended: Option<(Chapter, Cursor, Option<Arc<Awaited>>)>,
+}
+
+impl Copier<DirDisk> for NodeCopier<'_> {
+    fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<DirDisk>), PublishError> {
+        let (topic, registry, now) = (self.topic, &self.topic.registry, self.now.mono);
+        let begun = registry.replication.begin(now, &topic.name, part, topic.wanted());
+        let chapter = begun.map_err(|TooFew| {
+            topic.count_copies(0);
+            PublishError::TooFew
+        })?;
+        let options = registry.file_options(&topic.name);
+        let options = if part.is_side { options.side } else { options.log };
+        let (log, _) = Log::open(topic.part_disk(chapter.name()), options)
+            .inspect_err(|_| registry.replication.ended(now, &chapter, Cursor::default()))?;
+        topic.copies.is_used.store(true, Ordering::Relaxed);
+        registry.replication.places().begin(&chapter, topic);
+        Ok((chapter.name(), log))
+    }
+
+    fn appended(&mut self, part: PartName, end: Cursor) {
+        let chapter = Chapter::of(&self.topic.name, part);
+        let awaited = self.topic.registry.replication.places().awaited(&chapter);
+        self.appended = Some((chapter, end, awaited));
+    }
+
+    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize> {
+        self.topic.registry.replication.copies_of(&Chapter::of(&self.topic.name, part), end)
+    }
+}
+
+impl NodeCopier<'_> {
+    /// Publishes into the open part.
+    pub(super) fn publish(
+        &mut self,
+        core: &mut Core,
+        batch: &mut Batch,
+        wakes: &mut Wakes,
+    ) -> Result<Stored, PublishError> {
+        let (topic, now) = (self.topic, self.now);
+        // Another node may have taken the open part over. Messages added to it would go there.
+        let stalls = topic.registry.replication.stalls(now.mono);
+        if topic.copies.stalls.swap(stalls, Ordering::Relaxed) != stalls {
+            core.end_parts();
+        }
+        let stored = core.publish_with_copies(batch, &topic.registry.ids, now, wakes, self)?;
+        Ok(self.awaited(stored))
+    }
+
+    /// What to wait for after the last append.
+    pub(super) fn awaited(&self, stored: grapevine_broker::Stored) -> Stored {
+        let awaited = self.appended.as_ref().and_then(|(_, _, awaited)| awaited.clone());
+        Stored { part: stored.part, end: stored.end, awaited }
+    }
+}
+
+impl Drop for NodeCopier<'_> {
+    fn drop(&mut self) {
+        if let Some((chapter, end, _)) = &self.appended {
+            self.topic.registry.replication.appended(self.now.mono, chapter, *end);
+        }
+    }
+}
+
+impl Topic {
+    pub(super) const fn copier<'a>(self: &'a Arc<Self>, now: Now) -> NodeCopier<'a> {
+        NodeCopier { topic: self, now, appended: None }
+    }
+
+    /// The wanted and the smallest number of copies of a publish.
+    fn wanted(&self) -> Wanted {
+        self.registry.replication.wanted(self.copies.replicas.load(Ordering::Relaxed))
+    }
+
+    /// Figures of the topic's copies; `None` for a topic without copies. `summary`: the unfinished
+    /// messages that this node serves.
+    pub(crate) fn replication(&self, summary: Option<&Summary>) -> Option<ReplicationStats> {
+        let replicas = self.copies.replicas.load(Ordering::Relaxed);
+        let count = |outcome: usize| self.copies.outcomes[outcome].load(Ordering::Relaxed);
+        (replicas > 1 || summary.is_some()).then(|| ReplicationStats {
+            replicas: replicas.into(),
+            copies_min: summary.map_or(replicas.into(), |summary| summary.copies_min as u64),
+            degraded: count(1),
+            refused: count(2),
+            behind: summary.map_or(0, |summary| summary.behind),
+        })
+    }
+
+    /// Sets the number of nodes that should have each message, from the next one on.
+    pub(crate) fn set_replicas(self: &Arc<Self>, replicas: u8) {
+        let is_new = || self.copies.replicas.swap(replicas, Ordering::Relaxed) != replicas;
+        if !self.name.is_ephemeral() && is_new() {
+            let topic = &self.name;
+            info!(%topic, replicas, "another number of nodes is to have each message");
+            self.end_parts();
+        }
+    }
+
+    /// Whether an acknowledgement must wait for [`kept`](Self::kept).
+    pub(crate) fn must_wait(&self, stored: &Stored) -> bool {
+        self.registry.is_fsync || stored.awaited.is_some()
+    }
+
+    /// Waits until a publish may be answered with `OK`. With `--durability=fsync` the batch must be
+    /// synced, with `-replicas` the copies must be stored.
+    ///
+    /// # Errors
+    ///
+    /// The sync fails, or there are fewer copies than `-min-replicas`.
+    pub async fn kept(self: &Arc<Self>, stored: Stored) -> Result<(), StoreError> {
+        let Stored { part, end, awaited } = stored;
+        let syncing = async {
+            // The side log is synced when it is written.
+            if !self.registry.is_fsync || part == PartId::SIDE {
+                return Ok(());
+            }
+            let synced = awaited.as_ref().map_or(&self.synced, |awaited| &awaited.synced);
+            device::sync_through(self, synced, (part, end)).await.map_err(PublishError::Disk)
+        };
+        let Some(awaited) = &awaited else { return Ok(syncing.await?) };
+        let (synced, copies) = tokio::join!(syncing, awaited.copies(end));
+        synced?;
+        if self.count_copies(copies) < 2 { Ok(()) } else { Err(StoreError::TooFewCopies) }
+    }
+
+    /// Counts a publish by its number of copies. Returns the index in [`Copies::outcomes`].
+    fn count_copies(&self, copies: usize) -> usize {
+        let outcome = self.registry.replication.count(copies, self.wanted());
+        self.copies.outcomes[outcome].fetch_add(1, Ordering::Relaxed);
+        self.report_copies(copies, outcome > 0);
+        outcome
+    }
+
+    /// Logs when new messages begin to have too few copies, and when that ends.
+    fn report_copies(&self, copies: usize, is_degraded: bool) {
+        let (topic, was_degraded) = (&self.name, &self.copies.is_degraded);
+        if was_degraded.load(Ordering::Relaxed) == is_degraded
+            || was_degraded.swap(is_degraded, Ordering::Relaxed) == is_degraded
+        {
+            return;
+        }
+        match is_degraded {
+            true => warn!(%topic, copies, "new messages have fewer copies than asked for"),
+            false => info!(%topic, copies, "new messages have all copies again"),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The format of a data path, and how builds that do not know it are kept out.
+//!
+//! The file `format` has its number. Builds of format 1 do not read that file, and would take a
+//! topic with a journal for one without channels. But they stop at the note of an import that they
+//! cannot read, and show its text. So a data path has such a note too.
+
+use std::io;
+
+use crate::data_path::DataPath;
+use crate::files::{create_dir, read_file, remove_file, replace_file, sync_dir};
+use crate::staging::{COMMIT_FILE, STAGING_DIR};
+
+/// The format that this build writes.
+pub const FORMAT: u32 = 2;
+
+const FILE: &str = "format";
+
+/// All notes that keep older builds out begin so. These builds expect a list of topics here.
+const NOTE_START: &str = "{\"topics\":\"this is no import, leave it here: ";
+
+const NOTE_END: &str = "the data path has format 2, which only a newer Grapevine reads; start \
+                        that one, or let it run grapevine check -write-format=1 PATH\"}";
+
+/// The note of format 1 for a data path with copies, which its first builds do not know.
+const COPIES_NOTE_END: &str = "the data path has messages with copies on other nodes (-replicas), \
+                               which only a newer Grapevine knows; start that one with \
+                               -replicas=1, and let consumers take them, then older ones can open \
+                               it\"}";
+
+/// Whether the note of an import is one that keeps older builds out.
+pub(crate) fn is_note(bytes: &[u8]) -> bool {
+    bytes.starts_with(NOTE_START.as_bytes())
+}
+
+impl DataPath {
+    /// Checks that this build knows the format of the data path.
+    ///
+    /// # Errors
+    ///
+    /// A newer build has written it, or the file cannot be read.
+    pub fn check_format(&self) -> io::Result<()> {
+        let text = self.read_file(FILE)?.unwrap_or_default();
+        match String::from_utf8_lossy(&text).trim_matches(|c: char| !c.is_ascii_digit()).parse() {
+            Ok(format @ 3_u64..) => Err(io::Error::other(format!(
+                "the data path has format {format}, and this build reads formats up to {FORMAT}; \
+                 start the newer Grapevine that wrote it"
+            ))),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Marks the data path as one of this format, unless it is. Call it before a journal is
+    /// written, and again after an import, which removes the note.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error. Then no journal must be written.
+    pub fn mark_format(&self) -> io::Result<()> {
+        let number = format!("{FORMAT}\n");
+        if self.read_file(FILE)?.is_none_or(|text| text != number.as_bytes()) {
+            self.replace_file(FILE, number.as_bytes(), false)?;
+        }
+        self.write_note(NOTE_END)
+    }
+
+    /// Lets builds of format 1 in, after all topics were written in that format.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error.
+    pub fn mark_format_1(&self) -> io::Result<()> {
+        remove_file(&self.dir().join(FILE))?;
+        if !self.chapters()?.is_empty() {
+            return self.write_note(COPIES_NOTE_END);
+        }
+        let dir = self.dir().join(STAGING_DIR);
+        remove_file(&dir.join(COMMIT_FILE))?;
+        drop(std::fs::remove_dir(dir)); // an empty one stops no build
+        sync_dir(self.dir())
+    }
+
+    fn write_note(&self, end: &str) -> io::Result<()> {
+        let (dir, note) = (self.dir().join(STAGING_DIR), [NOTE_START, end].concat());
+        if read_file(&dir.join(COMMIT_FILE))?.is_some_and(|found| found == note.as_bytes()) {
+            return Ok(());
+        }
+        create_dir(&dir)?;
+        replace_file(&dir, COMMIT_FILE, note.as_bytes(), true)?;
+        sync_dir(self.dir())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::staging::Staging;
+
+    #[test]
+    fn older_builds_are_kept_out_and_newer_data_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let data_path = DataPath::open(folder.path()).unwrap();
+        data_path.check_format().unwrap();
+        data_path.mark_format().unwrap();
+        data_path.check_format().unwrap();
+        assert!(folder.path().join(STAGING_DIR).join(COMMIT_FILE).exists());
+        let staging = Staging::of(&data_path);
+        assert!(staging.committed().unwrap().is_none() && !staging.exists().unwrap());
+
+        data_path.mark_format_1().unwrap();
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        data_path.replace_file(FILE, b"3\r\n", false).unwrap();
+        let error = data_path.check_format().unwrap_err().to_string();
+        assert!(error.contains("has format 3"), "{error}");
+    }
+}

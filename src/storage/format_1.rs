@@ -1,0 +1,276 @@
+//! The saved state of a topic in format 1, which builds without a journal read and write.
+//!
+//! ```text
+//! topic.state         "gvts": whether the topic is paused, and how far it is released
+//! <channel>.channel   "gvch": the channel
+//! <channel>.changes   "gvcc", length and checksum of <channel>.channel; then changes to it
+//! <channel>.known     empty: shows that <channel>.channel was lost
+//! ```
+//! These builds keep the same files in the folder of each part with copies that they deliver. A
+//! start reads them, and removes them once the journal is on the device.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use tracing::warn;
+
+use crate::codec::{DecodeError, Decoder, Encoder};
+use crate::data_path::is_valid_name;
+use crate::disk::{Disk, of_file};
+use crate::part::PartId;
+use crate::ranges::Ranges;
+use crate::record::Cursor;
+use crate::saved::{
+    Flaw, Found, FoundChannel, Jump, SavedChannel, SavedMessage, SavedReading, SavedTopic,
+};
+
+const STATE_FILE: &str = "topic.state";
+const CHANNEL_SUFFIX: &str = ".channel";
+const CHANGES_SUFFIX: &str = ".changes";
+const KNOWN_SUFFIX: &str = ".known";
+
+const TOPIC_MAGIC: [u8; 4] = *b"gvts";
+const CHANNEL_MAGIC: [u8; 4] = *b"gvch";
+const CHANGES_MAGIC: [u8; 4] = *b"gvcc";
+const CHANGES_HEADER_BYTES: usize = 24;
+const MESSAGE_BYTES: usize = 43;
+
+/// These files do not say how far they know the side log. They are synced with it.
+const ALL_OF_SIDE: Cursor = Cursor { seq: u64::MAX, offset: u64::MAX };
+
+/// Whether a file belongs to format 1.
+pub(crate) fn is_its_file(name: &str) -> bool {
+    let suffixes = [CHANNEL_SUFFIX, CHANGES_SUFFIX, KNOWN_SUFFIX];
+    let is_of_channel = |suffix| name.strip_suffix(suffix).is_some_and(is_valid_name);
+    name == STATE_FILE || suffixes.into_iter().any(is_of_channel)
+}
+
+/// Reads the saved state. `files`: the names of all files on `disk`.
+///
+/// # Errors
+///
+/// A file cannot be read, or has a later format. Damage is only listed in [`Found::flaws`].
+pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
+    let mut found = Found::default();
+    let read = |file: &str| disk.read(file).map_err(|error| of_file(file, error));
+    if let Some(bytes) = read(STATE_FILE)? {
+        found.topic = sound(decode_topic(&bytes), STATE_FILE, &mut found.flaws);
+    }
+    for file in files {
+        let name = [CHANNEL_SUFFIX, KNOWN_SUFFIX].iter().find_map(|end| file.strip_suffix(end));
+        let Some(name) = name.filter(|name| !found.channels.contains_key(*name)) else { continue };
+        if !is_valid_name(name) {
+            warn!(file, "not a valid channel name, left alone");
+            continue;
+        }
+        let file = format!("{name}{CHANNEL_SUFFIX}");
+        let whole = read(&file)?.unwrap_or_default();
+        let mut state = sound(decode_channel(&whole), &file, &mut found.flaws);
+        let file = format!("{name}{CHANGES_SUFFIX}");
+        if let (Some(state), Some(changes)) = (&mut state, read(&file)?) {
+            match apply_changes(state, &whole, &changes) {
+                Err(error @ DecodeError::Version(_)) => {
+                    return Err(of_file(&file, io::Error::other(error)));
+                }
+                applied => drop(sound(applied, &file, &mut found.flaws)),
+            }
+        }
+        let side_end = if state.is_some() { ALL_OF_SIDE } else { Cursor::default() };
+        found.channels.insert(name.to_owned(), FoundChannel { state, side_end });
+    }
+    Ok(found)
+}
+
+/// Writes the state of a topic, or of one part with copies. Call [`sync`] afterwards.
+///
+/// Of the channels it writes the reading of `part` and its held messages. For the own log these
+/// include the messages in the side log.
+///
+/// # Errors
+///
+/// The disk's error.
+pub fn write<'a, D: Disk>(
+    disk: &D,
+    (part, topic): (PartId, &SavedTopic),
+    channels: impl IntoIterator<Item = (&'a str, &'a SavedChannel)>,
+) -> io::Result<()> {
+    for (name, state) in channels {
+        if let Some(bytes) = encode_channel(state, part) {
+            disk.replace(&format!("{name}{CHANNEL_SUFFIX}"), &bytes, false)?;
+        }
+    }
+    let mut out = Encoder::sealed(TOPIC_MAGIC);
+    out.bool(topic.is_paused);
+    out.cursor(topic.released);
+    disk.replace(STATE_FILE, &out.seal(), false)
+}
+
+/// Brings the files of this format to the device.
+///
+/// # Errors
+///
+/// The device's error.
+pub fn sync<D: Disk>(disk: &D) -> io::Result<()> {
+    let files = disk.list()?;
+    let files = files.iter().map(String::as_str).filter(|file| is_its_file(file));
+    disk.sync_replaced(&Vec::from_iter(files))
+}
+
+/// Removes the files of this format.
+///
+/// # Errors
+///
+/// The disk's error.
+pub fn remove<D: Disk>(disk: &D) -> io::Result<()> {
+    // Backwards, so that the mark of a channel goes before its state.
+    let files = disk.list()?;
+    files.iter().rev().filter(|file| is_its_file(file)).try_for_each(|file| disk.remove(file))
+}
+
+/// The records of a part with copies that a channel has finished, by the files in its folder.
+pub fn finished(state: &SavedChannel) -> Ranges {
+    let Some(reading) = state.readings.get(&PartId::OWN) else { return Ranges::new() };
+    let jumps = reading.jumps.iter().map(|jump| (jump.at, jump.to.seq));
+    let passed: Ranges = jumps.chain([(0, reading.next.seq)]).collect();
+    let mut held = Vec::from_iter(state.held.iter().map(|held| held.cursor.seq));
+    held.sort_unstable();
+    passed.without(&held.into_iter().map(|seq| (seq, seq + 1)).collect())
+}
+
+/// Returns what was decoded, or lists the flaw.
+fn sound<T>(decoded: Result<T, DecodeError>, file: &str, flaws: &mut Vec<Flaw>) -> Option<T> {
+    let flaw = |error: &DecodeError| Flaw { file: file.to_owned(), reason: error.to_string() };
+    decoded.inspect_err(|error| flaws.push(flaw(error))).ok()
+}
+
+fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
+    let mut input = Decoder::sealed(bytes, TOPIC_MAGIC)?;
+    let (is_paused, released) = (input.bool()?, input.cursor()?);
+    input.finish().map(|()| SavedTopic { is_paused, released, side_end: ALL_OF_SIDE })
+}
+
+/// `None`: the channel does not read `part`.
+fn encode_channel(state: &SavedChannel, part: PartId) -> Option<Vec<u8>> {
+    let reading = state.readings.get(&part)?;
+    let mut out = Encoder::sealed(CHANNEL_MAGIC);
+    out.bool(state.is_paused);
+    out.cursor(reading.next);
+    out.cursor(reading.known_end);
+    out.u64(reading.deferred_ahead);
+    out.list(reading.jumps.iter(), |out, jump| jump.encode(out));
+    let is_of_part = |of: PartId| of == part || (of, part) == (PartId::SIDE, PartId::OWN);
+    let held = Vec::from_iter(state.held.iter().filter(|held| is_of_part(held.part)));
+    out.list(held.iter(), |out, held| {
+        out.cursor(held.cursor);
+        out.bool(held.part == PartId::SIDE);
+        held.encode_figures(out);
+    });
+    Some(out.seal())
+}
+
+fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
+    let input = &mut Decoder::sealed(bytes, CHANNEL_MAGIC)?;
+    let (is_paused, next, known_end) = (input.bool()?, input.cursor()?, input.cursor()?);
+    let (deferred_ahead, jumps) = (input.u64()?, Jump::decode_all(input)?);
+    let held = decode_held(input)?;
+    let readings = [(PartId::OWN, SavedReading { next, known_end, deferred_ahead, jumps })].into();
+    input.finish().map(|()| SavedChannel { is_paused, readings, held })
+}
+
+fn decode_held(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeError> {
+    input.list(MESSAGE_BYTES, |input| {
+        let cursor = input.cursor()?;
+        let part = if input.bool()? { PartId::SIDE } else { PartId::OWN };
+        SavedMessage::decode_figures(part, cursor, input)
+    })
+}
+
+/// Applies changes up to the first damaged ones. Changes to another file than `whole` mean nothing.
+fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result<(), DecodeError> {
+    let last_crc = |bytes: &[u8]| bytes.last_chunk().map_or(0, |crc| u32::from_le_bytes(*crc));
+    let (head, mut rest) = bytes.split_at_checked(CHANGES_HEADER_BYTES).unwrap_or((bytes, &[]));
+    let mut header = Decoder::sealed(head, CHANGES_MAGIC)?;
+    if (header.u64()?, header.u32()?) != (whole.len() as u64, last_crc(whole)) {
+        return Ok(());
+    }
+    let mut held = BTreeMap::from_iter(state.held.drain(..).map(|held| (held.id, held)));
+    let reading = state.readings.entry(PartId::OWN).or_default();
+    let mut apply_all = || {
+        while let Some((frame, after)) = rest.split_first_chunk::<12>() {
+            let mut frame = Decoder::new(frame);
+            let split = usize::try_from(frame.u64()?).ok().and_then(|n| after.split_at_checked(n));
+            let (content, after) = split.ok_or(DecodeError::Malformed)?;
+            if crc32c::crc32c_append(last_crc(head), content) != frame.u32()? {
+                return Err(DecodeError::Checksum);
+            }
+            let input = &mut Decoder::new(content);
+            let places = (input.cursor()?, input.cursor()?, input.u64()?);
+            let (gone, new) = (input.list(8, Decoder::u64)?, decode_held(input)?);
+            (reading.next, reading.known_end, reading.deferred_ahead) = places;
+            for id in &gone {
+                held.remove(id);
+            }
+            held.extend(new.into_iter().map(|new| (new.id, new)));
+            rest = after;
+        }
+        Decoder::new(rest).finish()
+    };
+    let applied = apply_all();
+    state.held = held.into_values().collect();
+    applied
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Frame, Journal, MemoryDisk};
+
+    fn channel() -> SavedChannel {
+        let jumps = vec![Jump { at: 9, to: Cursor { seq: 12, offset: 600 } }];
+        let reading = SavedReading { jumps, deferred_ahead: 2, ..SavedReading::default() };
+        let held = |part| SavedMessage { part, id: 7, attempts: 3, ..SavedMessage::default() };
+        let held = vec![held(PartId::OWN), held(PartId::SIDE)];
+        SavedChannel { is_paused: true, readings: [(PartId::OWN, reading)].into(), held }
+    }
+
+    fn written() -> MemoryDisk {
+        let (disk, topic) = (MemoryDisk::default(), SavedTopic::default());
+        write(&disk, (PartId::OWN, &topic), [("c", &channel())]).unwrap();
+        disk
+    }
+
+    #[test]
+    fn old_files_are_read_until_the_journal_is_on_the_device() {
+        let disk = written();
+        let (mut journal, found) = Journal::open(disk.clone()).unwrap();
+        assert_eq!(found.channels["c"].state, Some(channel()));
+        assert!(journal.wants_whole(0));
+        let whole = Frame { created: vec!["c".to_owned()], ..Frame::default() };
+        disk.set_room(Some(10));
+        journal.rewrite(&whole, false).unwrap_err();
+        assert_eq!(Journal::open(disk.clone()).unwrap().1, found);
+        disk.set_room(None);
+        journal.rewrite(&whole, false).unwrap();
+        assert_eq!(disk.list().unwrap(), ["journal"]);
+    }
+
+    #[test]
+    fn a_cut_or_a_changed_byte_anywhere_is_noticed() {
+        let bytes = encode_channel(&channel(), PartId::OWN).unwrap();
+        for at in 0..bytes.len() {
+            assert!(decode_channel(&bytes[..at]).is_err(), "cut at {at}");
+            let mut changed = bytes.clone();
+            changed[at] ^= 0x10;
+            assert!(decode_channel(&changed).is_err(), "changed at {at}");
+        }
+        assert!(decode_topic(&bytes).is_err(), "a channel is no topic");
+    }
+
+    #[test]
+    fn a_channel_whose_file_is_gone_is_known_by_its_mark() {
+        let disk = written();
+        disk.rename("c.channel", "c.known").unwrap();
+        let found = Journal::open(disk).unwrap().1;
+        assert_eq!((&found.channels["c"].state, &*found.flaws[0].file), (&None, "c.channel"));
+    }
+}

@@ -1,0 +1,132 @@
+//! Reads a journal, also a damaged one.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::{FRAME_HEAD_BYTES, HEADER_BYTES, MAGIC};
+use crate::codec::{DecodeError, Decoder};
+use crate::part::PartId;
+use crate::record::{Cursor, u32_at, u64_at};
+use crate::saved::{ChannelEntry, Flaw, Found, FoundChannel, Frame, SavedChannel, SavedMessage};
+
+/// A channel while the frames are read.
+#[derive(Default)]
+struct Channel {
+    state: Option<SavedChannel>,
+    /// The held messages by place, from the first changes on.
+    held: Option<BTreeMap<(PartId, u64), SavedMessage>>,
+    /// Set if a frame is lost since the channel was written whole: the end of the side log before
+    /// that frame. Later changes do not count, as they may build on the lost ones.
+    stale_from: Option<Cursor>,
+}
+
+/// The state after the frames so far.
+#[derive(Default)]
+struct Replay {
+    found: Found,
+    channels: BTreeMap<String, Channel>,
+    /// The greatest end of the side log before any damage.
+    side_end: Cursor,
+}
+
+/// Returns the number of the file, and its state. Without any good frame that has no topic.
+pub(super) fn read(file: &str, bytes: &[u8]) -> io::Result<(u32, Found)> {
+    let mut replay = Replay::default();
+    let headers = bytes.chunks(HEADER_BYTES).take(2);
+    let numbers = Vec::from_iter(headers.map(|header| Decoder::sealed(header, MAGIC)?.u32()));
+    if let Some(Err(error @ DecodeError::Version(_))) = numbers.first() {
+        return Err(io::Error::other(format!("{file}: {error}; start the build that wrote it")));
+    }
+    let Some(&number) = numbers.iter().flatten().next() else {
+        replay.found.flaws.push(flaw(file, "it has no good header".to_owned()));
+        return Ok((0, replay.found));
+    };
+    if numbers.iter().any(Result::is_err) {
+        replay.found.flaws.push(flaw(file, "one of its two headers is damaged".to_owned()));
+    }
+    let mut at = 2 * HEADER_BYTES;
+    while at < bytes.len() {
+        if let Some((frame, len)) = frame_at(&bytes[at..], number) {
+            replay.apply(frame);
+            at += len;
+            continue;
+        }
+        let next = (at + 1..bytes.len()).find(|&at| frame_at(&bytes[at..], number).is_some());
+        let len = next.unwrap_or(bytes.len()) - at;
+        let what = if next.is_some() { "damaged" } else { "unfinished or damaged" };
+        replay.found.flaws.push(flaw(file, format!("{len} bytes at {at} are {what}")));
+        if next.is_some() {
+            replay.lose_frame();
+        }
+        at += len;
+    }
+    Ok((number, replay.finish()))
+}
+
+pub(super) fn flaw(file: &str, reason: String) -> Flaw {
+    Flaw { file: file.to_owned(), reason }
+}
+
+/// The frame at the start of `bytes`, and its length.
+fn frame_at(bytes: &[u8], number: u32) -> Option<(Frame, usize)> {
+    let (head, rest) = bytes.split_first_chunk::<FRAME_HEAD_BYTES>()?;
+    let is_good = |checked, at| crc32c::crc32c_append(number, checked) == u32_at(head, at);
+    let content = rest.get(..usize::try_from(u64_at(head, 0)).ok()?)?;
+    let frame = (is_good(&head[..8], 8) && is_good(content, 12)).then(|| Frame::decode(content));
+    Some((frame?.ok()?, FRAME_HEAD_BYTES + content.len()))
+}
+
+impl Replay {
+    fn apply(&mut self, frame: Frame) {
+        (self.found.topic, self.side_end) = (Some(frame.topic), frame.topic.side_end);
+        if let Some(parts) = frame.parts {
+            self.found.parts = parts;
+        }
+        for name in &frame.deleted {
+            self.channels.remove(name);
+        }
+        for name in frame.created {
+            self.channels.entry(name).or_default();
+        }
+        for (name, entry) in frame.channels {
+            self.channels.entry(name).or_default().apply(entry);
+        }
+    }
+
+    fn lose_frame(&mut self) {
+        // The lost frame may have given the number of an old part to a new one.
+        self.found.parts.clear();
+        for channel in self.channels.values_mut() {
+            channel.stale_from.get_or_insert(self.side_end);
+        }
+    }
+
+    fn finish(mut self) -> Found {
+        for (name, Channel { mut state, held, stale_from }) in self.channels {
+            if let (Some(state), Some(held)) = (&mut state, held) {
+                state.held = held.into_values().collect();
+            }
+            let side_end = state.as_ref().map(|_| stale_from.unwrap_or(self.side_end));
+            let found = FoundChannel { state, side_end: side_end.unwrap_or_default() };
+            self.found.channels.insert(name, found);
+        }
+        self.found
+    }
+}
+
+impl Channel {
+    fn apply(&mut self, ChannelEntry { state: new, left }: ChannelEntry) {
+        let Some(left) = left else {
+            *self = Self { state: Some(new), ..Self::default() };
+            return;
+        };
+        let Some(state) = self.state.as_mut().filter(|_| self.stale_from.is_none()) else { return };
+        let by_place = |held: SavedMessage| ((held.part, held.cursor.seq), held);
+        let held = self.held.get_or_insert_with(|| state.held.drain(..).map(by_place).collect());
+        for place in &left {
+            held.remove(place);
+        }
+        held.extend(new.held.into_iter().map(by_place));
+        (state.is_paused, state.readings) = (new.is_paused, new.readings);
+    }
+}

@@ -1,0 +1,56 @@
+//! Numbers and names of a topic's parts. Each part is a log.
+
+use std::fmt;
+
+/// The number of a part within its topic, on one node.
+///
+/// Channels read parts with even numbers in order. Those with odd numbers are side parts: they
+/// have moved messages, which channels hold one by one.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct PartId(pub(crate) u32);
+
+impl PartId {
+    /// The topic's own log. No other node has it.
+    pub const OWN: Self = Self(0);
+    /// The side log. No other node has it.
+    pub const SIDE: Self = Self(1);
+
+    /// Whether the part began with copies on other nodes.
+    pub const fn has_copies(self) -> bool {
+        self.0 > Self::SIDE.0
+    }
+
+    /// Whether this is a side part.
+    pub const fn is_side(self) -> bool {
+        self.0 % 2 == 1
+    }
+
+    /// The next number of the wanted kind.
+    #[must_use]
+    pub const fn next(self, is_side: bool) -> Self {
+        Self((self.0 / 2 + 1) * 2 + is_side as u32)
+    }
+}
+
+/// The name of a part with copies within its topic. It is the same on all nodes. Names sort by age.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct PartName {
+    /// The writer's epoch.
+    pub epoch: u64,
+    /// The node that wrote the part.
+    pub writer: u64,
+    /// The number of the part within that epoch.
+    pub number: u32,
+}
+
+/// The name of the part's folder.
+impl fmt::Display for PartName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}-{}-{}", self.writer, self.epoch, self.number)
+    }
+}
+
+/// The channel that stands for a topic's backlog in the state of a part with copies. It has
+/// finished the records that the topic has released or dropped. No real channel can have this name
+/// there, since ephemeral ones are not listed.
+pub const BACKLOG: &str = "backlog#ephemeral";

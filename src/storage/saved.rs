@@ -1,0 +1,290 @@
+//! The saved state of a topic and its channels, and the frames of the journal that change it.
+
+use std::collections::BTreeMap;
+
+use crate::codec::{DecodeError, Decoder, Encoder};
+use crate::part::{PartId, PartName};
+use crate::record::Cursor;
+
+/// The state of the topic itself. Each frame has it.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct SavedTopic {
+    /// Whether the topic is paused.
+    pub is_paused: bool,
+    /// Channels may read the own log up to here.
+    pub released: Cursor,
+    /// The end of the side log.
+    pub side_end: Cursor,
+}
+
+/// A part with copies, as the node that delivers it knows it.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct SavedPart {
+    /// Its name.
+    pub name: PartName,
+    /// Where the topic's backlog begins, if the part may have any.
+    pub backlog_from: Option<Cursor>,
+    /// Whether the other nodes have forgotten the part.
+    pub is_alone: bool,
+    /// Channels that were deleted before the release, and the number of records at that time.
+    pub deleted: BTreeMap<String, u64>,
+}
+
+/// How far a channel has read a part. Messages below `next` that it does not hold are finished.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct SavedReading {
+    /// The first message never handed out.
+    pub next: Cursor,
+    /// The channel holds the deferred publishes below this place. A log that is shorter after a
+    /// restart must continue from here, see `Log::advance_to`.
+    pub known_end: Cursor,
+    /// Deferred publishes at or above `next`, which the channel holds or has finished.
+    pub deferred_ahead: u64,
+    /// Ranges that the channel skips when `next` reaches them, ascending.
+    pub jumps: Vec<Jump>,
+}
+
+/// When `next` reaches seq `at`, reading continues at `to`.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Jump {
+    /// First seq skipped.
+    pub at: u64,
+    /// Where reading continues.
+    pub to: Cursor,
+}
+
+/// An unfinished message that a channel has handed out or deferred.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct SavedMessage {
+    /// The part that has its record.
+    pub part: PartId,
+    /// Its position there.
+    pub cursor: Cursor,
+    /// The message id, as a number.
+    pub id: u64,
+    /// Number of deliveries so far.
+    pub attempts: u16,
+    /// When it was published, wall clock, in nanoseconds since 1970.
+    pub timestamp: i64,
+    /// When it may be delivered, wall clock, in nanoseconds since 1970; 0 = ready.
+    pub deliver_at: i64,
+}
+
+/// Everything that a channel needs to continue after a restart.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct SavedChannel {
+    /// Whether deliveries are stopped.
+    pub is_paused: bool,
+    /// How far it has read each part.
+    pub readings: BTreeMap<PartId, SavedReading>,
+    /// The messages that it holds.
+    pub held: Vec<SavedMessage>,
+}
+
+/// A channel in a frame.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ChannelEntry {
+    /// Its state. With `left`, it has only the held messages that are new or have changed.
+    pub state: SavedChannel,
+    /// The parts and seqs of messages that are finished or have changed. `None`: `state` is whole.
+    pub left: Option<Vec<(PartId, u64)>>,
+}
+
+/// All that has changed in a topic between two checkpoints. A start reads all of it or nothing.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Frame {
+    /// The topic itself.
+    pub topic: SavedTopic,
+    /// All parts with copies, if any of them has changed.
+    pub parts: Option<BTreeMap<PartId, SavedPart>>,
+    /// Channels that were deleted.
+    pub deleted: Vec<String>,
+    /// Channels that were created, after those deletions.
+    pub created: Vec<String>,
+    /// Channels that have changed.
+    pub channels: Vec<(String, ChannelEntry)>,
+}
+
+/// Encoded sizes: of a channel without readings and messages, and of each of these.
+const CHANNEL_BYTES: usize = 26;
+const READING_BYTES: usize = 52;
+const JUMP_BYTES: usize = 24;
+const MESSAGE_BYTES: usize = 46;
+const LEFT_BYTES: usize = 12;
+const PART_BYTES: usize = 50;
+const NAME_BYTES: usize = 2;
+
+impl ChannelEntry {
+    /// About its size in a frame, with so many readings, jumps and held messages.
+    pub const fn bytes(readings: usize, jumps: usize, held: usize) -> u64 {
+        let places = readings * READING_BYTES + jumps * JUMP_BYTES;
+        (CHANNEL_BYTES + places + held * MESSAGE_BYTES) as u64
+    }
+
+    fn encode(&self, out: &mut Encoder) {
+        out.bool(self.state.is_paused);
+        out.list(self.state.readings.iter(), |out, (part, reading)| {
+            out.u32(part.0);
+            out.cursor(reading.next);
+            out.cursor(reading.known_end);
+            out.u64(reading.deferred_ahead);
+            out.list(reading.jumps.iter(), |out, jump| jump.encode(out));
+        });
+        out.list(self.state.held.iter(), |out, held| {
+            out.u32(held.part.0);
+            out.cursor(held.cursor);
+            held.encode_figures(out);
+        });
+        out.bool(self.left.is_some());
+        out.list(self.left.as_deref().unwrap_or_default().iter(), |out, (part, seq)| {
+            out.u32(part.0);
+            out.u64(*seq);
+        });
+    }
+
+    fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        let is_paused = input.bool()?;
+        let readings = input.list(READING_BYTES, |input| {
+            let (part, next, known_end) = (PartId(input.u32()?), input.cursor()?, input.cursor()?);
+            let (deferred_ahead, jumps) = (input.u64()?, Jump::decode_all(input)?);
+            Ok((part, SavedReading { next, known_end, deferred_ahead, jumps }))
+        })?;
+        let held = input.list(MESSAGE_BYTES, |input| {
+            let (part, cursor) = (PartId(input.u32()?), input.cursor()?);
+            SavedMessage::decode_figures(part, cursor, input)
+        })?;
+        let has_left = input.bool()?;
+        let left = input.list(LEFT_BYTES, |input| Ok((PartId(input.u32()?), input.u64()?)))?;
+        let state = SavedChannel { is_paused, readings: readings.into_iter().collect(), held };
+        Ok(Self { state, left: has_left.then_some(left) })
+    }
+}
+
+impl Jump {
+    pub(crate) fn encode(&self, out: &mut Encoder) {
+        out.u64(self.at);
+        out.cursor(self.to);
+    }
+
+    pub(crate) fn decode_all(input: &mut Decoder<'_>) -> Result<Vec<Self>, DecodeError> {
+        input.list(JUMP_BYTES, |input| Ok(Self { at: input.u64()?, to: input.cursor()? }))
+    }
+}
+
+impl SavedMessage {
+    /// Writes all fields but the place.
+    pub(crate) fn encode_figures(&self, out: &mut Encoder) {
+        out.u64(self.id);
+        out.u16(self.attempts);
+        out.u64(self.timestamp.cast_unsigned());
+        out.u64(self.deliver_at.cast_unsigned());
+    }
+
+    pub(crate) fn decode_figures(
+        part: PartId,
+        cursor: Cursor,
+        input: &mut Decoder<'_>,
+    ) -> Result<Self, DecodeError> {
+        let (id, attempts) = (input.u64()?, input.u16()?);
+        let (timestamp, deliver_at) = (input.u64()?.cast_signed(), input.u64()?.cast_signed());
+        Ok(Self { part, cursor, id, attempts, timestamp, deliver_at })
+    }
+}
+
+impl SavedPart {
+    fn encode(&self, out: &mut Encoder) {
+        out.u64(self.name.epoch);
+        out.u64(self.name.writer);
+        out.u32(self.name.number);
+        out.bool(self.backlog_from.is_some());
+        out.cursor(self.backlog_from.unwrap_or_default());
+        out.bool(self.is_alone);
+        out.list(self.deleted.iter(), |out, (channel, records)| {
+            out.name(channel);
+            out.u64(*records);
+        });
+    }
+
+    fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        let name = PartName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
+        let backlog_from = input.bool()?.then_some(input.cursor()?);
+        let is_alone = input.bool()?;
+        let deleted = input.list(NAME_BYTES, |input| Ok((input.name()?, input.u64()?)))?;
+        Ok(Self { name, backlog_from, is_alone, deleted: deleted.into_iter().collect() })
+    }
+}
+
+impl Frame {
+    /// The content of the frame, without length and checksums.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Encoder::default();
+        out.bool(self.topic.is_paused);
+        out.cursor(self.topic.released);
+        out.cursor(self.topic.side_end);
+        out.bool(self.parts.is_some());
+        if let Some(parts) = &self.parts {
+            out.list(parts.iter(), |out, (id, part)| {
+                out.u32(id.0);
+                part.encode(out);
+            });
+        }
+        for names in [&self.deleted, &self.created] {
+            out.list(names.iter(), |out, name| out.name(name));
+        }
+        out.list(self.channels.iter(), |out, (name, entry)| {
+            out.name(name);
+            entry.encode(out);
+        });
+        out.into_bytes()
+    }
+
+    /// Reads what [`encode`](Self::encode) wrote.
+    ///
+    /// # Errors
+    ///
+    /// [`DecodeError`]; never panics, never allocates more than a small multiple of the input.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let input = &mut Decoder::new(bytes);
+        let (is_paused, released, side_end) = (input.bool()?, input.cursor()?, input.cursor()?);
+        let part = |input: &mut Decoder<'_>| Ok((PartId(input.u32()?), SavedPart::decode(input)?));
+        let parts = if input.bool()? { Some(input.list(PART_BYTES, part)?) } else { None };
+        let deleted = input.list(NAME_BYTES, Decoder::name)?;
+        let created = input.list(NAME_BYTES, Decoder::name)?;
+        let channels =
+            input.list(CHANNEL_BYTES, |input| Ok((input.name()?, ChannelEntry::decode(input)?)))?;
+        input.finish()?;
+        let topic = SavedTopic { is_paused, released, side_end };
+        Ok(Self { topic, parts: parts.map(BTreeMap::from_iter), deleted, created, channels })
+    }
+}
+
+/// A channel as a start finds it.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct FoundChannel {
+    /// `None`: its state is lost, and it gets all that is left.
+    pub state: Option<SavedChannel>,
+    /// The state knows the side log up to here. Later records may be messages of this channel.
+    pub side_end: Cursor,
+}
+
+/// A topic as a start finds it.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Found {
+    /// `None`: its state is lost, or was never written.
+    pub topic: Option<SavedTopic>,
+    /// The parts with copies that this node delivered.
+    pub parts: BTreeMap<PartId, SavedPart>,
+    /// The channels.
+    pub channels: BTreeMap<String, FoundChannel>,
+    /// What is wrong with the files.
+    pub flaws: Vec<Flaw>,
+}
+
+/// Something wrong with a file of saved state. No message is lost by it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Flaw {
+    /// The file.
+    pub file: String,
+    /// What is wrong.
+    pub reason: String,
+}

@@ -1,0 +1,131 @@
+//! Features that meet copies: replays, retention, dead letters, pauses, deletions, long delays.
+
+use serde_json::Value;
+
+use crate::copies::{TAKEOVER_MAX, wait_for_copies};
+use crate::support::{Cluster, Nsqd, eventually, is_reference, request};
+
+/// Two nodes with this policy. The first has topic `t` with channel `c`.
+fn pair(policy: &str, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::with(2, &[&["-replicas=2", "-takeover-after=1s"], flags].concat());
+    let changed =
+        request(&cluster.nodes[0].http(), "PUT", "/config/policy", &[], policy.as_bytes());
+    assert_eq!(changed.expect("an answer").status, 200);
+    cluster.nodes[0].create_channel("t", "c");
+    wait_for_copies(&cluster.nodes[0], "first");
+    cluster
+}
+
+fn chapters(node: &Nsqd, topic: &str) -> Vec<Value> {
+    let replicas = node.get(&format!("/replicas?topic={topic}")).json();
+    replicas["chapters"].as_array().cloned().unwrap_or_default()
+}
+
+fn take(node: &Nsqd, channel: &str, count: usize) -> Vec<String> {
+    let mut consumer = node.consumer("t", channel, 100);
+    let bodies = (0..count).map(|_| consumer.take()).collect();
+    node.wait_for_stat("t", channel, "in_flight_count", 0);
+    bodies
+}
+
+#[test]
+fn retention_keeps_for_a_replay_what_the_copies_have_forgotten() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = pair("[[policy]]\ntopic = \"t\"\nretention = \"1h\"\n", &[]);
+    let node = &mut cluster.nodes[0];
+    node.post_ok("/mpub?topic=t", b"1\n2\n3");
+    assert_eq!(take(node, "c", 3), ["1", "2", "3"]);
+    node.create_channel("t", "ends-the-part");
+    eventually(TAKEOVER_MAX, "the part is forgotten", || chapters(node, "t").is_empty());
+    node.kill();
+    node.launch();
+    assert_eq!(node.post("/channel/seek?topic=t&channel=c&to=oldest", b"").json()["again"], 3);
+    node.post_ok("/channel/create?topic=t&channel=audit&from=1h", b"");
+    for channel in ["c", "audit"] {
+        assert_eq!(take(node, channel, 3), ["1", "2", "3"], "{channel}");
+    }
+}
+
+#[test]
+fn a_dead_letter_outlives_its_node_with_its_reason() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = pair("[[policy]]\ntopic = \"t\"\nchannel = \"c\"\nmax_attempts = 1\n", &[]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    first.post_ok("/pub?topic=t", b"poison");
+    let mut consumer = first.consumer("t", "c", 1);
+    let (id, ..) = consumer.message();
+    consumer.command(&format!("REQ {id} 0"), None);
+    let letter = |node: &Nsqd| node.get("/dead?topic=t&channel=c").json()["letters"][0].clone();
+    eventually(TAKEOVER_MAX, "the letter has a copy, and the message is finished", || {
+        let is_finished = chapters(heir, "t").iter().all(|it| it["finished"] == it["messages"]);
+        is_finished && chapters(heir, "t.c.dead").iter().any(|it| it["messages"] == 1)
+    });
+    let before = letter(first);
+    assert_eq!((&before["body"], &before["attempts"]), (&"poison".into(), &1.into()));
+    first.kill();
+    eventually(TAKEOVER_MAX, "the letter is there", || letter(heir) == before);
+    heir.create_channel("t", "c");
+    heir.post_ok("/dead/return?topic=t&channel=c", b"");
+    assert_eq!(take(heir, "c", 1), ["poison"]);
+}
+
+#[test]
+fn a_takeover_keeps_the_pause_of_a_channel() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = pair("# none\n", &[]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    first.post_ok("/channel/pause?topic=t&channel=c", b"");
+    first.post_ok("/pub?topic=t", b"waits");
+    first.kill();
+    eventually(TAKEOVER_MAX, "the takeover", || heir.channel_stats("t", "c")["depth"] == 1);
+    assert_eq!(heir.channel_stats("t", "c")["paused"], true);
+}
+
+#[test]
+fn a_deleted_topic_comes_back_only_on_request() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = pair("# none\n", &[]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    first.post_ok("/pub?topic=t", b"kept");
+    first.freeze();
+    heir.post_ok("/topic/create?topic=t", b"");
+    heir.post_ok("/topic/delete?topic=t", b"");
+    first.kill();
+    eventually(TAKEOVER_MAX, "it is listed", || {
+        chapters(heir, "t").iter().any(|chapter| chapter["deleted"] == true)
+    });
+    assert!(heir.channel_stats("t", "c").is_null());
+    let writer = chapters(heir, "t")[0]["writer"].as_str().expect("an id").to_owned();
+    assert_eq!(heir.post(&format!("/replicas/serve?node={writer}"), b"").status, 200);
+    eventually(TAKEOVER_MAX, "it is served", || heir.channel_stats("t", "c")["depth"] == 1);
+}
+
+#[test]
+fn a_long_delay_keeps_no_old_files_and_its_copy() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = pair("# none\n", &["-max-bytes-per-file=10000"]);
+    let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    first.post_ok("/pub?topic=t&defer=3000000", b"late");
+    let old = chapters(first, "t")[0]["number"].clone();
+    for _ in 0..20 {
+        first.post_ok("/mpub?topic=t", format!("{}\n", "x".repeat(200)).repeat(50).as_bytes());
+        take(first, "c", 50);
+    }
+    eventually(TAKEOVER_MAX, "the old part is gone", || {
+        chapters(heir, "t").iter().all(|chapter| chapter["number"] != old)
+    });
+    first.kill();
+    eventually(TAKEOVER_MAX, "the takeover", || {
+        heir.channel_stats("t", "c")["deferred_count"] == 1
+    });
+}
