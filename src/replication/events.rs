@@ -167,6 +167,9 @@ pub enum Input<'a> {
     NotServed(&'a Chapter),
     /// Such a chapter can be given to consumers at once.
     ServeAgain(&'a Chapter),
+    /// The caller is about to give a finished chapter to consumers, for replays. It then needs
+    /// [`Output::Cease`] as for any other: more records may come.
+    Served(&'a Chapter),
     /// What a channel has finished of a chapter that this node serves, or has served. A channel
     /// that is new gets the chapter from here on.
     Finished {

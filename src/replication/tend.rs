@@ -94,6 +94,15 @@ impl Replicator {
         self.yield_to(now, chapter, Role::Asking);
     }
 
+    /// Notes that the caller gives a chapter to consumers without an [`Output::Serve`].
+    pub(crate) fn served(&mut self, chapter: &Chapter) {
+        match self.copies.get_mut(chapter) {
+            Some(copy) if copy.role == Role::Serving => copy.is_given = true,
+            Some(_) => self.outputs.push_back(Output::Cease(chapter.clone())),
+            None => {}
+        }
+    }
+
     /// Changes this node's role after a new claim.
     pub(crate) fn yield_to(&mut self, now: Moment, chapter: &Chapter, role: Role) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };

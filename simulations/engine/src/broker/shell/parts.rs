@@ -152,12 +152,14 @@ impl Shell {
             return;
         }
         let all = topic.lock().channel_names().map(|name| (name.clone(), Ranges::all())).collect();
+        self.tell(now, Input::Served(chapter));
         let known =
             KnownPart { channels: self.finished(chapter).unwrap_or(all), ..Default::default() };
         if self.close(chapter, now).and_then(|()| self.add(store, chapter, known, now)).is_err() {
             self.topic_for(chapter)
                 .into_iter()
                 .for_each(|it| it.lock().drop_resting(chapter.name()));
+            self.tell(now, Input::NotServed(chapter));
         }
     }
 
