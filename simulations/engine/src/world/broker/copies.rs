@@ -376,13 +376,14 @@ impl World<'_> {
         let batch = (batch, numbers.clone());
         match shell.publish_with_copies(&mut host.store, topic, batch, now) {
             Some((chapter, first)) => {
-                // The clock of the node that counts the delay may run a little fast.
-                let delay = u64::try_from(deliver_at - now.wall).unwrap_or(0) / 10 * 9;
+                // A node counts a delay on its monotonic clock, which may run a little fast.
+                let delay = (deliver_at - now.wall).max(0) / 10 * 9;
+                let due = (now.wall + delay, self.now + delay.unsigned_abs());
                 b.copies.stored(
                     &numbers,
                     (&chapter, first),
                     &channels,
-                    (deliver_at, self.now + delay),
+                    if delay > 0 { due } else { (0, 0) },
                 );
                 self.record_broker(index, "publish", message);
             }
