@@ -144,7 +144,8 @@ fn copies_of_format_1_are_served_by_their_writer_and_by_their_keeper() {
     for name in ["copies/writer", "copies/keeper"] {
         let mut node = prepare(name, &["-replicas=2", "-takeover-after=1s", "-init-grace=1s"]);
         node.launch();
-        if name == "copies/writer" {
+        let is_writer = name == "copies/writer";
+        if is_writer {
             wait_for(&node, 6);
             write_format_1(&mut node);
             node.launch();
@@ -153,8 +154,10 @@ fn copies_of_format_1_are_served_by_their_writer_and_by_their_keeper() {
         }
         eventually(TAKEOVER_MAX, "the backlog", || node.channel_stats("p", "c")["depth"] == 10);
         has(&node, "p", "c", (0..10).map(|number| number.to_string()), 0);
-        has(&node, "t", "c", (4..10).map(|number| number.to_string()), 0);
-        assert_eq!(node.channel_stats("t", "c")["deferred_count"], 1, "{name}");
+        // A keeper has the delay of a requeued message only in memory.
+        let left = (4..10).chain((!is_writer).then_some(0));
+        has(&node, "t", "c", left.map(|number| number.to_string()), 0);
+        assert_eq!(node.channel_stats("t", "c")["deferred_count"], u64::from(is_writer), "{name}");
     }
 }
 
