@@ -229,10 +229,12 @@ impl Channel {
         self.timeout_count += ready;
         if ready > 0 {
             self.line.put_last(consumer);
-        }
-        if ready > 0 && !matches!(consumer.standing, Standing::Waiting { .. }) {
             // The consumer has room again, and may be the only one to take these messages.
-            wakes.push(&consumer.signal);
+            match consumer.standing {
+                Standing::Away if consumer.is_stuck => wakes.push(&consumer.signal),
+                Standing::Away => self.line.join(consumer),
+                Standing::Waiting { .. } | Standing::Woken { .. } => {}
+            }
         }
         if let Some(deadline) = consumer.earliest_deadline(self.held.in_flight()) {
             self.deadlines.note(consumer, deadline);
@@ -255,6 +257,7 @@ impl Channel {
     /// Takes `consumer` out of the line. If it was woken already, others are woken instead.
     pub(crate) fn unwait(&mut self, consumer: ConsumerId, wakes: &mut Wakes) {
         let Some(consumer) = self.consumers.get_mut(&consumer) else { return };
+        consumer.is_stuck = true;
         if let Standing::Woken { .. } = self.line.leave(consumer) {
             self.wake_for(self.waiting(), wakes);
         }

@@ -91,6 +91,8 @@ pub(crate) struct Consumer {
     pub(crate) rank: Rank,
     /// Its place in the line, if it has had room since a timeout.
     pub(crate) ticket: Option<u64>,
+    /// Whether its client does not read, so that it may not wait in the line.
+    pub(crate) is_stuck: bool,
     pub(crate) rdy: u64,
     pub(crate) in_flight: u64,
     /// The consumer's state in the channel's line.
@@ -119,6 +121,7 @@ impl Consumer {
             locality: settings.locality,
             rank: settings.locality as Rank,
             ticket: None,
+            is_stuck: false,
             rdy: 0,
             in_flight: 0,
             standing: Standing::Away,

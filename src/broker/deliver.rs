@@ -10,6 +10,7 @@ use grapevine_storage::{Disk, Log, PartId, Record};
 use crate::clock::Now;
 use crate::consumer::Consumer;
 use crate::in_flight::{Held, InFlightEntry};
+use crate::line::Standing;
 use crate::part::Parts;
 use crate::reading::Reading;
 use crate::topic::{Topic, Wakes};
@@ -102,8 +103,9 @@ impl<D: Disk> Topic<D> {
         let Some(mut taker) = channel.consumers.remove(&consumer) else {
             return Ok(Pulled::default());
         };
-        channel.line.leave(&mut taker);
-        let share = channel.line.share(channel.waiting(), taker.rank);
+        taker.is_stuck = false;
+        let was_woken = matches!(channel.line.leave(&mut taker), Standing::Woken { .. });
+        let share = channel.line.share(channel.waiting(), taker.rank, was_woken);
         let room = if channel.is_paused { 0 } else { taker.room() };
         let mut filling = Filling {
             now,
@@ -127,7 +129,7 @@ impl<D: Disk> Topic<D> {
         if left > 0 && !channel.line.has_woken() {
             channel.wake_for(left, wakes);
         }
-        let has_more = is_ready && channel.line.share(left, rank) > 0;
+        let has_more = is_ready && channel.line.share(left, rank, false) > 0;
         if channel.held.ready_len() == 0 {
             channel.line.restore_ranks(&mut channel.consumers);
         }
@@ -149,9 +151,11 @@ impl<D: Disk> Topic<D> {
             return true;
         };
         channel.expire(now, wakes);
-        let rank = channel.consumers.get(&consumer).map(|consumer| consumer.rank);
-        let ready = channel.waiting();
-        if channel.line.share(ready, rank.unwrap_or_default()) > 0 {
+        let Some(Consumer { rank, standing, .. }) = channel.consumers.get(&consumer) else {
+            return channel.waiting() == 0;
+        };
+        let was_woken = matches!(standing, Standing::Woken { .. });
+        if channel.line.share(channel.waiting(), *rank, was_woken) > 0 {
             return false;
         }
         channel.wait(consumer);

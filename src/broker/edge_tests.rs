@@ -612,6 +612,37 @@ fn a_message_that_timed_out_goes_to_a_consumer_that_waits() {
 }
 
 #[test]
+fn a_message_is_for_the_consumer_that_was_woken_for_it() {
+    let (mut topic, busy) = (topic_named("t", &MemoryDisk::default(), 100), ConsumerId(2));
+    channel(&mut topic, "c");
+    consumer(&mut topic, "c", BY, 1);
+    consumer(&mut topic, "c", busy, 1);
+    let (limits, wakes) = (PullLimits { messages_max: 1, bytes_max: 1 }, &mut Wakes::default());
+    assert!(topic.park("c", BY, NOW, wakes));
+    publish(&mut topic, &IdSource::new(1, 0), &["x"], 0);
+    assert_eq!(topic.pull("c", busy, limits, NOW, wakes, &mut |_| {}).expect("reads").count, 0);
+    assert!(topic.park("c", busy, NOW, wakes));
+    assert_eq!(drain(&mut topic, "c", NOW), ["x"]);
+}
+
+#[test]
+fn a_consumer_waits_in_line_from_its_timeout_on() {
+    let (mut topic, ids) = (topic_named("t", &MemoryDisk::default(), 100), IdSource::new(1, 0));
+    let (hangs, late, wakes) = (ConsumerId(2), later(NOW, 2 * MINUTE), &mut Wakes::default());
+    channel(&mut topic, "c");
+    let woken = consumer(&mut topic, "c", hangs, 1);
+    publish(&mut topic, &ids, &["x"], 0);
+    let limits = PullLimits { messages_max: 1, bytes_max: 1 };
+    topic.pull("c", hangs, limits, NOW, wakes, &mut |_| {}).expect("reads");
+    consumer(&mut topic, "c", BY, 1);
+    assert!(topic.park("c", BY, NOW, wakes));
+    topic.expire(late, wakes);
+    assert_eq!(drain(&mut topic, "c", late), ["x"]);
+    publish(&mut topic, &ids, &["y"], 0);
+    assert_eq!(woken.0.load(Ordering::Relaxed), 1, "its connection has not run since");
+}
+
+#[test]
 fn a_pull_passes_only_so_many_deferred_messages() {
     let (mut topic, ids) = (topic_named("t", &MemoryDisk::default(), 100), IdSource::new(1, 0));
     channel(&mut topic, "c");

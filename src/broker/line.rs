@@ -149,10 +149,12 @@ impl Line {
     /// The part of `ready` messages that a consumer of `rank` may take.
     ///
     /// Nearer consumers that were woken get as many as they have room for. The woken ones of the
-    /// same rank share the rest.
-    pub(crate) fn share(&self, ready: u64, rank: Rank) -> u64 {
+    /// same rank share the rest. What cannot be divided is for those that were woken, because they
+    /// have waited longer.
+    pub(crate) fn share(&self, ready: u64, rank: Rank, was_woken: bool) -> u64 {
         let taken: u64 = self.woken[..rank].iter().map(|woken| woken.room).sum();
-        ready.saturating_sub(taken).div_ceil(self.woken[rank].consumers + 1)
+        let (rest, takers) = (ready.saturating_sub(taken), self.woken[rank].consumers + 1);
+        if was_woken { rest.div_ceil(takers) } else { rest / takers }
     }
 
     /// Messages that the waiting and the woken consumers have room for.

@@ -306,9 +306,10 @@ fn run(steps: Vec<Step>) {
     world.expire_model(&deadlines);
     deadlines.clear();
     for channel in world.channels.keys().copied().collect::<Vec<_>>() {
-        let pull = Step::Pull { channel, consumer: 0, rdy: 200 };
-        for _ in 0..40 {
-            step_once(&mut world, &mut deadlines, &mut joined, &mut wakes, pull.clone());
+        // Both pull, because a message waits for the consumer that was woken for it.
+        for consumer in [0, 1].repeat(20) {
+            let pull = Step::Pull { channel, consumer, rdy: 200 };
+            step_once(&mut world, &mut deadlines, &mut joined, &mut wakes, pull);
             for (number, _) in world.channels[&channel].in_flight.clone() {
                 let id = world.seen_ids[&number];
                 let (consumer, _) = world.channels[&channel].in_flight[&number];
