@@ -141,7 +141,7 @@ pub(crate) struct Host {
     pub(crate) leaving: Leaving,
     /// Work on copies that waits for the disk. All later outputs wait behind it.
     pub(crate) wave: Vec<grapevine_replication::Output>,
-    /// The finished messages in answers that wait behind an `Output::Cease`.
+    /// The finished messages in answers that wait behind other outputs.
     pub(crate) answers: BTreeMap<Chapter, wires::Done>,
 }
 

@@ -133,7 +133,10 @@ impl World<'_> {
         while b.hosts[index].wave.is_empty() {
             let copies = b.hosts[index].shell.as_mut().and_then(|shell| shell.copies.as_mut());
             let Some(core) = copies.map(|copies| &mut copies.core) else { break };
-            let Some(output) = core.poll() else { break };
+            let Some(output) = core.poll() else {
+                b.hosts[index].answers.clear();
+                break;
+            };
             if !output.is_file_work() {
                 self.carry_out_for_copies(b, index, output)?;
                 continue;
@@ -174,10 +177,11 @@ impl World<'_> {
         {
             b.copies.server_changed(index, chapter);
         }
-        if let (Output::Cease(chapter), Some(copies)) = (&output, &shell.copies) {
-            // The answer to the new server is on the queue already. It lacks the topic's last news.
-            host.answers
-                .extend(copies.core.finished(chapter).map(|it| (chapter.clone(), it.clone())));
+        // These two pass the topic's news to the core. An answer on the queue lacks them.
+        if let Output::Cease(chapter) | Output::Learned { chapter, .. } = &output
+            && let Some(done) = shell.copies.as_ref().and_then(|it| it.core.finished(chapter))
+        {
+            host.answers.entry(chapter.clone()).or_insert_with(|| done.clone());
         }
         match output {
             Output::Send { to, frame } => self.send_copy_frame(b, index, to, frame),
@@ -239,9 +243,9 @@ impl World<'_> {
     fn send_copy_frame(&mut self, b: &mut Brokers, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.copies_at(to) else { return };
         let known = answered_chapter(&bytes).and_then(|chapter| {
-            let host = &mut b.hosts[from];
+            let host = &b.hosts[from];
             let present = || host.shell.as_ref()?.copies.as_ref()?.core.finished(&chapter).cloned();
-            let done = host.answers.remove(&chapter).or_else(present)?;
+            let done = host.answers.get(&chapter).cloned().or_else(present)?;
             Some((chapter, done))
         });
         let delay = self.network.stream_delay(from, to);
