@@ -317,7 +317,7 @@ impl<D: Disk> Topic<D> {
         self.parts.get(part).map(|part| part.log.end()).unwrap_or_default()
     }
 
-    /// Keeps the files of finished messages, whatever the policies say.
+    /// Keeps the files of finished messages, also without a `retention`.
     pub const fn keep_finished(&mut self) {
         self.keeps_finished = true;
     }

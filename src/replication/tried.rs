@@ -1,6 +1,6 @@
 //! Earlier deliveries of unfinished messages. The next server continues their attempts and delays.
 //!
-//! Nodes keep them only in memory, and only for so many messages of a channel. Without them, a
+//! Nodes keep them only in memory, for at most `TRIES_MAX` messages a channel. Without them, a
 //! message has too few attempts or comes before its time.
 
 use std::collections::BTreeMap;

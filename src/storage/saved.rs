@@ -115,7 +115,7 @@ const PART_BYTES: usize = 50;
 const NAME_BYTES: usize = 2;
 
 impl ChannelEntry {
-    /// About its size in a frame, with so many readings, jumps and held messages.
+    /// About its size in a frame, from the numbers of readings, jumps and held messages.
     pub const fn bytes(readings: usize, jumps: usize, held: usize) -> u64 {
         let places = readings * READING_BYTES + jumps * JUMP_BYTES;
         (CHANNEL_BYTES + places + held * MESSAGE_BYTES) as u64

@@ -29,7 +29,7 @@ fn open(name: &str) -> Nsqd {
     node
 }
 
-/// Waits until channel `c` of topic `t` has so many waiting messages, and one deferred.
+/// Waits until channel `c` of topic `t` has `depth` waiting messages, and one deferred.
 #[track_caller]
 fn wait_for(node: &Nsqd, depth: u64) {
     eventually(TAKEOVER_MAX, "the messages are there", || {
