@@ -236,8 +236,8 @@ fn loses_nothing(mut command: Command, one_dies: bool) {
             }
         };
         match line.split_once(' ') {
-            Some(("published", body)) => {
-                published.insert(body.to_owned());
+            // A client may report a message twice, if it has published it again.
+            Some(("published", body)) if published.insert(body.to_owned()) => {
                 if one_dies && published.len() == COUNT / 4 {
                     cluster.nodes[1].kill();
                 } else if one_dies && published.len() == COUNT * 2 / 3 {
