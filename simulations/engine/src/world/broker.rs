@@ -22,6 +22,11 @@ mod delivery;
 mod lives;
 mod policies;
 
+/// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
+/// After lost power nothing else keeps new ids apart from those in parts that still rest. Without
+/// copies the clock stays earlier, so that runs depend on the saved mark of the ids.
+const WALL_SHIFT_NS: i64 = 100_000_000 * 1_000_000_000;
+
 /// Time after which an event of a paused process is retried.
 const STANDSTILL: Duration = Duration::from_millis(50);
 
@@ -195,7 +200,9 @@ impl World<'_> {
     /// The time that a node's broker reads.
     fn broker_now(&self, index: usize) -> Now {
         let time = self.nodes[index].clock.read(self.now);
-        Now { mono: time.at, wall: time.wall_ns }
+        let has_copies = self.plan.broker.as_ref().is_some_and(|broker| broker.replicas > 1);
+        let shift = if has_copies { WALL_SHIFT_NS } else { 0 };
+        Now { mono: time.at, wall: time.wall_ns.saturating_add(shift) }
     }
 
     fn record_broker(&mut self, index: usize, op: &'static str, message: u64) {

@@ -25,6 +25,12 @@ impl Shell {
         self.topic_for(chapter).filter(|topic| topic.lock().part(chapter.name()).is_some())
     }
 
+    /// Whether a topic keeps a chapter that the other nodes have forgotten.
+    pub(crate) fn keeps_alone(&self, chapter: &Chapter) -> bool {
+        let part = self.topic_for(chapter).and_then(|it| it.lock().part(chapter.name()));
+        matches!(part, Some((_, PartRole::Alone)))
+    }
+
     /// The parts with copies that a topic delivers, and the number of records in each.
     pub(crate) fn given(&self, topic: u32) -> BTreeMap<Chapter, u64> {
         let Some(core) = self.topics.get(&topic).map(|hosted| hosted.stored.lock()) else {

@@ -172,10 +172,15 @@ impl World<'_> {
     fn carry_out_for_copies(&mut self, b: &mut Brokers, index: usize, output: Output) -> Result {
         let (now, host) = (self.broker_now(index), &mut b.hosts[index]);
         let Some(shell) = &mut host.shell else { return Ok(()) };
-        if let Output::Serve { chapter, .. } | Output::Cease(chapter) | Output::Remove(chapter) =
-            &output
-        {
-            b.copies.server_changed(index, chapter);
+        match &output {
+            Output::Serve { chapter, .. } | Output::Cease(chapter) | Output::Remove(chapter) => {
+                b.copies.server_changed(index, chapter);
+            }
+            // Another node has brought a forgotten chapter back. Its folder begins anew.
+            Output::Save { chapter, .. } if shell.keeps_alone(chapter) => {
+                b.copies.server_changed(index, chapter);
+            }
+            _ => {}
         }
         // These two pass the topic's news to the core. An answer on the queue lacks them.
         if let Output::Cease(chapter) | Output::Learned { chapter, .. } = &output
