@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{BACKLOG, Cursor, Disk, PartId, PartName, Ranges, SavedPart, Tries};
 
-use crate::Channel;
 use crate::news::PartNews;
 use crate::part::Part;
 use crate::reading::Reading;
+use crate::{Channel, Copier};
 
 /// What this node does with a part that began with copies.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -51,6 +51,8 @@ pub(crate) struct Copied {
     deleted: BTreeMap<ChannelName, u64>,
     /// Channels that the copies do not know yet, and the first record of each.
     newly_listed: Vec<(ChannelName, Ranges)>,
+    /// New channels that are listed before the next record is written.
+    joining: Vec<ChannelName>,
     /// Whether backlog was released or dropped since the last news.
     has_less_backlog: bool,
     news: PartNews,
@@ -79,6 +81,7 @@ impl Copied {
             listed,
             deleted: BTreeMap::new(),
             newly_listed: Vec::new(),
+            joining: Vec::new(),
             has_less_backlog: is_early,
             news: PartNews::default(),
         }
@@ -117,6 +120,26 @@ impl Copied {
             self.listed.insert(channel.clone(), Known::default());
             self.newly_listed.push((channel.clone(), Ranges::below(first)));
         }
+    }
+
+    /// Lets a new channel join this open part. Returns `false` if the part must end instead.
+    pub(crate) fn join(&mut self, channel: &ChannelName) -> bool {
+        let may_join = !self.is_early && !self.is_listed(channel);
+        self.joining.extend(may_join.then(|| channel.clone()));
+        may_join
+    }
+
+    /// Lists the joining channels, for the records from `first` on. Returns `false` if the copies
+    /// refuse, and the part must end.
+    #[inline] // for each publish
+    pub(crate) fn list_joining<D: Disk>(&mut self, first: u64, copier: &mut dyn Copier<D>) -> bool {
+        while let Some(channel) = self.joining.pop() {
+            if self.is_listed(&channel) || !copier.list(self.name, &channel, first) {
+                return false;
+            }
+            self.listed.insert(channel, Known::default());
+        }
+        true
     }
 
     /// Notes what another node has told of a channel that has no reading.

@@ -40,6 +40,10 @@ pub trait Copier<D: Disk> {
     /// Too few nodes are in reach, or the disk fails.
     fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<D>), PublishError>;
 
+    /// Lists a new channel in an open part, for the records from `first` on. Returns `false` if the
+    /// other nodes might store such a record before they store the channel.
+    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool;
+
     /// Has the records of a part up to `end` sent to the other nodes.
     fn appended(&mut self, part: PartName, end: Cursor);
 
@@ -66,8 +70,11 @@ impl<D: Disk> Topic<D> {
         copier: &mut dyn Copier<D>,
     ) -> Result<PartId, PublishError> {
         let open = if is_side { self.moved_to } else { self.written };
-        if let Some((id, part)) = open.and_then(|id| Some((id, self.parts.get(id)?))) {
-            if part.log.end().offset / PART_SEGMENTS_MAX < part.log.options().segment_bytes_max {
+        if let Some((id, part)) = open.and_then(|id| Some((id, self.parts.get_mut(id)?))) {
+            let end = part.log.end();
+            if end.offset / PART_SEGMENTS_MAX < part.log.options().segment_bytes_max
+                && part.copies.as_mut().is_some_and(|it| it.list_joining(end.seq, copier))
+            {
                 return Ok(id);
             }
             self.end(id);
@@ -142,10 +149,15 @@ impl<D: Disk> Topic<D> {
         }
     }
 
-    /// Notes a new lasting channel. It begins with the next part, and with any backlog.
+    /// Notes a new lasting channel. It gets the next message, and any backlog.
     pub(crate) fn list_channel(&mut self, channel: &ChannelName) {
         mutant!(K02, return self.end_parts());
-        self.end_parts();
+        let written = self.written.and_then(|id| self.parts.get_mut(id)?.copies.as_mut());
+        if written.is_some_and(|copied| copied.join(channel)) {
+            self.moved_to.into_iter().for_each(|id| self.end(id));
+        } else {
+            self.end_parts();
+        }
         for (_, part) in self.parts.iter_mut().filter(|(_, part)| part.backlog() > 0) {
             if let Some(copied) = &mut part.copies {
                 copied.list(channel, part.released.seq);

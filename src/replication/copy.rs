@@ -35,7 +35,8 @@ pub(crate) struct Copy {
     pub(crate) saved: u64,
     /// The first record that a copy must have, as that version says.
     pub(crate) saved_kept: u64,
-    /// Whether the state has a file. Without one, the next start removes the copy.
+    /// Whether the state has a file, with all channels that this node has listed. Without a file
+    /// the next start removes the copy.
     pub(crate) is_on_disk: bool,
     /// The version and the end for which a durable save was asked, with all records finished.
     clearing: Option<(u64, u64)>,

@@ -81,6 +81,21 @@ impl Replicator {
         Ok(chapter)
     }
 
+    /// Adds a channel to a chapter that this node writes, for the records from `first` on. Returns
+    /// `false` while a member is an older build, which may store records before a new channel.
+    pub fn list(&mut self, now: Moment, of: &Chapter, channel: &ChannelName, first: u64) -> bool {
+        let is_safe = self.all_know_parts();
+        let is_open = |copy: &&mut Copy| copy.is_written && copy.role == Role::Serving;
+        let Some(copy) = self.copies.get_mut(of).filter(is_open) else { return false };
+        if !is_safe || copy.state.channels.contains_key(channel) {
+            return false;
+        }
+        copy.is_on_disk = false; // this copy counts again when its file has the channel
+        let channels = [(channel.clone(), Ranges::below(first))].into();
+        self.learn(now, of, &State { channels, ..State::default() }, None);
+        true
+    }
+
     /// The chapters to which this node writes.
     pub fn written_chapters(&self) -> impl Iterator<Item = &Chapter> {
         self.open.iter()
@@ -168,7 +183,7 @@ impl Replicator {
     /// the chapter if other keepers would be better.
     pub(crate) fn settle(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get(chapter) else { return };
-        let is_beginning = !copy.is_on_disk && copy.saved > 0; // its first state is being saved
+        let is_beginning = !copy.is_on_disk && copy.saved > 0; // its state is being saved
         if copy.settled >= copy.end.seq && !copy.is_written || is_beginning {
             return;
         }

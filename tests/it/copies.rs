@@ -175,6 +175,27 @@ fn a_message_survives_its_node_and_comes_to_whoever_asks_first() {
 }
 
 #[test]
+fn new_channels_share_a_chapter_and_get_only_later_messages_from_its_keeper() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
+    wait_for_copies(&cluster.nodes[0], "first");
+    for number in 0..5 {
+        cluster.nodes[0].create_channel("t", &format!("c{number}"));
+        cluster.nodes[0].post_ok("/pub?topic=t", b"x");
+    }
+    let chapters = std::fs::read_dir(cluster.nodes[0].data_path().join("chapters/t.topic"));
+    assert_eq!(chapters.expect("the topic has copies").count(), 1);
+    cluster.nodes[0].kill();
+    for number in 0..5 {
+        eventually(TAKEOVER_MAX, "each channel has its messages", || {
+            cluster.nodes[1].channel_stats("t", &format!("c{number}"))["depth"] == 5 - number
+        });
+    }
+}
+
+#[test]
 fn no_message_waits_for_an_nsqlookupd_when_another_node_takes_over() {
     if is_reference() {
         return;

@@ -38,6 +38,7 @@ fn retention_keeps_for_a_replay_what_the_copies_have_forgotten() {
     node.post_ok("/mpub?topic=t", b"1\n2\n3");
     assert_eq!(take(node, "c", 3), ["1", "2", "3"]);
     node.create_channel("t", "ends-the-part");
+    node.post_ok("/channel/delete?topic=t&channel=ends-the-part", b"");
     eventually(TAKEOVER_MAX, "the part is forgotten", || chapters(node, "t").is_empty());
     node.kill();
     node.launch();

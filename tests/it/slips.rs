@@ -159,7 +159,8 @@ fn with_copies_an_ephemeral_channel_keeps_what_others_have_finished() {
         (node.consumer("t", "c", 1), node.consumer("t", "e#ephemeral", 0));
     node.post_ok("/pub?topic=t", b"x");
     lasting.take();
-    node.create_channel("t", "d");
+    node.create_channel("t", "ends-the-part");
+    node.post_ok("/channel/delete?topic=t&channel=ends-the-part", b"");
     wait_for_metric(&node, r#"grapevine_replica_chapters{role="serving"} 0"#);
     tail.command("RDY 1", None);
     assert_eq!(tail.take(), "x");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use grapevine_protocol::TopicName;
+use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     Batch, CacheBudget, Cursor, Log, LogOptions, MemoryDisk, Mode, PartName, Ranges, TopicFiles,
 };
@@ -50,6 +50,14 @@ impl Copier<MemoryDisk> for Copies {
         let known = KnownPart { channels, is_early: new.is_early, ..KnownPart::default() };
         let part = self.parts.entry(self.last).or_insert(Part { known, ..Part::default() });
         Ok((self.last, Log::open(part.disk.clone(), options().log)?.0))
+    }
+
+    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
+        // As if one part in three had an older build among its keepers.
+        let is_listed = !part.number.is_multiple_of(3);
+        let known = &mut self.parts.get_mut(&part).expect("it has begun").known;
+        known.channels.extend(is_listed.then(|| (channel.clone(), Ranges::below(first))));
+        is_listed
     }
 
     fn appended(&mut self, part: PartName, end: Cursor) {

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use grapevine_broker::{NewPart, PartNews};
 use grapevine_gossip::NodeId;
-use grapevine_protocol::{Moment, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_replication::{
     Chapter, Config, Figures, Holding, Input, Leaving, Replicator, Report, Role, Summary, TooFew,
     Wanted,
@@ -212,6 +212,19 @@ impl Replication {
         let begun = self.state.lock().core.begin(now, topic, (&part.listed, part.is_early), wanted);
         self.has_work.notify_one();
         begun
+    }
+
+    /// See [`Replicator::list`].
+    pub(crate) fn list(
+        &self,
+        now: Moment,
+        chapter: &Chapter,
+        channel: &ChannelName,
+        first: u64,
+    ) -> bool {
+        let is_listed = self.state.lock().core.list(now, chapter, channel, first);
+        self.has_work.notify_one();
+        is_listed
     }
 
     /// Tells the core that this node has appended records to a chapter.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use grapevine_broker::{Copier, NewPart, Now, PublishError, Wakes};
+use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::ReplicationStats;
 use grapevine_replication::{Chapter, Summary, TooFew, Wanted};
 use grapevine_storage::{Batch, Cursor, DirDisk, Log, PartId, PartName};
@@ -82,6 +83,11 @@ impl Copier<DirDisk> for NodeCopier<'_> {
         topic.copies.is_used.store(true, Ordering::Relaxed);
         registry.replication.places().begin(&chapter, topic);
         Ok((chapter.name(), log))
+    }
+
+    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
+        let chapter = Chapter::of(&self.topic.name, part);
+        self.topic.registry.replication.list(self.now.mono, &chapter, channel, first)
     }
 
     fn appended(&mut self, part: PartName, end: Cursor) {

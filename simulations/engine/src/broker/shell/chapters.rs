@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use grapevine_broker::{Copier, KeptCopy, KnownPart, NewPart, Now, PublishError, Role};
+use grapevine_broker::{Copier, KeptCopy, KnownPart, NewPart, Now, PublishError};
 use grapevine_gossip::NodeId;
-use grapevine_protocol::TopicName;
+use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{
     Chapter, Config, Input, Output, Replicator, SPAN_BYTES_MAX, State, Wanted,
 };
@@ -67,6 +67,10 @@ impl Copier<MemoryDisk> for TopicCopier<'_> {
             .and_then(|dir| Log::open(dir.main, self.options.clone()))
             .inspect_err(|_| core.handle(now, Input::Ended { chapter, end: Cursor::default() }))?;
         Ok((chapter.name(), log))
+    }
+
+    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
+        self.copies.core.list(self.now.mono, &Chapter::of(&self.topic, part), channel, first)
     }
 
     fn appended(&mut self, part: PartName, end: Cursor) {
@@ -206,8 +210,7 @@ impl Shell {
             }
             Output::Save { chapter, state, version, is_durable } => {
                 let is_durable = is_durable || self.options.is_fsync;
-                let part = self.topic_with(&chapter).and_then(|it| it.lock().part(chapter.name()));
-                if let Some((_, Role::Alone)) = part {
+                if self.keeps_alone(&chapter) {
                     self.remove(store, &chapter); // another node has brought it back
                 }
                 let dir = store.create_chapter_dir(&chapter);
