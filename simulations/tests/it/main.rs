@@ -3,5 +3,6 @@
 mod brokers;
 mod gossip;
 mod page;
+mod plans;
 mod scenarios;
 mod world;
