@@ -10,11 +10,11 @@ use std::process::Command;
 const SOURCES: [&str; 8] = [
     "simulations/src",
     "simulations/engine/src",
-    "src/replication",
+    "src/crates/replication",
     "gossip/src",
     "protocol/src",
-    "src/broker",
-    "src/storage",
+    "src/crates/broker",
+    "src/crates/storage",
     "Cargo.lock",
 ];
 

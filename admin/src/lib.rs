@@ -1,36 +1,6 @@
-//! HTTP servers: the behaviour that all NSQ HTTP servers share, nsqlookupd's API, and nsqadmin.
+//! The web admin. [`nsqadmin`] sums the answers of many servers, and [`pages`] shows them.
 //!
-//! [`Routes`] declares paths. [`Api`] answers requests as Go's NSQ does, wrong paths and methods
-//! included. [`serve_connection`] speaks HTTP/1 over one byte stream. [`lookup`] is nsqlookupd's
-//! API. [`nsqadmin`] sums the answers of many servers, and [`pages`] shows them. This crate accepts
-//! no connections, asks no servers and spawns no tasks; the program does.
+//! This package asks no servers and accepts no connections. `src/tools/nsqadmin` does.
 
-mod access;
-mod answer;
-mod body;
-mod compression;
-mod events;
-mod framing;
-mod journal;
-pub mod lookup;
 pub mod nsqadmin;
 pub mod pages;
-mod path;
-mod presence;
-mod query;
-mod refusal;
-mod requests;
-mod routes;
-mod serve;
-mod target;
-pub mod watch;
-
-pub use access::{Guard, Identity, Need};
-pub use answer::{ApiError, empty, json, plain, text};
-pub use body::{BodyError, UNREAD_BODY_BYTES_MAX, content_length, discard, read_body};
-pub use events::{EVENT_STREAM, Events};
-pub use framing::HEADER_BYTES_MAX;
-pub use presence::Presence;
-pub use query::Query;
-pub use routes::{Api, Gate, Remote, Routes};
-pub use serve::{CONNECTIONS_MAX, serve_connection};

@@ -1,5 +1,6 @@
 //! `grapevine simulate`: the simulator on the command line.
 
+mod answer;
 mod args;
 mod bench;
 mod compare;
@@ -18,20 +19,19 @@ mod shrink;
 mod source;
 mod summary;
 mod swarm;
-mod terminal;
 mod trace_file;
-mod unwritten;
 mod window;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
 
+use self::answer::Answer;
 pub use self::args::{Command, SimulateArgs};
-use self::unwritten::Unwritten;
 
 /// Result of a command. The number is the exit code.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Verdict {
     /// All rules held.
     Pass = 0,
@@ -45,79 +45,45 @@ pub(crate) enum Verdict {
     Undecided = 4,
 }
 
-impl Verdict {
-    /// Name in JSON output.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Pass => "pass",
-            Self::Violation => "violation",
-            Self::Usage => "usage",
-            Self::Nondeterminism => "nondeterminism",
-            Self::Undecided => "undecided",
-        }
-    }
-}
-
-/// Error message of a command that could not run.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Refusal(String);
-
-impl Refusal {
-    /// Makes a refusal with this message.
-    pub(crate) fn new(reason: impl ToString) -> Self {
-        Self(reason.to_string())
-    }
-}
-
-/// Return type of all commands.
-pub(crate) type Ending = Result<Verdict, Refusal>;
+/// Return type of all commands. An error says why the command could not run.
+pub(crate) type Ending = Result<Verdict, String>;
 
 /// Runs `simulate` with these arguments, without the program's name. Exit codes: 0 all rules held,
 /// 1 a rule was broken, 2 bad command line or file, 3 nondeterminism, 4 undecided.
 pub fn main(words: impl IntoIterator<Item = String>) -> ExitCode {
-    match SimulateArgs::try_parse_from(words) {
-        Ok(args) => run(args),
-        Err(error) => {
-            // Help is printed to stdout and is no error.
-            let text = error.render();
-            if error.use_stderr() {
-                terminal::err(&text.to_string());
-                return ExitCode::from(Verdict::Usage as u8);
-            }
-            terminal::out(&text.to_string());
-            ExitCode::SUCCESS
+    let parsed = SimulateArgs::command().try_get_matches_from(words).and_then(|matches| {
+        let is_json = matches.subcommand().is_some_and(|(_, flags)| flags.get_flag("json"));
+        Ok((SimulateArgs::from_arg_matches(&matches)?.command, is_json))
+    });
+    let mut answer = Answer::new(matches!(parsed, Ok((_, true))));
+    let ending = match parsed {
+        Ok((command, _)) => run(&command, &mut answer),
+        Err(error) if error.use_stderr() => {
+            answer::err(&error.render().to_string());
+            Ok(Verdict::Usage)
+        }
+        Err(help) => answer.document(&help.render().to_string(), &serde_json::Value::Null),
+    };
+    ExitCode::from(answer.end(ending) as u8)
+}
+
+fn run(command: &Command, answer: &mut Answer) -> Ending {
+    match command {
+        Command::Run(args) => run::run(args, answer),
+        Command::Swarm(args) => swarm::run(args, answer),
+        Command::Replay(args) => replay::run(args, answer),
+        Command::Shrink(args) => shrink::run(args, answer),
+        Command::Render(args) => render::run(args, answer),
+        Command::Diff(args) => diff::run(args, answer),
+        Command::Mutants(args) => mutants::run(args, answer),
+        Command::Report(args) => report::run(args, answer),
+        Command::Bench(args) => bench::run(args, answer),
+        Command::Selftest(args) => selftest::run(args, answer),
+        Command::List(args) => knowledge::list(args, answer),
+        Command::Explain(args) => knowledge::explain(args, answer),
+        Command::Schema => {
+            answer.print(crate::scenario::SCHEMA);
+            Ok(Verdict::Pass)
         }
     }
-}
-
-/// Runs the chosen command.
-pub fn run(args: SimulateArgs) -> ExitCode {
-    let ending = match args.command {
-        Command::Run(args) => run::run(&args),
-        Command::Swarm(args) => swarm::run(&args),
-        Command::Replay(args) => replay::run(&args),
-        Command::Shrink(args) => shrink::run(&args),
-        Command::Render(args) => render::run(&args),
-        Command::Diff(args) => diff::run(&args),
-        Command::Mutants(args) => mutants::run(&args),
-        Command::Report(args) => report::run(&args),
-        Command::Bench(args) => bench::run(&args),
-        Command::Selftest(args) => selftest::run(&args),
-        Command::List(args) => knowledge::list(&args),
-        Command::Schema => knowledge::schema(),
-        Command::Explain(args) => knowledge::explain(&args),
-    };
-    let verdict = ending.unwrap_or_else(|refusal| {
-        terminal::err(&format!("simulate: {refusal}\n"));
-        Verdict::Usage
-    });
-    ExitCode::from(after_output(verdict, terminal::take_error()) as u8)
-}
-
-/// The final verdict. A failed write to stdout turns success into an error.
-fn after_output(verdict: Verdict, error: Option<std::io::Error>) -> Verdict {
-    let mut unwritten = Unwritten::default();
-    unwritten.add(error.map(|error| Refusal::new(format!("stdout: {error}"))));
-    unwritten.tell(verdict)
 }

@@ -39,8 +39,8 @@ pub fn execute(plan: &Plan, recorder: Option<&mut dyn Recorder>) -> Outcome {
     if let Some(violation) = expect::broken(plan, &outcome) {
         outcome.violation = Some(violation);
     }
-    let measured: Vec<&str> = expect::measured(plan, &outcome).collect();
-    outcome.stats.coverage.extend(measured.into_iter().map(str::to_owned));
+    let measured = expect::measured(plan, &outcome, true);
+    outcome.stats.coverage.extend(measured.into_iter().map(expect::point));
     outcome
 }
 

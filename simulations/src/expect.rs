@@ -3,15 +3,15 @@
 //! The oracle checks [`Expect::phantom_max`](crate::plan::Expect) during the run, as rule V1. This
 //! module only checks that V1 was active.
 
-use std::time::Duration;
-
 use serde::Serialize;
 
+use crate::figure::{self, Amount, Measure, ms};
 use crate::outcome::{Outcome, Violation};
 use crate::plan::{Expect, Plan};
+use crate::rules;
 
 /// A promise of a scenario and its result.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Promise {
     /// Id of the rule: `E1` to `E8`.
     pub rule: &'static str,
@@ -23,93 +23,45 @@ pub struct Promise {
     pub measured: Option<Amount>,
     /// Whether the promise is kept. `None`: nothing was measured.
     pub is_kept: Option<bool>,
+    /// What it is about.
+    #[serde(skip)]
+    pub measure: &'static Measure,
 }
 
-/// A number with its unit.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Amount {
-    /// Milliseconds.
-    Ms(f64),
-    /// Bytes per node and second.
-    Bytes(f64),
-    /// A number of events.
-    Count(u64),
-}
+/// The keys of `[expect]`: rule, key, measure, the share of readings that must be within the limit,
+/// and the limit.
+type Key = (&'static str, &'static str, &'static Measure, f64, fn(&Expect) -> Option<f64>);
 
-/// A key of `[expect]` and the rule that compares it.
-struct Key {
-    rule: &'static str,
-    name: &'static str,
-    /// Coverage point of a run that measured something for this key; see [`never_reached`].
-    point: &'static str,
-    is_promised: fn(&Expect) -> bool,
-}
-
-macro_rules! keys {
-    ($($rule:literal $name:literal $field:ident,)*) => {
-        [$(Key {
-            rule: $rule,
-            name: $name,
-            point: concat!("a measurement for ", $name),
-            is_promised: |expect| expect.$field.is_some(),
-        },)*]
-    };
-}
-
-const KEYS: [Key; 9] = keys! {
-    "E1" "membership_agree" membership_agree,
-    "E2" "lookups_agree" lookups_agree,
-    "E3" "staleness.p50" staleness_p50,
-    "E4" "staleness.p99" staleness_p99,
-    "E5" "staleness.max" staleness_max,
-    "E6" "false_down" false_down,
-    "E7" "bytes_per_node_s.idle" bytes_idle,
-    "E8" "bytes_per_node_s.p99" bytes_p99,
-    "V1" "phantom_max" phantom_max,
-};
+const KEYS: [Key; 8] = [
+    ("E1", "membership_agree", &figure::MEMBERS, 1.0, |it| ms(it.membership_agree)),
+    ("E2", "lookups_agree", &figure::CONVERGE, 1.0, |it| ms(it.lookups_agree)),
+    ("E3", "staleness.p50", &figure::STALENESS, 0.5, |it| ms(it.staleness_p50)),
+    ("E4", "staleness.p99", &figure::STALENESS, 0.99, |it| ms(it.staleness_p99)),
+    ("E5", "staleness.max", &figure::STALENESS, 1.0, |it| ms(it.staleness_max)),
+    ("E6", "false_down", &figure::FALSE_DOWNS, 1.0, |it| Some(it.false_down? as f64)),
+    ("E7", "bytes_per_node_s.idle", &figure::IDLE, 1.0, |it| Some(it.bytes_idle? as f64)),
+    ("E8", "bytes_per_node_s.p99", &figure::BYTES, 0.99, |it| Some(it.bytes_p99? as f64)),
+];
 
 /// Compares the plan's promises with a run.
 pub fn promises(plan: &Plan, outcome: &Outcome) -> Vec<Promise> {
-    let (expect, stats) = (&plan.expect, &outcome.stats);
-    let mut promises = Vec::new();
-    let mut compare = |rule, name, promised: Option<Amount>, measured: Option<Amount>| {
-        let Some(promised) = promised else { return };
-        let is_kept = measured.map(|measured| measured.value() <= promised.value());
-        promises.push(Promise { rule, name, promised, measured, is_kept });
+    let promise = |(rule, _, measure, share, limit): Key| {
+        let (limit, mut readings) = (limit(&plan.expect)?, (measure.readings)(&outcome.stats));
+        readings.sort_by(f64::total_cmp);
+        let measured = quantile_of(&readings, share);
+        // Nodes that had time to agree and did not have broken the promise.
+        let never =
+            (matches!(rule, "E1" | "E2") && had_time_to_agree(plan, outcome)).then_some(false);
+        Some(Promise {
+            rule,
+            name: rules::name(rule),
+            promised: (measure.amount)(limit),
+            measured: measured.map(measure.amount),
+            is_kept: measured.map(|measured| measured <= limit).or(never),
+            measure,
+        })
     };
-    let ms = |time: Option<Duration>| time.map(|time| Amount::Ms(time.as_secs_f64() * 1e3));
-    compare("E1", "membership-agree", ms(expect.membership_agree), ms(stats.members_agreed));
-    compare("E2", "lookups-agree", ms(expect.lookups_agree), ms(stats.lookups_agreed));
-
-    let mut staleness = stats.staleness_ms.clone();
-    staleness.sort_by(f32::total_cmp);
-    for (rule, name, promised, quantile) in [
-        ("E3", "staleness-p50", expect.staleness_p50, 0.5),
-        ("E4", "staleness-p99", expect.staleness_p99, 0.99),
-        ("E5", "staleness-max", expect.staleness_max, 1.0),
-    ] {
-        let measured = quantile_of(&staleness, quantile).map(f64::from);
-        compare(rule, name, ms(promised), measured.map(Amount::Ms));
-    }
-    let is_watched = stats.watched.contains("V5") || stats.false_downs > 0;
-    let false_downs = Some(Amount::Count(stats.false_downs)).filter(|_| is_watched);
-    compare("E6", "false-down", expect.false_down.map(Amount::Count), false_downs);
-
-    let mut seconds = stats.bytes_by_second.clone();
-    seconds.sort_unstable();
-    let bytes = |bytes: Option<u64>| bytes.map(|bytes| Amount::Bytes(bytes as f64));
-    let idle = Some(stats.idle_bytes).filter(|bytes| *bytes > 0.0).map(Amount::Bytes);
-    compare("E7", "bytes-idle", bytes(expect.bytes_idle), idle);
-    let worst = quantile_of(&seconds, 0.99).map(f64::from).map(Amount::Bytes);
-    compare("E8", "bytes-p99", bytes(expect.bytes_p99), worst);
-
-    // Nodes that had time to agree and did not have broken the promise.
-    if had_time_to_agree(plan, outcome) {
-        let agree = promises.iter_mut().filter(|it| ["E1", "E2"].contains(&it.rule));
-        agree.for_each(|it| it.is_kept = Some(it.is_kept.unwrap_or(false)));
-    }
-    promises
+    KEYS.into_iter().filter_map(promise).collect()
 }
 
 /// Whether the run went on after the healing. A broken rule ends a run early.
@@ -136,37 +88,33 @@ pub fn broken(plan: &Plan, outcome: &Outcome) -> Option<Violation> {
     })
 }
 
-/// Coverage points for the promises that the run measured.
-pub fn measured(plan: &Plan, outcome: &Outcome) -> impl Iterator<Item = &'static str> {
-    promised(plan, outcome).filter(|(_, is_measured)| *is_measured).map(|(key, _)| key.point)
+/// The keys of the plan's promises, each with its rule.
+fn keys(plan: &Plan) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let keys = KEYS.into_iter().filter(|key| key.4(&plan.expect).is_some());
+    keys.map(|key| (key.1, key.0)).chain(plan.expect.phantom_max.map(|_| ("phantom_max", "V1")))
 }
 
-/// Keys of promises that the run did not measure.
-pub fn never_measured(plan: &Plan, outcome: &Outcome) -> impl Iterator<Item = &'static str> {
-    promised(plan, outcome).filter(|(_, is_measured)| !is_measured).map(|(key, _)| key.name)
+/// The keys of the promises that the run measured, or of those that it did not.
+pub fn measured(plan: &Plan, outcome: &Outcome, is_measured: bool) -> Vec<&'static str> {
+    let all = promises(plan, outcome);
+    let has_result = |rule| match rule {
+        "V1" => outcome.stats.watched.contains(rule),
+        _ => all.iter().any(|promise| promise.rule == rule && promise.is_kept.is_some()),
+    };
+    keys(plan).filter(|(_, rule)| has_result(*rule) == is_measured).map(|(key, _)| key).collect()
 }
 
-/// Keys of all promises, each with whether the run measured it.
-fn promised(plan: &Plan, outcome: &Outcome) -> impl Iterator<Item = (&'static Key, bool)> {
-    let promises = promises(plan, outcome).into_iter().filter(|it| it.is_kept.is_some());
-    let rules: Vec<&str> = promises.map(|promise| promise.rule).collect();
-    let is_watched = outcome.stats.watched.contains("V1");
-    let keys = KEYS.iter().filter(|key| (key.is_promised)(&plan.expect));
-    let keys = keys.map(|key| (key, rules.contains(&key.rule) || key.rule == "V1" && is_watched));
-    keys.collect::<Vec<_>>().into_iter()
+/// The coverage point of a run that measured something for a key.
+pub fn point(key: &str) -> String {
+    format!("a measurement for {key}")
 }
 
 /// Required coverage points that no run reached. Promises without any measurement count too. The
 /// scenario's own points count only after `sometimes_runs` runs.
-pub fn never_reached<'a>(
-    plan: &'a Plan,
-    runs: u64,
-    is_reached: impl Fn(&str) -> bool + 'a,
-) -> impl Iterator<Item = &'a str> {
-    let is_enough = runs >= plan.expect.sometimes_runs;
-    let wanted = plan.expect.sometimes.iter().map(String::as_str).filter(move |_| is_enough);
-    let promised = KEYS.iter().filter(|key| (key.is_promised)(&plan.expect)).map(|key| key.point);
-    wanted.chain(promised).filter(move |point| !is_reached(point))
+pub fn never_reached(plan: &Plan, runs: u64, is_reached: impl Fn(&str) -> bool) -> Vec<String> {
+    let wanted = plan.expect.sometimes.iter().filter(|_| runs >= plan.expect.sometimes_runs);
+    let all = wanted.cloned().chain(keys(plan).map(|(key, _)| point(key)));
+    all.filter(|point| !is_reached(point)).collect()
 }
 
 /// The value that this share of the values does not exceed. `sorted` must be sorted.
@@ -175,30 +123,10 @@ pub fn quantile_of<T: Copy>(sorted: &[T], quantile: f64) -> Option<T> {
     sorted.get(rank.saturating_sub(1)).copied()
 }
 
-impl Amount {
-    /// The number without its unit.
-    const fn value(self) -> f64 {
-        match self {
-            Self::Ms(value) | Self::Bytes(value) => value,
-            Self::Count(count) => count as f64,
-        }
-    }
-}
-
-impl std::fmt::Display for Amount {
-    /// Number and unit without a space, since spaces separate the fields of a violation.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match *self {
-            Self::Ms(ms) if ms >= 1_000.0 => write!(f, "{:.2}s", ms / 1e3),
-            Self::Ms(ms) => write!(f, "{ms:.0}ms"),
-            Self::Bytes(bytes) => write!(f, "{bytes:.0}B/s"),
-            Self::Count(count) => write!(f, "{count}"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::testing::{failing_plan, outcome_of};
 
@@ -258,7 +186,7 @@ mod tests {
         plan.expect.membership_agree = None;
         plan.expect.staleness_p99 = None;
         plan.expect.false_down = None;
-        let missed = |plan: &Plan, runs| never_reached(plan, runs, |point| point == "gap").count();
+        let missed = |plan: &Plan, runs| never_reached(plan, runs, |point| point == "gap").len();
         assert_eq!(missed(&plan, 1), 1);
         plan.expect.sometimes_runs = 100;
         assert_eq!((missed(&plan, 99), missed(&plan, 100)), (0, 1));
@@ -276,9 +204,8 @@ mod tests {
 
     /// Points that are left once this run was counted.
     fn missed(plan: &Plan, outcome: &Outcome) -> Vec<String> {
-        let reached: Vec<&str> = measured(plan, outcome).collect();
-        let missed = never_reached(plan, 1, |point| reached.contains(&point));
-        missed.map(str::to_owned).collect()
+        let reached = Vec::from_iter(measured(plan, outcome, true).into_iter().map(point));
+        never_reached(plan, 1, |point| reached.iter().any(|it| it == point))
     }
 
     #[test]

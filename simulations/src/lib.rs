@@ -5,12 +5,13 @@
 
 pub mod case;
 // Code outside of runs may read the clock, to limit a search or to measure its time.
+#[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a search has a budget")]
+pub mod bugs;
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "around runs, not in them")]
 pub mod cli;
 pub mod execute;
 pub mod expect;
-#[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a search has a budget")]
-pub mod hunt;
+pub mod figure;
 mod packed;
 pub mod render;
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a report has a budget")]

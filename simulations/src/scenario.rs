@@ -1,36 +1,35 @@
 //! Scenario files: descriptions of what happens to a cluster.
 //!
 //! A [`Scenario`] may leave values open ("3 to 9 nodes", "some faults"). A seed turns it into a
-//! [`Plan`] with exact values. `docs/simulation.md` describes the format. The types that read it
-//! define it, and [`SCHEMA`] is generated from them.
+//! [`Plan`] with exact values. [`SCHEMA`] has all keys and their types, and
+//! `docs/simulation.md` explains them. A new key needs a line there, and one where it is read.
 
 pub mod axis;
 pub mod builtin;
 mod chaos;
-mod check;
 mod drawn;
 mod error;
 mod expand;
-mod fault_expand;
-mod fault_table;
-mod file;
-mod link_table;
+mod faults;
+mod key;
+mod links;
 mod lives;
 mod nodes;
-mod or_none;
-mod partition_table;
+mod partition;
 mod plan_file;
-mod rates;
-mod words;
+mod schema;
+mod times;
 
 pub(crate) use grapevine_engine::span;
-use serde::de::Error as _;
 
-use crate::plan::Plan;
-use crate::scenario::drawn::Dice;
-pub use crate::scenario::error::ScenarioError;
-use crate::scenario::file::File;
-pub(crate) use crate::scenario::plan_file::text as text_of;
+use self::drawn::{Dice, End};
+pub use self::error::ScenarioError;
+use self::error::{Checked, Mistake};
+use self::key::Key;
+pub(crate) use self::plan_file::text as text_of;
+pub use self::schema::SCHEMA;
+use crate::figure::Figure;
+use crate::plan::{self, Plan};
 
 /// A parsed and checked scenario, which makes a plan for any seed.
 #[derive(Clone, Debug)]
@@ -39,48 +38,49 @@ pub struct Scenario {
     pub name: String,
     /// Description; may be empty.
     pub description: String,
-    /// The parsed file.
-    table: toml::Table,
-    content: Content,
-}
-
-/// Content of a scenario file.
-#[derive(Clone, Debug)]
-enum Content {
-    /// A scenario with open values.
-    File(Box<File>),
-    /// An exact plan. The seed only decides its random choices.
-    Plan(Box<Plan>),
+    file: toml::Value,
+    /// The exact plan, if the file has one. The seed then only decides its random choices.
+    exact: Option<Box<Plan>>,
 }
 
 impl Scenario {
     /// Parses a scenario. `file` names the text in errors. It is also the scenario's default name.
     pub fn parse(text: &str, file: &str) -> Result<Self, ScenarioError> {
-        let wrong = |error: toml::de::Error| ScenarioError::from_toml(&error, text, file);
-        let table: toml::Table = toml::from_str(text).map_err(wrong)?;
-        let content = if table.contains_key(plan_file::KEY) {
-            Content::read(&table)
-        } else {
-            // Parsed from the text, so that errors have a line and column.
-            toml::from_str(text).map(Content::File)
-        };
-        let scenario = Self::new(table, content.map_err(wrong)?, file);
-        match scenario.problem() {
-            Some((path, message)) => Err(ScenarioError::at(&path, message, text, file)),
-            None => Ok(scenario),
-        }
-    }
-
-    fn new(table: toml::Table, content: Content, file: &str) -> Self {
+        let table: toml::Table =
+            toml::from_str(text).map_err(|error| ScenarioError::from_toml(&error, text, file))?;
         let stem = file.rsplit(['/', '\\']).next().unwrap_or(file);
         let stem = stem.strip_suffix(".toml").unwrap_or(stem);
-        let said = |key: &str| table.get(key).and_then(toml::Value::as_str).map(str::to_owned);
-        Self {
-            name: said("name").unwrap_or_else(|| stem.to_owned()),
-            description: said("description").unwrap_or_default(),
-            table,
-            content,
+        Self::new(table.into(), stem).map_err(|mistake| mistake.locate(Some(text), file))
+    }
+
+    /// Checks a file. Amounts and times are checked in two plans: one with all open values at their
+    /// minimum, one at their maximum.
+    fn new(file: toml::Value, name: &str) -> Checked<Self> {
+        let said = |key: &str| file.get(key).and_then(toml::Value::as_str).map(str::to_owned);
+        let name = said("name").unwrap_or_else(|| name.to_owned());
+        let description = said("description").unwrap_or_default();
+        if file.get(plan_file::KEY).is_some() {
+            let plan = plan_file::read(&file).map_err(|message| (String::new(), message))?;
+            return Ok(Self { name, description, file, exact: Some(Box::new(plan)) });
         }
+        let scenario = Self { name, description, file, exact: None };
+        schema::check(&scenario.root(), &schema::ROOT)?;
+        let report = scenario.root().get("report");
+        for name in report.get("y").items() {
+            Figure::parse(name.word().unwrap_or_default()).or_else(|why| name.refuse(why))?;
+        }
+        if let Some(x) = report.get("x").word().filter(|x| scenario.find(x).is_none()) {
+            return report.get("x").refuse(format!("there is no key \"{x}\" in this file"));
+        }
+        for end in [End::Least, End::Most] {
+            let plan = expand::plan(&scenario.file, "", Dice { seed: 0, end: Some(end) })?;
+            plan::problem(&plan).or_else(|| times::problem(&plan)).map_or(Ok(()), Err)?;
+        }
+        Ok(scenario)
+    }
+
+    fn root(&self) -> Key<'_> {
+        Key::root(&self.file, Dice { seed: 0, end: None })
     }
 
     /// Changes one value: `set("net.loss", "0.05")`, `set("fault.0.for", "9s")`.
@@ -96,62 +96,37 @@ impl Scenario {
         &self,
         values: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ScenarioError> {
-        let mut table = toml::Value::Table(self.table.clone());
-        let mut content = self.content.clone();
-        let mut words = String::new();
+        let (mut file, mut flags) = (self.file.clone(), Vec::new());
         for (path, value) in values {
             let flag = format!("--set {path}");
-            change(&mut table, path, value).map_err(|message| refused(&flag, message))?;
-            content = table.as_table().map_or(Ok(content), Content::read).map_err(|error| {
-                let error = ScenarioError::from_toml(&error, "", "");
-                ScenarioError { notes: error.notes, ..refused(&flag, error.message) }
-            })?;
-            words = if words.is_empty() { flag } else { format!("{words} {flag}") };
+            let changed = change(&mut file, path, value);
+            changed
+                .map_err(|message| Mistake::from((String::new(), message)).locate(None, &flag))?;
+            flags.push(flag);
         }
-        let table = table.as_table().cloned().unwrap_or_default();
-        let scenario = Self::new(table, content, &self.name);
-        scenario.problem().map_or(Ok(scenario), |(_, message)| Err(refused(&words, message)))
-    }
-
-    /// The first contradiction in the file, with its key.
-    fn problem(&self) -> Option<(String, String)> {
-        let Content::File(file) = &self.content else { return None };
-        let problem = check::problems(file).into_iter().next();
-        problem.or_else(|| {
-            let x = file.report.as_ref()?.x.as_ref()?;
-            let message = format!("there is no key \"{x}\" in this file");
-            self.find(x).is_none().then(|| ("report.x".to_owned(), message))
-        })
+        Self::new(file, &self.name).map_err(|mistake| mistake.locate(None, &flags.join(" ")))
     }
 
     /// Makes the plan for a seed.
     pub fn plan(&self, seed: u64) -> Plan {
-        match &self.content {
-            Content::File(file) => expand::plan(file, &self.name, Dice { seed, end: None }),
-            Content::Plan(plan) => Plan { seed, ..plan.as_ref().clone() },
+        match &self.exact {
+            Some(plan) => Plan { seed, ..plan.as_ref().clone() },
+            None => expand::plan(&self.file, &self.name, Dice { seed, end: None })
+                .expect("the file was checked, and no mistake depends on the seed"),
         }
     }
 
     /// The scenario as TOML, with all changes.
     pub fn to_toml(&self) -> String {
-        self.table.to_string()
+        self.file.as_table().map(ToString::to_string).unwrap_or_default()
     }
 
     /// Settings of `simulate report`: the key for the x axis, and the figures.
-    pub fn report(&self) -> Option<(Option<&str>, &[String])> {
-        let Content::File(file) = &self.content else { return None };
-        file.report.as_ref().map(|report| (report.x.as_deref(), report.y.as_slice()))
-    }
-}
-
-impl Content {
-    fn read(table: &toml::Table) -> Result<Self, toml::de::Error> {
-        if table.contains_key(plan_file::KEY) {
-            let plan = plan_file::read(table).map_err(toml::de::Error::custom)?;
-            return Ok(Self::Plan(Box::new(plan)));
-        }
-        // Through text, because each kind of reader compiles all types of the file anew.
-        toml::from_str(&table.to_string()).map(Self::File)
+    pub fn report(&self) -> Option<(&str, Vec<Figure>)> {
+        let report = self.root().get("report");
+        let y = report.get("y");
+        let y = Vec::from_iter(y.items().filter_map(|name| Figure::parse(name.word()?).ok()));
+        Some((report.get("x").word()?, y)).filter(|(_, y)| !y.is_empty())
     }
 }
 
@@ -194,17 +169,6 @@ fn not_in_list(part: &str, list: &str, len: usize) -> String {
         _ => format!("\"{part}\" is no \"{list}\": they are numbered from 0 to {}", len - 1),
     }
 }
-
-/// Error for a `--set` flag.
-fn refused(flag: &str, message: String) -> ScenarioError {
-    ScenarioError { file: flag.to_owned(), line: 0, column: 0, message, notes: Vec::new() }
-}
-
-/// The JSON Schema of the file format, for editors.
-///
-/// A test makes the file from the types. The code for that is a tenth of this package, so the
-/// program has only its result.
-pub const SCHEMA: &str = include_str!("../scenarios/schema.json");
 
 #[cfg(test)]
 mod tests;

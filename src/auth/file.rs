@@ -223,7 +223,7 @@ fn from_hex(text: &str) -> Option<Digest> {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_admin::Need;
+    use grapevine_http::Need;
     use grapevine_protocol::Verb;
 
     use super::*;

@@ -1,6 +1,6 @@
 //! Roles of clients over HTTP.
 
-use grapevine_admin::Need;
+use grapevine_http::Need;
 use grapevine_protocol::Verb;
 
 use super::Permissions;

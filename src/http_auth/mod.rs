@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use axum::response::Response;
 use grapevine_admin::nsqadmin::is_cross_site;
-use grapevine_admin::{Guard, Identity, Need, Query, Remote};
+use grapevine_http::{Guard, Identity, Need, Query, Remote};
 use http::request::Parts;
 use http::{HeaderMap, Method};
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use grapevine_admin::{Need, json, plain};
+use grapevine_http::{Need, json, plain};
 use grapevine_protocol::documents::ErrorDocument;
 use http::header::{ACCEPT, CACHE_CONTROL, LOCATION, WWW_AUTHENTICATE};
 use http::request::Parts;

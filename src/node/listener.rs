@@ -16,12 +16,12 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
 use tracing::{debug, error, info};
 
-use super::client::Client;
-use super::connection::Connection;
-use super::handles::{Caller, Room};
 use super::registry::Registry;
-use super::session::{Session, SessionOptions};
-use super::transport::Transport;
+use super::tcp::client::Client;
+use super::tcp::connection::Connection;
+use super::tcp::session::{Session, SessionOptions};
+use super::tcp::transport::Transport;
+use super::upkeep::handles::{Caller, Room};
 use crate::config::Address;
 
 /// First bytes from a V2 client.
@@ -218,7 +218,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::node::handles::Handles;
+    use crate::node::upkeep::handles::Handles;
 
     /// Starts a listener for `max` clients at once. Returns its port and the accepted clients.
     async fn accepted(max: usize) -> (u16, mpsc::Receiver<(bool, String)>) {

@@ -1,62 +1,40 @@
 //! The node: sockets, clocks and tasks around the cores, with their start and their ordered stop.
+//!
+//! It has five rooms. `tcp` and `http` serve clients, `lookup` tells them where topics are, `copies`
+//! keeps messages on other nodes, and `upkeep` does the regular work. All reach the topics through
+//! the [`Registry`].
 
-mod auth;
-mod client;
 mod clock;
-mod clock_steps;
-mod cluster;
-mod connection;
-mod dead;
-mod drain;
-mod figures;
-mod gossip;
-mod handles;
-mod health;
+mod copies;
 mod http;
 mod listener;
 mod listeners;
-mod lookup;
-mod lookup_tcp;
-mod lookupd;
-mod metrics;
-mod nsqlookupd;
-mod pacemaker;
-mod policies;
-mod reach;
+pub(crate) mod lookup;
 mod registry;
-mod replication;
-mod room;
-mod saving;
-mod session;
 mod settings;
-mod side_by_side;
 pub(crate) mod stalls;
 mod start;
 mod startup;
-mod statsd;
-mod storekeeper;
-mod timekeeper;
+mod tcp;
 mod topic;
-mod transport;
-mod troubles;
-mod upgrade;
+mod upkeep;
 
 pub(crate) use self::http::place;
-pub(crate) use auth::AuthFile;
-pub use client::{Client, Wake};
 pub use clock::{Clock, wall_ns};
-pub use cluster::ClusterLink;
-pub(crate) use handles::process_limit;
-pub use health::{Health, Task};
+pub use copies::ReplicationOptions;
 pub use listener::Listener;
-pub use lookupd::Lookupds;
-pub use nsqlookupd::run_lookupd;
-pub(crate) use policies::stored as stored_policies;
+pub use lookup::cluster::ClusterLink;
+pub use lookup::lookupd::Lookupds;
+pub use lookup::nsqlookupd::run_lookupd;
 pub(crate) use registry::IDS_FILE;
 pub use registry::{Registry, RegistryOptions};
-pub use replication::ReplicationOptions;
 pub use start::{Node, StartError, run};
 pub use startup::Startup;
-pub use timekeeper::Timekeeper;
+pub(crate) use tcp::auth::AuthFile;
+pub use tcp::client::{Client, Wake};
+pub use tcp::upgrade::{Layers, TlsFacts};
 pub use topic::{StoreError, Stored, Topic};
-pub use upgrade::{Layers, TlsFacts};
+pub(crate) use upkeep::handles::process_limit;
+pub use upkeep::health::{Health, Task};
+pub(crate) use upkeep::policies::stored as stored_policies;
+pub use upkeep::timekeeper::Timekeeper;

@@ -1,6 +1,7 @@
 //! The topics of this node, and the state that they share.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,22 +17,20 @@ use parking_lot::MutexGuard;
 use tokio::sync::{Notify, Semaphore};
 use tracing::{info, warn};
 
-mod load;
-
-use super::client::Client;
 use super::clock::Clock;
-use super::clock_steps::ClockWatch;
-use super::cluster::ClusterLink;
-use super::drain::Drain;
-use super::handles::Handles;
-use super::health::{Health, Task};
-use super::policies::PolicyBook;
-use super::replication::{Replication, ReplicationOptions};
-use super::room::Room;
-use super::side_by_side::for_each;
+use super::copies::{Replication, ReplicationOptions};
+use super::lookup::cluster::ClusterLink;
 use super::startup::Startup;
-use super::timekeeper::Timekeeper;
-use super::topic::{Topic, full};
+use super::tcp::client::Client;
+use super::topic::{Owner, Topic, full};
+use super::upkeep::clock_steps::ClockWatch;
+use super::upkeep::disk_space::Room;
+use super::upkeep::drain::Drain;
+use super::upkeep::handles::Handles;
+use super::upkeep::health::{Health, Task};
+use super::upkeep::policies::PolicyBook;
+use super::upkeep::side_by_side::for_each;
+use super::upkeep::timekeeper::Timekeeper;
 use crate::config::Durability;
 
 /// Options for the registry and its topics.
@@ -256,7 +255,7 @@ impl Registry {
         }
         self.cluster.first_sync(self.options.init_grace).await;
         let channels = self.cluster.channels_at_lookupds(name).await;
-        super::pacemaker::before_waiting().await;
+        super::tcp::pacemaker::before_waiting().await;
         let created = Wait::Likely.run(|| self.create_topic(name, channels, |_| ()));
         match &created {
             Ok(_) => self.health.succeeded(Task::Create, Some(name)),
@@ -452,3 +451,23 @@ const SIDE_SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Maximum size of message data in memory: recent messages and read-ahead of all topics.
 const CACHE_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+impl Registry {
+    /// Loads a topic. Also returns the highest message id found.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read. The error names the topic and the file.
+    pub(super) fn load_topic(self: &Arc<Self>, name: &TopicName) -> io::Result<(Arc<Topic>, u64)> {
+        let dir = self.data_path.topic_dir(name);
+        let (options, settings) = (self.file_options(name), Arc::clone(&self.settings));
+        let (now, owner) = (self.clock.now(), Owner { name, registry: self });
+        let loaded = StoredTopic::load(name.clone(), dir.files(), options, settings, now, &owner);
+        let (core, highest_id) = loaded.map_err(|error| {
+            let dir = dir.path().display();
+            io::Error::new(error.kind(), format!("topic {name} in {dir}: {error}"))
+        })?;
+        let topic = Topic::new(name.clone(), core, Some(dir), Arc::clone(self));
+        Ok((Arc::new(topic), highest_id))
+    }
+}

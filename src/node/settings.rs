@@ -7,10 +7,10 @@ use grapevine_broker::Settings;
 use grapevine_protocol::{Limits, ServerSettings};
 use rustls::ServerConfig;
 
-use super::auth::Authenticator;
+use super::copies::ReplicationOptions;
 use super::registry::RegistryOptions;
-use super::replication::ReplicationOptions;
-use super::session::SessionOptions;
+use super::tcp::auth::Authenticator;
+use super::tcp::session::SessionOptions;
 use crate::config::{Options, TlsRequired};
 use crate::import::ImportLimits;
 

@@ -12,22 +12,21 @@ use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use super::auth::Authenticator;
-use super::client::Client;
 use super::clock::Clock;
-use super::cluster::ClusterLink;
-use super::gossip;
-use super::health::Task;
 use super::listener::{self, Listener};
 use super::listeners::Listeners;
-use super::lookup::LookupServer;
-use super::lookupd::Lookupds;
-use super::policies::{self, PolicyFile};
+use super::lookup::cluster::ClusterLink;
+use super::lookup::lookupd::Lookupds;
+use super::lookup::{LookupServer, gossip, tcp};
 use super::registry::{IDS_FILE, Registry};
-use super::replication;
 use super::settings::{import_limits, registry_options, session_options};
-use super::upgrade::Tls;
-use super::{dead, drain, http, lookup_tcp, statsd, storekeeper};
+use super::tcp::auth::Authenticator;
+use super::tcp::client::Client;
+use super::tcp::upgrade::Tls;
+use super::upkeep::health::Task;
+use super::upkeep::policies::{self, PolicyFile};
+use super::upkeep::{dead_letters, drain, statsd, storekeeper};
+use super::{copies, http};
 use crate::config::Options;
 use crate::http_auth::HttpAuth;
 use crate::import::{self, ImportError, ImportLimits};
@@ -181,7 +180,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     gossip.set_producer_info(known_as);
     serve(&node, listeners, tls.server, auth.clone(), &stopped, &mut serving);
     registry.startup.finish();
-    task::spawn(super::reach::check(Arc::clone(&options)));
+    task::spawn(super::lookup::reach::check(Arc::clone(&options)));
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let keeping = keep(&registry, auth, policy_file, options.sync_timeout);
@@ -304,7 +303,7 @@ fn serve(
     }
     if let Some(listener) = listeners.lookup_tcp {
         info!(address = listener.address(), "lookup TCP: listening");
-        tasks.spawn(lookup_tcp::serve(listener, node.lookup_server(), stopped.clone()));
+        tasks.spawn(tcp::serve(listener, node.lookup_server(), stopped.clone()));
     }
     if !options.statsd_address.is_empty() {
         info!(address = options.statsd_address, "statsd: pushing");
@@ -327,11 +326,11 @@ fn keep(
     if let Some(file) = policy_file {
         tasks.spawn(file.watch(Arc::clone(registry)));
     }
-    tasks.spawn(dead::run(Arc::clone(registry)));
+    tasks.spawn(dead_letters::run(Arc::clone(registry)));
     let streams = registry.cluster.handle().take_policy_streams();
     tasks.spawn(policies::run(Arc::clone(registry), streams));
     let streams = registry.cluster.handle().take_side_streams();
-    tasks.spawn(replication::run(Arc::clone(registry), streams));
+    tasks.spawn(copies::run(Arc::clone(registry), streams));
     if !registry.is_fsync {
         tasks.spawn(storekeeper::run_syncs(Arc::clone(registry), sync_timeout));
     }
@@ -345,7 +344,7 @@ async fn shut_down(
     serving: &mut Tasks<()>,
     mut keeping: Tasks<()>,
 ) {
-    replication::hand_over(registry).await;
+    copies::hand_over(registry).await;
     registry.exit();
     let leaving = gossip.leave();
     let (writing, saving) = (Arc::clone(registry), Arc::clone(registry));

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use grapevine_admin::Gate;
+use grapevine_http::Gate;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

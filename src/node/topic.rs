@@ -12,20 +12,19 @@ use grapevine_replication::Subject;
 use grapevine_storage::{Batch, DirDisk, PartId, TopicDir};
 use tracing::{error, info};
 
-use super::drain::REFUSAL;
-use super::health::Task;
 use super::registry::Registry;
+use super::upkeep::drain::REFUSAL;
+use super::upkeep::health::Task;
 
 mod copies;
-mod device;
 mod files;
-mod inside;
 mod letters;
 mod owner;
 mod parts;
+mod replay;
 
+pub(crate) use self::replay::SeekError;
 pub use copies::Stored;
-pub(crate) use inside::SeekError;
 pub(crate) use owner::Owner;
 
 /// The broker's topic, under its lock.
@@ -63,7 +62,7 @@ pub struct Topic {
     dir: Option<TopicDir>,
     /// The earliest deadline that the timekeeper knows, in nanoseconds; `u64::MAX` for none.
     scheduled: AtomicU64,
-    synced: device::Synced,
+    synced: files::Synced,
     copies: copies::Copies,
     registry: Arc<Registry>,
 }

@@ -9,10 +9,10 @@ const LINE_CHARS_MAX: usize = 100;
 /// Folders of cores, which have no tasks, no clock and no randomness of the system.
 const CORES: [&str; 6] = [
     "protocol/src",
-    "src/broker",
-    "src/replication",
-    "src/storage",
-    "src/client/core",
+    "src/crates/broker",
+    "src/crates/replication",
+    "src/crates/storage",
+    "src/crates/client/core",
     "gossip/src",
 ];
 /// Shells inside those folders.
@@ -201,9 +201,14 @@ fn cores_cannot_see_a_task_a_socket_or_the_systems_randomness_even_by_accident()
 #[test]
 fn clippy_keeps_clocks_and_hashed_orders_out_of_every_core() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for core in
-        ["protocol", "gossip", "simulations", "src/broker", "src/replication", "src/storage"]
-    {
+    for core in [
+        "protocol",
+        "gossip",
+        "simulations",
+        "src/crates/broker",
+        "src/crates/replication",
+        "src/crates/storage",
+    ] {
         let file = root.join(core).join("clippy.toml");
         let rules = std::fs::read_to_string(&file).expect("a clippy.toml of its own");
         for word in ["HashMap", "HashSet", "RandomState", "Instant", "SystemTime", "spawn"] {

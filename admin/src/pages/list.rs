@@ -1,9 +1,9 @@
 //! Long lists, split into pages.
 
+use grapevine_http::Query;
 use maud::{Markup, html};
 
 use super::words::count;
-use crate::query::Query;
 
 /// Most rows of a table on one page.
 const ROWS_MAX: usize = 100;

@@ -100,7 +100,7 @@ fn table(frame: &Frame, list: &TopicList) -> Markup {
 mod tests {
     use super::*;
     use crate::nsqadmin::{TopicFigures, TopicRow};
-    use crate::query::Query;
+    use grapevine_http::Query;
 
     #[test]
     fn a_list_says_how_much_there_is_and_what_was_not_found() {

@@ -34,7 +34,6 @@ use serde::Serialize;
 
 use crate::luck::Domain;
 use crate::plan::{BrokerPlan, DiskFate, Fault, Plan};
-use crate::rules::Rule;
 use clients::{Clients, Consumer};
 use copies::CopyLedger;
 use ledger::Ledger;
@@ -42,68 +41,6 @@ use shell::chapters::CopyOptions;
 use shell::{Options, Shell};
 use store::Store;
 use wires::Wires;
-
-/// The rules that brokers must keep.
-pub(crate) const RULES: &[Rule] = &[
-    Rule {
-        id: "M1",
-        name: "nothing-lost",
-        meaning: "A message that was acknowledged, and a channel that was created, is still there \
-            unless a consumer finished it or something happened that --durability does not \
-            promise to survive: lost power without fsync, any crash with memory, a disk that was \
-            lost, set back or lied. Checked at each round of checkpoints by what channels count, \
-            after each start, and at the end by taking everything out.",
-        source: "docs/operations.md: what OK means",
-    },
-    Rule {
-        id: "M2",
-        name: "one-place",
-        meaning: "For each channel a message is in exactly one place: not handed out, requeued, \
-            deferred, in flight with one consumer, or finished. A message in flight is not \
-            delivered to somebody else before its timeout, no two messages have one id, and a \
-            channel never holds more than it is owed.",
-        source: "ARCHITECTURE.md: invariants",
-    },
-    Rule {
-        id: "M3",
-        name: "attempts",
-        meaning: "The number of attempts grows by one with each delivery. After a crash it may go \
-            back to what the last checkpoint says, not further.",
-        source: "NSQ: message format",
-    },
-    Rule {
-        id: "M4",
-        name: "at-least-once",
-        meaning: "Every channel that a topic had when a message was stored gets the message at \
-            least once, once everything is mended and its consumers have had time: they find the \
-            node by /lookup, are woken, and are not forgotten.",
-        source: "NSQ: guarantees",
-    },
-    Rule {
-        id: "M5",
-        name: "not-early",
-        meaning: "A deferred message is not delivered before its time by the node's own clock, \
-            nor after a restart before the time that was written down. If the clock is then \
-            behind the publish, it waits as long as was asked.",
-        source: "NSQ: DPUB and REQ",
-    },
-    Rule {
-        id: "M6",
-        name: "every-channel",
-        meaning: "A node that gets the first message of a topic first makes every channel that \
-            the cluster knows for it, so that none of them misses a message; also in a partition \
-            and for channels of nodes that are down. Only a node that nobody answers within \
-            --init-grace may begin with less.",
-        source: "ARCHITECTURE.md: a registration",
-    },
-    Rule {
-        id: "M7",
-        name: "finished-once",
-        meaning: "A message that was finished is not delivered again by the same process, nor \
-            after a clean stop, nor after a crash if a checkpoint had been written meanwhile.",
-        source: "ARCHITECTURE.md: a message",
-    },
-];
 
 /// Figures of a run.
 #[derive(Clone, Copy, Debug, Default, Serialize)]

@@ -16,7 +16,6 @@ mod network;
 mod oracle;
 pub mod outcome;
 pub mod plan;
-pub mod rules;
 pub mod span;
 pub mod testing;
 pub mod trace;

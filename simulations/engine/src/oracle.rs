@@ -16,7 +16,6 @@ use grapevine_protocol::Moment;
 
 use crate::outcome::{Stats, Violation};
 use crate::plan::Plan;
-use crate::rules::Rule;
 use crate::world::{Cause, End, NodeView};
 
 use sections::Sections;
@@ -125,11 +124,6 @@ impl Oracle {
 /// Rules that are off in all runs of this plan, because its links are too bad even without a fault.
 pub fn rules_off(plan: &Plan) -> &'static [&'static str] {
     views::rules_off(plan)
-}
-
-/// Every rule that the oracle watches, in display order.
-pub(crate) fn rules() -> impl Iterator<Item = &'static Rule> {
-    sections::RULES.iter().chain(views::RULES)
 }
 
 /// A broken rule. The world fills in the time and the event.

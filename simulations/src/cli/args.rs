@@ -26,10 +26,17 @@ use crate::scenario::span;
     file, or something could not\nbe written, 3 two runs of one plan differed, 4 undecided (time \
     over, or a point was never reached).\ndiff: 0 the same run, 1 two runs, 3 one plan and two \
     runs.")]
+#[command(mut_subcommands = with_json)]
 pub struct SimulateArgs {
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
+}
+
+/// Each command has the flag `--json`.
+fn with_json(command: clap::Command) -> clap::Command {
+    let flag = clap::Arg::new("json").long("json").action(clap::ArgAction::SetTrue);
+    command.arg(flag.help("One JSON object instead of text"))
 }
 
 /// What to do.
@@ -111,11 +118,8 @@ pub struct RunArgs {
     /// What happens to failures.
     #[command(flatten)]
     pub failures: Failures,
-    /// One JSON object instead of text
-    #[arg(long, conflicts_with = "quiet")]
-    pub json: bool,
     /// Only failures
-    #[arg(long, short)]
+    #[arg(long, short, conflicts_with = "json")]
     pub quiet: bool,
 }
 
@@ -156,11 +160,8 @@ pub struct SwarmArgs {
     /// What happens to failures.
     #[command(flatten)]
     pub failures: Failures,
-    /// One JSON object instead of text
-    #[arg(long, conflicts_with = "quiet")]
-    pub json: bool,
     /// Only failures
-    #[arg(long, short)]
+    #[arg(long, short, conflicts_with = "json")]
     pub quiet: bool,
 }
 
@@ -190,9 +191,6 @@ pub struct ReplayArgs {
     /// Write every event to this file, one JSON object a line; `.zst` is compressed
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Flags of `simulate shrink`.
@@ -206,9 +204,6 @@ pub struct ShrinkArgs {
     /// The file to write; CASE.min.toml if not given
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Flags of `simulate render`.
@@ -228,9 +223,6 @@ pub struct RenderArgs {
     /// The file to write; like the run's if not given
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// What a run is drawn as.
@@ -265,9 +257,6 @@ pub struct DiffArgs {
     pub left: PathBuf,
     /// Another
     pub right: PathBuf,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Flags of `simulate mutants`.
@@ -310,9 +299,6 @@ pub struct MutantsArgs {
     /// Make each find small, and say how small and how fast
     #[arg(long)]
     pub shrink: bool,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Which planted bugs.
@@ -322,7 +308,7 @@ pub enum ShelfName {
     First,
     /// Those for the night
     Second,
-    /// Those that prove a rule which finds none of the others
+    /// Bugs that only one rule can find
     Rules,
     /// Those of brokers, for a scenario that has some
     Brokers,
@@ -340,9 +326,6 @@ pub struct SelftestArgs {
     /// Seeds that are run twice and in a second process
     #[arg(long, default_value = "20")]
     pub seeds: u64,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Flags of `simulate list`.
@@ -350,9 +333,6 @@ pub struct SelftestArgs {
 pub struct ListArgs {
     /// Print the file of this scenario, as a start for your own
     pub scenario: Option<String>,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Flags of `simulate explain`.
@@ -360,9 +340,6 @@ pub struct ListArgs {
 pub struct ExplainArgs {
     /// Id of a rule, e.g. S4; all of them if not given
     pub rule: Option<String>,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// The moment that a replay shows.

@@ -1,14 +1,13 @@
 //! `simulate bench`: measures the simulator's speed and compares it with targets.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use super::answer::{self, Answer};
 use super::args::{BenchArgs, Item};
 use super::source::Source;
-use super::{Ending, Refusal, Verdict, selftest, summary, swarm, terminal};
-use crate::case::COMMIT;
+use super::{Ending, Verdict, selftest, summary, swarm};
 use crate::execute::execute;
 use crate::plan::{Plan, Workload};
 use crate::report::experiment::partition;
@@ -49,9 +48,9 @@ impl Reading {
     }
 }
 
-pub(super) fn run(args: &BenchArgs) -> Ending {
+pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
     if std::env::var_os(CHILD).is_some() {
-        return child();
+        return child(answer);
     }
     let wanted = |item| args.only.is_empty() || args.only.contains(&item);
     let jobs = args.jobs.unwrap_or_else(swarm::cores);
@@ -87,19 +86,12 @@ pub(super) fn run(args: &BenchArgs) -> Ending {
     }
     let is_met = readings.iter().all(Reading::is_met);
     let verdict = if is_met { Verdict::Pass } else { Verdict::Violation };
-    if args.json {
-        let readings: Vec<Value> = readings.iter().map(json_of).collect();
-        let value = json!({
-            "verdict": verdict.name(), "commit": COMMIT, "jobs": jobs, "readings": readings,
-        });
-        terminal::out(&format!("{value:#}\n"));
-        return Ok(verdict);
-    }
-    show(&readings, jobs);
+    answer.json(json!({ "jobs": jobs, "readings": Vec::from_iter(readings.iter().map(json_of)) }));
+    show(&readings, jobs, answer);
     Ok(verdict)
 }
 
-fn show(readings: &[Reading], jobs: usize) {
+fn show(readings: &[Reading], jobs: usize, answer: &mut Answer) {
     let mut table = summary::table();
     table.set_header(["", "measured", "target", ""]);
     for reading in readings {
@@ -115,11 +107,11 @@ fn show(readings: &[Reading], jobs: usize) {
             mark.to_owned(),
         ]);
     }
-    terminal::out(&format!("{table}\n"));
+    answer.say(&format!("{table}\n"));
     for broken in readings.iter().filter_map(|reading| reading.broken.as_ref()) {
-        terminal::out(&format!("FAIL {broken}\n"));
+        answer.say(&format!("FAIL {broken}\n"));
     }
-    terminal::out(&format!(
+    answer.say(&format!(
         "All rules on. Runs/s with {jobs} threads, 1000 nodes in one; nothing else should run.\n"
     ));
 }
@@ -143,7 +135,7 @@ fn rate(
     jobs: usize,
     plan: &(dyn Fn(u64) -> Plan + Sync),
 ) -> Reading {
-    let bar = terminal::bar(budget.as_millis() as u64, "ms");
+    let bar = answer::bar(budget.as_millis() as u64, "ms");
     let order = Order { budget: Some(budget), ..Order::all_of(0..u64::MAX, jobs) };
     let swarm = Swarm::run(&order, &|run: Run| plan(run.seed), &execute, &|swarm| {
         bar.set_position(swarm.took.as_millis() as u64);
@@ -158,18 +150,13 @@ fn rate(
 }
 
 /// Runs 1000 nodes in a new process, so that its peak memory counts only this run.
-fn thousand() -> Result<[Reading; 2], Refusal> {
-    let spinner = terminal::spinner("1000 nodes, halves apart for 60 s");
-    let program = std::env::current_exe().map_err(Refusal::new)?;
-    let mut command = Command::new(program);
-    if selftest::is_subcommand() {
-        command.arg("simulate");
-    }
-    let output = command.arg("bench").env(CHILD, "1").output().map_err(Refusal::new)?;
+fn thousand() -> Result<[Reading; 2], String> {
+    let spinner = answer::spinner("1000 nodes, halves apart for 60 s");
+    let output = selftest::in_another_process(&["bench"], &[(CHILD, "1")])?;
     spinner.finish_and_clear();
     let value: Value = serde_json::from_slice(&output.stdout).map_err(|error| {
         let stderr = String::from_utf8_lossy(&output.stderr);
-        Refusal::new(format!("the process with 1000 nodes failed: {error} {stderr}"))
+        format!("the process with 1000 nodes failed: {error} {stderr}")
     })?;
     let number = |key: &str| value[key].as_f64().unwrap_or(f64::NAN);
     let broken = value["broken"].as_str().map(str::to_owned);
@@ -190,14 +177,14 @@ fn thousand() -> Result<[Reading; 2], Refusal> {
 }
 
 /// Runs 1000 nodes once. Prints the time and the peak memory of this process.
-fn child() -> Ending {
+fn child(answer: &mut Answer) -> Ending {
     let plan = partition(1_000, "60s")(0);
     let started = Instant::now();
     let outcome = execute(&plan, None);
     let took = started.elapsed();
     let broken = outcome.violation.map(|violation| format!("{} seed 0x0: {violation}", plan.name));
     let value = json!({ "took_s": took.as_secs_f64(), "peak_mb": peak_mb(), "broken": broken });
-    terminal::out(&format!("{value}\n"));
+    answer.say(&format!("{value}\n"));
     Ok(Verdict::Pass)
 }
 

@@ -7,12 +7,14 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::answer::{self, Answer};
 use super::args::DiffArgs;
 use super::compare::Parting;
-use super::{Ending, Refusal, Verdict, source, terminal};
+use super::{Ending, Verdict, source};
 use crate::case::{COMMIT, Case, Exactness, is_one_program};
 use crate::execute::execute;
 use crate::outcome::Outcome;
+use crate::text;
 
 /// One of two cases.
 struct Side {
@@ -24,7 +26,7 @@ struct Side {
 }
 
 impl Side {
-    fn read(path: &Path) -> Result<Self, Refusal> {
+    fn read(path: &Path) -> Result<Self, String> {
         let case = source::case(path, "diff")?;
         let again = execute(&case.plan, None);
         let exactness = case.exactness(&again, COMMIT);
@@ -41,7 +43,7 @@ impl Side {
         let mut text = format!(
             "{}: {} seed {:#x}, {} events, hash {:016x}: {end}\n",
             self.name,
-            terminal::name(&case.scenario),
+            text::name(&case.scenario),
             case.seed,
             case.events,
             case.hash
@@ -56,26 +58,22 @@ impl Side {
     }
 }
 
-pub(super) fn run(args: &DiffArgs) -> Ending {
+pub(super) fn run(args: &DiffArgs, answer: &mut Answer) -> Ending {
     let (left, right) = (Side::read(&args.left)?, Side::read(&args.right)?);
     let verdict = verdict(&left, &right);
     let text = comparison(&left, &right);
-    if args.json {
-        let sides = [&left, &right];
-        let value = json!({
-            "verdict": if verdict == Verdict::Violation { "differ" } else { verdict.name() },
-            "hashes": sides.map(|side| format!("{:016x}", side.case.hash)),
-            "hashes_here": sides.map(|side| format!("{:016x}", side.again.hash)),
-            "exact": sides.map(|side| side.exactness == Exactness::Exact),
-            "differ": text,
-        });
-        terminal::out(&format!("{value:#}\n"));
-        return Ok(verdict);
-    }
-    terminal::out(&format!("{}{}", left.text(), right.text()));
-    terminal::out(text.as_deref().unwrap_or("They are the same run, bit for bit.\n"));
+    let sides = [&left, &right];
+    answer.json(json!({
+        "verdict": if verdict == Verdict::Violation { json!("differ") } else { json!(verdict) },
+        "hashes": sides.map(|side| format!("{:016x}", side.case.hash)),
+        "hashes_here": sides.map(|side| format!("{:016x}", side.again.hash)),
+        "exact": sides.map(|side| side.exactness == Exactness::Exact),
+        "differ": text,
+    }));
+    answer.say(&format!("{}{}", left.text(), right.text()));
+    answer.say(text.as_deref().unwrap_or("They are the same run, bit for bit.\n"));
     if verdict == Verdict::Nondeterminism {
-        terminal::err("The plans are equal and so is the program, so the runs should be.\n");
+        answer::err("The plans are equal and so is the program, so the runs should be.\n");
     }
     Ok(verdict)
 }

@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
+use super::answer::{self, Answer};
 use super::args::Failures;
 use super::source::Source;
-use super::unwritten::Unwritten;
-use super::{Refusal, terminal};
 use crate::case::{COMMIT, Case};
 use crate::execute::execute;
 use crate::outcome::{Outcome, Violation};
@@ -46,15 +45,15 @@ pub(super) struct Small {
 }
 
 impl Report {
-    /// Writes the files of a failure. Errors go to `unwritten`.
+    /// Writes the files of a failure. `None`: the run broke no rule.
     pub(super) fn make(
         source: &Source,
         plan: &Plan,
         outcome: &Outcome,
-        violation: &Violation,
         options: &Failures,
-        unwritten: &mut Unwritten,
-    ) -> Self {
+        answer: &mut Answer,
+    ) -> Option<Self> {
+        let violation = outcome.violation.as_ref()?;
         let path = |ending: &str| {
             let name = format!("{}.{ending}", file_stem(&source.name, plan.seed));
             options.cases.join(name)
@@ -62,15 +61,15 @@ impl Report {
         let case = path("sim");
         let written = create_folder(&options.cases).and_then(|()| {
             let content = Case::new(&source.name, &source.text, plan, outcome);
-            content.write(&case).map_err(Refusal::new)
+            content.write(&case)
         });
-        let case = unwritten.take(written).map(|()| case);
+        let case = answer.written(written).map(|()| case);
         let shrunk = if options.no_shrink {
             Err("not tried (--no-shrink)".to_owned())
         } else if case.is_none() {
             Err("not tried, since no file can be written".to_owned())
         } else {
-            let spinner = terminal::spinner("looking for a smaller run that fails in the same way");
+            let spinner = answer::spinner("looking for a smaller run that fails in the same way");
             let found = shrink(plan, &violation.rule, options.shrink_budget, &execute);
             spinner.finish_and_clear();
             let found = found.ok_or_else(|| "no, once more it did not fail".to_owned());
@@ -79,13 +78,13 @@ impl Report {
             })
         };
         let not_shrunk = shrunk.as_ref().err().cloned();
-        Self {
+        Some(Self {
             fail: violation.clone(),
             repro: format!("simulate replay --seed {:#x} {}", plan.seed, source.words()),
             case,
             shrunk: shrunk.ok(),
             not_shrunk,
-        }
+        })
     }
 
     /// The report as three lines.
@@ -99,9 +98,8 @@ impl Report {
 }
 
 /// Creates a folder for cases if it does not exist.
-pub(super) fn create_folder(folder: &Path) -> Result<(), Refusal> {
-    std::fs::create_dir_all(folder)
-        .map_err(|error| Refusal::new(format!("{}: {error}", folder.display())))
+pub(super) fn create_folder(folder: &Path) -> Result<(), String> {
+    std::fs::create_dir_all(folder).map_err(answer::at(folder))
 }
 
 /// Base name for the files of a failure, for example `case-split-brain-2a`.
@@ -122,7 +120,7 @@ const NAME_CHARS_MAX: usize = 100;
 
 impl Small {
     /// Writes a plan as a scenario file for `simulate run`.
-    pub(super) fn write(shrunk: &Shrunk, path: &Path) -> Result<Self, Refusal> {
+    pub(super) fn write(shrunk: &Shrunk, path: &Path) -> Result<Self, String> {
         let plan = &shrunk.plan;
         let fail = shrunk.outcome.violation.as_ref().map(ToString::to_string).unwrap_or_default();
         let text = format!(
@@ -131,8 +129,7 @@ impl Small {
             path.display(),
             text_of(plan),
         );
-        std::fs::write(path, text)
-            .map_err(|error| Refusal::new(format!("{}: {error}", path.display())))?;
+        answer::write(path, &text)?;
         Ok(Self {
             file: path.to_owned(),
             faults: plan.faults.len(),

@@ -3,7 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{terminal, window};
+use super::answer::Answer;
+use super::window;
 use crate::plan::Plan;
 use crate::trace::{Record, Recorder, Sample, What};
 
@@ -35,7 +36,7 @@ impl Recorder for Live<'_> {
         use What::{Fault, Heal, Life, Member};
         if matches!(record.what, Member { .. } | Life { .. } | Fault { .. } | Heal) {
             self.wait_until(record.t);
-            terminal::out(&window::line(record, self.plan));
+            Answer::default().say(&window::line(record, self.plan));
         }
     }
 
@@ -50,7 +51,7 @@ impl Recorder for Live<'_> {
                  each other is right\n",
                 ""
             );
-            terminal::out(&text);
+            Answer::default().say(&text);
         }
     }
 }

@@ -7,12 +7,12 @@ use comfy_table::Table;
 use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, Shelf, plant};
 use serde_json::{Value, json};
 
+use super::answer::{self, Answer};
 use super::args::{MutantsArgs, ShelfName};
 use super::source::Source;
-use super::{Ending, Refusal, Verdict, summary, swarm, terminal};
-use crate::case::COMMIT;
+use super::{Ending, Verdict, summary, swarm};
+use crate::bugs::{Bug, Search};
 use crate::execute::execute;
-use crate::hunt::{Hunt, Quarry};
 use crate::shrink::{self, shrink};
 use crate::text;
 
@@ -20,12 +20,12 @@ use crate::text;
 const HOW_TO_BUILD: &str = "this program has no planted bugs; build one that has:\n  \
     cargo run --release --features mutants -- simulate mutants";
 
-pub(super) fn run(args: &MutantsArgs) -> Ending {
+pub(super) fn run(args: &MutantsArgs, answer: &mut Answer) -> Ending {
     if !IS_AVAILABLE {
-        return Err(Refusal::new(HOW_TO_BUILD));
+        return Err(HOW_TO_BUILD.to_owned());
     }
     let source = Source::open(&args.scenario, &args.sets)?;
-    let hunt = Hunt {
+    let search = Search {
         mutants: chosen(args)?,
         seeds_max: args.seeds,
         budget: args.budget,
@@ -35,39 +35,33 @@ pub(super) fn run(args: &MutantsArgs) -> Ending {
         population: args.population,
     };
     let started = Instant::now();
-    let bar = terminal::bar(hunt.mutants.len() as u64, "bugs");
+    let bar = answer::bar(search.mutants.len() as u64, "bugs");
     let plan = |seed: u64| source.plan(seed);
     let run =
         |mutant: Option<Mutant>, plan: &crate::plan::Plan| plant(mutant, || execute(plan, None));
-    let all = hunt.start(&plan, &run, &|quarry| {
+    let all = search.start(&plan, &run, &|bug| {
         bar.inc(1);
-        bar.set_message(quarry.mutant.id());
+        bar.set_message(bug.mutant.id());
     });
     bar.finish_and_clear();
     let took = started.elapsed();
     let small: BTreeMap<Mutant, Small> = if args.shrink {
-        all.iter().filter_map(|quarry| Some((quarry.mutant, Small::of(quarry, &source)?))).collect()
+        all.iter().filter_map(|bug| Some((bug.mutant, Small::of(bug, &source)?))).collect()
     } else {
         BTreeMap::new()
     };
     let verdict = verdict(&all);
-    if args.json {
-        let value = json!({
-            "verdict": verdict.name(),
-            "commit": COMMIT,
-            "took_s": took.as_secs_f64(),
-            "mutants": all.iter().map(|quarry| json_of(quarry, &small)).collect::<Vec<_>>(),
-        });
-        terminal::out(&format!("{value:#}\n"));
-        return Ok(verdict);
-    }
-    terminal::out(&format!("{}\n", table(&all, &small)));
+    answer.json(json!({
+        "took_s": took.as_secs_f64(),
+        "mutants": all.iter().map(|bug| json_of(bug, &small)).collect::<Vec<_>>(),
+    }));
+    answer.say(&format!("{}\n", table(&all, &small)));
     if args.matrix {
-        terminal::out(&format!("{}\n", matrix(&all)));
+        answer.say(&format!("{}\n", matrix(&all)));
     }
-    let killed = all.iter().filter(|quarry| quarry.kill.is_some()).count();
-    terminal::out(&format!(
-        "{killed} of {} planted bugs were found in {}, each with a run of the same seed that \
+    let found = all.iter().filter(|bug| bug.found.is_some()).count();
+    answer.say(&format!(
+        "{found} of {} planted bugs were found in {}, each with a run of the same seed that \
          passes without it.\n{}",
         all.len(),
         text::time(took),
@@ -76,7 +70,7 @@ pub(super) fn run(args: &MutantsArgs) -> Ending {
     Ok(verdict)
 }
 
-fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, Refusal> {
+fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
     if args.only.is_empty() {
         let shelves: &[Shelf] = match args.shelf {
             ShelfName::First => &[Shelf::First, Shelf::Canary],
@@ -91,67 +85,70 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, Refusal> {
     }
     let by_id = |id: &String| {
         let ids: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.id()).collect();
-        Mutant::by_id(id).ok_or_else(|| {
-            Refusal::new(format!("there is no planted bug {id:?}; there are {}", ids.join(" ")))
-        })
+        Mutant::by_id(id)
+            .ok_or_else(|| format!("there is no planted bug {id:?}; there are {}", ids.join(" ")))
     };
     args.only.iter().map(by_id).collect()
 }
 
 /// Passes if all bugs were found. Undecided if time ran out for a missed one.
-fn verdict(all: &[Quarry]) -> Verdict {
-    let lives = |quarry: &&Quarry| quarry.kill.is_none();
-    match all.iter().filter(lives).map(|quarry| quarry.is_cut_short).max() {
+fn verdict(all: &[Bug]) -> Verdict {
+    let lives = |bug: &&Bug| bug.found.is_none();
+    match all.iter().filter(lives).map(|bug| bug.is_cut_short).max() {
         None => Verdict::Pass,
         Some(false) => Verdict::Violation,
         Some(true) => Verdict::Undecided,
     }
 }
 
-fn table(all: &[Quarry], small: &BTreeMap<Mutant, Small>) -> Table {
+fn table(all: &[Bug], small: &BTreeMap<Mutant, Small>) -> Table {
     let mut table = summary::table();
     table.set_header(["bug", "what is wrong", "found by", "seed", "time", "shrunk to"]);
-    for quarry in all {
-        let (rule, seed, time) = match &quarry.kill {
-            Some(kill) => (
-                format!("{} {}", kill.rule, kill.name),
-                if kill.is_of_many { format!("0..{}", kill.seed) } else { kill.seed.to_string() },
-                text::time(kill.took),
+    for bug in all {
+        let (rule, seed, time) = match &bug.found {
+            Some(found) => (
+                format!("{} {}", found.rule, found.name),
+                if found.is_of_many {
+                    format!("0..{}", found.seed)
+                } else {
+                    found.seed.to_string()
+                },
+                text::time(found.took),
             ),
-            None if quarry.is_cut_short => {
-                ("time was over".to_owned(), format!("0..{}", quarry.seeds), String::new())
+            None if bug.is_cut_short => {
+                ("time was over".to_owned(), format!("0..{}", bug.seeds), String::new())
             }
-            None => ("NOT FOUND".to_owned(), format!("0..{}", quarry.seeds), String::new()),
+            None => ("NOT FOUND".to_owned(), format!("0..{}", bug.seeds), String::new()),
         };
-        let shrunk = small.get(&quarry.mutant).map(|small| {
+        let shrunk = small.get(&bug.mutant).map(|small| {
             format!("{} faults, {} nodes, {}", small.faults, small.nodes, text::ms(small.ms))
         });
-        let meaning = quarry.mutant.meaning();
+        let meaning = bug.mutant.meaning();
         let shrunk = shrunk.unwrap_or_default();
-        table.add_row([quarry.mutant.id(), meaning, &rule, &seed, &time, &shrunk]);
+        table.add_row([bug.mutant.id(), meaning, &rule, &seed, &time, &shrunk]);
     }
     table
 }
 
 /// A table of rules (rows) and bugs (columns): in how many seeds the rule noticed the bug.
-fn matrix(all: &[Quarry]) -> String {
-    let mut rules: Vec<&String> = all.iter().flat_map(|quarry| quarry.rules.keys()).collect();
+fn matrix(all: &[Bug]) -> String {
+    let mut rules: Vec<&String> = all.iter().flat_map(|bug| bug.rules.keys()).collect();
     rules.sort();
     rules.dedup();
     let mut text = String::from("    ");
-    for quarry in all {
-        text.push_str(&format!("{:>4}", quarry.mutant.id().replace("Canary", "C")));
+    for bug in all {
+        text.push_str(&format!("{:>4}", bug.mutant.id().replace("Canary", "C")));
     }
     for rule in rules {
         text.push_str(&format!("\n{rule:<4}"));
-        for quarry in all {
-            let count = quarry.rules.get(rule).map_or_else(|| ".".to_owned(), u64::to_string);
+        for bug in all {
+            let count = bug.rules.get(rule).map_or_else(|| ".".to_owned(), u64::to_string);
             text.push_str(&format!("{count:>4}"));
         }
     }
     let silent: Vec<&str> = crate::rules::all()
         .map(|rule| rule.id)
-        .filter(|id| !all.iter().any(|quarry| quarry.rules.contains_key(*id)))
+        .filter(|id| !all.iter().any(|bug| bug.rules.contains_key(*id)))
         .collect();
     if !silent.is_empty() {
         text.push_str(&format!("\nrules that found none of these: {}", silent.join(" ")));
@@ -159,21 +156,21 @@ fn matrix(all: &[Quarry]) -> String {
     text
 }
 
-fn json_of(quarry: &Quarry, small: &BTreeMap<Mutant, Small>) -> Value {
+fn json_of(bug: &Bug, small: &BTreeMap<Mutant, Small>) -> Value {
     json!({
-        "id": quarry.mutant.id(),
-        "meaning": quarry.mutant.meaning(),
-        "kill": quarry.kill.as_ref().map(|kill| json!({
-            "rule": kill.rule, "name": kill.name, "seed": kill.seed,
-            "is_of_many": kill.is_of_many,
-            "took_s": kill.took.as_secs_f64(),
+        "id": bug.mutant.id(),
+        "meaning": bug.mutant.meaning(),
+        "kill": bug.found.as_ref().map(|found| json!({
+            "rule": found.rule, "name": found.name, "seed": found.seed,
+            "is_of_many": found.is_of_many,
+            "took_s": found.took.as_secs_f64(),
         })),
-        "seeds": quarry.seeds,
-        "rules": quarry.rules,
-        "unclean": quarry.unclean,
-        "cut_short": quarry.is_cut_short,
-        "took_s": quarry.took.as_secs_f64(),
-        "shrunk": small.get(&quarry.mutant).map(|small| json!({
+        "seeds": bug.seeds,
+        "rules": bug.rules,
+        "unclean": bug.unclean,
+        "cut_short": bug.is_cut_short,
+        "took_s": bug.took.as_secs_f64(),
+        "shrunk": small.get(&bug.mutant).map(|small| json!({
             "faults": small.faults, "nodes": small.nodes, "took_ms": small.ms,
         })),
     })
@@ -187,15 +184,15 @@ struct Small {
 }
 
 impl Small {
-    fn of(quarry: &Quarry, source: &Source) -> Option<Self> {
-        let kill = quarry.kill.as_ref()?;
-        let plan = source.plan(kill.seed);
+    fn of(bug: &Bug, source: &Source) -> Option<Self> {
+        let found = bug.found.as_ref()?;
+        let plan = source.plan(found.seed);
         let started = Instant::now();
         let execute = |plan: &crate::plan::Plan,
                        recorder: Option<&mut dyn crate::trace::Recorder>| {
-            plant(Some(quarry.mutant), || execute(plan, recorder))
+            plant(Some(bug.mutant), || execute(plan, recorder))
         };
-        let shrunk = shrink(&plan, &kill.rule, shrink::BUDGET, &execute)?;
+        let shrunk = shrink(&plan, &found.rule, shrink::BUDGET, &execute)?;
         Some(Self {
             faults: shrunk.plan.faults.len(),
             nodes: shrunk.plan.nodes,

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use super::answer::{self, Answer};
 use super::args::{Format, RenderArgs};
 use super::recorders::Recorders;
 use super::run::again;
 use super::source::{self, Source};
 use super::trace_file::{self, Head, LastHash};
-use super::{Ending, Refusal, Verdict, terminal};
+use super::{Ending, Verdict};
 use crate::case::{COMMIT, Case, Exactness};
 use crate::execute::execute;
 use crate::outcome::Outcome;
@@ -17,25 +18,25 @@ use crate::plan::Plan;
 use crate::render::{self, Film};
 use crate::trace::{Recorder, Trace};
 
-pub(super) fn run(args: &RenderArgs) -> Ending {
+pub(super) fn run(args: &RenderArgs, answer: &mut Answer) -> Ending {
     let drawn = Drawn::read(args)?;
     let plan = &drawn.plan;
     let path = args.output.clone().unwrap_or_else(|| default_path(&args.run, args.format));
-    let spinner = terminal::spinner("running it again, with the camera on");
+    let spinner = answer::spinner("running it again, with the camera on");
     let mut last = LastHash::default();
     let outcome = match args.format {
         Format::Html | Format::Svg => {
             let mut film = Film::new(plan).named(drawn.again.clone());
             let outcome = recorded(plan, &mut film, &mut last);
             let picture = if args.format == Format::Html { render::html } else { render::svg };
-            write(&picture(&film, plan, &outcome), &path)?;
+            answer::write(&path, &picture(&film, plan, &outcome))?;
             outcome
         }
         Format::Shiviz | Format::Perfetto => {
             let mut trace = Trace::default();
             let outcome = recorded(plan, &mut trace, &mut last);
             let log = if args.format == Format::Shiviz { render::shiviz } else { render::perfetto };
-            write(&log(plan, &trace), &path)?;
+            answer::write(&path, &log(plan, &trace))?;
             outcome
         }
     };
@@ -45,21 +46,17 @@ pub(super) fn run(args: &RenderArgs) -> Ending {
         Some(Exactness::Broken) => Verdict::Nondeterminism,
         Some(Exactness::Exact | Exactness::OtherProgram) | None => Verdict::Pass,
     };
-    if args.json {
-        let exact = exactness.map(|it| it == Exactness::Exact);
-        let value = json!({ "file": path, "verdict": verdict.name(), "exact": exact });
-        terminal::out(&format!("{value:#}\n"));
-        return Ok(verdict);
-    }
-    terminal::out(&format!("{}\n", path.display()));
+    let exact = exactness.map(|it| it == Exactness::Exact);
+    answer.json(json!({ "file": path, "exact": exact }));
+    answer.say(&format!("{}\n", path.display()));
     let commit = drawn.recorded_by();
     match exactness {
-        Some(Exactness::Broken) => terminal::err(&format!(
+        Some(Exactness::Broken) => answer::err(&format!(
             "NONDETERMINISM the picture is of another run than {}, and both are of commit \
              {COMMIT}.\n",
             args.run
         )),
-        Some(Exactness::OtherProgram) => terminal::err(&format!(
+        Some(Exactness::OtherProgram) => answer::err(&format!(
             "Not exact: {} was written by commit {commit}, this is {COMMIT}. The timeline is the \
              same, the events are not.\n",
             args.run
@@ -94,7 +91,7 @@ enum Recorded {
 }
 
 impl Drawn {
-    fn read(args: &RenderArgs) -> Result<Self, Refusal> {
+    fn read(args: &RenderArgs) -> Result<Self, String> {
         let path = Path::new(&args.run);
         let is_case = source::is_case(path);
         if !is_case && !trace_file::is_name(path) {
@@ -136,11 +133,6 @@ impl Drawn {
             Recorded::Trace(head) => &head.commit,
         }
     }
-}
-
-/// Writes a picture of a run.
-pub(super) fn write(text: &str, path: &Path) -> Result<(), Refusal> {
-    std::fs::write(path, text).map_err(|error| Refusal::new(format!("{}: {error}", path.display())))
 }
 
 /// Output path: `case-a-2a.sim` gives `case-a-2a.html`, `t.jsonl.zst` gives `t.html`.

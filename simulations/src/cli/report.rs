@@ -3,12 +3,12 @@
 use comfy_table::{Cell as TableCell, Table};
 use serde_json::{Value, json};
 
+use super::answer::{self, Answer};
 use super::args::ReportArgs;
 use super::failure::create_folder;
 use super::source::Source;
 use super::summary::right;
-use super::unwritten::Unwritten;
-use super::{Ending, Refusal, Verdict, render, summary, swarm, terminal};
+use super::{Ending, Verdict, summary, swarm};
 use crate::case::{COMMIT, Case};
 use crate::report::convergence::{Cell, LINES, Order, Report, Unit};
 use crate::report::page::{self, amount, figure_text};
@@ -20,25 +20,24 @@ use crate::text;
 /// Seeds for each value of a sweep.
 const SWEEP_RUNS: u64 = 50;
 
-pub(super) fn run(args: &ReportArgs) -> Ending {
+pub(super) fn run(args: &ReportArgs, answer: &mut Answer) -> Ending {
     match &args.scenario {
-        Some(name) => along_an_axis(args, name),
-        None => beside_targets(args),
+        Some(name) => along_an_axis(args, name, answer),
+        None => beside_targets(args, answer),
     }
 }
 
-fn beside_targets(args: &ReportArgs) -> Ending {
+fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
     let order = order(args)?;
     if args.fidelity.is_some() {
-        terminal::err("--fidelity has no effect; docs/benchmarks.md has real processes\n");
+        answer::err("--fidelity has no effect; docs/benchmarks.md has real processes\n");
     }
-    let bar = terminal::bar(order.total(), "runs");
+    let bar = answer::bar(order.total(), "runs");
     let report = Report::make(&order, &|| bar.inc(1));
     bar.finish_and_clear();
-    let mut unwritten = Unwritten::default();
-    let cases = write_cases(args, &report, &mut unwritten);
+    let cases = write_cases(args, &report, answer);
     if let Some(path) = &args.html {
-        unwritten.take(render::write(&page::convergence(&report), path));
+        answer.written(answer::write(path, &page::convergence(&report)));
     }
     let verdict = if report.missed() > 0 || !report.broken.is_empty() {
         Verdict::Violation
@@ -47,30 +46,26 @@ fn beside_targets(args: &ReportArgs) -> Ending {
     } else {
         Verdict::Pass
     };
-    if args.json {
-        let mut value = json_of(&report, verdict);
-        value["unwritten"] = unwritten.json();
-        terminal::out(&format!("{value:#}\n"));
-        return Ok(unwritten.tell(verdict));
-    }
-    terminal::out(&format!("{}\n", table(&report)));
+    answer.json(json_of(&report));
+
+    answer.say(&format!("{}\n", table(&report)));
     for (broken, case) in report.broken.iter().zip(&cases) {
-        terminal::out(&format!("FAIL {}\n", violation_of(broken)));
+        answer.say(&format!("FAIL {}\n", violation_of(broken)));
         if let Some(case) = case {
             let name = &broken.plan.name;
-            terminal::out(&format!("repro: simulate replay {case} ({name}, commit {COMMIT})\n"));
+            answer.say(&format!("repro: simulate replay {case} ({name}, commit {COMMIT})\n"));
         }
     }
-    terminal::out(&sentence(&report, verdict));
-    Ok(unwritten.tell(verdict))
+    answer.say(&sentence(&report, verdict));
+    Ok(verdict)
 }
 
-fn order(args: &ReportArgs) -> Result<Order, Refusal> {
+fn order(args: &ReportArgs) -> Result<Order, String> {
     let mut names: Vec<&str> = LINES.iter().map(|line| line.name).collect();
     names.dedup();
     if let Some(unknown) = args.only.iter().find(|name| !names.contains(&name.as_str())) {
         let names = names.join(", ");
-        return Err(Refusal::new(format!("there is no figure {unknown:?}; there are {names}")));
+        return Err(format!("there is no figure {unknown:?}; there are {names}"));
     }
     let mut nodes = args.nodes.clone();
     nodes.sort_unstable();
@@ -85,18 +80,13 @@ fn order(args: &ReportArgs) -> Result<Order, Refusal> {
 }
 
 /// Writes a case for each run that broke a rule. `None`: the file could not be written.
-fn write_cases(
-    args: &ReportArgs,
-    report: &Report,
-    unwritten: &mut Unwritten,
-) -> Vec<Option<String>> {
+fn write_cases(args: &ReportArgs, report: &Report, answer: &mut Answer) -> Vec<Option<String>> {
     let mut write = |Failure { plan, outcome, .. }: &Failure| {
         let path = args.cases.join(format!("{}-{:x}.sim", plan.name, plan.seed));
         let text = scenario::text_of(plan);
         let case = Case::new(&plan.name, &text, plan, outcome);
-        let written =
-            create_folder(&args.cases).and_then(|()| case.write(&path).map_err(Refusal::new));
-        unwritten.take(written).map(|()| path.display().to_string())
+        let written = create_folder(&args.cases).and_then(|()| case.write(&path));
+        answer.written(written).map(|()| path.display().to_string())
     };
     report.broken.iter().map(&mut write).collect()
 }
@@ -156,7 +146,7 @@ fn sentence(report: &Report, verdict: Verdict) -> String {
     format!("{what}{end}\n")
 }
 
-fn json_of(report: &Report, verdict: Verdict) -> Value {
+fn json_of(report: &Report) -> Value {
     let lines = report.lines.iter().map(|(line, cells)| {
         json!({ "name": line.name, "what": line.what, "unit": line.unit, "cells": cells })
     });
@@ -168,8 +158,6 @@ fn json_of(report: &Report, verdict: Verdict) -> Value {
         })
     });
     json!({
-        "verdict": verdict.name(),
-        "commit": COMMIT,
         "runs": report.runs.0,
         "wanted": report.runs.1,
         "node_days": report.node_days,
@@ -181,19 +169,18 @@ fn json_of(report: &Report, verdict: Verdict) -> Value {
     })
 }
 
-fn along_an_axis(args: &ReportArgs, name: &str) -> Ending {
+fn along_an_axis(args: &ReportArgs, name: &str, answer: &mut Answer) -> Ending {
     let source = Source::open(name, &args.sets)?;
-    let refused = |error: String| Refusal::new(format!("{name}: {error}"));
+    let refused = |error: String| format!("{name}: {error}");
     let runs = args.runs.unwrap_or(SWEEP_RUNS);
     let jobs = args.jobs.unwrap_or_else(swarm::cores);
-    let bar = terminal::spinner("run by run");
+    let bar = answer::spinner("run by run");
     let progress = || bar.inc(1);
     let sweep =
         Sweep::make(source.scenario(), runs, jobs, args.budget, &progress).map_err(refused)?;
     bar.finish_and_clear();
-    let mut unwritten = Unwritten::default();
     if let Some(path) = &args.html {
-        unwritten.take(render::write(&page::sweep(&sweep), path));
+        answer.written(answer::write(path, &page::sweep(&sweep)));
     }
     let verdict = if sweep.points.iter().any(|point| point.failed > 0) {
         Verdict::Violation
@@ -202,34 +189,27 @@ fn along_an_axis(args: &ReportArgs, name: &str) -> Ending {
     } else {
         Verdict::Pass
     };
-    if args.json {
-        let mut value = json!(sweep);
-        value["verdict"] = json!(verdict.name());
-        value["commit"] = json!(COMMIT);
-        value["took"] = Value::Null;
-        value["took_s"] = json!(sweep.took.as_secs_f64());
-        value["unwritten"] = unwritten.json();
-        terminal::out(&format!("{value:#}\n"));
-        return Ok(unwritten.tell(verdict));
-    }
-    terminal::out(&format!("{}\n", table_of_sweep(&sweep)));
+    answer.json(json!(sweep));
+    answer.json(json!({"took": null, "took_s": sweep.took.as_secs_f64()}));
+
+    answer.say(&format!("{}\n", table_of_sweep(&sweep)));
     for point in &sweep.points {
         if let Some((seed, violation)) = &point.failure {
             let words = source.words();
-            terminal::out(&format!(
+            answer.say(&format!(
                 "FAIL {violation}\nrepro: simulate replay --seed {seed:#x} --set {}={} {words} \
                  (commit {COMMIT})\n",
                 sweep.x, point.value
             ));
         }
     }
-    terminal::out(&format!(
+    answer.say(&format!(
         "{} with {runs} seeds for each value of {}, in {}\n",
-        terminal::name(&sweep.scenario),
+        text::name(&sweep.scenario),
         sweep.x,
         text::time(sweep.took)
     ));
-    Ok(unwritten.tell(verdict))
+    Ok(verdict)
 }
 
 fn table_of_sweep(sweep: &Sweep) -> Table {

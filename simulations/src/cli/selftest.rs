@@ -1,13 +1,14 @@
 //! `simulate selftest`: checks that the simulator finds errors and is deterministic.
 
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::answer::{self, Answer};
 use super::args::SelftestArgs;
 use super::source::Source;
-use super::{Ending, Refusal, Verdict, terminal};
+use super::{Ending, Verdict};
 use crate::case::{COMMIT, Case, Exactness};
 use crate::execute::execute;
 use crate::plan::{Link, Plan};
@@ -28,7 +29,7 @@ const ENVIRONMENTS: [[(&str, &str); 4]; 2] = [
     ],
 ];
 
-pub(super) fn run(args: &SelftestArgs) -> Ending {
+pub(super) fn run(args: &SelftestArgs, answer: &mut Answer) -> Ending {
     let started = Instant::now();
     let source = Source::open(SCENARIO, &[])?;
     let mut worst = Verdict::Pass;
@@ -39,10 +40,8 @@ pub(super) fn run(args: &SelftestArgs) -> Ending {
             Err((verdict, text)) => ("FAIL", verdict, text),
         };
         worst = worst.max(verdict);
-        if !args.json {
-            terminal::out(&format!("{mark} {what}: {text}\n"));
-        }
-        checks.push(json!({ "what": what, "verdict": verdict.name(), "text": text }));
+        answer.say(&format!("{mark} {what}: {text}\n"));
+        checks.push(json!({ "what": what, "verdict": verdict, "text": text }));
     };
     say("canary", canary(&source));
     let (swarm, result) = double_run(&source, args.seeds);
@@ -53,15 +52,8 @@ pub(super) fn run(args: &SelftestArgs) -> Ending {
         say(&what, other_process(args.seeds, &swarm, &environment)?);
     }
     let took = started.elapsed();
-    if args.json {
-        let took = took.as_secs_f64();
-        let value = json!({
-            "verdict": worst.name(), "commit": COMMIT, "took_s": took, "checks": checks,
-        });
-        terminal::out(&format!("{value:#}\n"));
-    } else {
-        terminal::out(&format!("{}\n", text::time(took)));
-    }
+    answer.json(json!({ "took_s": took.as_secs_f64(), "checks": checks }));
+    answer.say(&format!("{}\n", text::time(took)));
     Ok(worst)
 }
 
@@ -123,19 +115,11 @@ fn other_process(
     seeds: u64,
     swarm: &Swarm,
     environment: &[(&str, &str)],
-) -> Result<Result<String, (Verdict, String)>, Refusal> {
-    let program = std::env::current_exe().map_err(Refusal::new)?;
-    let mut command = Command::new(&program);
-    if is_subcommand() {
-        command.arg("simulate");
-    }
-    command.args(["swarm", SCENARIO, "--json", "--keep-going", "--no-shrink", "--jobs", "3"]);
-    command.args(["--seeds", &format!("0..{seeds}"), "--cases"]);
-    command.arg(std::env::temp_dir());
-    command.envs(environment.iter().copied());
-    let output = command
-        .output()
-        .map_err(|error| Refusal::new(format!("{}: {error}", program.display())))?;
+) -> Result<Result<String, (Verdict, String)>, String> {
+    let (range, cases) = (format!("0..{seeds}"), std::env::temp_dir().display().to_string());
+    let words = ["swarm", SCENARIO, "--json", "--keep-going", "--no-shrink", "--jobs", "3"];
+    let words = [&words[..], &["--seeds", &range, "--cases", &cases]].concat();
+    let output = in_another_process(&words, environment)?;
     let digest = serde_json::from_slice::<serde_json::Value>(&output.stdout)
         .ok()
         .and_then(|value| Some(value.get("digest")?.as_str()?.to_owned()));
@@ -147,7 +131,11 @@ fn other_process(
     })
 }
 
-/// Whether this program is `grapevine simulate`, not the `simulate` example.
-pub(super) fn is_subcommand() -> bool {
-    std::env::args().nth(1).is_some_and(|word| word == "simulate")
+/// Runs a command of `simulate` in another process of this program.
+pub(super) fn in_another_process(words: &[&str], env: &[(&str, &str)]) -> Result<Output, String> {
+    let program = std::env::current_exe().map_err(|error| error.to_string())?;
+    // The example `simulate` has no such first word.
+    let first = std::env::args().nth(1).filter(|word| word == "simulate");
+    let output = Command::new(&program).args(first).args(words).envs(env.iter().copied()).output();
+    output.map_err(answer::at(&program))
 }

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use grapevine_protocol::text_of_file;
 
-use super::{Refusal, trace_file};
+use super::answer::at;
+use super::trace_file;
 use crate::case::Case;
 use crate::packed;
 use crate::plan::Plan;
@@ -26,20 +27,19 @@ pub(super) struct Source {
 
 impl Source {
     /// Reads a scenario and applies `sets`.
-    pub(super) fn open(name: &str, sets: &[String]) -> Result<Self, Refusal> {
+    pub(super) fn open(name: &str, sets: &[String]) -> Result<Self, String> {
         let text = match builtin::list().iter().find(|builtin| builtin.name == name) {
             Some(builtin) => builtin.text.to_owned(),
             None => read(name)?,
         };
-        let scenario = Scenario::parse(&text, name).map_err(Refusal::new)?;
+        let scenario = Scenario::parse(&text, name).map_err(|error| error.to_string())?;
         let values = sets.iter().map(|set| {
-            let (key, value) = set
-                .split_once('=')
-                .ok_or_else(|| Refusal::new(format!("--set {set}: it is KEY=VALUE")))?;
+            let (key, value) =
+                set.split_once('=').ok_or_else(|| format!("--set {set}: it is KEY=VALUE"))?;
             Ok((key.trim(), value.trim()))
         });
-        let values: Vec<(&str, &str)> = values.collect::<Result<_, Refusal>>()?;
-        let scenario = scenario.set_all(values).map_err(Refusal::new)?;
+        let values: Vec<(&str, &str)> = values.collect::<Result<_, String>>()?;
+        let scenario = scenario.set_all(values).map_err(|error| error.to_string())?;
         let text = if sets.is_empty() { text } else { scenario.to_toml() };
         Ok(Self { name: name.to_owned(), text, sets: sets.to_vec(), scenario })
     }
@@ -76,7 +76,7 @@ pub(super) fn is_case(path: &Path) -> bool {
 }
 
 /// Reads a case. For other files the error says what to do.
-pub(super) fn case(path: &Path, command: &str) -> Result<Case, Refusal> {
+pub(super) fn case(path: &Path, command: &str) -> Result<Case, String> {
     let name = path.display().to_string();
     let is_builtin = builtin::list().iter().any(|builtin| builtin.name == name);
     if is_builtin || path.extension().is_some_and(|extension| extension == "toml") {
@@ -85,17 +85,17 @@ pub(super) fn case(path: &Path, command: &str) -> Result<Case, Refusal> {
             "replay" => format!("say which run of it: simulate replay --seed 0 {words}"),
             _ => format!("a case of it is written by: simulate run {words} --case FILE"),
         };
-        return Err(Refusal::new(format!("{name} is a scenario, no case; {hint}")));
+        return Err(format!("{name} is a scenario, no case; {hint}"));
     }
     if trace_file::is_name(path) {
         let words = quoted(&name);
         let hint = format!("{name} is a trace, no case; simulate render {words} draws it");
-        return Err(Refusal::new(hint));
+        return Err(hint);
     }
     if !path.exists() {
         return Err(nothing(&name));
     }
-    Case::read(path).map_err(Refusal::new)
+    Case::read(path)
 }
 
 /// Refuses `--seed` and `--set` for a case or a trace, since each is exactly one run.
@@ -104,33 +104,31 @@ pub(super) fn refuse_changes(
     kind: &str,
     seed: Option<u64>,
     sets: &[String],
-) -> Result<(), Refusal> {
+) -> Result<(), String> {
     let flag = match sets.first() {
         _ if seed.is_some() => "--seed".to_owned(),
         Some(set) => format!("--set {set}"),
         None => return Ok(()),
     };
-    Err(Refusal::new(format!("{name} is a {kind}, which is one run: leave out {flag}")))
+    Err(format!("{name} is a {kind}, which is one run: leave out {flag}"))
 }
 
-fn read(name: &str) -> Result<String, Refusal> {
+fn read(name: &str) -> Result<String, String> {
     let path = Path::new(name);
     if !path.exists() {
         return Err(nothing(name));
     }
     if is_case(path) {
-        return Err(Refusal::new(format!(
+        return Err(format!(
             "{name} is a case, no scenario; simulate replay {} repeats it",
             quoted(name)
-        )));
+        ));
     }
-    let refused = |error: &dyn std::fmt::Display| Refusal::new(format!("{name}: {error}"));
-    let bytes = std::fs::read(path).map_err(|error| refused(&error))?;
-    text_of_file(&bytes).map_err(|error| refused(&error))
+    text_of_file(&std::fs::read(path).map_err(at(path))?).map_err(at(path))
 }
 
 /// Error for a name that is neither a file nor a built-in scenario.
-fn nothing(name: &str) -> Refusal {
+fn nothing(name: &str) -> String {
     let names: Vec<&str> = builtin::list().iter().map(|builtin| builtin.name).collect();
     let near = names
         .iter()
@@ -138,10 +136,10 @@ fn nothing(name: &str) -> Refusal {
         .filter(|(likeness, _)| *likeness > 0.8)
         .max_by(|a, b| a.0.total_cmp(&b.0));
     let hint = near.map_or_else(String::new, |(_, known)| format!("; did you mean {known}?"));
-    Refusal::new(format!(
+    format!(
         "there is no file {name:?}, neither a case nor a scenario{hint}\nbuilt-in: {}",
         names.join(", ")
-    ))
+    )
 }
 
 /// Quotes a word for a shell, if necessary.

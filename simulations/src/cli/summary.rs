@@ -6,12 +6,12 @@ use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, TableComponent
 use grapevine_engine::rules_off;
 use serde_json::{Value, json};
 
-use crate::case::COMMIT;
 use crate::execute::PANIC_RULE;
-use crate::expect::{self, Amount};
+use crate::expect;
+use crate::figure::{CONVERGE, FALSE_DOWNS, MEASURES, MEMBERS, RENEWALS};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
-use crate::swarm::{Population, Quantiles, Swarm};
+use crate::swarm::{Population, Swarm};
 use crate::text;
 
 /// Width of tables in columns. It fits common terminals.
@@ -45,74 +45,42 @@ pub(super) fn right(text: impl ToString) -> Cell {
 
 /// The table of one run.
 pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
-    let stats = &outcome.stats;
-    let mut population = Population::default();
-    population.add(plan, outcome);
-    let mut table = table();
+    let (stats, promises, mut table) = (&outcome.stats, expect::promises(plan, outcome), table());
     table.set_header(["", "measured", "promised"]);
-    let promises = expect::promises(plan, outcome);
+    let mut row = |what: &str, measured: &str, promised: &str| {
+        table.add_row([Cell::new(what), right(measured), right(promised)]);
+    };
     // A run that panicked has only its number of events.
     let is_lost = outcome.violation.as_ref().is_some_and(|it| it.rule == PANIC_RULE);
-    let or_nothing =
-        |text: String, is_measured: bool| if is_measured { text } else { NOTHING.to_owned() };
-    let promised = |rules: &[&str]| {
-        let texts: Vec<String> = promises
-            .iter()
-            .filter(|promise| rules.contains(&promise.rule))
-            .map(|promise| format!("<= {}", amount(promise.promised)))
-            .collect();
-        texts.join(", ")
-    };
-    let mut row = |what: &str, measured: String, rules: &[&str]| {
-        table.add_row([Cell::new(what), right(measured), right(promised(rules))]);
-    };
-    row("faults", faults(plan), &[]);
-    let datagrams = or_nothing(text::count(stats.datagrams), !is_lost);
-    row("events", format!("{}, {datagrams} datagrams", text::count(stats.events)), &[]);
-    if plan.heal_at.is_some() {
-        // A run that a broken rule ended might have agreed later.
-        let never = or_nothing("never".to_owned(), expect::had_time_to_agree(plan, outcome));
-        let took = |time: Option<_>| time.map_or_else(|| never.clone(), text::time);
-        row("all agree on the members, after the healing", took(stats.members_agreed), &["E1"]);
-        row("all agree on every topic, after the healing", took(stats.lookups_agreed), &["E2"]);
+    let datagrams = if is_lost { NOTHING.to_owned() } else { text::count(stats.datagrams) };
+    row("faults", &faults(plan), "");
+    row("events", &format!("{}, {datagrams} datagrams", text::count(stats.events)), "");
+    for measure in MEASURES {
+        let is_agreement = [MEMBERS.name, CONVERGE.name].contains(&measure.name);
+        let mut readings = if is_lost { Vec::new() } else { (measure.readings)(stats) };
+        readings.sort_by(f64::total_cmp);
+        let at = |share| expect::quantile_of(&readings, share).map(|it| measure.text(it));
+        let (parts, measured) = match readings.len() {
+            _ if is_agreement && plan.heal_at.is_none() => continue,
+            // A run that a broken rule ended might have agreed later.
+            0 if is_agreement && expect::had_time_to_agree(plan, outcome) => ("", "never".into()),
+            0 | 1 => ("", at(1.0).unwrap_or_else(|| NOTHING.to_owned())),
+            _ => (
+                " (p50, p99, max)",
+                [0.5, 0.99, 1.0].map(|it| at(it).unwrap_or_default()).join(", "),
+            ),
+        };
+        let promised = promises.iter().filter(|promise| promise.measure.name == measure.name);
+        let promised = Vec::from_iter(promised.map(|it| format!("<= {}", it.promised.text())));
+        row(&format!("{}{parts}", measure.label), &measured, &promised.join(", "));
     }
-    let staleness = three(&population.staleness_ms, text::ms);
-    row("a change is known everywhere (p50, p99, max)", staleness, &["E3", "E4", "E5"]);
-    let gone = three(&population.gone_ms, text::ms);
-    row("a node that ended is in no view (p50, p99, max)", gone, &[]);
-    let idle = amount(Amount::Bytes(stats.idle_bytes));
-    let idle = or_nothing(idle, stats.idle_bytes > 0.0);
-    row("bytes per node and second, while nothing happens", idle, &["E7"]);
-    let bytes = three(&population.bytes, |bytes| amount(Amount::Bytes(bytes)));
-    row("... in all seconds (p50, p99, max)", bytes, &["E8"]);
-    let renewals = or_nothing(text::count(stats.renewals), !is_lost);
-    row("nodes that took a new identity", renewals, &[]);
-    let is_watched = stats.false_downs > 0 || stats.watched.contains("V5");
-    let false_downs = or_nothing(text::count(stats.false_downs), is_watched);
-    row("live nodes declared dead without cause", false_downs, &["E6"]);
-    let off = rules_off(plan);
-    if !off.is_empty() {
-        row("rules that were off: the network itself is bad", off.join(", "), &[]);
+    if !rules_off(plan).is_empty() {
+        row("rules that were off: the network itself is bad", &rules_off(plan).join(", "), "");
     }
     for (name, count) in &stats.messages {
-        row(&format!("messages {name}"), text::count(*count), &[]);
+        row(&format!("messages {name}"), &text::count(*count), "");
     }
     table
-}
-
-/// p50, p99 and maximum.
-fn three(quantiles: &Quantiles, text: impl Fn(f64) -> String) -> String {
-    let three = quantiles.at([0.5, 0.99, 1.0]);
-    three.map_or_else(|| NOTHING.to_owned(), |three| three.map(text).join(", "))
-}
-
-fn amount(amount: Amount) -> String {
-    match amount {
-        Amount::Ms(ms) => text::ms(ms),
-        Amount::Bytes(bytes) if bytes >= 10_000.0 => format!("{:.1} KB", bytes / 1e3),
-        Amount::Bytes(bytes) => format!("{bytes:.0} B"),
-        Amount::Count(count) => text::count(count),
-    }
 }
 
 /// Counts faults by class: `2 crash, 1 partition`. Each group counts once.
@@ -143,7 +111,7 @@ pub(super) fn sentence(plan: &Plan, outcome: &Outcome) -> String {
             off.join(", ")
         ));
     }
-    let unmeasured: Vec<&str> = expect::never_measured(plan, outcome).collect();
+    let unmeasured = expect::measured(plan, outcome, false);
     if !unmeasured.is_empty() {
         text.push_str(&format!(" Nothing was measured for {}.", unmeasured.join(", ")));
     }
@@ -153,18 +121,11 @@ pub(super) fn sentence(plan: &Plan, outcome: &Outcome) -> String {
 fn held(plan: &Plan, outcome: &Outcome) -> String {
     let stats = &outcome.stats;
     let nodes = plan.core.as_ref().map_or(plan.nodes, Vec::len);
-    match (stats.members_agreed, stats.lookups_agreed) {
-        (Some(members), Some(lookups)) if plan.faults.is_empty() => format!(
-            "All rules held. All {nodes} nodes agreed on each other after {} and on every topic \
-             after {}.",
-            text::time(members),
-            text::time(lookups)
-        ),
+    let all = if plan.faults.is_empty() { "All" } else { "Once everything was mended, all" };
+    match (stats.members_agreed.map(text::time), stats.lookups_agreed.map(text::time)) {
         (Some(members), Some(lookups)) => format!(
-            "All rules held. Once everything was mended, all {nodes} nodes agreed on each other \
-             after {} and on every topic after {}.",
-            text::time(members),
-            text::time(lookups)
+            "All rules held. {all} {nodes} nodes agreed on each other after {members} and on every \
+             topic after {lookups}."
         ),
         _ if plan.heal_at.is_none() => {
             "All rules held. Nothing was mended in this run, so nothing had to agree at its end."
@@ -179,10 +140,9 @@ pub(super) fn json_of_run(plan: &Plan, outcome: &Outcome) -> Value {
     let stats = &outcome.stats;
     let mut population = Population::default();
     population.add(plan, outcome);
-    let mut value = json!({
+    let value = json!({
         "scenario": plan.name,
         "seed": format!("{:#x}", plan.seed),
-        "commit": COMMIT,
         "hash": format!("{:016x}", outcome.hash),
         "nodes": plan.nodes,
         "faults": plan.faults.len(),
@@ -193,14 +153,12 @@ pub(super) fn json_of_run(plan: &Plan, outcome: &Outcome) -> Value {
         "counters": stats.counters,
         "messages": stats.messages,
     });
-    merge(&mut value, figures(&population));
-    value
+    with_figures(value, &population)
 }
 
 /// A swarm as JSON.
 pub(super) fn json_of_swarm(swarm: &Swarm) -> Value {
-    let mut value = json!({
-        "commit": COMMIT,
+    let value = json!({
         "runs": swarm.population.runs,
         "wanted": swarm.wanted,
         "failed": swarm.failed,
@@ -214,52 +172,30 @@ pub(super) fn json_of_swarm(swarm: &Swarm) -> Value {
         "never_agreed": swarm.population.never_agreed,
         "news": swarm.population.news,
     });
-    merge(&mut value, figures(&swarm.population));
-    value
+    with_figures(value, &swarm.population)
 }
 
-fn merge(value: &mut Value, more: Value) {
-    if let (Value::Object(value), Value::Object(more)) = (value, more) {
-        value.extend(more);
+fn with_figures(mut value: Value, population: &Population) -> Value {
+    value["events"] = json!(population.events);
+    for measure in MEASURES {
+        value[measure.key] = match measure.is_count() {
+            true => json!(population.sum(measure)),
+            false => json!(population.of(measure).summary()),
+        };
     }
-}
-
-fn figures(population: &Population) -> Value {
-    json!({
-        "events": population.events,
-        "members_agreed_ms": population.members_agreed_ms.summary(),
-        "lookups_agreed_ms": population.lookups_agreed_ms.summary(),
-        "staleness_ms": population.staleness_ms.summary(),
-        "gone_ms": population.gone_ms.summary(),
-        "idle_bytes": population.idle_bytes.summary(),
-        "bytes": population.bytes.summary(),
-        "renewals": population.renewals,
-        "false_downs": population.false_downs,
-        "coverage": population.coverage,
-    })
+    value["coverage"] = json!(population.coverage);
+    value
 }
 
 /// The table of many runs.
 pub(super) fn of_swarm(swarm: &Swarm) -> Table {
-    let population = &swarm.population;
     let mut table = table();
     table.set_header(["", "p50", "p95", "p99", "max"]);
-    let mut row = |what: &str, quantiles: &Quantiles, text: &dyn Fn(f64) -> String| {
-        let cells = match quantiles.summary() {
-            Some(q) => [q.p50, q.p95, q.p99, q.max].map(text),
-            None => [NOTHING; 4].map(str::to_owned),
-        };
-        let mut row = vec![Cell::new(what)];
-        row.extend(cells.map(right));
-        table.add_row(row);
-    };
-    let bytes = |bytes: f64| amount(Amount::Bytes(bytes));
-    row("all agree on the members, after the healing", &population.members_agreed_ms, &text::ms);
-    row("all agree on every topic, after the healing", &population.lookups_agreed_ms, &text::ms);
-    row("a change is known everywhere", &population.staleness_ms, &text::ms);
-    row("a node that ended is in no view", &population.gone_ms, &text::ms);
-    row("bytes per node and second, while nothing happens", &population.idle_bytes, &bytes);
-    row("... in all seconds", &population.bytes, &bytes);
+    for measure in MEASURES.iter().filter(|measure| !measure.is_count()) {
+        let all = swarm.population.of(measure).at([0.5, 0.95, 0.99, 1.0]);
+        let all = all.map_or([NOTHING; 4].map(str::to_owned), |all| all.map(|it| measure.text(it)));
+        table.add_row([Cell::new(measure.label)].into_iter().chain(all.map(right)));
+    }
     table
 }
 
@@ -301,8 +237,8 @@ pub(super) fn lines_of_swarm(swarm: &Swarm) -> String {
         population.simulated.as_secs_f64() / wall,
         text::count(population.events),
         population.coverage.len(),
-        text::count(population.renewals),
-        text::count(population.false_downs),
+        text::count(population.sum(&RENEWALS)),
+        text::count(population.sum(&FALSE_DOWNS)),
         population.digest
     )
 }

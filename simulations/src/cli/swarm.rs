@@ -5,13 +5,13 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::answer::{self, Answer};
 use super::args::SwarmArgs;
 use super::compare::Parting;
 use super::failure::Report;
 use super::source::Source;
 use super::summary;
-use super::unwritten::Unwritten;
-use super::{Ending, Refusal, Verdict, terminal};
+use super::{Ending, Verdict};
 use crate::case::COMMIT;
 use crate::execute::execute;
 use crate::expect;
@@ -22,7 +22,7 @@ use crate::text;
 /// Number of seeds if neither seeds nor a budget are given.
 const SEEDS: u64 = 1_000;
 
-pub(super) fn run(args: &SwarmArgs) -> Ending {
+pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
     let sources = args
         .scenarios
         .iter()
@@ -47,94 +47,50 @@ pub(super) fn run(args: &SwarmArgs) -> Ending {
     };
     let swarm = work(&order, &sources);
     let figures = baseline::figures(&swarm.population);
-    let compared =
+    let compared: Vec<_> =
         baseline.iter().flat_map(|before| baseline::compare(&before.figures, &figures)).collect();
-    let mut unwritten = Unwritten::default();
-    let end = End::of(args, &swarm, &sources, open_end, compared, &mut unwritten);
+    let report = swarm.failures.first().and_then(|failure| {
+        let (plan, outcome) = (&failure.plan, &failure.outcome);
+        Report::make(&sources[failure.item.scenario], plan, outcome, &args.failures, answer)
+    });
     if let Some(path) = &args.write_baseline {
-        unwritten.take(write_baseline(path, &order, &swarm, &sources, figures));
+        answer.written(write_baseline(path, &order, &swarm, &sources, figures));
     }
-    if args.json {
-        let mut value = summary::json_of_swarm(&swarm);
-        value["verdict"] = json!(end.verdict.name());
-        value["never_reached"] = json!(end.missed);
-        value["failure"] = json!(end.report);
-        value["failures"] = failures(&swarm, &sources);
-        value["population"] = json!(end.compared);
-        value["unwritten"] = unwritten.json();
-        terminal::out(&format!("{value:#}\n"));
-    } else {
-        tell(args, &swarm, &sources, &end);
-    }
-    Ok(unwritten.tell(end.verdict))
-}
-
-/// Result of a swarm.
-struct End {
-    verdict: Verdict,
-    /// Report of the first run that broke a rule.
-    report: Option<Report>,
-    /// Coverage points that no run reached.
-    missed: Vec<String>,
-    /// Figures compared with the baseline.
-    compared: Vec<Comparison>,
-}
-
-impl End {
-    fn of(
-        args: &SwarmArgs,
-        swarm: &Swarm,
-        sources: &[Source],
-        open_end: bool,
-        compared: Vec<Comparison>,
-        unwritten: &mut Unwritten,
-    ) -> Self {
-        let report = swarm.failures.first().and_then(|failure| {
-            let source = &sources[failure.item.scenario];
-            let (plan, outcome) = (&failure.plan, &failure.outcome);
-            let violation = outcome.violation.as_ref()?;
-            Some(Report::make(source, plan, outcome, violation, &args.failures, unwritten))
-        });
-        let missed = never_reached(swarm, sources);
-        let is_worse = compared.iter().any(|comparison| !comparison.is_kept);
-        let verdict = match verdict(swarm, open_end, &missed) {
-            Verdict::Pass | Verdict::Undecided if is_worse => Verdict::Violation,
-            verdict => verdict,
-        };
-        Self { verdict, report, missed, compared }
-    }
-}
-
-/// Prints the result as text.
-fn tell(args: &SwarmArgs, swarm: &Swarm, sources: &[Source], end: &End) {
+    let missed = never_reached(&swarm, &sources);
+    let verdict = match verdict(&swarm, open_end, &missed) {
+        Verdict::Pass | Verdict::Undecided if compared.iter().any(|it| !it.is_kept) => {
+            Verdict::Violation
+        }
+        verdict => verdict,
+    };
+    answer.json(summary::json_of_swarm(&swarm));
+    answer.json(json!({ "never_reached": missed, "failure": report, "population": compared }));
     if !args.quiet {
-        terminal::out(&format!("{}\n", summary::of_swarm(swarm)));
-        terminal::out(&summary::lines_of_swarm(swarm));
+        answer.say(&format!("{}\n{}", summary::of_swarm(&swarm), summary::lines_of_swarm(&swarm)));
     }
-    if let Some(report) = &end.report {
-        terminal::out(&report.text());
-        more_failures(swarm, sources);
+    answer.say(&report.map(|report| report.text()).unwrap_or_default());
+    failures(&swarm, &sources, answer);
+    for comparison in compared.iter().filter(|it| !it.is_kept) {
+        answer.say(&format!("FAIL {comparison}\n"));
     }
-    let (kept, worse): (Vec<_>, Vec<_>) =
-        end.compared.iter().partition(|comparison| comparison.is_kept);
-    for comparison in &worse {
-        terminal::out(&format!("FAIL {comparison}\n"));
+    if let Some(mismatch) = swarm.mismatches.first() {
+        show(mismatch, &sources[mismatch.item.scenario], answer);
     }
-    for mismatch in swarm.mismatches.iter().take(1) {
-        show(mismatch, &sources[mismatch.item.scenario]);
+    if !args.quiet {
+        answer.say(&(beside_baseline(&compared) + &sentence(&swarm, verdict, &missed)));
     }
-    if args.quiet {
-        return;
+    Ok(verdict)
+}
+
+fn beside_baseline(compared: &[Comparison]) -> String {
+    let (kept, most) =
+        (compared.iter().filter(|it| it.is_kept).count(), baseline::WORSE_MAX * 100.0);
+    match compared.len() {
+        0 => String::new(),
+        all => format!(
+            "{kept} of {all} figures of all runs are at most {most:.0} % above the baseline.\n"
+        ),
     }
-    if !end.compared.is_empty() {
-        terminal::out(&format!(
-            "{} of {} figures of all runs are at most {:.0} % above the baseline.\n",
-            kept.len(),
-            end.compared.len(),
-            100.0 * baseline::WORSE_MAX
-        ));
-    }
-    terminal::out(&sentence(swarm, end.verdict, &end.missed));
 }
 
 /// Names of the scenarios in a baseline.
@@ -143,14 +99,14 @@ fn words_of(sources: &[Source]) -> Vec<String> {
 }
 
 /// Reads a baseline. Refuses one of other scenarios.
-fn opened(path: &Path, sources: &[Source]) -> Result<Baseline, Refusal> {
-    let baseline = Baseline::read(path).map_err(Refusal::new)?;
+fn opened(path: &Path, sources: &[Source]) -> Result<Baseline, String> {
+    let baseline = Baseline::read(path)?;
     let words = words_of(sources);
     if baseline.scenarios == words {
         return Ok(baseline);
     }
     let (path, theirs) = (path.display(), baseline.scenarios.join(" "));
-    Err(Refusal::new(format!("{path} is of {theirs}, this swarm of {}", words.join(" "))))
+    Err(format!("{path} is of {theirs}, this swarm of {}", words.join(" ")))
 }
 
 fn write_baseline(
@@ -159,12 +115,12 @@ fn write_baseline(
     swarm: &Swarm,
     sources: &[Source],
     figures: BTreeMap<String, f64>,
-) -> Result<(), Refusal> {
+) -> Result<(), String> {
     let done = swarm.population.runs / sources.len() as u64;
     let seeds = (order.seeds.start, order.seeds.start + done);
     let scenarios = words_of(sources);
     let baseline = Baseline { scenarios, seeds, commit: COMMIT.to_owned(), figures };
-    baseline.write(path).map_err(Refusal::new)
+    baseline.write(path)
 }
 
 /// Default number of threads: one for each core.
@@ -178,7 +134,7 @@ fn work(order: &Order, sources: &[Source]) -> Swarm {
     let by_time = order.budget.filter(|_| wanted > u64::from(u32::MAX));
     let length = by_time.map_or(wanted, |budget| budget.as_millis() as u64);
     let unit = if by_time.is_some() { "ms" } else { "runs" };
-    let bar = terminal::bar(length, unit);
+    let bar = answer::bar(length, unit);
     let plan = |item: Item| sources[item.scenario].plan(item.seed);
     let swarm = Swarm::run(order, &plan, &execute, &|swarm| {
         let done = swarm.population.runs;
@@ -201,7 +157,7 @@ fn never_reached(swarm: &Swarm, sources: &[Source]) -> Vec<String> {
         let plan = source.plan(0);
         let reached = |point: &str| swarm.population.coverage.contains_key(point);
         let runs = swarm.population.runs / sources.len() as u64;
-        missed.extend(expect::never_reached(&plan, runs, reached).map(str::to_owned));
+        missed.extend(expect::never_reached(&plan, runs, reached));
     }
     missed.sort();
     missed.dedup();
@@ -259,43 +215,33 @@ fn sentence(swarm: &Swarm, verdict: Verdict, missed: &[String]) -> String {
     }
 }
 
-/// Prints each failure after the first.
-fn more_failures(swarm: &Swarm, sources: &[Source]) {
-    for failure in swarm.failures.iter().skip(1) {
-        let words = sources[failure.item.scenario].words();
-        if let Some(violation) = &failure.outcome.violation {
-            let seed = failure.item.seed;
-            terminal::out(&format!(
-                "FAIL {violation}\nrepro: simulate replay --seed {seed:#x} {words} (commit \
-                 {COMMIT})\n"
-            ));
+/// Answers with all failures. The first has a report of its own.
+fn failures(swarm: &Swarm, sources: &[Source], answer: &mut Answer) {
+    let mut all = Vec::new();
+    for failure in &swarm.failures {
+        let (source, seed) = (&sources[failure.item.scenario], format!("{:#x}", failure.item.seed));
+        let violation = &failure.outcome.violation;
+        if let Some(violation) = violation.as_ref().filter(|_| !all.is_empty()) {
+            let repro = format!("simulate replay --seed {seed} {}", source.words());
+            answer.say(&format!("FAIL {violation}\nrepro: {repro} (commit {COMMIT})\n"));
         }
+        all.push(json!({ "scenario": source.name, "seed": seed, "violation": violation }));
     }
-}
-
-fn failures(swarm: &Swarm, sources: &[Source]) -> serde_json::Value {
-    let all = swarm.failures.iter().map(|failure| {
-        json!({
-            "scenario": sources[failure.item.scenario].name,
-            "seed": format!("{:#x}", failure.item.seed),
-            "violation": failure.outcome.violation,
-        })
-    });
-    all.collect()
+    answer.json(json!({ "failures": all }));
 }
 
 /// Prints the first event in which a repeated run differs.
-fn show(mismatch: &crate::swarm::Mismatch, source: &Source) {
+fn show(mismatch: &crate::swarm::Mismatch, source: &Source, answer: &mut Answer) {
     let plan = &mismatch.plan;
-    terminal::out(&format!(
+    answer.say(&format!(
         "DIFFERS {} seed {:#x}: hash {:016x} and {:016x}\n",
         source.name, mismatch.item.seed, mismatch.first.hash, mismatch.second.hash
     ));
     let (first, second) = (mismatch.first.track(), mismatch.second.track());
     match Parting::find((plan, &first), (plan, &second), &execute) {
         Some(parting) => {
-            terminal::out(&parting.text(("first run", plan), ("second run", plan)));
+            answer.say(&parting.text(("first run", plan), ("second run", plan)));
         }
-        None => terminal::out("The events are equal; the figures differ.\n"),
+        None => answer.say("The events are equal; the figures differ.\n"),
     }
 }

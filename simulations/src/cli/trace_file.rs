@@ -2,11 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
 
-use super::Refusal;
+use super::answer::at;
 use crate::case::COMMIT;
 use crate::packed::{Packer, Unpacker};
 use crate::plan::{self, Plan};
@@ -17,6 +17,7 @@ const PLAN_BYTES_MAX: u64 = 16 << 20;
 
 /// A recorder that writes each event to a file.
 pub(super) struct TraceFile {
+    path: PathBuf,
     file: Sink,
     /// The first error. Nothing is written after it.
     error: Option<io::Error>,
@@ -29,11 +30,11 @@ enum Sink {
 
 impl TraceFile {
     /// Creates the file and writes the plan first. `.zst` at the end of the name: compressed.
-    pub(super) fn create(path: &Path, plan: &Plan) -> io::Result<Self> {
-        let file = BufWriter::new(File::create(path)?);
+    pub(super) fn create(path: &Path, plan: &Plan) -> Result<Self, String> {
+        let file = BufWriter::new(File::create(path).map_err(at(path))?);
         let packed = path.extension().is_some_and(|extension| extension == "zst");
         let file = if packed { Sink::Packed(Packer::new(file)) } else { Sink::Plain(file) };
-        let mut created = Self { file, error: None };
+        let mut created = Self { path: path.to_owned(), file, error: None };
         created.line(&json!({ "k": "run", "commit": COMMIT, "plan": plan }));
         Ok(created)
     }
@@ -52,14 +53,13 @@ impl TraceFile {
     }
 
     /// Writes the buffered rest. Returns the first error of all writes.
-    pub(super) fn finish(self) -> io::Result<()> {
-        if let Some(error) = self.error {
-            return Err(error);
-        }
-        match self.file {
-            Sink::Plain(mut file) => file.flush(),
-            Sink::Packed(packer) => packer.finish(),
-        }
+    pub(super) fn finish(self) -> Result<(), String> {
+        let finished = match (self.error, self.file) {
+            (Some(error), _) => Err(error),
+            (None, Sink::Plain(mut file)) => file.flush(),
+            (None, Sink::Packed(packer)) => packer.finish(),
+        };
+        finished.map_err(at(&self.path))
     }
 }
 
@@ -87,24 +87,22 @@ pub(super) struct Head {
 }
 
 /// Reads the plan, the commit and the last hash of a trace.
-pub(super) fn read(path: &Path) -> Result<Head, Refusal> {
-    let refused =
-        |reason: &dyn std::fmt::Display| Refusal::new(format!("{}: {reason}", path.display()));
-    let file = File::open(path).map_err(|error| refused(&error))?;
+pub(super) fn read(path: &Path) -> Result<Head, String> {
+    let file = File::open(path).map_err(at(path))?;
     let packed = path.extension().is_some_and(|extension| extension == "zst");
     let reader: Box<dyn io::Read> = if packed {
-        Box::new(Unpacker::new(BufReader::new(file)).map_err(|error| refused(&error))?)
+        Box::new(Unpacker::new(BufReader::new(file)).map_err(at(path))?)
     } else {
         Box::new(file)
     };
     let mut reader = BufReader::new(reader);
     let mut line = String::new();
-    (&mut reader).take(PLAN_BYTES_MAX).read_line(&mut line).map_err(|error| refused(&error))?;
-    let value: Value = serde_json::from_str(&line).map_err(|error| refused(&error))?;
+    (&mut reader).take(PLAN_BYTES_MAX).read_line(&mut line).map_err(at(path))?;
+    let value: Value = serde_json::from_str(&line).map_err(at(path))?;
     let plan = value.get("plan").cloned().unwrap_or_default();
     let plan: Plan =
-        serde_json::from_value(plan).map_err(|_| refused(&"it does not begin with a plan"))?;
-    plan::check(&plan).map_err(|problem| refused(&problem))?;
+        serde_json::from_value(plan).map_err(|_| at(path)("it does not begin with a plan"))?;
+    plan::check(&plan).map_err(at(path))?;
     let commit = value["commit"].as_str().unwrap_or("unknown").to_owned();
     Ok(Head { plan, commit, last: last_hash(reader) })
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::experiment::{self, Experiment};
-use super::sweep::Figure;
 use crate::execute::execute;
+use crate::figure::{FALSE_DOWNS, Figure};
 use crate::swarm::{self, Failure, Population, Swarm};
 
 /// Cluster sizes with targets. Other sizes use the targets of the next larger one, or of the last.
@@ -217,11 +217,13 @@ impl Cell {
         let figure = Figure::parse(line.figure).expect("a test measures each line");
         let (mut value, mut count) = (figure.of(population), node_days);
         let mut spread = None;
-        if let Some((quantiles, scale)) = figure.distribution(population) {
+        if line.unit != Unit::PerNodeDay {
+            let quantiles = population.of(figure.measure);
             count = quantiles.count() as f64;
-            spread = quantiles.at([0.1, 0.5, 0.9, 0.99, 1.0]).map(|all| all.map(|it| it * scale));
+            spread =
+                quantiles.at([0.1, 0.5, 0.9, 0.99, 1.0]).map(|all| all.map(|it| figure.scaled(it)));
         } else {
-            let downs = population.false_downs as f64;
+            let downs = population.sum(&FALSE_DOWNS) as f64;
             value = (node_days > 0.0).then(|| downs / node_days);
         }
         let size = SIZES.iter().position(|&size| nodes <= size).unwrap_or(SIZES.len() - 1);
@@ -261,9 +263,11 @@ mod tests {
     #[test]
     fn a_figure_above_its_target_is_missed() {
         let line = LINES.iter().find(|line| line.name == "kill").unwrap();
-        let of = |ms: f64| {
+        let of = |ms: f32| {
             let mut population = Population::default();
-            population.gone_ms.add(ms);
+            let mut outcome = crate::testing::outcome_of(&crate::testing::failing_plan(), 9);
+            outcome.stats.gone_ms = vec![("crash".to_owned(), ms)];
+            population.add(&crate::testing::failing_plan(), &outcome);
             Cell::of(line, 100, &population, 1.0)
         };
         assert_eq!((of(1_100.0).is_met, of(1_300.0).is_met), (Some(true), Some(false)));

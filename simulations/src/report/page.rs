@@ -3,8 +3,9 @@
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::convergence::{Cell, Report, Unit};
-use super::sweep::{Figure, Sweep};
+use super::sweep::Sweep;
 use crate::case::COMMIT;
+use crate::figure::Figure;
 
 const STYLE: &str = include_str!("page.css");
 

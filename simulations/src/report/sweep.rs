@@ -5,114 +5,10 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::execute::execute;
+use crate::figure::Figure;
 use crate::scenario::Scenario;
 use crate::scenario::axis::number_of;
-use crate::swarm::{Item, Order, Population, Quantiles, Swarm};
-
-/// A figure over many runs, such as `converge.p99`.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Figure {
-    /// Name, as in the scenario.
-    pub name: String,
-    #[serde(skip)]
-    measure: Measure,
-    /// Quantile from 0 to 1; `None`: the mean.
-    #[serde(skip)]
-    share: Option<f64>,
-}
-
-/// The measured quantity.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Measure {
-    Converge,
-    Members,
-    Staleness,
-    Joined,
-    Gone,
-    Bytes,
-    Idle,
-    Renewals,
-    FalseDowns,
-}
-
-const MEASURES: [(&str, Measure); 9] = [
-    ("converge", Measure::Converge),
-    ("members", Measure::Members),
-    ("staleness", Measure::Staleness),
-    ("joined", Measure::Joined),
-    ("gone", Measure::Gone),
-    ("bytes", Measure::Bytes),
-    ("idle", Measure::Idle),
-    ("renewals", Measure::Renewals),
-    ("false_downs", Measure::FalseDowns),
-];
-
-/// Names of quantiles and of the mean, for [`Figure::share`].
-const PARTS: [(&str, Option<f64>); 5] = [
-    ("p50", Some(0.5)),
-    ("p95", Some(0.95)),
-    ("p99", Some(0.99)),
-    ("max", Some(1.0)),
-    ("mean", None),
-];
-
-impl Figure {
-    /// Parses `staleness.p99`. Without a part, the 99th percentile is used.
-    pub fn parse(name: &str) -> Result<Self, String> {
-        let (measure, part) = name.split_once('.').unwrap_or((name, "p99"));
-        let found = |word: &str| MEASURES.iter().find(|(known, _)| *known == word);
-        let of = |word: &str| PARTS.iter().find(|(known, _)| *known == word);
-        match (found(measure), of(part)) {
-            (Some((_, measure)), Some((_, share))) => {
-                Ok(Self { name: name.to_owned(), measure: *measure, share: *share })
-            }
-            _ => Err(format!(
-                "there is no figure {name:?}; it is one of {}, with one of {}, such as \
-                 converge.p99",
-                MEASURES.map(|(name, _)| name).join(", "),
-                PARTS.map(|(name, _)| name).join(", ")
-            )),
-        }
-    }
-
-    /// Whether the figure is a time in seconds.
-    pub fn is_time(&self) -> bool {
-        use Measure::{Converge, Gone, Joined, Members, Staleness};
-        matches!(self.measure, Converge | Members | Staleness | Joined | Gone)
-    }
-
-    /// The figure over these runs: seconds, bytes per node and second, or a number per run.
-    pub(super) fn of(&self, population: &Population) -> Option<f64> {
-        let runs = population.runs.max(1) as f64;
-        match self.distribution(population) {
-            Some((quantiles, scale)) => self.part_of(quantiles).map(|value| value * scale),
-            None if self.measure == Measure::Renewals => Some(population.renewals as f64 / runs),
-            None => Some(population.false_downs as f64 / runs),
-        }
-    }
-
-    /// The distribution of the figure, and the factor that converts it to seconds. `None`: the
-    /// figure is a number per run.
-    pub(super) fn distribution<'a>(&self, of: &'a Population) -> Option<(&'a Quantiles, f64)> {
-        match self.measure {
-            Measure::Converge => Some((&of.lookups_agreed_ms, 1e-3)),
-            Measure::Members => Some((&of.members_agreed_ms, 1e-3)),
-            Measure::Staleness => Some((&of.staleness_ms, 1e-3)),
-            Measure::Joined => Some((&of.joined_ms, 1e-3)),
-            Measure::Gone => Some((&of.gone_ms, 1e-3)),
-            Measure::Bytes => Some((&of.bytes, 1.0)),
-            Measure::Idle => Some((&of.idle_bytes, 1.0)),
-            Measure::Renewals | Measure::FalseDowns => None,
-        }
-    }
-
-    fn part_of(&self, quantiles: &Quantiles) -> Option<f64> {
-        match self.share {
-            Some(share) => quantiles.at([share]).map(|[value]| value),
-            None => quantiles.mean(),
-        }
-    }
-}
+use crate::swarm::{Item, Order, Swarm};
 
 /// Figures for one value of the key.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -162,11 +58,7 @@ impl Sweep {
         let missing = "it says nothing to report; add [report] with x = \"fault.for\" and \
                        y = [\"converge.p99\"]";
         let (x, y) = scenario.report().ok_or(missing)?;
-        let axis = scenario.axis(x.ok_or(missing)?)?;
-        let y = y.iter().map(|name| Figure::parse(name)).collect::<Result<Vec<_>, _>>()?;
-        if y.is_empty() {
-            return Err(missing.to_owned());
-        }
+        let axis = scenario.axis(x)?;
         let mut sweep = Self {
             scenario: scenario.name.clone(),
             x: axis.path.clone(),

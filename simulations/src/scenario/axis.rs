@@ -38,8 +38,7 @@ impl Scenario {
 
     /// Finds a key in the file. Returns its path, with all indices, and its value.
     pub(super) fn find(&self, key: &str) -> Option<(String, toml::Value)> {
-        let file = toml::Value::Table(self.table.clone());
-        find(&file, key).map(|(path, value)| (path, value.clone()))
+        find(&self.file, key).map(|(path, value)| (path, value.clone()))
     }
 }
 

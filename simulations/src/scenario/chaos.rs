@@ -4,101 +4,84 @@
 //! and its intensity is drawn on a logarithmic scale. Each fault has its own key, so removing one
 //! does not change the others.
 
-mod usual;
-
 use std::time::Duration;
 
-#[cfg(test)]
-use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::plan::{Burst, Delay, DiskFate, DiskTrouble, Fault, Knobs, Link, Partition, TimedFault};
-use crate::scenario::drawn::{Dice, Drawn, rounded};
-use crate::scenario::expand::{self, Ground};
-use crate::scenario::file::Chaos;
-use crate::scenario::nodes::{Nodes, Roster};
+use crate::scenario::drawn::{Dice, rounded};
+use crate::scenario::error::Checked;
+use crate::scenario::expand::{Ground, with_a_seed};
+use crate::scenario::key::Key;
+use crate::scenario::nodes::Roster;
 
-pub(crate) use usual::GROUPS;
-use usual::{FAULT_PAUSE_S, FAULTS_MAX, GROUPS_PER_CLASS, LASTS_MAX_S, LASTS_MIN_S, USUAL};
+/// Default classes. Cloned disks are left out, since the cluster stops such a node for good.
+/// [`ChaosClass::Core`] is left out too.
+const USUAL: [ChaosClass; 32] = {
+    use ChaosClass::*;
+    [
+        Partition, Oneway, Shapes, Flap, Swizzle, Loss, BurstLoss, Delay, Dup, Reorder, Corrupt,
+        Truncate, Rate, Mtu, Link, Pause, SlowCpu, Crash, PowerLoss, DiskLoss, Rollback, Move,
+        Leave, Clock, Disk, Wire, Junk, Burst, Tombstone, Foreign, Knobs, Buggify,
+    ]
+};
 
-/// A kind of trouble.
+/// First group number of random faults. Lower numbers are those of the file.
+pub(super) const GROUPS: u32 = 1_000;
+/// Number of group numbers per class.
+const GROUPS_PER_CLASS: u32 = 100;
+/// Maximum number of faults of one class in a run.
+const FAULTS_MAX: f64 = 8.0;
+/// Time per fault of one class at the highest intensity.
+const FAULT_PAUSE_S: f64 = 8.0;
+/// Shortest duration of a fault, and the longest at the highest intensity.
+const LASTS_MIN_S: f64 = 0.3;
+const LASTS_MAX_S: f64 = 20.0;
+
+/// A kind of trouble; the schema describes each. Its number is part of each random choice, so a new
+/// one goes to the end.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Deserialize)]
-#[cfg_attr(test, derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ChaosClass {
-    /// Halves, minorities, single nodes.
+pub(super) enum ChaosClass {
     Partition,
-    /// Cuts in one direction.
     Oneway,
-    /// Bridges, rings, chains, stars, random cuts.
     Shapes,
-    /// A partition that comes and goes.
     Flap,
-    /// Nodes cut off one by one, back in another order.
     Swizzle,
-    /// Datagrams are lost everywhere.
     Loss,
-    /// ... in bursts.
     BurstLoss,
-    /// The network is slow.
     Delay,
-    /// Datagrams arrive twice.
     Dup,
-    /// Datagrams arrive late, up to minutes.
     Reorder,
-    /// Bits are flipped.
     Corrupt,
-    /// Ends are missing.
     Truncate,
-    /// Little bandwidth.
     Rate,
-    /// Large datagrams are lost.
     Mtu,
-    /// Single links are bad for a while.
     Link,
-    /// Processes stand still.
     Pause,
-    /// Processes are slow.
     SlowCpu,
-    /// Processes are killed.
     Crash,
-    /// Machines lose power.
     PowerLoss,
-    /// Disks are lost.
     DiskLoss,
-    /// Disks hold what they held some time ago.
     Rollback,
-    /// Disks are copied: two nodes of one identity.
     Clone,
-    /// Nodes come back at another address.
     Move,
-    /// Nodes leave.
     Leave,
-    /// Clocks jump and run at wrong rates.
     Clock,
-    /// Disks are slow, full, or lie.
     Disk,
-    /// Nodes speak another version of the wire format.
     Wire,
-    /// Random bytes.
     Junk,
-    /// Many topics at once.
     Burst,
-    /// Producers are hidden by operators.
     Tombstone,
-    /// Stock nsqds register over TCP.
     Foreign,
-    /// Parameters of the protocol are unusual.
     Knobs,
-    /// Deviations built into the code are armed.
     Buggify,
-    /// In the end only some nodes are mended and must agree among themselves.
     Core,
 }
 
 /// Everything that the random choices add to a plan.
 #[derive(Debug, Default)]
-pub(crate) struct Drawing {
+pub(super) struct Drawing {
     /// Faults.
     pub faults: Vec<TimedFault>,
     /// Protocol parameters. The file's own values take precedence.
@@ -116,25 +99,27 @@ struct Luck<'a> {
     intensity: f64,
     /// Number of the fault within its class.
     number: u64,
-    ground: &'a Ground<'a>,
+    ground: &'a Ground,
     dice: Dice,
-    roster: &'a Roster<'a>,
+    roster: &'a Roster,
 }
 
 /// Draws the faults and parameters of `[chaos]`.
-pub(crate) fn draw(ground: &Ground<'_>, table: &Chaos) -> Drawing {
-    let dice = ground.roster.dice;
-    let mut drawing = Drawing::default();
-    let mut everywhere = ground.link.clone();
-    let mut names: Vec<&str> = Vec::new();
-    let default = Drawn::Range(0.1, 1.0);
-    let intensity = table.intensity.as_ref().unwrap_or(&default);
-    for &class in table.classes.as_deref().unwrap_or(&USUAL) {
+pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
+    let (dice, mut drawing) = (ground.roster.dice, Drawing::default());
+    let (mut everywhere, mut names) = (ground.link.clone(), Vec::new());
+    let (intensity, said) = (table.get("intensity"), table.get("classes"));
+    intensity.must_be_share()?;
+    let (least, most) = intensity.bounds().unwrap_or((0.1, 1.0));
+    let classes = said.value().and_then(|all| all.clone().try_into().ok());
+    let classes: Vec<ChaosClass> = classes.unwrap_or_else(|| USUAL.to_vec());
+    said.require(!classes.is_empty(), "name a class, or leave it out for all")?;
+    for class in classes.into_iter().filter(|_| table.is_there()) {
         let ids = [class as u64];
         if dice.share("chaos.on", &ids) < 0.5 {
             continue;
         }
-        let intensity = dice.log(intensity.least(), intensity.most(), "chaos.intensity", &ids);
+        let intensity = dice.log(least, most, "chaos.intensity", &ids);
         let intensity = intensity.clamp(0.0, 1.0);
         let luck = Luck { class, intensity, number: 0, ground, dice, roster: &ground.roster };
         if let Some(name) = luck.worsen(&mut everywhere) {
@@ -147,7 +132,8 @@ pub(crate) fn draw(ground: &Ground<'_>, table: &Chaos) -> Drawing {
             ChaosClass::Foreign => drawing.foreign = 1 + luck.index(3, "foreign"),
             ChaosClass::Core => {
                 let seeds: Vec<usize> = (0..ground.roster.nodes.min(2)).collect();
-                drawing.core = Some(expand::core(&Nodes::Random, &ground.roster, &seeds));
+                drawing.core =
+                    Some(with_a_seed(ground.roster.random("run.liveness.core", &[]), &seeds));
             }
             _ => drawing.faults.extend(luck.timeline()),
         }
@@ -162,22 +148,7 @@ pub(crate) fn draw(ground: &Ground<'_>, table: &Chaos) -> Drawing {
             label: names.join(", "),
         });
     }
-    drawing
-}
-
-/// Sets parameters that the file does not set.
-pub(crate) fn merge_knobs(said: &mut Knobs, drawn: Knobs) {
-    let or = |said: &mut Option<Duration>, drawn: Option<Duration>| *said = said.or(drawn);
-    or(&mut said.probe_period, drawn.probe_period);
-    or(&mut said.suspicion, drawn.suspicion);
-    or(&mut said.spread_period, drawn.spread_period);
-    or(&mut said.digest_period, drawn.digest_period);
-    or(&mut said.reconnect_period, drawn.reconnect_period);
-    or(&mut said.deletions_kept, drawn.deletions_kept);
-    or(&mut said.detached_kept, drawn.detached_kept);
-    if said.buggify == 0.0 {
-        said.buggify = drawn.buggify;
-    }
+    Ok(drawing)
 }
 
 impl Luck<'_> {
@@ -322,7 +293,7 @@ impl Luck<'_> {
                 lasting(Fault::SlowCpu { node, per_input }, "slow cpu")
             }
             ChaosClass::Leave => {
-                let is_back = self.share("back") < 0.6 || self.ground.last_seed == Some(node);
+                let is_back = self.share("back") < 0.6 || self.ground.seeds.first() == Some(&node);
                 let restart = is_back.then(|| self.seconds(0.05, 10.0, "down"));
                 event(Fault::Leave { node, restart }, "leave")
             }
@@ -391,7 +362,7 @@ impl Luck<'_> {
 
     fn oneway(&self) -> Partition {
         let few = self.some(1 + self.index(self.roster.nodes.div_ceil(2), "size"), "who");
-        let rest: Vec<usize> = self.roster.all().into_iter().filter(|n| !few.contains(n)).collect();
+        let rest = self.roster.others(&few);
         match self.index(3, "way") {
             0 => Partition::Oneway { from: few, to: rest },
             1 => Partition::Oneway { from: rest, to: few },
@@ -415,7 +386,7 @@ impl Luck<'_> {
             3 => Partition::Star { hub: self.node() },
             _ => {
                 let p = 0.2 + 0.6 * self.share("p");
-                self.roster.cut_links(p, "chaos.cut", self.ids())
+                self.roster.cut_links(p, "chaos.cut", &self.ids())
             }
         }
     }

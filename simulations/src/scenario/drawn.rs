@@ -1,14 +1,7 @@
 //! Values that a scenario may leave open for the seed.
 
-#[cfg(test)]
-use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
-
-#[cfg(test)]
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::de::{self, DeserializeOwned, Error as _};
-use serde::{Deserialize, Deserializer};
 
 use crate::luck;
 use crate::scenario::span;
@@ -28,20 +21,14 @@ pub(crate) enum Drawn<T> {
 pub(crate) trait Scalar: Copy + PartialOrd + fmt::Debug {
     /// Description for error messages.
     const WHAT: &'static str;
-    /// Name in the JSON Schema.
-    #[cfg(test)]
-    const NAME: &'static str;
     /// Parses a value.
     fn from_text(text: &str) -> Option<Self>;
     /// Converts a plain number, if the type has no unit.
-    fn from_number(number: f64) -> Option<Self>;
-    /// Formats a value.
-    fn to_text(self) -> String;
+    fn from_number(_number: f64) -> Option<Self> {
+        None
+    }
     /// The value at this share of the way from `low` to `high`.
     fn between(low: Self, high: Self, share: f64) -> Self;
-    /// JSON Schema of a single value.
-    #[cfg(test)]
-    fn one() -> Schema;
 }
 
 /// Draws open values. Each place in the file has its own random choice.
@@ -142,19 +129,9 @@ pub(crate) fn rounded(number: f64) -> f64 {
 
 impl Scalar for Duration {
     const WHAT: &'static str = "a span of time such as \"250ms\", \"8s\", \"10m\"";
-    #[cfg(test)]
-    const NAME: &'static str = "Span";
 
     fn from_text(text: &str) -> Option<Self> {
         span::parse(text)
-    }
-
-    fn from_number(_: f64) -> Option<Self> {
-        None
-    }
-
-    fn to_text(self) -> String {
-        span::format(self)
     }
 
     /// Times from 1 s on are rounded to whole ms, shorter ones to whole µs.
@@ -166,17 +143,10 @@ impl Scalar for Duration {
         }
         Self::from_millis(drawn.as_millis() as u64).max(low)
     }
-
-    #[cfg(test)]
-    fn one() -> Schema {
-        json_schema!({ "type": "string", "pattern": r"^[0-9.]+(d|h|m|s|ms|us|ns)$" })
-    }
 }
 
 impl Scalar for f64 {
     const WHAT: &'static str = "a number";
-    #[cfg(test)]
-    const NAME: &'static str = "Number";
 
     fn from_text(text: &str) -> Option<Self> {
         text.trim().parse().ok().filter(|n: &Self| n.is_finite())
@@ -186,24 +156,13 @@ impl Scalar for f64 {
         Some(number).filter(|n| n.is_finite())
     }
 
-    fn to_text(self) -> String {
-        format!("{self:?}")
-    }
-
     fn between(low: Self, high: Self, share: f64) -> Self {
         rounded(low + (high - low) * share)
-    }
-
-    #[cfg(test)]
-    fn one() -> Schema {
-        json_schema!({ "type": "number" })
     }
 }
 
 impl Scalar for u64 {
     const WHAT: &'static str = "a whole number";
-    #[cfg(test)]
-    const NAME: &'static str = "Count";
 
     fn from_text(text: &str) -> Option<Self> {
         text.trim().replace('_', "").parse().ok()
@@ -213,17 +172,8 @@ impl Scalar for u64 {
         (number >= 0.0 && number.fract() == 0.0 && number < 1e15).then_some(number as Self)
     }
 
-    fn to_text(self) -> String {
-        self.to_string()
-    }
-
     fn between(low: Self, high: Self, share: f64) -> Self {
         low + ((high.saturating_sub(low) + 1) as f64 * share) as Self
-    }
-
-    #[cfg(test)]
-    fn one() -> Schema {
-        json_schema!({ "type": "integer", "minimum": 0 })
     }
 }
 
@@ -233,8 +183,6 @@ pub(crate) struct Jump(pub i64);
 
 impl Scalar for Jump {
     const WHAT: &'static str = "a jump such as \"-1h\" or \"10s\", in whole ms";
-    #[cfg(test)]
-    const NAME: &'static str = "Jump";
 
     fn from_text(text: &str) -> Option<Self> {
         let text = text.trim();
@@ -247,33 +195,14 @@ impl Scalar for Jump {
         span.subsec_nanos().is_multiple_of(1_000_000).then_some(Self(sign * ms))
     }
 
-    fn from_number(_: f64) -> Option<Self> {
-        None
-    }
-
-    fn to_text(self) -> String {
-        let sign = if self.0 < 0 { "-" } else { "" };
-        format!("{sign}{}", span::format(Duration::from_millis(self.0.unsigned_abs())))
-    }
-
     fn between(low: Self, high: Self, share: f64) -> Self {
         Self(low.0 + ((high.0 - low.0) as f64 * share) as i64)
-    }
-
-    #[cfg(test)]
-    fn one() -> Schema {
-        json_schema!({ "type": "string", "pattern": r"^[-+]?[0-9.]+(d|h|m|s|ms)$" })
-    }
-}
-
-impl<'de, T: Scalar> Deserialize<'de> for Drawn<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::from_value(&toml::Value::deserialize(deserializer)?).map_err(D::Error::custom)
     }
 }
 
 impl<T: Scalar> Drawn<T> {
-    fn from_value(value: &toml::Value) -> Result<Self, String> {
+    /// Parses a value, a range or a list.
+    pub(crate) fn of(value: &toml::Value) -> Result<Self, String> {
         let number = |number: f64| {
             T::from_number(number).ok_or_else(|| format!("{number} is not {}", T::WHAT))
         };
@@ -285,7 +214,7 @@ impl<T: Scalar> Drawn<T> {
                 Err("there is nothing to choose from".to_owned())
             }
             toml::Value::Array(all) => {
-                let one = |value| match Self::from_value(value)? {
+                let one = |value| match Self::of(value)? {
                     Self::Is(value) => Ok(value),
                     _ => Err("a list to choose from holds single values only".to_owned()),
                 };
@@ -300,7 +229,7 @@ impl<T: Scalar> Drawn<T> {
     }
 
     /// Parses `8s` or `1s..8s`.
-    pub(crate) fn from_text(text: &str) -> Result<Self, String> {
+    fn from_text(text: &str) -> Result<Self, String> {
         let read =
             |part: &str| T::from_text(part).ok_or_else(|| format!("\"{part}\" is not {}", T::WHAT));
         let Some((low, high)) = text.split_once("..") else { return read(text).map(Self::Is) };
@@ -312,78 +241,74 @@ impl<T: Scalar> Drawn<T> {
     }
 }
 
-/// Parses a value that may have several forms.
-pub(crate) fn read<T: DeserializeOwned, E: de::Error>(value: toml::Value) -> Result<T, E> {
-    T::deserialize(value).map_err(|error| E::custom(error.message()))
+/// A time in the run: after its start (`"90s"`), after the healing (`"heal + 60s"`), or `"never"`.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum When {
+    At(Drawn<Duration>),
+    Heal(Drawn<Duration>),
+    Never,
 }
 
-/// Parses exactly two values. serde alone would ignore further ones.
-pub(crate) fn pair<'de, D, T>(deserializer: D) -> Result<(T, T), D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de>,
-{
-    let all = Vec::<T>::deserialize(deserializer)?;
-    let count = all.len();
-    let both: Result<[T; 2], _> = all.try_into();
-    let [first, second] =
-        both.map_err(|_| de::Error::custom(format!("two values belong here, not {count}")))?;
-    Ok((first, second))
-}
-
-#[cfg(test)]
-impl<T: Scalar> JsonSchema for Drawn<T> {
-    fn schema_name() -> Cow<'static, str> {
-        T::NAME.into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({
-            "description": format!("{}, a range \"a..b\", or a list to choose from", T::WHAT),
-            "anyOf": [
-                T::one(),
-                { "type": "string", "pattern": r"^.+\.\..+$" },
-                { "type": "array", "items": T::one(), "minItems": 1 },
-            ],
-        })
+impl When {
+    pub(crate) fn of(value: &toml::Value) -> Result<Self, String> {
+        let text = value.as_str().unwrap_or_default().trim();
+        let when = match text.strip_prefix("heal").map(str::trim) {
+            None if text == "never" => Some(Self::Never),
+            None => Drawn::from_text(text).ok().map(Self::At),
+            Some("") => Some(Self::Heal(Drawn::Is(Duration::ZERO))),
+            Some(rest) => {
+                rest.strip_prefix('+').and_then(|it| Drawn::from_text(it).ok()).map(Self::Heal)
+            }
+        };
+        when.ok_or_else(|| format!("{value} is not a time: \"90s\", \"heal + 60s\" or \"never\""))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::faults::disk_fate;
 
-    #[derive(Debug, PartialEq, Deserialize)]
-    struct File {
-        nodes: Drawn<u64>,
-        rest: Drawn<Duration>,
-        loss: Drawn<f64>,
-        jump: Drawn<Jump>,
+    fn open<T: Scalar>(value: impl Into<toml::Value>) -> Result<Drawn<T>, String> {
+        Drawn::of(&value.into())
     }
-
-    const TEXT: &str =
-        "nodes = \"3..9\"\nrest = [\"5s\", \"15s\"]\nloss = \"0.0..0.2\"\njump = \"-1h\"\n";
 
     #[test]
     fn ranges_and_choices_are_drawn_within_their_bounds_and_reach_them() {
-        let file: File = toml::from_str(TEXT).unwrap();
-        let all: Vec<u64> = (0..500)
-            .map(|seed| file.nodes.draw(Dice { seed, end: None }, "cluster.nodes", &[]))
-            .collect();
+        let dice = |seed| Dice { seed, end: None };
+        let nodes = open::<u64>("3..9").unwrap();
+        let all = Vec::from_iter((0..500).map(|seed| nodes.draw(dice(seed), "cluster.nodes", &[])));
         assert_eq!((all.iter().min(), all.iter().max()), (Some(&3), Some(&9)));
+        let (rest, loss) =
+            (open::<Duration>(vec!["5s", "15s"]).unwrap(), open("0.0..0.2").unwrap());
         for seed in 0..100 {
-            let rest = file.rest.draw(Dice { seed, end: None }, "x", &[]);
-            assert!([5, 15].contains(&rest.as_secs()));
-            assert!((0.0..=0.2).contains(&file.loss.draw(Dice { seed, end: None }, "x", &[])));
+            assert!([5, 15].contains(&rest.draw(dice(seed), "x", &[]).as_secs()));
+            assert!((0.0..=0.2).contains(&loss.draw(dice(seed), "x", &[])));
         }
-        assert_eq!(file.jump, Drawn::Is(Jump(-3_600_000)));
+        assert_eq!(open("-1h"), Ok(Drawn::Is(Jump(-3_600_000))));
     }
 
     #[test]
     fn a_wrong_value_says_what_is_right() {
-        let error = toml::from_str::<File>(&TEXT.replace("5s", "5 s")).unwrap_err();
-        assert!(error.message().contains("is not a span of time such as"), "{error}");
-        let error = toml::from_str::<File>(&TEXT.replace("3..9", "9..3")).unwrap_err();
-        assert!(error.message().contains("ends before it begins"), "{error}");
+        assert!(
+            open::<Duration>(vec!["5 s"]).unwrap_err().contains("is not a span of time such as")
+        );
+        assert!(open::<u64>("9..3").unwrap_err().contains("ends before it begins"));
+    }
+
+    #[test]
+    fn words_are_read() {
+        for text in ["keep", "power_loss", "lose", "old(2s)", "clone(3)"] {
+            assert!(disk_fate(&text.into()).is_ok(), "{text}");
+        }
+        for text in ["90s", "heal + 60s", "never", "5s..10s", "heal + 1s..2s"] {
+            assert!(When::of(&text.into()).is_ok(), "{text}");
+        }
+        for text in ["old", "old(2)", "clone(x)", "kept"] {
+            assert!(disk_fate(&text.into()).is_err(), "{text}");
+        }
+        for text in ["", "heal - 5s", "heal 5s", "healed", "5"] {
+            assert!(When::of(&text.into()).is_err(), "{text}");
+        }
     }
 }

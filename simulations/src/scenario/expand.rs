@@ -1,181 +1,176 @@
 //! Makes a plan from a scenario and a seed: draws open values and expands shorthands.
+//!
+//! A mistake never depends on the seed. So a file that makes one plan makes all of them.
 
 use std::time::Duration;
 
 use grapevine_engine::POLICIES;
 
+use super::drawn::{Dice, Drawn, When};
+use super::error::Checked;
+use super::key::Key;
+use super::nodes::{Nodes, Roster};
+use super::{chaos, faults, links, lives, span};
 use crate::plan::{BrokerPlan, Expect, Fault, Knobs, Link, LinkRule, Plan, TimedFault, Workload};
-use crate::scenario::chaos;
-use crate::scenario::drawn::{Dice, Drawn, Scalar};
-use crate::scenario::fault_expand;
-use crate::scenario::file::{self, File};
-use crate::scenario::link_table::{Net, wan};
-use crate::scenario::lives;
-use crate::scenario::nodes::{Nodes, Roster};
-use crate::scenario::rates::Rate;
-use crate::scenario::words::When;
 
-/// Default number of nodes.
-pub(crate) const NODES: u64 = 5;
+/// The only supported version of the format.
+const VERSION: u32 = 1;
+/// Default number of topics.
+const TOPICS: usize = 10;
 /// Default start of chaos. The cluster has formed by then.
-pub(crate) const CHAOS_BEGINS: Duration = Duration::from_secs(5);
+const CHAOS_BEGINS: Duration = Duration::from_secs(5);
 /// Default end of chaos.
-pub(crate) const CHAOS_ENDS: Duration = Duration::from_secs(35);
+const CHAOS_ENDS: Duration = Duration::from_secs(35);
 /// Default time from the healing to the end of the run.
-pub(crate) const AFTER_HEAL: Duration = Duration::from_secs(30);
+const AFTER_HEAL: Duration = Duration::from_secs(30);
 /// Assumed duration of a fault without an end, if the file has no time of healing. A dead node is
 /// given up and forgotten within this time.
-pub(crate) const FAULT_LASTS: Duration = Duration::from_secs(30);
+const FAULT_LASTS: Duration = Duration::from_secs(30);
 /// Default time of client activity in a run without faults.
 const PEACE: Duration = Duration::from_secs(30);
 /// By default, nodes start within this time.
-pub(crate) const STARTS: Duration = Duration::from_millis(200);
+const STARTS: Duration = Duration::from_millis(200);
 
 /// Values that are drawn before the faults.
-pub(crate) struct Ground<'a> {
-    /// Nodes and random choices.
-    pub roster: Roster<'a>,
-    /// A seed that must not leave for good. A node without its disk finds others only by seeds.
-    pub last_seed: Option<usize>,
-    /// Default quality of all links.
-    pub link: Link,
-    /// Links with another quality.
-    pub rules: Vec<LinkRule>,
-    /// Number of topics.
-    pub topics: usize,
+pub(super) struct Ground {
+    pub(super) roster: Roster,
+    /// The first must not leave for good: a node without its disk finds others only by seeds.
+    pub(super) seeds: Vec<usize>,
+    /// Default quality of all links, and links with another quality.
+    pub(super) link: Link,
+    pub(super) rules: Vec<LinkRule>,
+    /// Number of topics, and the least that a seed may draw.
+    pub(super) topics: usize,
+    pub(super) topics_least: u64,
     /// Start and end of chaos.
-    pub window: (Duration, Duration),
+    pub(super) window: (Duration, Duration),
     /// Latest time for repetitions, if the file sets one.
-    pub bound: Option<Duration>,
+    pub(super) bound: Option<Duration>,
     /// Latest time for parts of longer faults, if the file sets one.
-    pub limit: Option<Duration>,
+    pub(super) limit: Option<Duration>,
 }
 
-/// Makes the plan for a file.
-pub(crate) fn plan(file: &File, name: &str, dice: Dice) -> Plan {
-    let nodes = draw(&file.cluster.nodes, NODES, dice, "cluster.nodes") as usize;
-    let roster = Roster { nodes, regions: &file.cluster.regions, dice };
-    let ground = ground(file, roster);
-
+/// Makes the plan for a file that the schema allows.
+pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> {
+    let file = Key::root(file, dice);
+    let [version, cluster, run] = ["schema", "cluster", "run"].map(|name| file.get(name));
+    let said = version.exact().unwrap_or(u32::MAX);
+    version
+        .require(said == VERSION, format!("there is no version {said}; say schema = {VERSION}"))?;
+    let ground = ground(&file, Roster::of(&cluster, dice)?)?;
+    let (roster, is_mended) = (&ground.roster, is_mended(&run)?);
+    let starts = starts(&cluster, roster)?;
     let mut faults = Vec::new();
-    for (index, table) in file.fault.iter().enumerate() {
-        faults.extend(fault_expand::expand(&ground, table, index));
+    for (table, index) in file.get("fault").items().zip(0..) {
+        faults.extend(faults::expand(&ground, &table, index)?);
     }
-    lives::settle(&mut faults);
-    let over = faults.iter().map(over_at).max();
-    let mut knobs = knobs(&file.knobs, dice);
-    let mut workload = workload(&file.workload, dice);
-    let core_from_chaos = file.chaos.as_ref().and_then(|table| {
-        let drawn = chaos::draw(&ground, table);
-        faults.extend(drawn.faults);
-        chaos::merge_knobs(&mut knobs, drawn.knobs);
-        workload.foreign = workload.foreign.max(drawn.foreign);
-        drawn.core
-    });
+    lives::shorten_forestalled(&mut faults);
+    let over = faults.iter().map(|it| it.at + length(it).unwrap_or(FAULT_LASTS)).max();
+    let drawn = chaos::draw(&ground, &file.get("chaos"))?;
+    faults.extend(drawn.faults);
     faults.sort_by_key(|fault| fault.at);
-
-    let starts = starts(file, &roster);
-    let heal_at = heal_at(file, &ground, over.max(faults.iter().map(said_over_at).max()), &starts);
-    let end = match &file.run.end {
-        Some(end) => end.draw(heal_at, dice, "run.end").unwrap_or_default(),
-        None => heal_at.unwrap_or(ground.window.1) + AFTER_HEAL,
-    };
-    let core = match &file.run.liveness {
-        Some(liveness) => Some(core(&liveness.core, &roster, &seeds(file, &roster))),
-        None => core_from_chaos,
-    };
-    let change_key = file.cluster.change_key.as_ref();
-    Plan {
+    // A random fault without a duration ends with the window of chaos.
+    let over = over.max(faults.iter().map(|it| it.at + length(it).unwrap_or_default()).max());
+    let over = over.max(file.has("chaos").then_some(ground.window.1));
+    let heal_at = is_mended.then(|| heal_at(&run, over, &starts));
+    let end = run.get("end").time(heal_at.unwrap_or_default());
+    let core = run.get("liveness").get("core");
+    let is_random = core.value().map(Nodes::of) == Some(Ok(Nodes::Random));
+    let core = roster.select_some(&core)?;
+    let core = core.map(|core| if is_random { with_a_seed(core, &ground.seeds) } else { core });
+    Ok(Plan {
         name: name.to_owned(),
         seed: dice.seed,
-        nodes,
-        seeds: seeds(file, &roster),
+        nodes: roster.nodes,
         starts,
-        strangers: resolve(&file.cluster.strangers, &roster, "cluster.strangers"),
-        change_key: change_key.map(|at| at.draw(dice, "cluster.change_key", &[])),
-        regions: file.cluster.regions.iter().map(|(n, list)| (n.clone(), list.clone())).collect(),
-        knobs,
-        link: ground.link.clone(),
-        link_rules: ground.rules.clone(),
+        strangers: roster.select(&cluster.get("strangers"))?.unwrap_or_default(),
+        change_key: cluster.get("change_key").draw(),
+        regions: roster.regions.clone().into_iter().collect(),
+        knobs: knobs(&file.get("knobs"), &drawn.knobs),
         topics: ground.topics,
-        workload,
+        workload: workload(&file.get("workload"), drawn.foreign),
         faults,
         heal_at,
-        core: core.filter(|_| heal_at.is_some()),
-        end,
-        broker: file.broker.as_ref().map(|broker| broker_plan(broker, dice)),
-        expect: expect(&file.expect, dice),
+        core: core.or(drawn.core).filter(|_| is_mended),
+        end: end.unwrap_or(heal_at.unwrap_or(ground.window.1) + AFTER_HEAL),
+        broker: file.has("broker").then(|| broker(&file.get("broker"))),
+        expect: expect(&file.get("expect"), is_mended)?,
+        seeds: ground.seeds,
+        link: ground.link,
+        link_rules: ground.rules,
+    })
+}
+
+fn ground(file: &Key<'_>, roster: Roster) -> Checked<Ground> {
+    let [cluster, net, run, topics] = ["cluster", "net", "run", "topics"].map(|it| file.get(it));
+    let is_wan = cluster.get("profile").word() == Some("wan");
+    let link = links::link(&net, if is_wan { &links::WAN } else { &Link::LAN });
+    let (heal, end) = (fixed(&run.get("heal")), fixed(&run.get("end")));
+    let window = window(&file.get("chaos"), &run.get("heal"))?;
+    let limit = heal.or(end.filter(|_| run.get("heal").when() == Some(When::Never)));
+    let bound = limit.or(file.has("chaos").then_some(window.1));
+    let seeds = roster.select(&cluster.get("seeds"))?;
+    Ok(Ground {
+        seeds: seeds.unwrap_or_else(|| (0..roster.nodes.min(2)).collect()),
+        rules: links::rules(&net, &link, &roster)?,
+        link,
+        topics: topics.count("count", TOPICS),
+        topics_least: topics.get("count").bounds().map_or(TOPICS as u64, |(least, _)| least),
+        window,
+        bound: bound.or(end.map(|end| end.saturating_sub(AFTER_HEAL))),
+        limit,
+        roster,
+    })
+}
+
+/// Start and end of chaos.
+fn window(chaos: &Key<'_>, heal: &Key<'_>) -> Checked<(Duration, Duration)> {
+    let key = chaos.get("window");
+    let ends = key.pair(key.place(), ["from", "to"]);
+    let bounds = ends.as_ref().and_then(|[from, to]| from.bounds().zip(to.bounds()));
+    if let Some(((_, from), (to, _))) = bounds.filter(|((_, from), (to, _))| to <= from) {
+        let [to, from] = [to, from].map(span::format);
+        return key.refuse(format!("it may end before it begins: {to} is not after {from}"));
     }
-}
-
-fn ground<'a>(file: &'a File, roster: Roster<'a>) -> Ground<'a> {
-    let dice = roster.dice;
-    let link = base_link(file, dice);
-    let window = match file.chaos.as_ref().and_then(|chaos| chaos.window.as_ref()) {
-        Some((from, to)) => {
-            let from = from.draw(dice, "chaos.window.from", &[]);
-            (from, to.draw(dice, "chaos.window.to", &[]).max(from))
-        }
-        None => (CHAOS_BEGINS, fixed_heal(file, dice).unwrap_or(CHAOS_ENDS).max(CHAOS_BEGINS)),
-    };
-    let (heal, end) = (fixed_heal(file, dice), fixed_end(file, dice));
-    let is_mended = file.run.heal != Some(When::Never);
-    let limit = heal.or(end.filter(|_| !is_mended));
-    let bound = limit.or(file.chaos.as_ref().map(|_| window.1));
-    let bound = bound.or(end.map(|end| end.saturating_sub(AFTER_HEAL)));
-    let rules = rules(&file.net, &link, &roster);
-    let topics = draw(&file.topics.count, 10, dice, "topics.count") as usize;
-    let last_seed = seeds(file, &roster).first().copied();
-    Ground { roster, last_seed, link, rules, topics, window, bound, limit }
-}
-
-/// Time of the healing, if the file sets it.
-fn fixed_heal(file: &File, dice: Dice) -> Option<Duration> {
-    fixed(&file.run.heal, dice, "run.heal")
-}
-
-/// End of the run, if the file sets it.
-fn fixed_end(file: &File, dice: Dice) -> Option<Duration> {
-    fixed(&file.run.end, dice, "run.end")
-}
-
-fn fixed(when: &Option<When>, dice: Dice, place: &str) -> Option<Duration> {
-    let Some(When::At(at)) = when else { return None };
-    Some(at.draw(dice, place, &[]))
-}
-
-/// Time of the healing: from the file, or after the last fault.
-fn heal_at(
-    file: &File,
-    ground: &Ground<'_>,
-    over: Option<Duration>,
-    starts: &[Option<Duration>],
-) -> Option<Duration> {
-    if file.run.heal == Some(When::Never) {
-        return None;
+    let (from, to) = bounds.map_or((CHAOS_BEGINS, CHAOS_BEGINS), |(from, to)| (from.1, to.1));
+    if let Some(When::At(heal)) = heal.when().filter(|_| chaos.is_there())
+        && (from >= heal.least() || to > heal.least())
+    {
+        let [from, to, heal] = [from, to, heal.least()].map(span::format);
+        return key.refuse(format!(
+            "it goes on from {from} to {to}, and everything is mended at {heal}: say chaos.window"
+        ));
     }
-    let dice = ground.roster.dice;
-    if let Some(heal) = fixed_heal(file, dice) {
-        return Some(heal);
-    }
+    let usual = (CHAOS_BEGINS, fixed(heal).unwrap_or(CHAOS_ENDS).max(CHAOS_BEGINS));
+    Ok(ends.and_then(|[from, to]| from.draw().zip(to.draw())).unwrap_or(usual))
+}
+
+/// A time that does not depend on the healing.
+fn fixed(key: &Key<'_>) -> Option<Duration> {
+    key.time(Duration::ZERO).filter(|_| matches!(key.when(), Some(When::At(_))))
+}
+
+/// Whether the run has a healing.
+fn is_mended(run: &Key<'_>) -> Checked<bool> {
+    let (heal, end) = (run.get("heal"), run.get("end"));
+    let is_after_heal = |key: &Key<'_>| matches!(key.when(), Some(When::Heal(_)));
+    let is_mended = heal.when() != Some(When::Never);
+    heal.require(!is_after_heal(&heal), "say when: \"60s\", or \"never\"")?;
+    end.require(end.when() != Some(When::Never), "a run has an end")?;
+    end.require(is_mended || !is_after_heal(&end), "nothing is mended in this run: say \"90s\"")?;
+    run.get("liveness").only_if(is_mended, "the core is mended: say when in run.heal")?;
+    Ok(is_mended)
+}
+
+/// Time of the healing: from the file, or when the last fault is `over`.
+fn heal_at(run: &Key<'_>, over: Option<Duration>, starts: &[Option<Duration>]) -> Duration {
     let started = starts.iter().flatten().max().copied().unwrap_or_default();
-    let chaos = file.chaos.as_ref().map(|_| ground.window.1);
-    let peace = || fixed_end(file, dice).map_or(PEACE, |end| end - AFTER_HEAL.min(end / 2));
-    Some(started.max(over.max(chaos).unwrap_or_else(peace)))
-}
-
-/// End of a fault. Faults without an end last [`FAULT_LASTS`].
-fn over_at(timed: &TimedFault) -> Duration {
-    timed.at + said_length(timed).unwrap_or(FAULT_LASTS)
-}
-
-/// End of a random fault. Without a duration, it ends with the window of chaos.
-fn said_over_at(timed: &TimedFault) -> Duration {
-    timed.at + said_length(timed).unwrap_or_default()
+    let peace = || fixed(&run.get("end")).map_or(PEACE, |end| end - AFTER_HEAL.min(end / 2));
+    fixed(&run.get("heal")).unwrap_or_else(|| started.max(over.unwrap_or_else(peace)))
 }
 
 /// Duration of a fault, if set.
-fn said_length(timed: &TimedFault) -> Option<Duration> {
+fn length(timed: &TimedFault) -> Option<Duration> {
     let length = match &timed.fault {
         Fault::Crash { restart, .. } | Fault::Leave { restart, .. } => *restart,
         Fault::Burst { delete_after, .. } => *delete_after,
@@ -184,185 +179,114 @@ fn said_length(timed: &TimedFault) -> Option<Duration> {
     length.filter(|length| !length.is_zero())
 }
 
-fn base_link(file: &File, dice: Dice) -> Link {
-    let profile = if file.cluster.profile == Some(file::Profile::Wan) { wan() } else { Link::LAN };
-    file.net.draw(&profile, dice, "net", &[])
+fn starts(cluster: &Key<'_>, roster: &Roster) -> Checked<Vec<Option<Duration>>> {
+    let [start, starts, absent] = ["start", "starts", "absent"].map(|name| cluster.get(name));
+    let Some(all) = starts.value().and_then(toml::Value::as_array) else {
+        let absent = roster.select(&absent)?.unwrap_or_default();
+        let usual = Drawn::Range(Duration::ZERO, STARTS);
+        let time = |key: Key<'_>| key.draw().unwrap_or_else(|| key.draw_from(&usual));
+        let of_node = |node| (!absent.contains(&node)).then(|| time(start.turn(node as u64)));
+        return Ok((0..roster.nodes).map(of_node).collect());
+    };
+    let len = all.len() as u64;
+    let is_one_each = cluster.get("nodes").bounds() == Some((len, len));
+    starts.require(is_one_each, format!("it has {len} times; say nodes = {len}"))?;
+    let is_alone = !start.is_there() && !absent.is_there();
+    starts.require(is_alone, "it says all: leave out start and absent")?;
+    let time = |item: Key<'_>| match item.when() {
+        Some(When::At(at)) => Ok(Some(starts.draw_from(&at))),
+        Some(When::Heal(_)) => starts.refuse("a node starts at a time, or never"),
+        Some(When::Never) | None => Ok(None),
+    };
+    starts.items().map(time).collect()
 }
 
-fn rules(net: &Net, link: &Link, roster: &Roster<'_>) -> Vec<LinkRule> {
-    let tables = net.between.iter().flatten().enumerate();
-    tables
-        .map(|(i, between)| {
-            let ids = [i as u64];
-            LinkRule {
-                from: side(&between.from, roster, "net.between.from", &ids),
-                to: side(&between.to, roster, "net.between.to", &ids),
-                both: between.both.unwrap_or(true),
-                link: between.draw(link, roster.dice, "net.between", &ids),
-            }
-        })
-        .collect()
-}
-
-/// The nodes at one end of links; empty: all.
-pub(crate) fn side(
-    nodes: &Option<Nodes>,
-    roster: &Roster<'_>,
-    place: &str,
-    ids: &[u64],
-) -> Vec<usize> {
-    match nodes {
-        None | Some(Nodes::All) => Vec::new(),
-        Some(nodes) => nodes.resolve(roster, place, ids),
-    }
-}
-
-fn seeds(file: &File, roster: &Roster<'_>) -> Vec<usize> {
-    match &file.cluster.seeds {
-        Some(seeds) => seeds.resolve(roster, "cluster.seeds", &[]),
-        None => (0..roster.nodes.min(2)).collect(),
-    }
-}
-
-fn starts(file: &File, roster: &Roster<'_>) -> Vec<Option<Duration>> {
-    let dice = roster.dice;
-    if let Some(starts) = &file.cluster.starts {
-        return starts.iter().map(|at| at.draw(None, dice, "cluster.starts")).collect();
-    }
-    let within = Drawn::Range(Duration::ZERO, STARTS);
-    let start = file.cluster.start.as_ref().unwrap_or(&within);
-    let absent = resolve(&file.cluster.absent, roster, "cluster.absent");
-    (0..roster.nodes)
-        .map(|node| {
-            (!absent.contains(&node)).then(|| start.draw(dice, "cluster.start", &[node as u64]))
-        })
-        .collect()
-}
-
-fn resolve(nodes: &Option<Nodes>, roster: &Roster<'_>, place: &str) -> Vec<usize> {
-    nodes.as_ref().map(|nodes| nodes.resolve(roster, place, &[])).unwrap_or_default()
-}
-
-/// Nodes of the core. A random core always has a seed, so that new nodes can find the others.
-pub(crate) fn core(nodes: &Nodes, roster: &Roster<'_>, seeds: &[usize]) -> Vec<usize> {
-    let mut core = nodes.resolve(roster, "run.liveness.core", &[]);
-    if *nodes == Nodes::Random && !seeds.iter().any(|seed| core.contains(seed)) {
+/// A random core always has a seed, so that new nodes can find the others.
+pub(super) fn with_a_seed(mut core: Vec<usize>, seeds: &[usize]) -> Vec<usize> {
+    if !seeds.iter().any(|seed| core.contains(seed)) {
         core.extend(seeds.first());
         core.sort_unstable();
     }
     core
 }
 
-fn draw<T: Scalar>(value: &Option<Drawn<T>>, otherwise: T, dice: Dice, place: &str) -> T {
-    value.as_ref().map_or(otherwise, |value| value.draw(dice, place, &[]))
-}
-
-fn knobs(table: &file::Knobs, dice: Dice) -> Knobs {
-    let span = |value: &Option<Drawn<Duration>>, name: &str| {
-        value.as_ref().map(|value| value.draw(dice, &format!("knobs.{name}"), &[]))
-    };
+/// The parameters of the file, and for the rest those that chaos has `drawn`.
+fn knobs(table: &Key<'_>, drawn: &Knobs) -> Knobs {
+    let or = |name, drawn| table.get(name).draw().or(drawn);
     Knobs {
-        probe_period: span(&table.probe_period, "probe_period"),
-        probe_rtt: span(&table.probe_rtt, "probe_rtt"),
-        suspicion: span(&table.suspicion, "suspicion"),
-        spread_period: span(&table.spread_period, "spread_period"),
-        digest_period: span(&table.digest_period, "digest_period"),
-        reconnect_period: span(&table.reconnect_period, "reconnect_period"),
-        deletions_kept: span(&table.deletions_kept, "deletions_kept"),
-        detached_kept: span(&table.detached_kept, "detached_kept"),
-        buggify: draw(&table.buggify, 0.0, dice, "knobs.buggify"),
+        probe_period: or("probe_period", drawn.probe_period),
+        probe_rtt: or("probe_rtt", drawn.probe_rtt),
+        suspicion: or("suspicion", drawn.suspicion),
+        spread_period: or("spread_period", drawn.spread_period),
+        digest_period: or("digest_period", drawn.digest_period),
+        reconnect_period: or("reconnect_period", drawn.reconnect_period),
+        deletions_kept: or("deletions_kept", drawn.deletions_kept),
+        detached_kept: or("detached_kept", drawn.detached_kept),
+        buggify: table.get("buggify").draw().filter(|it| *it != 0.0).unwrap_or(drawn.buggify),
     }
 }
 
-fn workload(table: &file::Workload, dice: Dice) -> Workload {
-    let (churn, register, bursts, channels) = match &table.churn {
-        None => (2.0, 0.6, 0.0, 3),
-        Some(Rate::Alone(rate)) => (rate.draw(dice, "workload.churn", &[]), 0.6, 0.0, 3),
-        Some(Rate::Table(churn)) => (
-            churn.rate.draw(dice, "workload.churn", &[]),
-            draw(&churn.register, 0.6, dice, "workload.churn.register"),
-            draw(&churn.bursts, 0.0, dice, "workload.churn.bursts"),
-            draw(&churn.channels, 3, dice, "workload.churn.channels") as usize,
-        ),
-    };
-    let lookups = match &table.lookups {
-        None => 5.0,
-        Some(Rate::Alone(rate)) => rate.draw(dice, "workload.lookups", &[]),
-        Some(Rate::Table(lookups)) => lookups.rate.draw(dice, "workload.lookups", &[]),
-    };
+/// `foreign`: the stock nsqds that chaos has drawn.
+fn workload(table: &Key<'_>, foreign: usize) -> Workload {
+    // A rate stands alone, or in a table.
+    let rate = |key: Key<'_>| key.draw().or(key.get("rate").drawn_as(key.place()).draw());
+    let churn = table.get("churn");
     Workload {
-        churn,
-        register,
-        bursts,
-        channels,
-        lookups,
-        foreign: draw(&table.foreign, 0, dice, "workload.foreign") as usize,
-        initial: draw(&table.initial, 2, dice, "workload.initial") as usize,
+        churn: rate(table.get("churn")).unwrap_or(2.0),
+        register: churn.or("register", 0.6),
+        bursts: churn.or("bursts", 0.0),
+        channels: churn.count("channels", 3),
+        lookups: rate(table.get("lookups")).unwrap_or(5.0),
+        foreign: table.count("foreign", 0).max(foreign),
+        initial: table.count("initial", 2),
     }
 }
 
-fn broker_plan(table: &file::Broker, dice: Dice) -> BrokerPlan {
-    let all = ["memory", "kernel", "fsync"];
-    let durability = match table.durability {
-        Some(file::Durability::Memory) => all[0],
-        Some(file::Durability::Kernel) | None => all[1],
-        Some(file::Durability::Fsync) => all[2],
-        Some(file::Durability::Any) => all[dice.index(all.len(), "broker.durability", &[])],
+fn broker(table: &Key<'_>) -> BrokerPlan {
+    let word = |name, all: &[&'static str], otherwise| match table.get(name).word() {
+        Some("any") => all[table.get(name).pick(all.len())].to_owned(),
+        Some("os") | None => str::to_owned(otherwise),
+        Some(word) => word.to_owned(),
     };
-    let (two_seconds, three_seconds) = (Duration::from_secs(2), Duration::from_secs(3));
+    let seconds = Duration::from_secs;
     BrokerPlan {
-        durability: durability.to_owned(),
-        publish: draw(&table.publish, 20.0, dice, "broker.publish"),
-        deferred: draw(&table.deferred, 0.1, dice, "broker.deferred"),
-        defer_max: draw(&table.defer_max, two_seconds, dice, "broker.defer_max"),
-        consumers: draw(&table.consumers, 2, dice, "broker.consumers") as usize,
-        channels: draw(&table.channels, 2, dice, "broker.channels") as usize,
-        requeue: draw(&table.requeue, 0.05, dice, "broker.requeue"),
-        timeout: draw(&table.timeout, 0.02, dice, "broker.timeout"),
-        msg_timeout: draw(&table.msg_timeout, two_seconds, dice, "broker.msg_timeout"),
-        body_bytes: draw(&table.body_bytes, 100, dice, "broker.body_bytes") as usize,
-        policy: table.policy.map_or("", |policy| policy_name(policy, dice)).to_owned(),
-        replicas: draw(&table.replicas, 1, dice, "broker.replicas") as usize,
-        min_replicas: draw(&table.min_replicas, 1, dice, "broker.min_replicas") as usize,
-        takeover_after: draw(&table.takeover_after, three_seconds, dice, "broker.takeover_after"),
-        drain_on_stop: draw(&table.drain_on_stop, Duration::ZERO, dice, "broker.drain_on_stop"),
-        disk_delay: draw(&table.disk_delay, Duration::ZERO, dice, "broker.disk_delay"),
+        durability: word("durability", &["memory", "kernel", "fsync"], "kernel"),
+        publish: table.or("publish", 20.0),
+        deferred: table.or("deferred", 0.1),
+        defer_max: table.or("defer_max", seconds(2)),
+        consumers: table.count("consumers", 2),
+        channels: table.count("channels", 2),
+        requeue: table.or("requeue", 0.05),
+        timeout: table.or("timeout", 0.02),
+        msg_timeout: table.or("msg_timeout", seconds(2)),
+        body_bytes: table.count("body_bytes", 100),
+        policy: word("policy", &POLICIES, ""),
+        replicas: table.count("replicas", 1),
+        min_replicas: table.count("min_replicas", 1),
+        takeover_after: table.or("takeover_after", seconds(3)),
+        drain_on_stop: table.or("drain_on_stop", seconds(0)),
+        disk_delay: table.or("disk_delay", seconds(0)),
     }
 }
 
-fn policy_name(policy: file::PolicyName, dice: Dice) -> &'static str {
-    let [reject, drop_oldest, message_ttl, retention, max_attempts] = POLICIES;
-    match policy {
-        file::PolicyName::Reject => reject,
-        file::PolicyName::DropOldest => drop_oldest,
-        file::PolicyName::MessageTtl => message_ttl,
-        file::PolicyName::Retention => retention,
-        file::PolicyName::MaxAttempts => max_attempts,
-        file::PolicyName::Any => POLICIES[dice.index(POLICIES.len(), "broker.policy", &[])],
-    }
-}
-
-fn expect(table: &file::Expect, dice: Dice) -> Expect {
-    let after = |when: &Option<When>, place: &str| match when {
-        Some(When::Heal(after)) => Some(after.draw(dice, place, &[])),
-        Some(When::At(_) | When::Never) | None => None,
+fn expect(table: &Key<'_>, is_mended: bool) -> Checked<Expect> {
+    let after_heal = |key: Key<'_>| {
+        key.only_if(matches!(key.when(), Some(When::Heal(_))), "say \"heal + 5s\"")?;
+        key.only_if(is_mended, "nothing is mended in this run").map(|()| key.time(Duration::ZERO))
     };
-    let span = |value: Option<&Drawn<Duration>>, place: &str| {
-        value.map(|value| value.draw(dice, place, &[]))
-    };
-    let staleness = table.staleness.as_ref();
-    let bytes = table.bytes_per_node_s.as_ref();
-    Expect {
-        membership_agree: after(&table.membership_agree, "expect.membership_agree"),
-        lookups_agree: after(&table.lookups_agree, "expect.lookups_agree"),
-        staleness_p50: span(staleness.and_then(|s| s.p50.as_ref()), "expect.staleness.p50"),
-        staleness_p99: span(staleness.and_then(|s| s.p99.as_ref()), "expect.staleness.p99"),
-        staleness_max: span(staleness.and_then(|s| s.max.as_ref()), "expect.staleness.max"),
-        phantom_max: span(table.phantom_max.as_ref(), "expect.phantom_max"),
-        false_down: table.false_down,
-        bytes_idle: bytes.and_then(|b| b.idle),
-        bytes_p99: bytes.and_then(|b| b.p99),
-        sometimes: table.sometimes.iter().map(|point| point.0.clone()).collect(),
-        sometimes_runs: table.sometimes_runs.unwrap_or(0),
-    }
+    let (staleness, bytes) = (table.get("staleness"), table.get("bytes_per_node_s"));
+    let points = table.get("sometimes");
+    Ok(Expect {
+        membership_agree: after_heal(table.get("membership_agree"))?,
+        lookups_agree: after_heal(table.get("lookups_agree"))?,
+        staleness_p50: staleness.get("p50").draw(),
+        staleness_p99: staleness.get("p99").draw(),
+        staleness_max: staleness.get("max").draw(),
+        phantom_max: table.get("phantom_max").draw(),
+        false_down: table.get("false_down").exact(),
+        bytes_idle: bytes.get("idle").exact(),
+        bytes_p99: bytes.get("p99").exact(),
+        sometimes: points.items().filter_map(|it| it.word().map(str::to_owned)).collect(),
+        sometimes_runs: table.get("sometimes_runs").exact().unwrap_or(0),
+    })
 }

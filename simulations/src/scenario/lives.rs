@@ -11,7 +11,7 @@ use crate::scenario::chaos::GROUPS;
 
 /// Shortens restarts and pauses that another fault ended. Random faults stay unchanged, so that a
 /// plan's file makes the same plan.
-pub(crate) fn settle(faults: &mut [TimedFault]) {
+pub(crate) fn shorten_forestalled(faults: &mut [TimedFault]) {
     let mut at_node: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (index, timed) in faults.iter().enumerate().filter(|(_, timed)| timed.group < GROUPS) {
         let (Fault::Crash { node, .. }

@@ -1,190 +1,172 @@
 //! Selects nodes: by number, list, region, or at random.
 
-#[cfg(test)]
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-#[cfg(test)]
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
+use toml::Value;
 
-use crate::plan::Partition;
-use crate::scenario::drawn::{Dice, read};
+use super::drawn::Dice;
+use super::error::Checked;
+use super::key::Key;
+use crate::plan::{NODES_MAX, Partition};
+
+/// Default number of nodes.
+const NODES: usize = 5;
+
+/// The forms of a selection, for error messages.
+const FORMS: &str =
+    "a number, a list, a region, \"all\", \"any\", \"any(2)\", \"random\" or \"10%\"";
 
 /// A selection of nodes.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Nodes {
-    /// One node.
-    One(usize),
-    /// A list of nodes.
+pub(super) enum Nodes {
     List(Vec<usize>),
-    /// All nodes.
     All,
     /// This many random nodes.
     Any(usize),
     /// A random number of random nodes.
     Random,
     /// This percentage of the nodes, at random; at least one.
-    Percent(u64),
-    /// The nodes of a region.
+    Percent(usize),
     Region(String),
 }
 
-/// Data for selecting nodes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Roster<'a> {
-    /// Number of nodes.
-    pub nodes: usize,
-    /// Regions with their nodes.
-    pub regions: &'a BTreeMap<String, Vec<usize>>,
-    /// Random choices.
-    pub dice: Dice,
+impl Nodes {
+    pub(super) fn of(value: &Value) -> Result<Self, String> {
+        let number = |value: &Value| match value.as_integer().map(usize::try_from) {
+            Some(node) => node.map_err(|_| "nodes count from 0".to_owned()),
+            None => Err(format!("invalid type: {}, expected nodes: {FORMS}", value.type_str())),
+        };
+        let text = match value {
+            Value::String(text) => text,
+            Value::Array(all) => {
+                return all.iter().map(number).collect::<Result<_, _>>().map(Self::List);
+            }
+            one => return number(one).map(|node| Self::List(vec![node])),
+        };
+        let count = |text: Option<&str>| text?.trim().parse().ok();
+        let any = count(text.strip_prefix("any(").and_then(|rest| rest.strip_suffix(')')));
+        Ok(match (&**text, any, count(text.strip_suffix('%'))) {
+            (_, Some(count), _) => Self::Any(count),
+            (_, _, Some(percent)) => Self::Percent(percent),
+            ("all", ..) => Self::All,
+            ("any", ..) => Self::Any(1),
+            ("random", ..) => Self::Random,
+            (name, ..) => Self::Region(name.to_owned()),
+        })
+    }
 }
 
-impl Roster<'_> {
-    /// Every node.
-    pub(crate) fn all(&self) -> Vec<usize> {
+/// The nodes of a plan.
+#[derive(Clone, Debug)]
+pub(super) struct Roster {
+    /// Their number, and the least that a seed may draw.
+    pub(super) nodes: usize,
+    pub(super) least: usize,
+    pub(super) regions: BTreeMap<String, Vec<usize>>,
+    pub(super) dice: Dice,
+}
+
+impl Roster {
+    /// Reads `[cluster]`.
+    pub(super) fn of(cluster: &Key<'_>, dice: Dice) -> Checked<Self> {
+        let count = cluster.get("nodes");
+        count.must_be_in((1, usize::MAX), "a cluster has at least one node".to_owned())?;
+        count.must_be_in((1, NODES_MAX), format!("at most {NODES_MAX} nodes"))?;
+        let least = count.bounds().map_or(NODES, |(least, _): (u64, _)| least as usize);
+        let nodes = cluster.count("nodes", NODES);
+        let mut roster = Self { nodes, least, regions: BTreeMap::new(), dice };
+        let regions = cluster.get("regions");
+        for name in regions.value().and_then(Value::as_table).into_iter().flat_map(|it| it.keys()) {
+            let nodes = roster.select_some(&regions.get(name))?;
+            roster.regions.insert(name.clone(), nodes.unwrap_or_default());
+        }
+        Ok(roster)
+    }
+
+    /// The nodes that a key selects; `None` if the file lacks the key.
+    pub(super) fn select(&self, key: &Key<'_>) -> Checked<Option<Vec<usize>>> {
+        let Some(Ok(nodes)) = key.value().map(Nodes::of) else { return Ok(None) };
+        let (place, ids, least) = (key.place(), key.ids(), self.least);
+        Ok(Some(match nodes {
+            Nodes::List(list) => self.check(key, &list)?,
+            Nodes::All => self.all(),
+            Nodes::Random => self.random(place, ids),
+            Nodes::Any(count) if (1..=least).contains(&count) => self.some(count, place, ids),
+            Nodes::Any(count) => {
+                key.refuse(format!("any({count}) of {least} nodes cannot be chosen"))?
+            }
+            Nodes::Percent(share @ 1..=100) => {
+                self.some((self.nodes * share).div_ceil(100), place, ids)
+            }
+            Nodes::Percent(share) => key.refuse(format!("{share}% is not a share of the nodes"))?,
+            Nodes::Region(name) if self.regions.contains_key(&name) => self.regions[&name].clone(),
+            Nodes::Region(name) => {
+                let known = Vec::from_iter(self.regions.keys().map(String::as_str)).join(", ");
+                let message = format!("there is no region \"{name}\"; regions are [{known}]");
+                key.refuse(format!("{message}. Nodes are {FORMS}"))?
+            }
+        }))
+    }
+
+    /// As [`select`](Self::select), but refuses an empty list. It would mean all, or no effect.
+    pub(super) fn select_some(&self, key: &Key<'_>) -> Checked<Option<Vec<usize>>> {
+        let nodes = self.select(key)?;
+        let is_empty = nodes.as_ref().is_some_and(Vec::is_empty);
+        key.require(!is_empty, "there is no node in it: leave it out, or name one").map(|()| nodes)
+    }
+
+    /// The nodes at one end of links; empty: all.
+    pub(super) fn side(&self, key: &Key<'_>) -> Checked<Vec<usize>> {
+        Ok(self.select_some(key)?.filter(|_| key.word() != Some("all")).unwrap_or_default())
+    }
+
+    /// Refuses nodes that some seed does not have, and nodes that are named twice.
+    pub(super) fn check(&self, key: &Key<'_>, nodes: &[usize]) -> Checked<Vec<usize>> {
+        for (index, node) in nodes.iter().enumerate() {
+            let last = self.least - 1;
+            key.require(*node <= last, format!("there is no node {node}: nodes are 0 to {last}"))?;
+            key.require(!nodes[..index].contains(node), format!("node {node} is named twice"))?;
+        }
+        Ok(nodes.to_vec())
+    }
+
+    pub(super) fn all(&self) -> Vec<usize> {
         (0..self.nodes).collect()
     }
 
+    /// All nodes but these.
+    pub(super) fn others(&self, nodes: &[usize]) -> Vec<usize> {
+        (0..self.nodes).filter(|node| !nodes.contains(node)).collect()
+    }
+
     /// This many random nodes, in order.
-    pub(crate) fn some(&self, count: usize, place: &str, ids: &[u64]) -> Vec<usize> {
-        let mut some = self.dice.shuffled(&self.all(), place, ids);
-        some.truncate(count.clamp(1, self.nodes));
+    pub(super) fn some(&self, count: usize, place: &str, ids: &[u64]) -> Vec<usize> {
+        self.some_of(&self.all(), count.max(1), place, ids)
+    }
+
+    /// A random number of random nodes.
+    pub(super) fn random(&self, place: &str, ids: &[u64]) -> Vec<usize> {
+        self.some(1 + self.dice.index(self.nodes, &format!("{place}.count"), ids), place, ids)
+    }
+
+    fn some_of(&self, nodes: &[usize], count: usize, place: &str, ids: &[u64]) -> Vec<usize> {
+        let mut some = self.dice.shuffled(nodes, place, ids);
+        some.truncate(count);
         some.sort_unstable();
         some
     }
 
-    /// A partition with `count` random nodes on one side and a bridge.
-    pub(crate) fn bridge(
-        &self,
-        bridge: usize,
-        count: usize,
-        place: &str,
-        ids: &[u64],
-    ) -> Partition {
-        let others: Vec<usize> = self.all().into_iter().filter(|&node| node != bridge).collect();
-        let mut side = self.dice.shuffled(&others, place, ids);
-        side.truncate(count);
-        side.sort_unstable();
-        Partition::Bridge { bridge, side }
+    /// A partition with a bridge, and `count` random nodes on one side.
+    pub(super) fn bridge(&self, bridge: usize, count: usize, at: &str, ids: &[u64]) -> Partition {
+        Partition::Bridge { bridge, side: self.some_of(&self.others(&[bridge]), count, at, ids) }
     }
 
     /// Cuts each link with probability `p`, independently.
-    pub(crate) fn cut_links(&self, p: f64, place: &str, ids: [u64; 2]) -> Partition {
+    pub(super) fn cut_links(&self, p: f64, place: &str, ids: &[u64]) -> Partition {
         let pairs = (0..self.nodes).flat_map(|a| (a + 1..self.nodes).map(move |b| (a, b)));
         let is_cut = |&(a, b): &(usize, usize)| {
             self.dice.share(place, &[ids[0], ids[1], a as u64, b as u64]) < p
         };
         Partition::Links(pairs.filter(is_cut).collect())
-    }
-}
-
-impl Nodes {
-    /// The selected nodes, in order.
-    pub(crate) fn resolve(&self, roster: &Roster<'_>, place: &str, ids: &[u64]) -> Vec<usize> {
-        match self {
-            Self::One(node) => vec![*node],
-            Self::List(nodes) => nodes.clone(),
-            Self::All => roster.all(),
-            Self::Any(count) => roster.some(*count, place, ids),
-            Self::Random => {
-                let count = 1 + roster.dice.index(roster.nodes, &format!("{place}.count"), ids);
-                roster.some(count, place, ids)
-            }
-            Self::Percent(percent) => {
-                let count = (roster.nodes as u64 * percent).div_ceil(100);
-                roster.some(count as usize, place, ids)
-            }
-            Self::Region(name) => roster.regions.get(name).cloned().unwrap_or_default(),
-        }
-    }
-
-    /// Error message if the selection is invalid for a cluster of at least this many nodes.
-    pub(crate) fn problem(
-        &self,
-        nodes: usize,
-        regions: &BTreeMap<String, Vec<usize>>,
-    ) -> Option<String> {
-        let beyond = |node: &usize| {
-            (*node >= nodes).then(|| {
-                format!("there is no node {node}: nodes are 0 to {}", nodes.saturating_sub(1))
-            })
-        };
-        match self {
-            Self::One(node) => beyond(node),
-            Self::List(list) => list.iter().find_map(beyond).or_else(|| {
-                let twice = list.iter().enumerate().find(|(i, n)| list[..*i].contains(n));
-                twice.map(|(_, n)| format!("node {n} is named twice"))
-            }),
-            Self::Any(count) if *count == 0 || *count > nodes => {
-                Some(format!("any({count}) of {nodes} nodes cannot be chosen"))
-            }
-            Self::Percent(percent) if *percent == 0 || *percent > 100 => {
-                Some(format!("{percent}% is not a share of the nodes"))
-            }
-            Self::Region(name) if !regions.contains_key(name) => {
-                let known: Vec<&str> = regions.keys().map(String::as_str).collect();
-                Some(format!(
-                    "there is no region \"{name}\"; regions are [{}]. Nodes are a number, a list, \
-                     a region, \"all\", \"any\", \"any(2)\", \"random\" or \"10%\"",
-                    known.join(", ")
-                ))
-            }
-            Self::All | Self::Random | Self::Any(_) | Self::Percent(_) | Self::Region(_) => None,
-        }
-    }
-
-    fn from_text(text: &str) -> Self {
-        let any = text.strip_prefix("any(").and_then(|rest| rest.strip_suffix(')'));
-        if let Some(count) = any.and_then(|count| count.trim().parse().ok()) {
-            return Self::Any(count);
-        }
-        if let Some(percent) = text.strip_suffix('%').and_then(|p| p.trim().parse().ok()) {
-            return Self::Percent(percent);
-        }
-        match text {
-            "all" => Self::All,
-            "any" => Self::Any(1),
-            "random" => Self::Random,
-            name => Self::Region(name.to_owned()),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Nodes {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match toml::Value::deserialize(deserializer)? {
-            toml::Value::String(text) => Ok(Self::from_text(&text)),
-            toml::Value::Integer(node) => usize::try_from(node)
-                .map(Self::One)
-                .map_err(|_| D::Error::custom("nodes count from 0")),
-            list @ toml::Value::Array(_) => read(list).map(Self::List),
-            other => Err(D::Error::custom(format!(
-                "invalid type: {}, expected nodes: a number, a list, a region, \"all\", \"any\", \
-                 \"any(2)\", \"random\" or \"10%\"",
-                other.type_str()
-            ))),
-        }
-    }
-}
-
-#[cfg(test)]
-impl JsonSchema for Nodes {
-    fn schema_name() -> Cow<'static, str> {
-        "Nodes".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({
-            "description": "a node's number, a list of them, the name of a region, \"all\", \
-                            \"any\", \"any(2)\" or \"10%\"",
-            "anyOf": [
-                { "type": "integer", "minimum": 0 },
-                { "type": "array", "items": { "type": "integer", "minimum": 0 } },
-                { "type": "string" },
-            ],
-        })
     }
 }

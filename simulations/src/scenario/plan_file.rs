@@ -30,7 +30,7 @@ pub(crate) fn text(plan: &Plan) -> String {
 }
 
 /// Parses a plan. Its seed is 0.
-pub(super) fn read(file: &toml::Table) -> Result<Plan, String> {
+pub(super) fn read(file: &toml::Value) -> Result<Plan, String> {
     let Ok(Value::Object(mut table)) = serde_json::to_value(file).map(exact) else {
         return Err("it is no table".to_owned());
     };

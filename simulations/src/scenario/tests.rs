@@ -465,17 +465,26 @@ fn plans_of_scenarios_are_fine() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "no run")]
-fn the_schema_for_editors_is_that_of_the_program() {
-    let schema = serde_json::to_string_pretty(&schemars::schema_for!(super::File).to_value())
-        .unwrap()
-        + "\n";
-    if std::env::var("WRITE_DOCS").is_ok() {
-        return std::fs::write(
-            concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/schema.json"),
-            schema,
-        )
-        .unwrap();
+fn the_schema_has_the_words_and_the_keys_that_the_program_reads() {
+    let types = &schema::ROOT["$defs"];
+    assert_eq!(types["Point"]["enum"], serde_json::json!(crate::coverage::points()));
+    for class in types["ChaosClass"]["oneOf"].as_array().unwrap() {
+        serde_json::from_value::<chaos::ChaosClass>(class["const"].clone()).unwrap();
     }
-    assert!(schema == super::SCHEMA, "WRITE_DOCS=1 lets this test write the file again");
+    let code = [
+        include_str!("chaos.rs"),
+        include_str!("expand.rs"),
+        include_str!("faults.rs"),
+        include_str!("key.rs"),
+        include_str!("links.rs"),
+        include_str!("nodes.rs"),
+        include_str!("partition.rs"),
+        include_str!("../scenario.rs"),
+        // Each of these has one value, which is what the program does.
+        r#""others" "when""#,
+    ];
+    let tables = types.as_object().unwrap().values().chain([&*schema::ROOT]);
+    for key in tables.filter_map(|it| it["properties"].as_object()).flat_map(|it| it.keys()) {
+        assert!(code.concat().contains(&format!("\"{key}\"")), "{key} is not read");
+    }
 }

@@ -9,76 +9,24 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Population;
-use crate::rules::Rule;
+use crate::figure::Figure;
+use crate::rules;
 
 /// Maximum increase over the baseline, as a share.
 pub const WORSE_MAX: f64 = 0.2;
 
-/// A figure to compare.
-#[derive(Clone, Copy, Debug)]
-struct Watched {
-    rule: &'static str,
-    name: &'static str,
-    figure: &'static str,
-    /// Differences up to this are ignored, whatever their share.
-    noise: f64,
-}
-
-const fn watched(
-    rule: &'static str,
-    name: &'static str,
-    figure: &'static str,
-    noise: f64,
-) -> Watched {
-    Watched { rule, name, figure, noise }
-}
-
-const WATCHED: [Watched; 9] = [
-    watched("P1", "convergence", "members_agreed_p50_ms", 100.0),
-    watched("P1", "convergence", "members_agreed_p95_ms", 200.0),
-    watched("P1", "convergence", "lookups_agreed_p50_ms", 100.0),
-    watched("P1", "convergence", "lookups_agreed_p95_ms", 200.0),
-    watched("P1", "convergence", "left_p50_ms", 2.0),
-    watched("P1", "convergence", "left_p95_ms", 50.0),
-    watched("P2", "staleness", "staleness_p99_ms", 20.0),
-    watched("P3", "traffic", "bytes_per_node_s", 20.0),
-    watched("P4", "renewals", "renewals_per_run", 0.05),
-];
-
-/// The rules for figures of many runs.
-pub(crate) const RULES: &[Rule] = &[
-    Rule {
-        id: "P1",
-        name: "convergence",
-        meaning: "Over many runs, the median and the 95th percentile of the time from the healing \
-            until all agree, on the members and on every topic, are at most 20 % above those of \
-            the baseline; so is the time for a node that says goodbye to be in no \
-            view. A bug that only delays, such as telling each change once, breaks no rule in any \
-            single run; it shows here.",
-        source: "simulate swarm --baseline",
-    },
-    Rule {
-        id: "P2",
-        name: "staleness",
-        meaning: "Over many runs, the 99th percentile of the time for a change to reach all is at \
-            most 20 % above that of the baseline. Changes are spread more slowly, or get lost and \
-            are only found by comparing digests.",
-        source: "simulate swarm --baseline",
-    },
-    Rule {
-        id: "P3",
-        name: "traffic",
-        meaning: "Over many runs, the bytes that a node sends per second are at most 20 % above \
-            those of the baseline, on average. Something is sent too often, or to too many.",
-        source: "simulate swarm --baseline",
-    },
-    Rule {
-        id: "P4",
-        name: "renewals",
-        meaning: "Over many runs, nodes take a new identity at most 20 % more often than in the \
-            baseline. They are declared dead more often, or told so when they need not be.",
-        source: "simulate swarm --baseline",
-    },
+/// What is compared: the rule, the key in the file, the figure, and the difference that is ignored
+/// whatever its share.
+const WATCHED: [(&str, &str, &str, f64); 9] = [
+    ("P1", "members_agreed_p50_ms", "members.p50", 100.0),
+    ("P1", "members_agreed_p95_ms", "members.p95", 200.0),
+    ("P1", "lookups_agreed_p50_ms", "converge.p50", 100.0),
+    ("P1", "lookups_agreed_p95_ms", "converge.p95", 200.0),
+    ("P1", "left_p50_ms", "left.p50", 2.0),
+    ("P1", "left_p95_ms", "left.p95", 50.0),
+    ("P2", "staleness_p99_ms", "staleness.p99", 20.0),
+    ("P3", "bytes_per_node_s", "bytes.mean", 20.0),
+    ("P4", "renewals_per_run", "renewals", 0.05),
 ];
 
 /// Figures of an earlier swarm.
@@ -123,34 +71,21 @@ impl std::fmt::Display for Comparison {
 
 /// The figures to compare, by name.
 pub fn figures(population: &Population) -> BTreeMap<String, f64> {
-    let members = population.members_agreed_ms.summary();
-    let lookups = population.lookups_agreed_ms.summary();
-    let left = population.left_ms.summary();
-    let staleness = population.staleness_ms.summary();
-    let runs = population.runs as f64;
-    let all = [
-        ("members_agreed_p50_ms", members.map(|it| it.p50)),
-        ("members_agreed_p95_ms", members.map(|it| it.p95)),
-        ("lookups_agreed_p50_ms", lookups.map(|it| it.p50)),
-        ("lookups_agreed_p95_ms", lookups.map(|it| it.p95)),
-        ("left_p50_ms", left.map(|it| it.p50)),
-        ("left_p95_ms", left.map(|it| it.p95)),
-        ("staleness_p99_ms", staleness.map(|it| it.p99)),
-        ("bytes_per_node_s", population.bytes.mean()),
-        ("renewals_per_run", (runs > 0.0).then(|| population.renewals as f64 / runs)),
-    ];
-    all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    let value = |figure| Figure::parse(figure).ok()?.unscaled(population);
+    WATCHED
+        .iter()
+        .filter_map(|(_, key, figure, _)| Some(((*key).to_owned(), value(figure)?)))
+        .collect()
 }
 
 /// Compares figures with a baseline. Figures that either side lacks are skipped.
 pub fn compare(before: &BTreeMap<String, f64>, now: &BTreeMap<String, f64>) -> Vec<Comparison> {
-    let one = |watched: &Watched| {
-        let (&before, &now) = (before.get(watched.figure)?, now.get(watched.figure)?);
-        let is_kept = now <= before * (1.0 + WORSE_MAX) || now - before <= watched.noise;
-        let Watched { rule, name, figure, .. } = *watched;
-        Some(Comparison { rule, name, figure, before, now, is_kept })
+    let one = |(rule, figure, _, noise)| {
+        let (&before, &now) = (before.get(figure)?, now.get(figure)?);
+        let is_kept = now <= before * (1.0 + WORSE_MAX) || now - before <= noise;
+        Some(Comparison { rule, name: rules::name(rule), figure, before, now, is_kept })
     };
-    WATCHED.iter().filter_map(one).collect()
+    WATCHED.into_iter().filter_map(one).collect()
 }
 
 impl Baseline {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
+use crate::figure::{MEASURES, Measure};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 
@@ -24,28 +25,10 @@ pub struct Population {
     pub events: u64,
     /// Simulated time of all runs.
     pub simulated: Duration,
-    /// Time from the healing until all agreed on the members, in ms.
-    pub members_agreed_ms: Quantiles,
-    /// Time from the healing until all agreed on every topic, in ms.
-    pub lookups_agreed_ms: Quantiles,
     /// Number of runs with a healing but without agreement on topics.
     pub never_agreed: u64,
-    /// Time for a change to reach all nodes, in ms.
-    pub staleness_ms: Quantiles,
-    /// Time for a new process to know everything, in ms.
-    pub joined_ms: Quantiles,
-    /// Time until no view lists a node that is gone, in ms.
-    pub gone_ms: Quantiles,
-    /// The same, only for nodes that left properly.
-    pub left_ms: Quantiles,
-    /// Bytes per node and second while idle.
-    pub idle_bytes: Quantiles,
-    /// Bytes per node for each second of each run.
-    pub bytes: Quantiles,
-    /// Number of times that a node took a new identity.
-    pub renewals: u64,
-    /// Live members declared down without a heavy fault.
-    pub false_downs: u64,
+    /// The readings of each [`Measure`], and their sum.
+    readings: [(Quantiles, f64); MEASURES.len()],
     /// Coverage points, with the number of runs that reached each.
     pub coverage: BTreeMap<String, u64>,
     /// New coverage points in each hundred runs.
@@ -88,17 +71,12 @@ impl Quantiles {
     /// Values are stored in thousandths, so that times below 1 ms do not become 0.
     const SCALE: f64 = 1_000.0;
 
-    /// Adds a value. Negative values and NaN count as 0.
-    pub fn add(&mut self, value: f64) {
-        // `saturating_record` would limit values to the current size of the histogram. `record`
-        // fails only for times of thousands of years.
-        let _ = self.0.record((value * Self::SCALE) as u64);
-    }
-
-    /// Adds values.
+    /// Adds values. Negative values and NaN count as 0.
     pub fn extend(&mut self, values: impl IntoIterator<Item = f64>) {
         for value in values {
-            self.add(value);
+            // `saturating_record` would limit values to the current size of the histogram. `record`
+            // fails only for times of thousands of years.
+            let _ = self.0.record((value * Self::SCALE) as u64);
         }
     }
 
@@ -135,19 +113,10 @@ impl Population {
         self.runs += 1;
         self.events += stats.events;
         self.simulated += outcome.violation.as_ref().map_or(plan.end, |violation| violation.at);
-        let ms = |time: Option<Duration>| time.map(|time| time.as_secs_f64() * 1e3);
-        self.members_agreed_ms.extend(ms(stats.members_agreed));
-        self.lookups_agreed_ms.extend(ms(stats.lookups_agreed));
         self.never_agreed += u64::from(plan.heal_at.is_some() && stats.lookups_agreed.is_none());
-        self.staleness_ms.extend(stats.staleness_ms.iter().map(|&ms| f64::from(ms)));
-        self.joined_ms.extend(stats.joined_ms.iter().map(|&ms| f64::from(ms)));
-        self.gone_ms.extend(stats.gone_ms.iter().map(|&(_, ms)| f64::from(ms)));
-        let left = stats.gone_ms.iter().filter(|(why, _)| why == "leave");
-        self.left_ms.extend(left.map(|&(_, ms)| f64::from(ms)));
-        self.idle_bytes.extend(Some(stats.idle_bytes).filter(|bytes| *bytes > 0.0));
-        self.bytes.extend(stats.bytes_by_second.iter().map(|&bytes| f64::from(bytes)));
-        self.renewals += stats.renewals;
-        self.false_downs += stats.false_downs;
+        for (measure, (quantiles, sum)) in MEASURES.iter().zip(&mut self.readings) {
+            quantiles.extend((measure.readings)(stats).into_iter().inspect(|it| *sum += it));
+        }
         for point in &stats.coverage {
             if !self.coverage.contains_key(point) {
                 self.last_news = self.runs;
@@ -168,6 +137,16 @@ impl Population {
         bytes[..8].copy_from_slice(&self.digest.to_le_bytes());
         bytes[8..].copy_from_slice(&outcome.hash.to_le_bytes());
         self.digest = xxhash_rust::xxh3::xxh3_64(&bytes);
+    }
+
+    /// All readings of a measure.
+    pub fn of(&self, measure: &Measure) -> &Quantiles {
+        &self.readings[measure.index()].0
+    }
+
+    /// The exact sum of a measure that counts events.
+    pub fn sum(&self, measure: &Measure) -> u64 {
+        self.readings[measure.index()].1 as u64
     }
 
     /// Number of runs since the last one that reached a new coverage point.

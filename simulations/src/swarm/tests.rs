@@ -37,7 +37,8 @@ fn the_result_does_not_depend_on_the_number_of_threads() {
     assert_eq!((one.population.runs, one.wanted, one.stopped), (40, 40, Stopped::Done));
     assert_eq!(one.population.digest, many.population.digest);
     assert_eq!(one.population.coverage, many.population.coverage);
-    assert_eq!(one.population.staleness_ms.summary(), many.population.staleness_ms.summary());
+    let staleness = |of: &Swarm| of.population.of(&crate::figure::STALENESS).summary();
+    assert_eq!(staleness(&one), staleness(&many));
     assert_eq!(one.population.coverage.len(), 8);
     assert_eq!(one.population.news, [8]);
 }

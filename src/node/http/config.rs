@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use grapevine_admin::{ApiError, BodyError, discard, json, read_body, text};
+use grapevine_http::{ApiError, BodyError, discard, json, read_body, text};
 
 use crate::config::{ConfigValue, SetError};
 use crate::node::Node;

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::lookup::topic_and_channel;
-use grapevine_admin::{ApiError, Query, json};
 use grapevine_broker::{Letter, dead_topic};
+use grapevine_http::{ApiError, Query, json};
 use grapevine_net::task;
 use grapevine_protocol::documents::{LetterView, LettersDocument};
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
 use tracing::error;
 
-use super::inside::readable;
+use super::replay::readable;
 use super::topics::CHANNEL_NOT_FOUND;
+use crate::node::lookup::api::topic_and_channel;
 use crate::node::{Node, Topic};
 
 /// Bytes shown of each body.

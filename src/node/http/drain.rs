@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::{ApiError, Query, json};
+use grapevine_http::{ApiError, Query, json};
 use serde::Serialize;
 
 use crate::node::Node;

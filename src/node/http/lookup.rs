@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use grapevine_admin::lookup::LookupSource;
-use grapevine_admin::watch::TopicWatch;
 use grapevine_gossip::Producer;
 use grapevine_gossip::agent::Watch;
 use grapevine_protocol::documents::{
@@ -15,6 +13,8 @@ use grapevine_protocol::documents::{
 use grapevine_protocol::{ChannelName, TopicName};
 
 use crate::node::ClusterLink;
+use crate::node::lookup::api::LookupSource;
+use crate::node::lookup::watch::TopicWatch;
 
 /// Reads the gossip view, writes through the gossip handle; never waits for another node.
 #[derive(Clone)]

@@ -6,11 +6,12 @@
 mod config;
 mod dead;
 mod drain;
-mod inside;
+pub(super) mod figures;
 mod lookup;
 mod metrics;
 mod policy;
 mod publish;
+pub(super) mod replay;
 mod replicas;
 mod stats;
 mod status;
@@ -21,21 +22,21 @@ mod topics;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grapevine_admin::{Api, CONNECTIONS_MAX, Remote, Routes, serve_connection};
+use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, serve_connection};
 use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::handles::{Caller, Room};
 use super::listener::Listener;
 use super::lookup::LookupServer;
 use super::start::Node;
-use super::transport::Transport;
-use super::upgrade;
+use super::tcp::transport::Transport;
+use super::tcp::upgrade;
+use super::upkeep::handles::{Caller, Room};
 use crate::config::TlsRequired;
 use crate::tools::nsqadmin;
 
-pub(crate) use inside::place;
+pub(crate) use self::replay::place;
 pub(crate) use lookup::GossipLookup;
 
 /// Serves nsqd's API and the cluster view until `stop`. If TLS is required, each answer only names
@@ -78,9 +79,9 @@ fn lookup_api(server: LookupServer) -> Api {
         .open()
         .with_state(Arc::clone(&server.startup));
     let link = server.cluster.clone();
-    let metrics = metrics::api(move |format, _| crate::node::metrics::of_cluster(&link, format));
+    let metrics = metrics::api(move |format, _| self::metrics::of_cluster(&link, format));
     let cluster = GossipLookup::new(server.cluster);
-    let api = grapevine_admin::lookup::api(Arc::new(cluster));
+    let api = super::lookup::api::api(Arc::new(cluster));
     let guard = server.http_auth.map(|auth| auth.guard(false));
     api.merge(probes).merge(metrics).behind(server.startup).guarded_by(guard)
 }
@@ -122,10 +123,10 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .post("/channel/empty", topics::empty_channel)
         .post("/channel/pause", topics::pause_channel)
         .post("/channel/unpause", topics::unpause_channel)
-        .get("/channel/peek", inside::peek)
+        .get("/channel/peek", replay::peek)
         .for_admins()
-        .get("/channel/seek", inside::seek)
-        .post("/channel/seek", inside::seek)
+        .get("/channel/seek", replay::seek)
+        .post("/channel/seek", replay::seek)
         .get("/dead", dead::show)
         .for_admins()
         .post("/dead/return", dead::give_back)
@@ -142,8 +143,8 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .get("/config/{opt}", config::show)
         .put("/config/{opt}", config::change);
     let startup = Arc::clone(&node.registry.startup);
-    let view = grapevine_admin::lookup::view(cluster);
-    let scraped = crate::node::metrics::OfNode::new(Arc::clone(&node));
+    let view = super::lookup::api::view(cluster);
+    let scraped = self::metrics::OfNode::new(Arc::clone(&node));
     let metrics = metrics::api(move |format, may_wait| scraped.page(format, may_wait));
     let api = routes.with_state(node).merge(view).merge(metrics).merge(pages);
     api.with_home(nsqadmin::PATH_OF_NODE).behind(startup).guarded_by(guard)

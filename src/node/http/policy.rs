@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::{ApiError, BodyError, Query, Remote, discard, json, read_body, text};
+use grapevine_http::{ApiError, BodyError, Query, Remote, discard, json, read_body, text};
 use grapevine_net::task;
 use grapevine_protocol::documents::{ErrorDocument, PolicyDocument};
 use grapevine_protocol::text_of_file;

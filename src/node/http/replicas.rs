@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::{ApiError, Query, json};
 use grapevine_gossip::NodeId;
+use grapevine_http::{ApiError, Query, json};
 use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::{ChapterDocument, HolderDocument, ReplicasDocument};
 use grapevine_replication::{REPLICAS_MAX, Report, Role};
@@ -62,7 +62,7 @@ pub(super) async fn forget_member(
 ) -> Result<Response, ApiError> {
     let id = absent_node(&node, &query)?;
     match node.registry.cluster().handle().forget(id) {
-        true => Ok(grapevine_admin::empty()),
+        true => Ok(grapevine_http::empty()),
         false if id == node.registry.replication.identity().0 => {
             Err(ApiError::bad_request("NODE_IS_ALIVE"))
         }

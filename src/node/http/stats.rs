@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::{ApiError, Query, json, text};
 use grapevine_broker::{
     ChannelStats as BrokerChannel, ConsumerId, ConsumerStats, TopicStats as BrokerTopic,
 };
+use grapevine_http::{ApiError, Query, json, text};
 use grapevine_protocol::documents::{
     ChannelStats, ClientStats, E2eLatency, Percentile, PubCount, StatsDocument, StatsTextHead,
     StatsTotals, TopicStats, stats_text,
@@ -18,8 +18,8 @@ use hdrhistogram::Histogram;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use super::figures::{latency_ns, memory};
 use super::status::WithDrain;
-use crate::node::figures::{latency_ns, memory};
 use crate::node::{Client, Node, wall_ns};
 
 /// `GET /stats`. Unknown names are no error; they match nothing.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::{json, plain};
+use grapevine_http::{json, plain};
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{InfoDocument, TroublesDocument};
 use http::StatusCode;

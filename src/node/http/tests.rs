@@ -10,9 +10,9 @@ use http::Request;
 use http_body_util::BodyExt as _;
 
 mod access;
-mod inside;
 mod metrics;
 mod page;
+mod replay;
 
 use super::*;
 use crate::config::{Durability, Invocation, Options, ServerOptions as _};

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_admin::lookup::topic_and_channel;
-use grapevine_admin::{ApiError, Query, empty};
+use grapevine_http::{ApiError, Query, empty};
 use grapevine_net::task;
 use grapevine_protocol::documents::DROPPED_HEADER;
 use grapevine_protocol::{ChannelName, TopicName};
 use tracing::info;
 
-use super::inside::{drops, place, refusal};
+use super::replay::{drops, place, refusal};
+use crate::node::lookup::api::topic_and_channel;
 use crate::node::{Node, Topic, wall_ns};
 
 type Outcome = Result<Response, ApiError>;

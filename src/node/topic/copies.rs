@@ -10,8 +10,8 @@ use grapevine_replication::{Chapter, Summary, TooFew, Wanted};
 use grapevine_storage::{Batch, Cursor, DirDisk, Log, PartId, PartName};
 use tracing::{info, warn};
 
-use super::{Core, StoreError, Topic, device};
-use crate::node::replication::Awaited;
+use super::{Core, StoreError, Topic, files};
+use crate::node::copies::Awaited;
 
 /// Where a batch was stored, for [`Topic::kept`].
 pub struct Stored {
@@ -187,7 +187,7 @@ impl Topic {
                 return Ok(());
             }
             let synced = awaited.as_ref().map_or(&self.synced, |awaited| &awaited.synced);
-            device::sync_through(self, synced, (part, end)).await.map_err(PublishError::Disk)
+            files::sync_through(self, synced, (part, end)).await.map_err(PublishError::Disk)
         };
         let Some(awaited) = &awaited else { return Ok(syncing.await?) };
         let (synced, copies) = tokio::join!(syncing, awaited.copies(end));

@@ -12,7 +12,7 @@ use grapevine_storage::{Cursor, DirDisk, Found, PartName, Ranges, Span};
 use tracing::error;
 
 use super::{Core, Topic};
-use crate::node::replication::Place;
+use crate::node::copies::Place;
 
 impl Topic {
     /// As [`with`](Self::with), and tells the copies at once.

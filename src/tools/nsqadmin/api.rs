@@ -7,7 +7,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use grapevine_admin::nsqadmin::{self, Counted, TopicSums};
 use grapevine_admin::pages::Done;
-use grapevine_admin::{ApiError, Query, json, read_body};
+use grapevine_http::{ApiError, Query, json, read_body};
 use grapevine_protocol::read_go_json;
 use serde::{Deserialize, Serialize};
 use tracing::info;

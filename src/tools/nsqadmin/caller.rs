@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use data_encoding::BASE64;
 use grapevine_admin::nsqadmin::is_cross_site;
-use grapevine_admin::{ApiError, Remote};
+use grapevine_http::{ApiError, Remote};
 use http::HeaderName;
 use http::header::{AUTHORIZATION, HOST, USER_AGENT};
 use http::request::Parts;

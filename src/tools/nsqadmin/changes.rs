@@ -1,13 +1,13 @@
 //! Makes changes on several servers, and reports which of them succeeded.
 
-use grapevine_admin::ApiError;
-use grapevine_admin::lookup::LookupSource;
 use grapevine_admin::pages::Done;
+use grapevine_http::ApiError;
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, TopicName};
 
 use super::failure::Failure;
 use super::upstreams::{GOSSIP, Patience, Upstreams};
+use crate::node::lookup::api::LookupSource;
 use crate::node::{place, wall_ns};
 use crate::tools::replay::{self, Move};
 use crate::tools::servers::{Unanswered, escaped};

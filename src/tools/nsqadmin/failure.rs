@@ -1,7 +1,7 @@
 //! Errors of requests, as JSON and in words.
 
 use axum::response::{IntoResponse, Response};
-use grapevine_admin::{ApiError, json};
+use grapevine_http::{ApiError, json};
 use grapevine_protocol::documents::ErrorDocument;
 use http::StatusCode;
 

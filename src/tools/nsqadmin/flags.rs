@@ -11,10 +11,10 @@ use grapevine_net::tls::{self, Authorities, Believed, Identity, PemFile, Version
 use http::HeaderName;
 use rustls::ClientConfig;
 
-use crate::config::go_flags;
 use crate::config::values::{boolean, duration};
 use crate::config::{
-    Live, LogLevel, ServerOptions, auth_file_without_effect, is_host_port, validate_http_auth,
+    Live, LogLevel, ServerOptions, auth_file_without_effect, go_flags, is_host_port,
+    validate_http_auth,
 };
 use crate::tools::command_line::one_kind;
 use crate::tools::secret::SecretFlag;

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::Response;
 use data_encoding::BASE64;
 use grapevine_admin::pages::Graphs;
-use grapevine_admin::{ApiError, Query, json};
+use grapevine_http::{ApiError, Query, json};
 use grapevine_net::{Answer, HttpClient, HttpError, Limits, tls};
 use grapevine_protocol::read_go_json;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};

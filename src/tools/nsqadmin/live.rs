@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use grapevine_admin::pages::Frame;
-use grapevine_admin::{Events, Presence, plain};
+use grapevine_http::{Events, Presence, plain};
 use grapevine_net::task;
 use http::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use grapevine_admin::pages::{self, Frame, User};
-use grapevine_admin::{Api, ApiError, Query, Remote, Routes, plain, read_body};
+use grapevine_http::{Api, ApiError, Query, Remote, Routes, plain, read_body};
 use http::header::{LOCATION, RETRY_AFTER, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

@@ -23,8 +23,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_admin::lookup::LookupSource;
-use grapevine_admin::{Api, CONNECTIONS_MAX, Remote, Routes, plain, serve_connection};
+use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, plain, serve_connection};
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::tls::{self, Authorities, Believed, Identity, PemFile, Versions};
 use grapevine_net::{Limits, sockets};
@@ -34,7 +33,6 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-pub(super) use self::flags::NsqadminOptions;
 use self::graphite::Graphite;
 use self::live::Viewers;
 use self::looks::Looks;
@@ -47,6 +45,9 @@ use crate::cli;
 use crate::config::{Options, TlsRequired};
 use crate::http_auth::HttpAuth;
 use crate::node::AuthFile;
+use crate::node::lookup::api::LookupSource;
+
+pub(super) use self::flags::NsqadminOptions;
 
 /// Time to complete open requests after a signal.
 const STOP_MAX: Duration = Duration::from_secs(2);

@@ -2,9 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use grapevine_admin::ApiError;
 use grapevine_admin::nsqadmin::{self, Cluster, HostStats, NodeRow};
 use grapevine_admin::pages::{Content, TopicList, Wanted};
+use grapevine_http::ApiError;
 use grapevine_protocol::documents::StatsTotals;
 use http::StatusCode;
 

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_admin::ApiError;
-use grapevine_admin::lookup::LookupSource;
 use grapevine_admin::nsqadmin::{self, HostStats, NodeRow, View};
+use grapevine_http::ApiError;
 use grapevine_net::task::Tasks;
 use grapevine_protocol::documents::{
     ChannelsDocument, InfoDocument, LettersDocument, LookupDocument, MessagesDocument,
@@ -18,6 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
 use super::failure::Failure;
+use crate::node::lookup::api::LookupSource;
 use crate::tools::servers::{Servers, Unanswered, escaped};
 
 /// Stands for a lookup's address, if a node uses its own gossip.

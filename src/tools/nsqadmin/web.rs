@@ -8,19 +8,18 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use grapevine_admin::pages::{self, Done, Frame, Wanted};
-use grapevine_admin::{ApiError, EVENT_STREAM, Presence, Query, plain, read_body};
+use grapevine_http::{ApiError, EVENT_STREAM, Presence, Query, plain, read_body};
 use grapevine_protocol::documents::SeekDocument;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderName, HeaderValue, StatusCode};
 
-use super::Admin;
 use super::caller::Caller;
 use super::changes::Change;
 use super::failure::Failure;
-use super::live;
 use super::login::user;
 use super::subject::Subject;
 use super::upstreams::Patience;
+use super::{Admin, live};
 use crate::node::wall_ns;
 use crate::tools::servers::{Unanswered, escaped};
 

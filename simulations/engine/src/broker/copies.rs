@@ -14,77 +14,8 @@ use super::store::Store;
 use super::wires::Done;
 use crate::oracle::violation;
 use crate::outcome::Violation;
-use crate::rules::Rule;
 
 type Result<T = ()> = std::result::Result<T, Violation>;
-
-/// The rules that brokers with copies must keep.
-pub(crate) const RULES: &[Rule] = &[
-    Rule {
-        id: "R1",
-        name: "one-writer",
-        meaning: "A record of a chapter is the same message in every copy. Otherwise a process \
-            wrote on a chapter of its past, or two nodes wrote the same one.",
-        source: "ARCHITECTURE.md: a copy",
-    },
-    Rule {
-        id: "R2",
-        name: "kept",
-        meaning: "An acknowledged message is lost only if as many copies of it were lost with \
-            their disks as there were when it was acknowledged. All others reach every channel \
-            that the topic had, once everything is mended and consumers have had time.",
-        source: "docs/operations.md: copies on other nodes",
-    },
-    Rule {
-        id: "R3",
-        name: "finished-stays",
-        meaning: "A node that was told that a channel has finished a message does not deliver it \
-            to that channel.",
-        source: "ARCHITECTURE.md: a copy",
-    },
-    Rule {
-        id: "R4",
-        name: "asks-first",
-        meaning: "A node that takes a chapter over asks all others first. It does not deliver \
-            what one of them said to be finished.",
-        source: "ARCHITECTURE.md: a copy",
-    },
-    Rule {
-        id: "R5",
-        name: "once",
-        meaning: "While nothing has gone wrong, no message comes again after its FIN, at \
-            whichever node.",
-        source: "docs/operations.md: what comes twice",
-    },
-    Rule {
-        id: "R6",
-        name: "one-server",
-        meaning: "Once everything is mended, exactly one node delivers each chapter that has \
-            unfinished messages.",
-        source: "ARCHITECTURE.md: a copy",
-    },
-    Rule {
-        id: "R7",
-        name: "repaired",
-        meaning: "Once everything is mended and there are enough nodes, every unfinished message \
-            has as many copies as were asked for.",
-        source: "docs/operations.md: copies on other nodes",
-    },
-    Rule {
-        id: "R8",
-        name: "freed",
-        meaning: "A chapter whose messages are all finished is removed from every disk once all \
-            nodes that had a copy are back. Otherwise disks fill up slowly.",
-        source: "ARCHITECTURE.md: a copy",
-    },
-    Rule {
-        id: "R9",
-        name: "drained",
-        meaning: "A node that drains before it leaves ends without unfinished messages that only \
-            it serves, if there are enough others to take them.",
-        source: "docs/operations.md: draining a node",
-    },
-];
 
 #[derive(Debug)]
 struct Message {

@@ -13,38 +13,6 @@ use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 use super::names;
 use super::shell::Shell;
 use super::store::Store;
-use crate::rules::Rule;
-
-/// The rules that brokers with policies must keep.
-pub(crate) const RULES: &[Rule] = &[
-    Rule {
-        id: "Q1",
-        name: "only-by-policy",
-        meaning: "A policy drops only messages that no consumer has had and that are not deferred, \
-            and of these only what is beyond the queue's bound or too old. It counts each.",
-        source: "docs/queues.md: bounds",
-    },
-    Rule {
-        id: "Q2",
-        name: "bound-holds",
-        meaning: "No more messages wait in a queue than its policy allows, none comes that is too \
-            old, and publishers are refused only while a queue is full.",
-        source: "docs/queues.md: bounds",
-    },
-    Rule {
-        id: "Q3",
-        name: "retained",
-        meaning: "Finished messages are still on the disk until their retention is over.",
-        source: "docs/queues.md: policies",
-    },
-    Rule {
-        id: "Q4",
-        name: "dead-letters",
-        meaning: "A message becomes a dead letter after as many deliveries as its policy says, not \
-            earlier, and never comes once more instead.",
-        source: "docs/queues.md: dead letters",
-    },
-];
 
 /// The names of policies in scenarios.
 pub const NAMES: [&str; 5] = ["reject", "drop_oldest", "message_ttl", "retention", "max_attempts"];

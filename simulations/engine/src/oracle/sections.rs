@@ -27,8 +27,6 @@ use life::Life;
 use rules::{AHEAD, Broken, EPOCH, OUTSIDER, UNDEAD};
 use truth::{LogId, Owner, Truth};
 
-pub(super) use rules::RULES;
-
 /// Every section as its owner wrote it, and the state of each node's copies.
 ///
 /// Of a copy, only epoch and version are kept. The owner's log says what the copy must hold.

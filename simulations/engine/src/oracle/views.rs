@@ -5,7 +5,6 @@ mod figures;
 mod judge;
 mod lookups;
 mod news;
-mod rules;
 mod table;
 mod traffic;
 mod weather;
@@ -31,8 +30,6 @@ use lookups::Answered;
 use table::{NOBODY, Standing, Step, Table};
 use traffic::Traffic;
 use weather::Weather;
-
-pub(super) use rules::RULES;
 
 /// Rules that are off if the planned links are worse than mild.
 const OFF_ON_BAD_LINKS: &[&str] = &["L2", "L3", "V1", "V2", "V5", "V7"];

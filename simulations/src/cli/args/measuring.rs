@@ -40,9 +40,6 @@ pub struct ReportArgs {
     /// Folder for cases of runs that break a rule
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub cases: PathBuf,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Flags of `simulate bench`.
@@ -57,9 +54,6 @@ pub struct BenchArgs {
     /// Threads for those; as many as there are cores
     #[arg(long, value_parser = jobs)]
     pub jobs: Option<usize>,
-    /// One JSON object instead of text
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// What is timed.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use grapevine_admin::Need;
+use grapevine_http::Need;
 
 use super::*;
 

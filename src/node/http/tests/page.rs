@@ -1,6 +1,6 @@
 //! Checks `docs/http-api.md`.
 
-use grapevine_admin::Need;
+use grapevine_http::Need;
 
 use super::*;
 

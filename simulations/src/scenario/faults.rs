@@ -1,0 +1,347 @@
+//! Expands one `[[fault]]` into the faults of a plan.
+
+use std::time::Duration;
+
+use super::drawn::Jump;
+use super::error::Checked;
+use super::expand::Ground;
+use super::key::Key;
+use super::nodes::Nodes;
+use super::{links, partition, span};
+use crate::plan::{DiskFate, DiskTrouble, Fault, Partition, TimedFault};
+
+/// Maximum number of repetitions. One more is made, so that the check notices it.
+pub(super) const REPETITIONS_MAX: usize = 10_000;
+
+/// Default time for repetitions if the file sets no end at all.
+const REPEATS_FOR: Duration = Duration::from_secs(60);
+
+/// The shortest time in a fault. With it as a pause, repetitions come to an end.
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Start, duration and fault, without group and label.
+pub(super) type Piece = (Duration, Option<Duration>, Fault);
+
+/// How the table of an action becomes faults.
+#[derive(Clone, Copy)]
+enum Make {
+    /// One fault for each node that `node` or `where` selects.
+    AtNode(fn(&Key<'_>, usize) -> Checked<Fault>),
+    /// Any faults; `where` may select their nodes.
+    Where(fn(&Turn<'_>) -> Checked<Vec<Piece>>),
+    /// Any faults; the action itself says where.
+    Itself(fn(&Turn<'_>) -> Checked<Vec<Piece>>),
+}
+
+const LASTS: bool = true;
+const AT_ONCE: bool = false;
+
+/// Each action that a `[[fault]]` may have: its key, whether it takes `for`, and its faults.
+const ACTIONS: [(&str, bool, Make); 17] = {
+    use Make::{AtNode, Itself, Where};
+    [
+        ("partition", LASTS, Itself(partition::pieces)),
+        ("swizzle", LASTS, Itself(swizzle)),
+        ("link", LASTS, Where(link)),
+        ("clock", LASTS, AtNode(clock)),
+        ("pause", LASTS, AtNode(|_, node| Ok(Fault::Pause { node }))),
+        ("crash", AT_ONCE, AtNode(|of, node| crash(of, node, of.get("restart").draw()))),
+        ("restart", AT_ONCE, AtNode(|of, node| crash(of, node, Some(of.or("down", 100 * MS))))),
+        ("leave", AT_ONCE, AtNode(leave)),
+        ("start", AT_ONCE, AtNode(|_, node| Ok(Fault::Start { node }))),
+        ("rolling_restart", AT_ONCE, Where(rolling_restart)),
+        ("disk", LASTS, AtNode(disk)),
+        ("slow_cpu", LASTS, AtNode(slow_cpu)),
+        ("wire", LASTS, AtNode(|of, node| Ok(wire(of, node)))),
+        ("upgrade", LASTS, Itself(upgrade)),
+        ("junk", LASTS, AtNode(junk)),
+        ("burst", AT_ONCE, AtNode(burst)),
+        ("tombstone", AT_ONCE, Itself(tombstone)),
+    ]
+};
+
+/// One repetition of a fault.
+pub(super) struct Turn<'a> {
+    pub(super) ground: &'a Ground,
+    /// The whole `[[fault]]`, and its action.
+    pub(super) table: Key<'a>,
+    pub(super) action: Key<'a>,
+    pub(super) at: Duration,
+    pub(super) lasts: Option<Duration>,
+}
+
+/// Makes all faults of a table, which is number `index` in the file.
+pub(super) fn expand(ground: &Ground, table: &Key<'_>, index: u32) -> Checked<Vec<TimedFault>> {
+    let mut actions = ACTIONS.into_iter().filter(|(name, ..)| table.has(name));
+    let Some((name, lasts, make)) = actions.next() else {
+        return table.refuse("nothing happens: say partition, crash, pause, ...");
+    };
+    if let Some((second, ..)) = actions.next() {
+        let message = format!("{name} and {second} are two faults: write each by itself");
+        return table.get(second).refuse(message);
+    }
+    check_times(table, name, lasts)?;
+    let label = match table.get("label").word() {
+        Some(label) => label.to_owned(),
+        None if name == "partition" && table.has("flap") => "flapping".to_owned(),
+        None if name == "partition" => partition::label(&table.get(name)).to_owned(),
+        None => name.replace('_', " "),
+    };
+    let group = table.get("group").exact().unwrap_or(index);
+    // Flapping and staged faults end with the healing.
+    let limit = ground.limit.filter(|_| table.has("flap") || table.get(name).has("staged"));
+    let mut faults = Vec::new();
+    for (at, repetition) in begins(ground, table).into_iter().zip(0..) {
+        let table = table.turn(repetition);
+        let (action, lasts) = (table.get(name), table.get("for").draw());
+        let turn = Turn { ground, table, action, at, lasts };
+        for (at, lasts, fault) in turn.flapping(turn.pieces(name, make)?) {
+            if limit.is_none_or(|limit| at < limit) {
+                faults.push(TimedFault { at, lasts, fault, group, label: label.clone() });
+            }
+        }
+    }
+    Ok(faults)
+}
+
+fn check_times(table: &Key<'_>, action: &str, may_last: bool) -> Checked {
+    let [at, every, until, lasts, flap] =
+        ["at", "every", "until", "for", "flap"].map(|name| table.get(name));
+    let has_time = at.is_there() || every.is_there();
+    table.require(has_time, "it does not say when: at = \"20s\", or every = \"10s\"")?;
+    [&lasts, &every, &flap.get("period")].into_iter().try_for_each(Key::must_last)?;
+    let at_once = match action {
+        "crash" => "a crash happens at once: say crash.restart for the time it is down",
+        "leave" => "a leave happens at once: say leave.restart for the time it is gone",
+        _ => "it happens at once and has no \"for\"",
+    };
+    lasts.only_if(may_last, at_once)?;
+    flap.get("duty").must_be_share()?;
+    flap.only_if(lasts.is_there(), "say \"for\": how long it comes and goes")?;
+    until.only_if(every.is_there(), "only what happens \"every\" so often has an end")?;
+    let Some(((_, at), (end, _))) = at.bounds::<Duration>().zip(until.bounds()) else {
+        return Ok(());
+    };
+    let [late, early] = [at, end].map(span::format);
+    until.require(at < end, format!("{early} is not after {late}, where it begins"))
+}
+
+/// When each repetition begins.
+fn begins(ground: &Ground, table: &Key<'_>) -> Vec<Duration> {
+    let mut at = table.or("at", Duration::ZERO);
+    let until = table.get("until").draw().or(ground.bound).unwrap_or(at + REPEATS_FOR);
+    let mut begins = vec![at];
+    while let Some(pause) = table.get("every").turn(begins.len() as u64).draw() {
+        at += MS.max(pause);
+        if at >= until || begins.len() > REPETITIONS_MAX {
+            break;
+        }
+        begins.push(at);
+    }
+    begins
+}
+
+impl Turn<'_> {
+    fn pieces(&self, name: &str, make: Make) -> Checked<Vec<Piece>> {
+        let (place, node) = (self.table.get("where"), self.action.get("node"));
+        match make {
+            Make::AtNode(make) => {
+                place.only_if(!node.is_there(), format!("{name} already says which node"))?;
+                let message = format!("it does not say at which node: {name} = {{ node = 1 }}");
+                let nodes = self.nodes()?.map_or_else(|| self.action.refuse(message), Ok)?;
+                self.check_clone(if node.is_there() { &node } else { &place })?;
+                let piece = |node| Ok((self.at, self.lasts, make(&self.action, node)?));
+                nodes.into_iter().map(piece).collect()
+            }
+            Make::Where(make) => make(self),
+            Make::Itself(make) => {
+                place.only_if(false, format!("{name} says itself where it is"))?;
+                make(self)
+            }
+        }
+    }
+
+    /// The nodes that `node` or `where` selects.
+    fn nodes(&self) -> Checked<Option<Vec<usize>>> {
+        let node = Some(self.action.get("node")).filter(Key::is_there);
+        let key = node.unwrap_or_else(|| self.table.get("where"));
+        self.ground.roster.select_some(&key.drawn_as("fault.node"))
+    }
+
+    /// Refuses the copy of a disk that does not exist, or that the selected `nodes` have already.
+    fn check_clone(&self, nodes: &Key<'_>) -> Checked {
+        let disk = self.action.get("disk");
+        let Some(Ok(DiskFate::CloneOf(of))) = disk.value().map(disk_fate) else { return Ok(()) };
+        self.ground.roster.check(&disk, &[of])?;
+        let nodes = nodes.value().map(Nodes::of);
+        let is_own = matches!(nodes, Some(Ok(Nodes::List(all))) if all.contains(&of));
+        disk.require(!is_own, format!("node {of}'s disk would be a copy of itself"))
+    }
+
+    /// With `flap`, repeats each piece while the fault lasts.
+    fn flapping(&self, pieces: Vec<Piece>) -> Vec<Piece> {
+        let flap = self.table.get("flap");
+        let Some((period, lasts)) = flap.get("period").draw::<Duration>().zip(self.lasts) else {
+            return pieces;
+        };
+        let on = period.mul_f64(flap.or("duty", 0.5)).max(MS);
+        let (mut all, mut offset) = (Vec::new(), Duration::ZERO);
+        while offset < lasts && all.len() <= REPETITIONS_MAX {
+            let length = Some(on.min(lasts - offset));
+            all.extend(pieces.iter().map(|(at, _, fault)| (*at + offset, length, fault.clone())));
+            offset += period.max(on);
+        }
+        all
+    }
+}
+
+/// Parses the state of a disk at a restart.
+pub(super) fn disk_fate(value: &toml::Value) -> Result<DiskFate, String> {
+    let text = value.as_str().unwrap_or_default();
+    let inner = |word: &str| text.strip_prefix(word)?.strip_suffix(')').map(str::trim);
+    let fate = match text {
+        "keep" => Some(DiskFate::Keep),
+        "power_loss" => Some(DiskFate::PowerLoss),
+        "lose" => Some(DiskFate::Lose),
+        _ => inner("old(").and_then(span::parse).map(DiskFate::Old),
+    };
+    fate.or_else(|| inner("clone(")?.parse().ok().map(DiskFate::CloneOf)).ok_or_else(|| {
+        format!(
+            "{value} is not what a disk can hold: \"keep\", \"power_loss\", \"lose\", \
+             \"old(2s)\" or \"clone(3)\""
+        )
+    })
+}
+
+fn crash(of: &Key<'_>, node: usize, restart: Option<Duration>) -> Checked<Fault> {
+    let disk = of.get("disk").value().and_then(|word| disk_fate(word).ok());
+    let moves = of.get("moves").flag().unwrap_or(false);
+    Ok(Fault::Crash { node, restart, disk: disk.unwrap_or(DiskFate::Keep), moves })
+}
+
+fn leave(of: &Key<'_>, node: usize) -> Checked<Fault> {
+    Ok(Fault::Leave { node, restart: of.get("restart").draw() })
+}
+
+fn clock(of: &Key<'_>, node: usize) -> Checked<Fault> {
+    of.require(of.has("jump") || of.has("rate"), "say jump or rate")?;
+    Ok(Fault::Clock { node, wall_jump_ms: of.or("jump", Jump(0)).0, rate: of.or("rate", 1.0) })
+}
+
+fn disk(of: &Key<'_>, node: usize) -> Checked<Fault> {
+    let flag = |name, trouble| (of.get(name).flag() == Some(true)).then_some(trouble);
+    let troubles = [
+        of.get("latency").draw().map(DiskTrouble::Slow),
+        of.get("torn").draw().map(DiskTrouble::Torn),
+        flag("full", DiskTrouble::Full),
+        flag("fsync_lies", DiskTrouble::FsyncLies),
+        flag("fsync_fails", DiskTrouble::FsyncFails),
+    ];
+    match Vec::from_iter(troubles.into_iter().flatten())[..] {
+        [trouble] => Ok(Fault::Disk { node, trouble }),
+        _ => of
+            .refuse("say one of latency, full = true, torn, fsync_lies = true, fsync_fails = true"),
+    }
+}
+
+fn slow_cpu(of: &Key<'_>, node: usize) -> Checked<Fault> {
+    Ok(Fault::SlowCpu { node, per_input: of.of("per_input") })
+}
+
+fn wire(of: &Key<'_>, node: usize) -> Fault {
+    Fault::Wire { node, version: of.get("version").exact().unwrap_or(0) }
+}
+
+fn junk(of: &Key<'_>, node: usize) -> Checked<Fault> {
+    Ok(Fault::Junk { node, per_second: of.of("per_second") })
+}
+
+fn burst(of: &Key<'_>, node: usize) -> Checked<Fault> {
+    let (topics, channels) = (of.count("topics", 0), of.count("channels", 0));
+    Ok(Fault::Burst { node, topics, channels, delete_after: of.get("delete_after").draw() })
+}
+
+fn tombstone(Turn { ground, action, at, .. }: &Turn<'_>) -> Checked<Vec<Piece>> {
+    let one =
+        |name| ground.roster.select_some(&action.get(name)).map(|all| all.map_or(0, |all| all[0]));
+    let topics = ground.topics_least;
+    let message = format!("topics are numbered from 0 to {}", topics.saturating_sub(1));
+    let topic = action.get("topic");
+    topic.require(topic.bounds().is_none_or(|(_, most): (u64, _)| most < topics), message)?;
+    let fault =
+        Fault::Tombstone { at: one("at")?, of: one("of")?, topic: action.count("topic", 0) };
+    Ok(vec![(*at, None, fault)])
+}
+
+/// Cuts off nodes one by one, and reconnects them in another order before `for` ends.
+fn swizzle(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
+    let (of, roster, ids) = (&turn.action, &turn.ground.roster, turn.action.ids());
+    of.get("nodes").must_be_in((1, roster.least), format!("from 1 to {} nodes", roster.least))?;
+    let all = roster.some(of.count("nodes", roster.nodes.div_ceil(2)), "fault.swizzle.who", ids);
+    let there = roster.dice.shuffled(&all, "fault.swizzle.cut", ids);
+    let back = roster.dice.shuffled(&all, "fault.swizzle.heal", ids);
+    let (gap, last) = (of.or("gap", SECOND), all.len() as u32 - 1);
+    let end = turn.at + turn.lasts.unwrap_or(gap * (2 * last + 4));
+    let pieces = there.into_iter().zip(0..).map(|(node, number)| {
+        let at = turn.at + gap * number;
+        let position = back.iter().position(|&other| other == node).unwrap_or(0) as u32;
+        let lasts = end.saturating_sub(gap * (last - position)).saturating_sub(at).max(MS);
+        (at, Some(lasts), Fault::Partition(Partition::Split(vec![vec![node]])))
+    });
+    Ok(pieces.collect())
+}
+
+fn rolling_restart(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
+    let of = &turn.action;
+    of.get("batch").must_be_in((1, usize::MAX), "at least one node at a time".to_owned())?;
+    let (batch, gap) = (of.count("batch", 1), of.or("gap", 5 * SECOND));
+    let restart = Some(of.or("down", SECOND));
+    let nodes = turn.nodes()?.unwrap_or_else(|| turn.ground.roster.all());
+    let pieces = nodes.into_iter().enumerate().map(|(number, node)| {
+        let fault = match of.get("graceful").flag() {
+            Some(false) => Fault::Crash { node, restart, disk: DiskFate::Keep, moves: false },
+            _ => Fault::Leave { node, restart },
+        };
+        (turn.at + gap * (number / batch) as u32, None, fault)
+    });
+    Ok(pieces.collect())
+}
+
+/// Upgrades one node after the other. All have the new version when `for` ends.
+fn upgrade(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
+    let gap = turn.action.or("gap", 5 * SECOND);
+    let pieces = (0..turn.ground.roster.nodes).map(|node| {
+        let after = gap * node as u32;
+        let lasts = turn.lasts.map(|lasts| lasts.saturating_sub(after).max(MS));
+        (turn.at + after, lasts, wire(&turn.action, node))
+    });
+    Ok(pieces.collect())
+}
+
+fn link(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
+    let (of, ground) = (&turn.action, turn.ground);
+    let is_plain = !of.has("from") && !of.has("to");
+    turn.table.get("where").only_if(is_plain, "the link says itself where it is")?;
+    let (from, to, both) = match turn.nodes()? {
+        Some(nodes) => (nodes, Vec::new(), true),
+        None => {
+            let [from, to] = ["from", "to"].map(|name| ground.roster.side(&of.get(name)));
+            (from?, to?, of.get("both").flag().unwrap_or(false))
+        }
+    };
+    let within = |some: &[usize], all: &[usize]| {
+        all.is_empty() || (!some.is_empty() && some.iter().all(|node| all.contains(node)))
+    };
+    let piece = |from: &[usize], to: &[usize]| {
+        // The last rule that covers all these links says what they are like without the fault.
+        let rule = ground.rules.iter().rfind(|rule| {
+            (within(from, &rule.from) && within(to, &rule.to))
+                || (rule.both && within(from, &rule.to) && within(to, &rule.from))
+        });
+        let link = links::link(of, rule.map_or(&ground.link, |rule| &rule.link));
+        (turn.at, turn.lasts, Fault::Link { from: from.to_vec(), to: to.to_vec(), link })
+    };
+    let back = (both && from != to).then(|| piece(&to, &from));
+    Ok([piece(&from, &to)].into_iter().chain(back).collect())
+}

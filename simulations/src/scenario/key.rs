@@ -1,0 +1,195 @@
+//! Reads one key of a scenario file, and draws its value if that is open.
+
+use std::time::Duration;
+
+use toml::Value;
+
+use super::drawn::{Dice, Drawn, Scalar, When};
+use super::error::{Checked, Mistake};
+
+/// Keys that have a second name.
+pub(super) const ALIASES: [(&str, &str); 4] =
+    [("start", "join"), ("per_input", "per_message"), ("enter", "p_enter"), ("exit", "p_exit")];
+
+/// A key, whether the file has it or not. A value of a wrong type counts as missing:
+/// [`schema::check`](super::schema::check) has refused such a file before.
+#[derive(Clone, Debug)]
+pub(super) struct Key<'a> {
+    value: Option<&'a Value>,
+    /// For errors: `fault.2.crash.restart`.
+    path: String,
+    /// With `ids` it names the random choice: `fault.crash.restart`. A change of either gives each
+    /// seed another plan.
+    place: String,
+    ids: Vec<u64>,
+    dice: Dice,
+}
+
+impl<'a> Key<'a> {
+    /// The whole file.
+    pub(super) fn root(file: &'a Value, dice: Dice) -> Self {
+        Self { value: Some(file), path: String::new(), place: String::new(), ids: Vec::new(), dice }
+    }
+
+    /// A key of this table.
+    pub(super) fn get(&self, name: &str) -> Self {
+        let aliases = ALIASES.iter().filter(|(of, _)| *of == name).map(|(_, alias)| *alias);
+        let mut names = [name].into_iter().chain(aliases);
+        let found = names.find_map(|name| Some((name, self.value?.get(name)?)));
+        let join = |to: &str, name| if to.is_empty() { name } else { format!("{to}.{name}") };
+        let path = join(&self.path, found.map_or(name, |(name, _)| name).to_owned());
+        let place = join(&self.place, name.to_owned());
+        Self { value: found.map(|(_, value)| value), path, place, ..self.clone() }
+    }
+
+    /// The items of this list. Each has random choices of its own.
+    pub(super) fn items(&self) -> impl Iterator<Item = Self> {
+        let all = self.value.and_then(Value::as_array).into_iter().flatten().zip(0..);
+        all.map(|(value, index)| Self {
+            value: Some(value),
+            path: format!("{}.{index}", self.path),
+            ..self.turn(index)
+        })
+    }
+
+    /// The same key, with other random choices for each number.
+    pub(super) fn turn(&self, number: u64) -> Self {
+        Self { ids: [&self.ids[..], &[number]].concat(), ..self.clone() }
+    }
+
+    /// The same key, with the random choice of another place.
+    pub(super) fn drawn_as(self, place: &str) -> Self {
+        Self { place: place.to_owned(), ..self }
+    }
+
+    /// The two items of this list, with the random choices of the places `names` below `place`.
+    pub(super) fn pair(&self, place: &str, names: [&str; 2]) -> Option<[Self; 2]> {
+        let items = self.items().zip(names).map(|(item, name)| Self {
+            ids: self.ids.clone(),
+            ..item.drawn_as(&format!("{place}.{name}"))
+        });
+        Vec::from_iter(items).try_into().ok()
+    }
+
+    pub(super) const fn value(&self) -> Option<&'a Value> {
+        self.value
+    }
+
+    pub(super) fn path(&self) -> &str {
+        &self.path
+    }
+
+    pub(super) fn place(&self) -> &str {
+        &self.place
+    }
+
+    pub(super) fn ids(&self) -> &[u64] {
+        &self.ids
+    }
+
+    pub(super) const fn is_there(&self) -> bool {
+        self.value.is_some()
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.get(name).is_there()
+    }
+
+    pub(super) fn word(&self) -> Option<&'a str> {
+        self.value?.as_str()
+    }
+
+    pub(super) fn flag(&self) -> Option<bool> {
+        self.value?.as_bool()
+    }
+
+    /// A whole number that cannot be left open.
+    pub(super) fn exact<T: TryFrom<i64>>(&self) -> Option<T> {
+        self.value?.as_integer()?.try_into().ok()
+    }
+
+    /// A list of nodes.
+    pub(super) fn list(&self) -> Vec<usize> {
+        self.items().filter_map(|item| item.exact()).collect()
+    }
+
+    pub(super) fn when(&self) -> Option<When> {
+        When::of(self.value?).ok()
+    }
+
+    /// The time in the run. `heal`: the time of the healing.
+    pub(super) fn time(&self, heal: Duration) -> Option<Duration> {
+        match self.when()? {
+            When::At(at) => Some(self.draw_from(&at)),
+            When::Heal(after) => Some(heal + self.draw_from(&after)),
+            When::Never => None,
+        }
+    }
+
+    /// The least and the greatest value that a seed may draw.
+    pub(super) fn bounds<T: Scalar>(&self) -> Option<(T, T)> {
+        Drawn::of(self.value?).ok().map(|open| (open.least(), open.most()))
+    }
+
+    pub(super) fn draw_from<T: Scalar>(&self, open: &Drawn<T>) -> T {
+        open.draw(self.dice, &self.place, &self.ids)
+    }
+
+    pub(super) fn draw<T: Scalar>(&self) -> Option<T> {
+        Drawn::of(self.value?).ok().map(|open| self.draw_from(&open))
+    }
+
+    /// The value of a key of this table, or `otherwise`.
+    pub(super) fn or<T: Scalar>(&self, name: &str, otherwise: T) -> T {
+        self.get(name).draw().unwrap_or(otherwise)
+    }
+
+    /// As [`or`](Self::or), for a number of things.
+    pub(super) fn count(&self, name: &str, otherwise: usize) -> usize {
+        self.or(name, otherwise as u64) as usize
+    }
+
+    /// The value of a key that the schema requires.
+    pub(super) fn of<T: Scalar + Default>(&self, name: &str) -> T {
+        self.or(name, T::default())
+    }
+
+    /// A number from 0 to below `count`, for the word `any`.
+    pub(super) fn pick(&self, count: usize) -> usize {
+        self.dice.index(count, &self.place, &self.ids)
+    }
+
+    /// A mistake at this key. Further lines of `message` are hints.
+    pub(super) fn refuse<T>(&self, message: impl Into<String>) -> Checked<T> {
+        Err(Mistake::from((self.path.clone(), message.into())))
+    }
+
+    pub(super) fn require(&self, holds: bool, message: impl Into<String>) -> Checked {
+        if holds { Ok(()) } else { self.refuse(message) }
+    }
+
+    /// Refuses the key if the file has it and `is_allowed` is false.
+    pub(super) fn only_if(&self, is_allowed: bool, message: impl Into<String>) -> Checked {
+        self.require(is_allowed || !self.is_there(), message)
+    }
+
+    /// Refuses a number that may be below 0 or above 1.
+    pub(super) fn must_be_share(&self) -> Checked {
+        let (least, most) = self.bounds().unwrap_or((0.0, 0.0));
+        let wrong = [least, most].into_iter().find(|share| !(0.0..=1.0).contains(share));
+        wrong.map_or(Ok(()), |share| self.refuse(format!("{share} is not from 0 to 1")))
+    }
+
+    /// Refuses a time that may be 0.
+    pub(super) fn must_last(&self) -> Checked {
+        let lasts = self.bounds::<Duration>().is_none_or(|(least, _)| !least.is_zero());
+        self.require(lasts, "it must be longer than nothing")
+    }
+
+    /// Refuses a number of things that may be outside of `allowed`.
+    pub(super) fn must_be_in(&self, allowed: (usize, usize), message: String) -> Checked {
+        let is_in =
+            |(least, most): (u64, u64)| least >= allowed.0 as u64 && most <= allowed.1 as u64;
+        self.require(self.bounds().is_none_or(is_in), message)
+    }
+}

@@ -1,0 +1,126 @@
+//! Compares a file with `scenarios/schema.json`, the one list of keys and their types.
+//!
+//! Editors use the same file. The code that makes a plan relies on this check for all types.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use serde_json::Value as Schema;
+use toml::Value;
+
+use super::drawn::{Drawn, Jump, When};
+use super::error::{Checked, Mistake};
+use super::faults::disk_fate;
+use super::key::{ALIASES, Key};
+use super::nodes::Nodes;
+
+/// The JSON Schema of scenario files.
+pub const SCHEMA: &str = include_str!("../../scenarios/schema.json");
+
+pub(super) static ROOT: LazyLock<Schema> =
+    LazyLock::new(|| serde_json::from_str(SCHEMA).expect("a test reads it"));
+
+/// Finds the first key that is unknown, is missing, or has a value of another type.
+pub(super) fn check(key: &Key<'_>, schema: &Schema) -> Checked {
+    let Some(value) = key.value() else { return Ok(()) };
+    if let Some(name) = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
+        return match parse(name, value) {
+            Some(parsed) => parsed.or_else(|message| key.refuse(message)),
+            None => check(key, &ROOT["$defs"][name]),
+        };
+    }
+    if let Some(forms) = schema["anyOf"].as_array() {
+        return check_forms(key, value, forms);
+    }
+    let words = schema["oneOf"].as_array().into_iter().flatten().map(|word| &word["const"]);
+    let words = words.chain(schema["enum"].as_array().into_iter().flatten());
+    let words = Vec::from_iter(words.chain([&schema["const"]]).filter_map(Schema::as_str));
+    match (value, schema["type"].as_str().unwrap_or("string")) {
+        (Value::Table(table), "object") => check_table(key, table, schema),
+        (Value::Array(all), "array") if schema["maxItems"] == 2 && all.len() != 2 => {
+            match key.place().ends_with(".links") {
+                true => key.refuse(format!("a link has two ends, not {}: [[0, 1]]", all.len())),
+                false => key.refuse(format!("two values belong here, not {}", all.len())),
+            }
+        }
+        (Value::Array(_), "array") => key.items().try_for_each(|it| check(&it, &schema["items"])),
+        (Value::Table(_), "array") => key.refuse(
+            "one table is no list of them\na list of tables has two brackets: [[fault]], \
+             [[net.between]]",
+        ),
+        (Value::String(word), "string") if !words.is_empty() && !words.contains(&&**word) => {
+            Err(Mistake::unknown(key.path(), "word", word, &words))
+        }
+        (Value::String(_), "string") | (Value::Boolean(_), "boolean") => Ok(()),
+        (Value::Integer(number), "integer") => {
+            let most = schema["maximum"].as_i64().unwrap_or(i64::MAX);
+            key.require((0..=most).contains(number), format!("{number} is not from 0 to {most}"))
+        }
+        (_, kind) => {
+            let expected = match (kind, Value::try_from(&schema["examples"][0])) {
+                ("object", Ok(example)) => format!("a table such as {example}"),
+                ("object", Err(_)) => "a table".to_owned(),
+                ("array", _) => "a list".to_owned(),
+                ("integer", _) => "a whole number".to_owned(),
+                ("boolean", _) => "true or false".to_owned(),
+                _ => "a text in quotes".to_owned(),
+            };
+            key.refuse(format!("invalid type: {} `{value}`, expected {expected}", value.type_str()))
+        }
+    }
+}
+
+/// Checks a value whose type has a parser of its own. `None`: the type has none.
+fn parse(name: &str, value: &Value) -> Option<Result<(), String>> {
+    Some(match name {
+        "Span" => Drawn::<Duration>::of(value).map(drop),
+        "Count" => Drawn::<u64>::of(value).map(drop),
+        "Number" => Drawn::<f64>::of(value).map(drop),
+        "Jump" => Drawn::<Jump>::of(value).map(drop),
+        "Nodes" => Nodes::of(value).map(drop),
+        "When" => When::of(value).map(drop),
+        "DiskFate" => disk_fate(value).map(drop),
+        // Its words are checked where they are read.
+        "Partition" if value.is_str() => Ok(()),
+        _ => return None,
+    })
+}
+
+/// Checks a value that may have several forms. The form of its own kind names the mistake.
+fn check_forms(key: &Key<'_>, value: &Value, forms: &[Schema]) -> Checked {
+    if forms.iter().any(|form| check(key, form).is_ok()) {
+        return Ok(());
+    }
+    let is_table = |form: &Schema| {
+        let name = form["$ref"].as_str().and_then(|path| path.rsplit('/').next());
+        name.is_some_and(|name| ROOT["$defs"][name]["type"] == "object")
+    };
+    let own = forms.iter().find(|form| is_table(form) == value.is_table());
+    check(key, own.unwrap_or(&forms[0]))
+}
+
+fn check_table(key: &Key<'_>, table: &toml::Table, schema: &Schema) -> Checked {
+    for name in table.keys() {
+        let known = schema["properties"].get(name);
+        let known = known.or(schema.get("additionalProperties").filter(|it| it.is_object()));
+        let Some(known) = known else {
+            let names = schema["properties"].as_object().into_iter().flat_map(|it| it.keys());
+            let names = Vec::from_iter(names.map(String::as_str));
+            return Err(Mistake::unknown(key.get(name).path(), "key", name, &names));
+        };
+        check(&key.get(name), known)?;
+    }
+    for (name, alias) in ALIASES.iter().filter(|(_, alias)| table.contains_key(*alias)) {
+        key.require(!table.contains_key(*name), format!("{alias} is another name for {name}"))?;
+    }
+    let is_one = table.len() == 1 || schema["maxProperties"] != 1;
+    key.require(is_one, format!("exactly one key belongs here, not {}", table.len()))?;
+    let required = schema["required"].as_array().into_iter().flatten().filter_map(Schema::as_str);
+    match required.into_iter().find(|name| !key.has(name)) {
+        Some("schema") => key.refuse(
+            "it does not say which version of the format it has\nsay schema = 1 in the first line",
+        ),
+        Some(name) => key.refuse(format!("the key \"{name}\" is missing")),
+        None => Ok(()),
+    }
+}

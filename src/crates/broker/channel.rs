@@ -1,0 +1,344 @@
+//! A channel: a reader of the topic's parts, its unfinished messages, and its consumers.
+//!
+//! Only this module changes a channel. This file has the answers of consumers and the timeouts.
+//! `delivery` hands messages out, `parts` follows the topic's parts, `saved` is for the journal.
+
+mod delivery;
+mod parts;
+mod saved;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use grapevine_protocol::{ChannelName, Moment};
+use grapevine_storage::{Cursor, PartId};
+
+use crate::bounds::Dropped;
+use crate::clock::{Due, Now};
+use crate::holdings::Holdings;
+use crate::in_flight::Held;
+use crate::latency::Latency;
+use crate::reading::Readings;
+use crate::roster::Roster;
+use crate::take_over::Resting;
+use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswered, Wakes};
+
+/// What has happened to a channel since the start of the process.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counters {
+    messages: u64,
+    requeues: u64,
+    timeouts: u64,
+    /// Deliveries, by [`Locality`](crate::Locality).
+    deliveries: [u64; 3],
+    pub(crate) dead: u64,
+    pub(crate) dropped: Dropped,
+}
+
+/// A reader of the topic's parts.
+///
+/// Every released message is in exactly one place: ahead of a reading (not yet handed out), in
+/// `held`, or finished. A release puts deferred publishes into `held`. A reading skips them when it
+/// reaches them.
+pub struct Channel {
+    readings: Readings,
+    /// Messages in flight, deferred or ready again.
+    held: Holdings,
+    /// Its saved state in parts that the topic does not deliver yet.
+    resting: BTreeMap<PartId, Resting>,
+    /// Moved messages that a replay may meet in their old places too: whether they have copies, and
+    /// their ids.
+    side_ids: BTreeSet<(bool, u64)>,
+    /// Whether the last pull began with messages never handed out.
+    is_turn_of_new: bool,
+    rules: Rules,
+    /// Ids of messages that are set aside as dead letters.
+    dying: BTreeSet<u64>,
+    roster: Roster,
+    is_paused: bool,
+    /// Changed since the last checkpoint.
+    is_dirty: bool,
+    /// Whether it has got messages since the last checkpoint.
+    has_grown: bool,
+    /// Not later than the first deadline in `held`.
+    next_due: Moment,
+    counters: Counters,
+    latency: Option<Latency>,
+}
+
+impl Channel {
+    /// A channel that begins the own log at `next`.
+    pub(crate) fn new(next: Cursor, settings: &Settings, now: Now) -> Self {
+        Self {
+            readings: Readings::new(next),
+            held: Holdings::default(),
+            resting: BTreeMap::new(),
+            side_ids: BTreeSet::new(),
+            is_turn_of_new: false,
+            rules: Rules::default(),
+            dying: BTreeSet::new(),
+            roster: Roster::default(),
+            is_paused: false,
+            is_dirty: true,
+            has_grown: false,
+            next_due: Moment::MAX,
+            counters: Counters::default(),
+            latency: settings.latency_window.map(|window| Latency::new(window, now.mono)),
+        }
+    }
+
+    pub(crate) const fn readings(&self) -> &Readings {
+        &self.readings
+    }
+
+    pub(crate) const fn held(&self) -> &Holdings {
+        &self.held
+    }
+
+    pub(crate) const fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    pub(crate) const fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    pub(crate) const fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    pub(crate) const fn next_due(&self) -> Moment {
+        self.next_due
+    }
+
+    pub(crate) const fn set_rules(&mut self, rules: Rules) {
+        self.rules = rules;
+    }
+
+    /// Stops or resumes deliveries. Consumers wake up: to flush what is buffered, or to pull.
+    pub(crate) fn set_paused(&mut self, is_paused: bool, wakes: &mut Wakes) {
+        self.is_dirty |= std::mem::replace(&mut self.is_paused, is_paused) != is_paused;
+        self.roster.signals().for_each(|signal| wakes.push(signal));
+    }
+
+    /// Whether consumers have messages, or can get some before `end`.
+    pub(crate) fn has_work_until(&self, end: Moment) -> bool {
+        let has_work = self.unfinished() > self.held.deferred_len() as u64
+            || self.held.next_due().is_some_and(|due| due < end);
+        has_work && !self.is_paused && self.roster.len() > 0
+    }
+
+    /// Messages waiting: not yet handed out, or ready again.
+    pub(crate) fn depth(&self) -> u64 {
+        self.readings.depth() + self.held.ready_len() as u64
+    }
+
+    /// Messages that wait, are in flight or deferred.
+    pub(crate) fn unfinished(&self) -> u64 {
+        self.depth() + (self.held.len() - self.held.ready_len()) as u64
+    }
+
+    /// As [`depth`](Self::depth), but at least 1 while a log has unread messages.
+    ///
+    /// Damaged or lost deferred publishes still count as deferred, which makes `depth` too small.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.depth().max(u64::from(self.readings.first_unread().is_some()))
+    }
+
+    /// The lowest position in a part that this channel holds, or `next` if that is lower.
+    pub(crate) fn floor(&self, part: PartId, next: Cursor) -> Cursor {
+        self.held.places().floor(part).map_or(next, |floor| floor.min(next))
+    }
+
+    /// Puts a message into the deferred set.
+    pub(crate) fn defer(&mut self, held: Held, due: Due) {
+        self.next_due = self.next_due.min(due.moment());
+        self.held.add_deferred(held, due);
+    }
+
+    /// Forgets messages that are ready again or deferred. The copies are not told. Returns them.
+    pub(crate) fn drop_waiting(&mut self, is_dropped: impl Fn(&Held) -> bool) -> Vec<Held> {
+        let dropped = self.held.take_waiting(is_dropped);
+        self.is_dirty |= !dropped.is_empty();
+        dropped
+    }
+
+    /// FIN: the message is done.
+    pub(crate) fn finish(
+        &mut self,
+        consumer: ConsumerId,
+        id: u64,
+        now: Now,
+    ) -> Result<(), Unanswered> {
+        let held = self.held.take(id, consumer)?;
+        self.held.news.finish_one(&held);
+        self.roster.finished(consumer, self.held.in_flight());
+        self.is_dirty = true;
+        if let Some(latency) = &mut self.latency {
+            latency.record(now.wall - held.timestamp, now.mono);
+        }
+        Ok(())
+    }
+
+    /// REQ: makes the message ready again, after `delay` if it is not zero.
+    pub(crate) fn requeue(
+        &mut self,
+        consumer: ConsumerId,
+        id: u64,
+        delay: Duration,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Result<(), Unanswered> {
+        if delay.is_zero() {
+            self.held.give_back(id, consumer)?;
+        } else {
+            let held = self.held.take(id, consumer)?;
+            self.defer(held, now.after(delay));
+        }
+        self.roster.requeued(consumer, self.held.in_flight());
+        self.counters.requeues += 1;
+        self.is_dirty = true;
+        if delay.is_zero() {
+            self.wake_for(1, wakes);
+        }
+        Ok(())
+    }
+
+    /// TOUCH: the deadline becomes `now` + the consumer's timeout, at most `timeout_max` after
+    /// delivery.
+    pub(crate) fn touch(
+        &mut self,
+        consumer: ConsumerId,
+        id: u64,
+        now: Now,
+        timeout_max: Duration,
+    ) -> Result<(), Unanswered> {
+        let entry = self.held.owned(id, consumer)?;
+        let deadline = self.roster.touch(entry, now, timeout_max).ok_or(Unanswered::NotInFlight)?;
+        self.next_due = self.next_due.min(deadline);
+        Ok(())
+    }
+
+    /// Makes ready the messages that timed out or whose delay is over. Cheap while nothing is due.
+    pub(crate) fn expire(&mut self, now: Now, wakes: &mut Wakes) {
+        if self.next_due > now.mono {
+            return;
+        }
+        let (timed_out, next_due) = self.roster.expire(&mut self.held, now, wakes);
+        self.counters.timeouts += timed_out;
+        let ready = timed_out + self.held.end_delays(now.mono);
+        self.next_due = self.held.next_due().map_or(next_due, |due| due.min(next_due));
+        if ready > 0 {
+            self.is_dirty = true;
+            self.wake_for(ready, wakes);
+        }
+    }
+
+    /// How many messages the waiting and the woken consumers can take.
+    pub(crate) fn waiting_room(&self) -> u64 {
+        if self.is_paused { 0 } else { self.roster.room() }
+    }
+
+    /// See [`Roster::park`].
+    pub(crate) fn park(&mut self, consumer: ConsumerId) -> bool {
+        self.roster.park(consumer, self.waiting())
+    }
+
+    /// Takes `consumer` out of the line. If it was woken already, others are woken instead.
+    pub(crate) fn unpark(&mut self, consumer: ConsumerId, wakes: &mut Wakes) {
+        if self.roster.unpark(consumer) {
+            self.wake_for(self.waiting(), wakes);
+        }
+    }
+
+    /// Wakes waiting consumers for `count` new messages, unless the channel is paused.
+    #[inline] // for each publish
+    pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
+        if !self.is_paused {
+            self.roster.wake_for(count, wakes);
+        }
+    }
+
+    pub(crate) fn add_consumer(&mut self, consumer: ConsumerSettings) {
+        self.roster.add(consumer);
+    }
+
+    pub(crate) fn set_ready(&mut self, consumer: ConsumerId, rdy: u64) {
+        self.roster.set_ready(consumer, rdy);
+    }
+
+    /// Removes a consumer. Its messages are ready again at once.
+    ///
+    /// nsqd lets them time out, which only delays them.
+    pub(crate) fn remove_consumer(&mut self, id: ConsumerId, wakes: &mut Wakes) -> bool {
+        let Some(returned) = self.roster.remove(id, &mut self.held) else { return false };
+        self.is_dirty |= returned > 0;
+        self.wake_for(returned, wakes);
+        true
+    }
+
+    /// Drops all waiting, deferred and in-flight messages.
+    pub(crate) fn empty(&mut self, wakes: &mut Wakes) {
+        for part in self.readings.parts() {
+            self.readings.change(part, |reading| {
+                reading.skip_all();
+                self.held.news.finish(part, 0, reading.end.seq);
+            });
+        }
+        self.clear_held(wakes);
+    }
+
+    /// Forgets all messages that it holds. Consumers have room again.
+    pub(crate) fn clear_held(&mut self, wakes: &mut Wakes) {
+        self.held.clear();
+        self.dying.clear();
+        self.next_due = Moment::MAX;
+        self.is_dirty = true;
+        self.roster.forget_in_flight(wakes);
+    }
+
+    /// Moves the ends of all delays after a step of the wall clock.
+    pub(crate) fn clock_was_set(&mut self, now: Now) {
+        self.held.clock_was_set(now);
+        if let Some(due) = self.held.next_due() {
+            self.write_whole();
+            self.next_due = self.next_due.min(due);
+        }
+    }
+
+    /// The channel's figures. `memory_max`: the messages that do not count as on disk.
+    pub(crate) fn stats(&self, name: &ChannelName, memory_max: u64) -> ChannelStats {
+        let [zone_local_count, region_local_count, global_count] = self.counters.deliveries;
+        ChannelStats {
+            name: name.clone(),
+            depth: self.depth(),
+            backend_depth: self.depth().saturating_sub(memory_max),
+            in_flight_count: self.held.in_flight().len() as u64,
+            deferred_count: self.held.deferred_len() as u64,
+            message_count: self.counters.messages,
+            requeue_count: self.counters.requeues,
+            timeout_count: self.counters.timeouts,
+            zone_local_count,
+            region_local_count,
+            global_count,
+            is_paused: self.is_paused,
+            latency: None,
+            consumers: self.roster.stats().collect(),
+        }
+    }
+
+    /// Latencies from publish to FIN in microseconds, if they are measured.
+    pub(crate) fn latency(&mut self, now: Now) -> Option<hdrhistogram::Histogram<u64>> {
+        self.latency.as_mut().map(|latency| latency.merged(now.mono))
+    }
+
+    /// Checks that each message is in exactly one place. Debug builds do that at each checkpoint.
+    fn assert_one_place(&self) {
+        let with_consumers: u64 = self.roster.stats().map(|(_, it)| it.in_flight_count).sum();
+        let in_flight = self.held.in_flight().len() as u64;
+        assert_eq!(with_consumers + self.dying.len() as u64, in_flight, "each has one owner");
+        let records = BTreeSet::from_iter(self.held.iter().map(|(_, it)| (it.part, it.cursor.seq)));
+        assert_eq!(records.len(), self.held.len(), "no record is held twice");
+        assert!(self.resting.keys().all(|&part| self.readings.get(part).is_none()));
+    }
+}

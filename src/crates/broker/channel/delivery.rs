@@ -1,0 +1,448 @@
+//! Hands a channel's messages out: to a consumer, to the dead letters, or to a policy that drops.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use bytes::Bytes;
+use grapevine_protocol::Moment;
+use grapevine_storage::{Disk, Log, PartId, Record};
+
+use super::Channel;
+use crate::bounds::Cut;
+use crate::clock::{ClockSteps, Now};
+use crate::dead::{LETTERS_MAX, NO_CONSUMER};
+use crate::in_flight::{Held, InFlightEntry};
+use crate::part::Parts;
+use crate::reading::Reading;
+use crate::roster::Consumer;
+use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
+
+/// What a message that is set aside counts in a pull, in bytes.
+const SET_ASIDE_BYTES: usize = 1024;
+
+/// Time after which a message tries again whose id another one has in flight.
+const TWIN_DELAY: Duration = Duration::from_secs(1);
+
+/// A consumer being filled: what a delivery needs besides the record itself.
+struct Filling<'a> {
+    consumer: &'a mut Consumer,
+    now: Now,
+    left: u64,
+    bytes_left: usize,
+    count: u64,
+    fresh: u64,
+    keeps_bodies: bool,
+    /// Whether two messages may have one id: they come from two nodes, or from a move.
+    has_twins: bool,
+}
+
+impl Channel {
+    /// See [`Topic::pull`](crate::Topic::pull). `keeps_bodies`: the topic is ephemeral.
+    pub(crate) fn pull<D: Disk>(
+        &mut self,
+        (parts, keeps_bodies): (&mut Parts<D>, bool),
+        (consumer, limits): (ConsumerId, PullLimits),
+        now: Now,
+        wakes: &mut Wakes,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<Pulled> {
+        self.expire(now, wakes);
+        let Some((mut taker, share)) = self.roster.begin_pull(consumer, self.waiting()) else {
+            return Ok(Pulled::default());
+        };
+        let room = if self.is_paused { 0 } else { taker.room() };
+        let mut filling = Filling {
+            now,
+            left: room.min(share).min(limits.messages_max),
+            bytes_left: limits.bytes_max,
+            count: 0,
+            fresh: 0,
+            keeps_bodies,
+            has_twins: parts.has_others(),
+            consumer: &mut taker,
+        };
+        let result = filling.fill(self, parts, deliver);
+        let (count, fresh) = (filling.count, filling.fresh);
+        let is_ready = !self.is_paused && taker.room() > 0;
+        let rank = self.roster.end_pull(taker, count);
+        result?;
+        let left = self.waiting();
+        if left > 0 && !self.roster.has_woken() {
+            self.wake_for(left, wakes);
+        }
+        let has_more = is_ready && self.roster.has_share(rank, left);
+        if self.held.ready_len() == 0 {
+            self.roster.restore_ranks();
+        }
+        Ok(Pulled { count, fresh, has_more, is_ready })
+    }
+
+    /// Whether a message with this id is in flight.
+    fn is_in_flight(&self, id: u64) -> bool {
+        mutant!(K06, return false);
+        self.held.in_flight().get(id).is_some()
+    }
+
+    /// Rule K6: an id is in flight once, since answers name a message by its id alone.
+    #[cold]
+    fn defer_twin(&mut self, held: Held, now: Now) {
+        self.defer(held, now.after(TWIN_DELAY));
+    }
+
+    /// Whether a message is still held, although another node delivers it or has finished it.
+    pub(super) fn is_elsewhere(&self, held: &Held) -> bool {
+        held.part.has_copies()
+            && self.readings.get(held.part).is_none_or(|it| it.elsewhere.contains(held.cursor.seq))
+    }
+
+    /// Registers a delivery; the message is now in flight.
+    fn start(&mut self, mut held: Held, consumer: &mut Consumer, now: Now) -> u16 {
+        held.attempts = held.attempts.wrapping_add(1);
+        let attempts = held.attempts;
+        let deadline = self.roster.delivered(consumer, held.id, now);
+        self.next_due = self.next_due.min(deadline);
+        self.held.add_in_flight(InFlightEntry {
+            held,
+            consumer: consumer.id(),
+            delivered_at: now.mono,
+            deadline,
+        });
+        attempts
+    }
+
+    /// Passes a record that is finished at another node, or that the channel holds already: as
+    /// deferred, or in a side part. Returns `false` for all others.
+    #[inline] // for each delivery
+    fn passes(
+        &mut self,
+        (part, reading): (PartId, &mut Reading),
+        record: &Record<'_>,
+        now: Now,
+    ) -> bool {
+        let is_moved = |ids: &mut std::collections::BTreeSet<_>| {
+            // Outside a replay, a message of another node may have the id of a moved one.
+            let is_known = !part.has_copies() || record.cursor < reading.new_from;
+            is_known && ids.remove(&(part.has_copies(), record.id))
+        };
+        !reading.elsewhere.is_empty() && reading.elsewhere.contains(record.cursor.seq)
+            || !self.side_ids.is_empty() && is_moved(&mut self.side_ids)
+            || record.deliver_at != 0 && self.pass_deferred((part, reading), record, now)
+    }
+
+    /// Passes a deferred publish that was read from the log. Returns `false` if it must be
+    /// delivered at once: the channel has gone back, and the delay is over.
+    fn pass_deferred(
+        &mut self,
+        (part, reading): (PartId, &mut Reading),
+        record: &Record<'_>,
+        now: Now,
+    ) -> bool {
+        if record.cursor >= reading.deferred_from {
+            // The deferred set has had this message since its release.
+            reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
+            return true;
+        }
+        if record.deliver_at <= now.wall {
+            return false;
+        }
+        self.defer(Held::new(part, record), now.due(record.deliver_at, record.timestamp));
+        true
+    }
+
+    /// Sets aside the messages that have had all their deliveries. Returns all that are aside.
+    pub(crate) fn dying(&mut self) -> impl Iterator<Item = &Held> {
+        while self.dying.len() < LETTERS_MAX && self.sets_aside() {}
+        self.dying.iter().filter_map(|&id| Some(&self.held.in_flight().get(id)?.held))
+    }
+
+    /// Sets the first ready message aside if it has had all its deliveries. Returns whether it did.
+    fn sets_aside(&mut self) -> bool {
+        mutant!(P05, return false);
+        let Some(attempts_max) = self.rules.max_attempts else { return false };
+        let is_due = |held: &&Held| held.attempts >= attempts_max && !self.is_in_flight(held.id);
+        if self.held.first_ready().filter(is_due).is_none_or(|held| self.is_elsewhere(held)) {
+            return false;
+        }
+        let Some(held) = self.held.take_ready() else { return false };
+        self.dying.insert(held.id);
+        self.held.add_in_flight(InFlightEntry {
+            held,
+            consumer: NO_CONSUMER,
+            delivered_at: Moment::default(),
+            deadline: Moment::MAX,
+        });
+        self.is_dirty = true;
+        true
+    }
+
+    /// Finishes a message that was set aside.
+    pub(crate) fn bury(&mut self, id: u64) {
+        self.dying.remove(&id);
+        if let Ok(held) = self.held.take(id, NO_CONSUMER) {
+            self.held.news.finish_one(&held);
+            self.counters.dead += 1;
+            self.is_dirty = true;
+        }
+    }
+
+    /// Drops unread messages that are beyond the channel's bounds, or too old.
+    pub(crate) fn drop_excess<D: Disk>(
+        &mut self,
+        parts: &mut Parts<D>,
+        (now, steps): (Now, &ClockSteps),
+        bytes_left: &mut usize,
+    ) -> io::Result<()> {
+        // The oldest part loses first. Any part may have messages that are too old.
+        let mut newer = self.readings.unread();
+        for id in Vec::from_iter(self.readings.with_unread()) {
+            let Some(part) = parts.get_mut(id) else { continue };
+            let Some(mut reading) = self.readings.take(id) else { continue };
+            newer = newer.without(reading.unread());
+            let cut = Cut::new(self.rules, (reading.unread(), newer), reading.end, now, steps);
+            let dropped = self.drop_from((id, &mut part.log), &mut reading, cut, bytes_left);
+            let keeps_some = reading.has_unread();
+            self.readings.put(id, reading);
+            dropped?;
+            if keeps_some && self.rules.message_ttl.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops from one part what `cut` decides.
+    fn drop_from<D: Disk>(
+        &mut self,
+        (id, log): (PartId, &mut Log<D>),
+        reading: &mut Reading,
+        mut cut: Cut<'_>,
+        bytes_left: &mut usize,
+    ) -> io::Result<()> {
+        let (before, first_new) = (reading.next, reading.first_new());
+        let has_replay = before < first_new;
+        if !cut.is_too_long(first_new) && (has_replay || !cut.may_expire(before, reading.oldest)) {
+            return Ok(());
+        }
+        let mut is_over = false;
+        while *bytes_left > 0 && !is_over {
+            let (until, from) = (reading.take_jumps(), reading.next);
+            let after = log.read(from, until, &mut |record: Record<'_>| {
+                cut.pass_lost(reading.first_new(), record.cursor);
+                let is_replayed = record.cursor < first_new;
+                is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
+                if is_over {
+                    reading.oldest = Some((reading.next.seq, (record.id, record.timestamp)));
+                    return ControlFlow::Break(());
+                }
+                *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
+                reading.next = record.next;
+                // Deferred messages stay in the channel.
+                if !self.passes((id, reading), &record, cut.now) {
+                    reading.tries.remove(&record.cursor.seq);
+                    self.held.news.finish(id, record.cursor.seq, record.next.seq);
+                    if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
+                }
+                ControlFlow::Continue(())
+            })?;
+            if !is_over {
+                // This passes damaged records too.
+                reading.next = reading.next.max(after);
+                is_over = reading.next == from;
+            }
+        }
+        self.is_dirty |= reading.next != before;
+        self.counters.dropped.add(cut.dropped);
+        Ok(())
+    }
+}
+
+impl Filling<'_> {
+    /// Shares the room between ready and new messages. Pulls take turns at which come first: a
+    /// message that is requeued again and again must not block the others.
+    fn fill<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        parts: &mut Parts<D>,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<()> {
+        channel.is_turn_of_new = !channel.is_turn_of_new;
+        let all = self.left;
+        if channel.held.ready_len() > 0 {
+            let half = if channel.is_turn_of_new { all / 2 } else { all.div_ceil(2) };
+            if channel.is_turn_of_new {
+                self.fill_new(channel, parts, all - half, deliver)?;
+            }
+            self.fill_requeued(channel, parts, half, deliver)?;
+        }
+        let left = self.left;
+        self.fill_new(channel, parts, left, deliver)?;
+        let left = self.left;
+        self.fill_requeued(channel, parts, left, deliver)
+    }
+
+    /// Delivers up to `count` messages that are ready again.
+    fn fill_requeued<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        parts: &mut Parts<D>,
+        count: u64,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<()> {
+        let stop_at = self.left.saturating_sub(count);
+        while self.wants_more() && self.left > stop_at && channel.held.ready_len() > 0 {
+            channel.is_dirty = true;
+            self.redeliver(channel, parts, deliver)?;
+        }
+        Ok(())
+    }
+
+    /// Delivers up to `count` new messages: from the own log, then from the oldest part.
+    fn fill_new<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        parts: &mut Parts<D>,
+        count: u64,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<()> {
+        let (stop_at, before) = (self.left.saturating_sub(count), self.count);
+        while self.wants_more()
+            && self.left > stop_at
+            && let Some(id) = channel.readings.first_unread()
+            && let Some(part) = parts.get_mut(id)
+            && let Some(mut reading) = channel.readings.take(id)
+        {
+            let from = reading.next;
+            let read = self.read(channel, (id, &mut part.log), &mut reading, stop_at, deliver);
+            let is_stuck = reading.next == from;
+            channel.readings.put(id, reading);
+            channel.is_dirty = true;
+            read?;
+            if is_stuck {
+                break;
+            }
+        }
+        if !channel.side_ids.is_empty() && channel.readings.first_unread().is_none() {
+            channel.side_ids.clear();
+        }
+        self.fresh += self.count - before;
+        Ok(())
+    }
+
+    /// Delivers from one part, up to the next jump, until only `stop_at` more may be delivered.
+    fn read<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        (id, log): (PartId, &mut Log<D>),
+        reading: &mut Reading,
+        stop_at: u64,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<()> {
+        let until = reading.take_jumps();
+        let after = log.read(reading.next, until, &mut |record: Record<'_>| {
+            self.visit(channel, (id, reading), &record, deliver);
+            match self.wants_more() && self.left > stop_at {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        // This passes damaged records too, which will never be readable.
+        reading.next = reading.next.max(after);
+        reading.take_jumps();
+        Ok(())
+    }
+
+    const fn wants_more(&self) -> bool {
+        self.left > 0 && self.bytes_left > 0
+    }
+
+    #[inline] // for each delivery
+    fn visit(
+        &mut self,
+        channel: &mut Channel,
+        (part, reading): (PartId, &mut Reading),
+        record: &Record<'_>,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) {
+        reading.next = record.next;
+        if channel.passes((part, reading), record, self.now) {
+            // Its bytes count, so that a pull that passes many ends.
+            self.bytes_left = self
+                .bytes_left
+                .saturating_sub((record.next.offset - record.cursor.offset) as usize);
+            return;
+        }
+        let has_tries = !reading.tries.is_empty();
+        let tried = has_tries.then(|| reading.tries.remove(&record.cursor.seq));
+        let tried = tried.flatten().unwrap_or_default();
+        let body = self.keeps_bodies.then(|| Bytes::copy_from_slice(record.body));
+        let held = Held { attempts: tried.attempts, body, ..Held::new(part, record) };
+        if tried.due > self.now.wall {
+            self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
+            return channel.defer(held, self.now.due(tried.due, record.timestamp));
+        }
+        self.take(channel, held, record.body, deliver);
+    }
+
+    fn take(
+        &mut self,
+        channel: &mut Channel,
+        held: Held,
+        body: &[u8],
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) {
+        if self.has_twins && channel.is_in_flight(held.id) {
+            self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
+            return channel.defer_twin(held, self.now);
+        }
+        channel.counters.deliveries[self.consumer.locality() as usize] += 1;
+        if self.consumer.samples_out() {
+            channel.held.news.finish_one(&held);
+            // Its bytes count too, so that a pull that drops every message ends.
+            self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
+            return;
+        }
+        let (timestamp, id) = (held.timestamp, held.id);
+        let attempts = channel.start(held, self.consumer, self.now);
+        self.count += 1;
+        self.left -= 1;
+        self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
+        deliver(Delivery { timestamp, attempts, id, body });
+    }
+
+    fn redeliver<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        parts: &mut Parts<D>,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<()> {
+        if channel.sets_aside() {
+            // This counts, so that a pull that sets many aside ends.
+            self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
+            return Ok(());
+        }
+        let Some(held) = channel.held.first_ready().cloned() else {
+            return Ok(());
+        };
+        if held.body.is_none() && channel.is_elsewhere(&held) {
+            channel.held.take_ready();
+        } else if !parts.body_of(&held, &mut |body| self.take_ready(channel, body, deliver))? {
+            // The record was damaged after its delivery, so it cannot be delivered again.
+            channel.held.take_ready();
+            channel.held.news.finish_one(&held);
+        }
+        Ok(())
+    }
+
+    /// Takes the first message that is ready again.
+    fn take_ready(
+        &mut self,
+        channel: &mut Channel,
+        body: &[u8],
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) {
+        if let Some(held) = channel.held.take_ready() {
+            self.take(channel, held, body, deliver);
+        }
+    }
+}

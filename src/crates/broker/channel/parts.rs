@@ -1,0 +1,275 @@
+//! Keeps a channel in step with the topic's parts: they grow, come, go, and have messages moved.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use grapevine_storage::{Cursor, Disk, Log, PartId, Ranges, Record, Tries};
+
+use super::Channel;
+use crate::Wakes;
+use crate::clock::Now;
+use crate::in_flight::Held;
+use crate::moving::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
+use crate::news::News;
+use crate::part::DeferredPublish;
+use crate::reading::Reading;
+
+impl Channel {
+    /// Takes the messages from `from` up to `to` of a part. Only the first `kept` fit.
+    #[inline] // for each publish
+    pub(crate) fn receive(
+        &mut self,
+        part: PartId,
+        (from, to): (Cursor, Cursor),
+        kept: u64,
+        deferred: &[DeferredPublish],
+        now: Now,
+    ) {
+        self.counters.messages += to.seq - from.seq;
+        self.has_grown = true;
+        let until = from.seq + kept;
+        let extend = |reading: &mut Reading| {
+            reading.end = to;
+            if until < to.seq {
+                reading.skip(until, to);
+            }
+        };
+        if deferred.is_empty() {
+            self.readings.change(part, extend);
+        } else if let Some(mut reading) = self.readings.take(part) {
+            extend(&mut reading);
+            for publish in deferred.iter().filter(|publish| publish.held.cursor.seq < until) {
+                self.defer_publish(&mut reading, publish, now);
+            }
+            self.readings.put(part, reading);
+        }
+    }
+
+    /// Holds a deferred publish, unless it is finished at another node.
+    pub(crate) fn defer_publish(
+        &mut self,
+        reading: &mut Reading,
+        publish: &DeferredPublish,
+        now: Now,
+    ) {
+        let (mut held, mut due) = (publish.held.clone(), publish.due.after_step(now));
+        if reading.elsewhere.contains(held.cursor.seq) {
+            return;
+        }
+        if let Some(tried) = reading.tries.remove(&held.cursor.seq) {
+            (held.attempts, due) = (tried.attempts, now.due(tried.due, held.timestamp));
+        }
+        reading.deferred_ahead += u64::from(held.cursor.seq >= reading.next.seq);
+        self.defer(held, due);
+    }
+
+    /// Begins to read a part, or reads it in another way.
+    pub(crate) fn set_reading(&mut self, part: PartId, reading: Reading) {
+        self.readings.take(part);
+        self.readings.put(part, reading);
+        self.is_dirty = true;
+    }
+
+    /// Begins to read a part whose records were released before.
+    pub(crate) fn add_released(&mut self, part: PartId, reading: Reading, wakes: &mut Wakes) {
+        self.counters.messages += reading.depth();
+        self.readings.put(part, reading);
+        self.write_whole();
+        self.wake_for(self.waiting(), wakes);
+    }
+
+    /// Skips the records of a part from `from` up to `to`, which the channel never gets.
+    pub(crate) fn skip(&mut self, part: PartId, from: u64, to: Cursor) {
+        self.is_dirty |= self.readings.change(part, |reading| reading.skip(from, to)).is_some();
+    }
+
+    /// Tells the copies that the channel does not need these records.
+    pub(crate) fn needs_not(&mut self, part: PartId, from: u64, until: u64) {
+        self.held.news.finish(part, from, until);
+    }
+
+    /// Stops reading a part that another node delivers. Its messages in flight stay.
+    pub(crate) fn cease(&mut self, part: PartId) {
+        self.readings.take(part);
+        self.drop_waiting(|held| held.part == part);
+        self.write_whole();
+    }
+
+    /// Notes messages that are finished at other nodes.
+    pub(crate) fn finish_elsewhere(&mut self, part: PartId, done: &Ranges) {
+        let Some(mut reading) = self.readings.take(part) else { return };
+        let dropped = self.drop_waiting(|it| it.part == part && done.contains(it.cursor.seq));
+        let ahead = dropped.iter().filter(|held| held.cursor >= reading.next).count();
+        reading.deferred_ahead = reading.deferred_ahead.saturating_sub(ahead as u64);
+        reading.finish_elsewhere(done);
+        self.readings.put(part, reading);
+        self.is_dirty = true;
+    }
+
+    /// Whether the channel has messages in a part. Drops those that another node delivers.
+    pub(crate) fn needs(&mut self, part: PartId) -> bool {
+        let is_held = |channel: &Self| channel.held.places().floor(part).is_some();
+        match self.readings.get(part) {
+            Some(reading) => reading.has_unread() || is_held(self),
+            None if is_held(self) => {
+                self.drop_waiting(|held| held.part == part);
+                is_held(self)
+            }
+            None => false,
+        }
+    }
+
+    /// Forgets a part. Answers to its messages in flight are refused.
+    pub(crate) fn leave_part(&mut self, part: PartId, wakes: &mut Wakes) {
+        if self.readings.take(part).is_some() {
+            self.is_dirty = true;
+        }
+        if self.held.places().floor(part).is_none() {
+            return;
+        }
+        let in_flight = self.held.in_flight().sorted().into_iter();
+        let of_part = in_flight.filter(|entry| entry.held.part == part);
+        for (id, by) in Vec::from_iter(of_part.map(|entry| (entry.held.id, entry.consumer))) {
+            self.dying.remove(&id);
+            if self.held.take(id, by).is_ok() {
+                self.roster.withdrawn(by, self.held.in_flight(), wakes);
+                self.is_dirty = true;
+            }
+        }
+        self.drop_waiting(|held| held.part == part);
+    }
+
+    /// Takes the finished records and the tries that the copies do not know, by part.
+    pub(crate) fn take_news(&mut self) -> BTreeMap<PartId, (Ranges, Tries)> {
+        let News { mut finished, tried } = std::mem::take(&mut self.held.news);
+        // All before the first unfinished message is finished. That covers damaged records too.
+        let behind = self.readings.iter().filter(|(part, it)| {
+            part.has_copies() && it.told < it.end.seq && it.told < self.floor(*part, it.next).seq
+        });
+        for part in Vec::from_iter(behind.map(|(part, _)| part)) {
+            let held = self.held.places().floor(part);
+            self.readings.change(part, |reading| {
+                reading.told = held.map_or(reading.next, |held| held.min(reading.next)).seq;
+                finished.push((part, 0, reading.told));
+            });
+        }
+        finished.sort_unstable();
+        let mut all = BTreeMap::<PartId, (Ranges, Tries)>::new();
+        for (part, from, until) in finished {
+            all.entry(part).or_default().0.insert(from, until);
+        }
+        for (part, seq, tried) in tried {
+            let (done, tries) = all.entry(part).or_default();
+            if !done.contains(seq) {
+                tries.insert(seq, tried);
+            }
+        }
+        all
+    }
+
+    /// Takes messages that are for this channel alone.
+    pub(crate) fn add_ready(&mut self, all: Vec<Held>, wakes: &mut Wakes) {
+        let count = all.len() as u64;
+        all.into_iter().for_each(|held| self.held.add_ready(held));
+        self.is_dirty = true;
+        self.wake_for(count, wakes);
+    }
+
+    /// The records that a move must take along.
+    pub(crate) fn movable(&self) -> impl Iterator<Item = Spot> {
+        self.held.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| (it.part, it.cursor))
+    }
+
+    /// Points moved messages to their new places in part `to`. Returns the seqs of these.
+    pub(crate) fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Cursor>) -> Vec<u64> {
+        let held = self.held.iter().filter(|(_, held)| self.may_move(held));
+        let moved = held.filter_map(|(at, it)| Some((at, *places.get(&(it.part, it.cursor))?)));
+        let moved = Vec::from_iter(moved);
+        moved.iter().for_each(|&(slot, new)| self.held.move_record(slot, to, new));
+        self.is_dirty |= !moved.is_empty();
+        moved.into_iter().map(|(_, new)| new.seq).collect()
+    }
+
+    /// Whether a message needs its record. In a new place, one that another node has finished would
+    /// come again.
+    fn may_move(&self, held: &Held) -> bool {
+        held.body.is_none() && !self.is_elsewhere(held)
+    }
+
+    /// Reads new messages before `end` into memory, as many as one call may move.
+    pub(crate) fn keep<D: Disk>(
+        &mut self,
+        (id, log): (PartId, &mut Log<D>),
+        end: Cursor,
+    ) -> io::Result<()> {
+        let Some(mut reading) = self.readings.take(id) else { return Ok(()) };
+        let kept = self.keep_from((id, log), &mut reading, end);
+        self.readings.put(id, reading);
+        kept
+    }
+
+    fn keep_from<D: Disk>(
+        &mut self,
+        (id, log): (PartId, &mut Log<D>),
+        reading: &mut Reading,
+        end: Cursor,
+    ) -> io::Result<()> {
+        let (mut left, mut bytes_left) = (MOVED_MESSAGES_MAX, MOVED_BYTES_MAX);
+        let mut until = reading.take_jumps();
+        while left > 0 && bytes_left > 0 && reading.next < end {
+            let from = reading.next;
+            let after = log.read(from, until, &mut |record: Record<'_>| {
+                left -= 1;
+                bytes_left = bytes_left.saturating_sub(record.body.len() as u64);
+                reading.next = record.next;
+                if record.deliver_at == 0 {
+                    let body = Some(Bytes::copy_from_slice(record.body));
+                    self.held.add_ready(Held { body, ..Held::new(id, &record) });
+                } else {
+                    reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
+                }
+                match left > 0 && bytes_left > 0 {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            })?;
+            reading.next = reading.next.max(after);
+            until = reading.take_jumps();
+            if reading.next == from {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the place in a part. `fresh` is the reading for a part that the channel has finished.
+    pub(crate) fn go_to(&mut self, part: PartId, fresh: Reading, step: &crate::seek::Step) {
+        let mut reading = self.readings.take(part).unwrap_or(fresh);
+        reading.go_to(step);
+        self.readings.put(part, reading);
+    }
+
+    /// Forgets the messages that it holds, but for some. Those in flight are ready again.
+    pub(crate) fn keep_held(&mut self, keeps: impl Fn(&Held) -> bool, wakes: &mut Wakes) {
+        let all = self.held.iter().map(|(place, held)| (self.held.due_at(place), held.clone()));
+        let all = Vec::from_iter(all);
+        self.clear_held(wakes);
+        for (due, held) in all {
+            match due {
+                _ if !keeps(&held) && held.part.is_side() => self.held.news.finish_one(&held),
+                _ if !keeps(&held) => {}
+                Some(due) => self.defer(held, due),
+                None => self.held.add_ready(held),
+            }
+        }
+        self.note_side_ids();
+    }
+
+    /// Notes the messages in side parts. Their old files may still be there for a replay.
+    pub(crate) fn note_side_ids(&mut self) {
+        let moved = self.held.iter().filter(|(_, held)| held.part.is_side());
+        self.side_ids = moved.map(|(_, held)| (held.part.has_copies(), held.id)).collect();
+    }
+}

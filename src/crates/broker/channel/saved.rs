@@ -1,0 +1,243 @@
+//! A channel in the journal: what is written, and how the channel comes back from it.
+
+use std::collections::BTreeSet;
+
+use grapevine_storage::{ChannelEntry, Disk, Log, PartId, SavedChannel, SavedMessage};
+
+use super::Channel;
+use crate::checkpoint::remembered;
+use crate::clock::Now;
+use crate::in_flight::Held;
+use crate::part::{Age, DeferredPublish, Parts};
+use crate::reading::Reading;
+use crate::recovery::is_in;
+use crate::take_over::Resting;
+use crate::{Settings, Wakes};
+
+/// Held messages up to which a checkpoint of a debug build checks the channel.
+const CHECKED_MAX: usize = 1_000;
+
+impl Channel {
+    /// The entry for the next checkpoint, if the channel has changed.
+    pub(crate) fn checkpoint(&mut self, now: Now, whole_bytes_max: u64) -> Option<ChannelEntry> {
+        if cfg!(debug_assertions) && self.is_dirty && self.held.len() <= CHECKED_MAX {
+            self.assert_one_place();
+        }
+        std::mem::take(&mut self.is_dirty).then(|| self.save(now, whole_bytes_max))
+    }
+
+    /// Has the next checkpoint write the channel, if it has got messages.
+    pub(crate) const fn touch_grown(&mut self) {
+        self.is_dirty |= self.has_grown;
+    }
+
+    /// For a planted bug.
+    #[cfg(feature = "mutants")]
+    pub(crate) fn forget_attempts(&mut self) {
+        for slot in Vec::from_iter(self.held.iter().map(|(slot, _)| slot)) {
+            self.held.get_mut(slot).into_iter().for_each(|held| held.attempts = 0);
+        }
+        self.write_whole();
+    }
+
+    /// Makes the next checkpoint of this channel a whole one.
+    pub(crate) fn write_whole(&mut self) {
+        self.held.changes.write_all();
+        self.is_dirty = true;
+    }
+
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        let readings =
+            self.readings.iter().map(|(_, it)| ChannelEntry::bytes(1, it.jumps.len(), 0));
+        let resting = self.resting.values().map(|it| ChannelEntry::bytes(1, 0, it.held.len()));
+        readings.chain(resting).sum::<u64>() + ChannelEntry::bytes(0, 0, self.held.len())
+    }
+
+    /// Returns what to write: only the changes, if the channel is large and few have changed.
+    fn save(&mut self, now: Now, whole_bytes_max: u64) -> ChannelEntry {
+        self.has_grown = false;
+        if self.held.changes.is_noting() {
+            self.held.sweep_changes();
+        }
+        let is_behind = self.readings.iter().any(|(_, reading)| reading.is_behind_deferred());
+        let is_large = self.saved_bytes() > whole_bytes_max && !is_behind;
+        if is_large && self.held.changes.is_noting() {
+            return self.changes(now);
+        }
+        let state = self.saved(now);
+        if is_large {
+            self.held.all_saved()
+        } else {
+            self.held.changes.write_all()
+        }
+        ChannelEntry { state, left: None }
+    }
+
+    /// The channel's whole state, as the journal has it.
+    pub(crate) fn saved(&self, now: Now) -> SavedChannel {
+        // After a channel has gone back, a start searches deferred publishes from `next` on.
+        let is_searched = |held: &Held| {
+            let reading = self.readings.get(held.part);
+            reading.is_some_and(|it| it.is_behind_deferred() && held.cursor >= it.next)
+        };
+        let held = self.held.iter().filter(|(_, held)| !is_searched(held));
+        let held = held.map(|(place, held)| remembered(self.held.due_at(place), held, now));
+        let resting = self.resting.values().flat_map(|resting| resting.held.iter().copied());
+        self.saved_with(held.chain(resting).collect())
+    }
+
+    fn saved_with(&self, held: Vec<SavedMessage>) -> SavedChannel {
+        let readings = self.readings.iter().map(|(id, reading)| (id, reading.saved()));
+        let resting = self.resting.iter().map(|(&id, resting)| (id, resting.reading.clone()));
+        SavedChannel {
+            is_paused: self.is_paused,
+            readings: readings.chain(resting).collect(),
+            held,
+        }
+    }
+
+    fn changes(&mut self, now: Now) -> ChannelEntry {
+        let mut changed = Vec::new();
+        for place in self.held.changes.take_places() {
+            let due = self.held.due_at(place);
+            if let Some(held) = self.held.get_mut(place)
+                && !held.is_saved
+            {
+                changed.push(remembered(due, held, now));
+                held.is_saved = true;
+            }
+        }
+        ChannelEntry { state: self.saved_with(changed), left: Some(self.held.changes.take_left()) }
+    }
+
+    /// A channel as the journal has it. `is_resting`: whether the topic still has such a part.
+    pub(crate) fn recover<D: Disk>(
+        state: Option<SavedChannel>,
+        (parts, is_resting): (&Parts<D>, impl Fn(&PartId) -> bool),
+        deferred: &[DeferredPublish],
+        settings: &Settings,
+        now: Now,
+    ) -> Self {
+        let mut channel = Self::new(parts.own.released, settings, now);
+        channel.is_dirty = state.is_none();
+        let SavedChannel { is_paused, readings, held } = state.unwrap_or_default();
+        channel.is_paused = is_paused;
+        let rest = |(id, reading)| (id, Resting { reading, held: Vec::new() });
+        channel.resting = readings.into_iter().map(rest).collect();
+        let mut of_own = channel.resting.remove(&PartId::OWN).unwrap_or_default();
+        channel.resting.retain(|id, _| is_resting(id));
+        for held in held {
+            match (held.part, parts.get(PartId::SIDE)) {
+                (PartId::OWN, _) => of_own.held.push(held),
+                (PartId::SIDE, Some(side)) if is_in(&side.log, &held) => {
+                    channel.take_in(&held, now)
+                }
+                (PartId::SIDE, _) => channel.is_dirty = true,
+                (id, _) => {
+                    channel.resting.get_mut(&id).into_iter().for_each(|it| it.held.push(held))
+                }
+            }
+        }
+        channel.note_side_ids();
+        let reading = Reading::new(Age::default(), parts.own.released);
+        channel.restore((PartId::OWN, &parts.own.log), reading, of_own, deferred, now);
+        channel
+    }
+
+    /// The saved state in a part that the topic does not deliver yet.
+    pub(crate) fn resting(&self, part: PartId) -> Option<&Resting> {
+        self.resting.get(&part)
+    }
+
+    /// Replaces that state.
+    pub(crate) fn set_resting(&mut self, part: PartId, resting: Option<Resting>) {
+        let is_new = resting.is_some();
+        let before = self.resting.remove(&part);
+        self.resting.extend(resting.map(|resting| (part, resting)));
+        if is_new || before.is_some() {
+            self.write_whole();
+        }
+    }
+
+    /// Forgets the saved state in all such parts.
+    pub(crate) fn forget_resting(&mut self) {
+        self.resting.clear();
+    }
+
+    /// Goes on with a part that the topic delivers from now on: where the saved state says, or at
+    /// `fresh`.
+    pub(crate) fn add_part<D: Disk>(
+        &mut self,
+        (id, log): (PartId, &Log<D>),
+        (reading, fresh): (Reading, Resting),
+        deferred: &[DeferredPublish],
+        (now, wakes): (Now, &mut Wakes),
+    ) {
+        let (saved, before) = (self.resting.remove(&id), self.unfinished());
+        let is_new = saved.is_none();
+        self.restore((id, log), reading, saved.unwrap_or(fresh), deferred, now);
+        self.counters.messages += if is_new { self.unfinished() - before } else { 0 };
+        self.write_whole();
+        self.wake_for(self.waiting(), wakes);
+    }
+
+    /// Goes on with a part where `saved` says. `reading` has the end of the part, and what other
+    /// nodes know. `deferred`: publishes that the saved state may lack.
+    fn restore<D: Disk>(
+        &mut self,
+        (id, log): (PartId, &Log<D>),
+        mut reading: Reading,
+        Resting { reading: saved, mut held }: Resting,
+        deferred: &[DeferredPublish],
+        now: Now,
+    ) {
+        // After lost power a part with copies may be shorter. The copies bring the rest.
+        let (end, finished) = (reading.end, std::mem::take(&mut reading.elsewhere));
+        reading.next = saved.next.max(log.start()).min(end);
+        self.is_dirty |= reading.next != saved.next;
+        self.has_grown |= saved.known_end != end;
+        reading.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= end).collect();
+        reading.take_jumps();
+        reading.finish_elsewhere(&finished);
+        reading.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
+        held.sort_unstable_by_key(|held| held.cursor);
+        for mut held in held {
+            let seq = held.cursor.seq;
+            if !is_in(log, &held) || finished.contains(seq) {
+                self.is_dirty = true;
+                continue;
+            }
+            // `elsewhere` counts the deferred publishes that are finished.
+            reading.deferred_ahead += u64::from(!finished.is_empty() && seq >= reading.next.seq);
+            let tried = reading.tries.remove(&seq).unwrap_or_default();
+            held.attempts = held.attempts.max(tried.attempts);
+            self.take_in(&held, now);
+        }
+        let from = saved.known_end.max(reading.deferred_from);
+        for publish in deferred.iter().filter(|publish| publish.held.cursor.seq >= from.seq) {
+            if id.has_copies() || !self.side_ids.contains(&(false, publish.held.id)) {
+                self.defer_publish(&mut reading, publish, now);
+            }
+        }
+        reading.tries = reading.tries.split_off(&reading.next.seq);
+        self.readings.put(id, reading);
+    }
+
+    /// Takes in messages of the side log that the saved state does not know.
+    pub(crate) fn take_in_moved(&mut self, moved: &[SavedMessage], now: Now) {
+        if moved.is_empty() {
+            return;
+        }
+        let held = BTreeSet::from_iter(self.held.iter().map(|(_, held)| held.id));
+        moved.iter().filter(|it| !held.contains(&it.id)).for_each(|it| self.take_in(it, now));
+        self.is_dirty = true;
+    }
+
+    /// Takes in an unfinished message.
+    fn take_in(&mut self, saved: &SavedMessage, now: Now) {
+        match saved.deliver_at {
+            0 => self.held.add_ready(Held::saved(saved)),
+            at => self.defer(Held::saved(saved), now.due(at, saved.timestamp)),
+        }
+    }
+}

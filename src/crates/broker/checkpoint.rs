@@ -1,0 +1,150 @@
+//! Checkpoints of a topic and its channels, and the segments that may be removed after them.
+
+use std::collections::BTreeMap;
+
+use grapevine_storage::{Cursor, Disk, Frame, PartId, SavedMessage, SavedPart, SavedTopic};
+
+use crate::Channel;
+use crate::clock::{Due, Now};
+use crate::copied::Role;
+use crate::in_flight::Held;
+use crate::part::Part;
+use crate::topic::Topic;
+
+/// A snapshot to write. The owner then reports the result to [`Topic::checkpointed`].
+#[derive(Debug)]
+pub struct Checkpoint {
+    /// What has changed; `None`: nothing that is saved.
+    pub frame: Option<Frame>,
+    /// For each part: no channel needs anything below this position.
+    pub floors: Vec<(PartId, Cursor)>,
+    /// Whether the side log has a channel's only copy of a message since the last checkpoint. Then
+    /// sync the side log first, and write this durably: the message's old place will be removed.
+    pub has_side: bool,
+}
+
+/// Largest channel, in bytes, that is written whole each time. Of a larger one only the changes are
+/// written, so that a write costs only as much as has changed.
+pub(crate) const WHOLE_BYTES_MAX: u64 = 32 * 1024;
+
+/// Segments of one part that may be removed.
+#[derive(Debug)]
+pub struct Forgotten<D> {
+    /// The part's own disk. Another one would keep the files open.
+    pub disk: D,
+    /// The names of the files.
+    pub segments: Vec<String>,
+    /// Whether other nodes have the part. Then its state must be synced first.
+    pub has_copies: bool,
+}
+
+impl<D: Disk> Topic<D> {
+    /// Marks as changed what has grown since its last checkpoint. Call it before the last one of a
+    /// process: the next start reads the log from the end saved there.
+    pub fn touch_grown(&mut self) {
+        self.is_dirty |= self.known_released != self.parts.own.released;
+        self.channels.values_mut().for_each(Channel::touch_grown);
+    }
+
+    /// The bug Y04.
+    #[cfg(feature = "mutants")]
+    pub(crate) fn forget_attempts(&mut self) {
+        self.channels.values_mut().for_each(Channel::forget_attempts);
+    }
+
+    /// Sets the largest channel, in bytes, that is written whole each time.
+    pub const fn set_whole_bytes_max(&mut self, bytes: u64) {
+        self.whole_bytes_max = bytes;
+    }
+
+    /// About the bytes that the whole state takes in the journal.
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        self.channels.values().map(Channel::saved_bytes).sum()
+    }
+
+    /// Returns what changed since the last call, or everything with `all`.
+    pub fn checkpoint(&mut self, now: Now, all: bool) -> Checkpoint {
+        let mut frame = Frame::default();
+        let is_saved = !self.name.is_ephemeral();
+        let (deleted, mut created) = std::mem::take(&mut self.unsaved_names);
+        for (name, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
+            if all {
+                channel.write_whole();
+                created.insert(name.clone());
+            }
+            if is_saved && let Some(entry) = channel.checkpoint(now, self.whole_bytes_max) {
+                frame.channels.push((name.to_string(), entry));
+            }
+        }
+        frame.deleted = deleted.iter().map(ToString::to_string).collect();
+        frame.created = created.iter().map(ToString::to_string).collect();
+        frame.parts = (std::mem::take(&mut self.has_new_parts) || all).then(|| self.saved_parts());
+        let is_changed = std::mem::take(&mut self.is_dirty) || frame != Frame::default();
+        let released = self.parts.own.released;
+        let side_end = self.parts.get(PartId::SIDE).map(|side| side.log.end()).unwrap_or_default();
+        frame.topic = SavedTopic { is_paused: self.is_paused, released, side_end };
+        if is_changed {
+            self.known_released = released;
+        }
+        let ids = Vec::from_iter(self.parts.iter().map(|(id, _)| id));
+        let floors = ids.into_iter().map(|id| (id, self.retained_from(id, self.floor(id), now)));
+        let floors = floors.collect();
+        let has_side = std::mem::take(&mut self.has_unsaved_side);
+        Checkpoint { frame: (is_saved && is_changed).then_some(frame), floors, has_side }
+    }
+
+    fn saved_parts(&self) -> BTreeMap<PartId, SavedPart> {
+        let given = self.parts.iter().filter_map(|(id, part)| {
+            let copied = part.copies.as_ref().filter(|copied| copied.role != Role::Ceased)?;
+            Some((id, copied.saved(part.released)))
+        });
+        given.chain(self.resting.clone()).collect()
+    }
+
+    /// Applies the result of writing `checkpoint`. Returns the segments that may be removed.
+    ///
+    /// After a failed write the next checkpoint must have everything. Finished messages still go,
+    /// since the disk may be full of them; the older checkpoint stays usable. Only messages moved
+    /// since the last written checkpoint stay in their old places too.
+    pub fn checkpointed(&mut self, checkpoint: &Checkpoint, is_written: bool) -> Vec<Forgotten<D>> {
+        self.has_unsaved_side |= checkpoint.has_side && !is_written;
+        let mut forgotten = Vec::new();
+        for &(id, floor) in &checkpoint.floors {
+            // A channel may have gone back since the checkpoint was made.
+            let floor = floor.min(self.floor(id));
+            let Some(part) = self.parts.get_mut(id) else { continue };
+            part.unsaved.take_if(|_| is_written);
+            if self.keeps_finished {
+                continue;
+            }
+            let floor = part.free_below(part.unsaved.map_or(floor, |unsaved| unsaved.min(floor)));
+            let segments = part.log.release(floor);
+            if !segments.is_empty() {
+                let has_copies = part.role().is_some_and(|role| role != Role::Alone);
+                forgotten.push(Forgotten { disk: part.log.disk().clone(), segments, has_copies });
+            }
+        }
+        forgotten
+    }
+}
+
+impl<D: Disk> Part<D> {
+    /// `floor`, or an earlier place if the saved state of the copies does not reach so far.
+    pub(crate) fn free_below(&self, floor: Cursor) -> Cursor {
+        let Some(copied) = self.copies.as_ref().filter(|copied| copied.role != Role::Alone) else {
+            return floor;
+        };
+        if floor.seq <= copied.free_below {
+            return floor;
+        }
+        let firsts = self.log.segments().into_iter().map(|segment| segment.first);
+        firsts.take_while(|first| first.seq <= copied.free_below).last().unwrap_or_default()
+    }
+}
+
+pub(crate) fn remembered(due: Option<Due>, held: &Held, now: Now) -> SavedMessage {
+    let (timestamp, deliver_at) =
+        due.map_or((held.timestamp, 0), |due| due.stored(held.timestamp, now));
+    let Held { part, cursor, id, attempts, .. } = *held;
+    SavedMessage { part, cursor, id, attempts, timestamp, deliver_at }
+}

@@ -1,0 +1,255 @@
+//! What a topic knows of a part with copies on other nodes: above all, which channels get it.
+//!
+//! The other nodes know the *listed* channels, and what each has finished. Ephemeral channels are
+//! never listed, nor are channels that have only gone back to the part.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{BACKLOG, Cursor, Disk, PartId, PartName, Ranges, SavedPart, Tries};
+
+use crate::news::PartNews;
+use crate::part::Part;
+use crate::reading::Reading;
+use crate::{Channel, Copier};
+
+/// What this node does with a part that began with copies.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Role {
+    /// It delivers the part.
+    Given,
+    /// Another node delivers it. Consumers may still answer, and ephemeral channels read on.
+    Ceased,
+    /// The other nodes have forgotten it. It stays for ephemeral channels, replays and retention.
+    Alone,
+}
+
+/// What other nodes have told of a listed channel. Its reading takes that over.
+#[derive(Debug, Default)]
+pub(crate) struct Known {
+    pub(crate) finished: Ranges,
+    pub(crate) tries: Tries,
+}
+
+/// The state of a part with copies.
+#[derive(Debug)]
+pub(crate) struct Copied {
+    pub(crate) name: PartName,
+    pub(crate) role: Role,
+    /// Whether the part began while the topic held messages back, or had no lasting channel. Then
+    /// it is for the channels that are there at its release.
+    pub(crate) is_early: bool,
+    /// Whether this process wrote the part. Then no other node has more of it.
+    pub(crate) is_of_this_process: bool,
+    /// Whether this process still writes it.
+    pub(crate) is_open: bool,
+    /// The saved state of the part shows the records below this one as finished. Only their files
+    /// may go: the next start takes any other gap for damage.
+    pub(crate) free_below: u64,
+    listed: BTreeMap<ChannelName, Known>,
+    /// Listed channels that were deleted before the release, and the number of records then.
+    deleted: BTreeMap<ChannelName, u64>,
+    /// Channels that the copies do not know yet, and the first record of each.
+    newly_listed: Vec<(ChannelName, Ranges)>,
+    /// New channels that are listed before the next record is written.
+    joining: Vec<ChannelName>,
+    /// Whether backlog was released or dropped since the last news.
+    has_less_backlog: bool,
+    news: PartNews,
+}
+
+impl Copied {
+    /// A part that this process begins.
+    pub(crate) fn begun(name: PartName, listed: BTreeSet<ChannelName>, is_early: bool) -> Self {
+        let listed = listed.into_iter().map(|name| (name, Known::default())).collect();
+        Self { is_of_this_process: true, is_open: true, ..Self::found(name, listed, is_early) }
+    }
+
+    /// A part that another process wrote.
+    pub(crate) fn found(
+        name: PartName,
+        listed: BTreeMap<ChannelName, Known>,
+        is_early: bool,
+    ) -> Self {
+        Self {
+            name,
+            role: Role::Given,
+            is_early,
+            is_of_this_process: false,
+            is_open: false,
+            free_below: 0,
+            listed,
+            deleted: BTreeMap::new(),
+            newly_listed: Vec::new(),
+            joining: Vec::new(),
+            has_less_backlog: is_early,
+            news: PartNews::default(),
+        }
+    }
+
+    /// The part for the journal.
+    pub(crate) fn saved(&self, released: Cursor) -> SavedPart {
+        SavedPart {
+            name: self.name,
+            backlog_from: self.is_early.then_some(released),
+            is_alone: self.role == Role::Alone,
+            deleted: self.deleted.iter().map(|(name, end)| (name.to_string(), *end)).collect(),
+        }
+    }
+
+    /// Ends the part, whose log ends at `end`.
+    pub(crate) fn end(&mut self, end: Cursor) {
+        self.is_open = false;
+        self.news.ended = Some(end);
+        // Older builds are told of a backlog only when the part has ended.
+        self.has_less_backlog |= self.is_early;
+    }
+
+    pub(crate) fn has_listed(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    pub(crate) fn is_listed(&self, channel: &str) -> bool {
+        self.listed.contains_key(channel)
+    }
+
+    /// Lists a channel that gets the records from `first` on.
+    pub(crate) fn list(&mut self, channel: &ChannelName, first: u64) {
+        self.deleted.remove(channel);
+        if !channel.is_ephemeral() && !self.is_listed(channel) {
+            self.listed.insert(channel.clone(), Known::default());
+            self.newly_listed.push((channel.clone(), Ranges::below(first)));
+        }
+    }
+
+    /// Lets a new channel join this open part. Returns `false` if the part must end instead.
+    pub(crate) fn join(&mut self, channel: &ChannelName) -> bool {
+        let may_join = !self.is_early && !self.is_listed(channel);
+        self.joining.extend(may_join.then(|| channel.clone()));
+        may_join
+    }
+
+    /// Lists the joining channels, for the records from `first` on. Returns `false` if the copies
+    /// refuse, and the part must end.
+    #[inline] // for each publish
+    pub(crate) fn list_joining<D: Disk>(&mut self, first: u64, copier: &mut dyn Copier<D>) -> bool {
+        while let Some(channel) = self.joining.pop() {
+            if self.is_listed(&channel) || !copier.list(self.name, &channel, first) {
+                return false;
+            }
+            self.listed.insert(channel, Known::default());
+        }
+        true
+    }
+
+    /// Notes what another node has told of a channel that has no reading.
+    pub(crate) fn hear(&mut self, channel: &ChannelName, done: &Ranges) {
+        self.listed.entry(channel.clone()).or_default().finished.union(done);
+    }
+
+    /// Takes what is known of a channel, for its new reading.
+    pub(crate) fn take_known(&mut self, channel: &str) -> Known {
+        self.listed.get_mut(channel).map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Listed channels with an unfinished record before `end`. It means nothing for those that have
+    /// a reading.
+    pub(crate) fn with_something_left(&self, end: u64) -> impl Iterator<Item = &ChannelName> {
+        let is_left = move |(name, known): &(&ChannelName, &Known)| {
+            known.finished.first_missing(self.deleted.get(*name).copied().unwrap_or(0)) < end
+        };
+        self.listed.iter().filter(is_left).map(|(name, _)| name)
+    }
+
+    /// Rule K4: a deletion covers the records that this node has, and no later ones. For a backlog
+    /// it counts from the release on, since a channel of that name may be there again by then.
+    pub(crate) fn delete(&mut self, channel: &ChannelName, released: u64, end: u64) {
+        if !self.is_listed(channel) {
+            return;
+        }
+        let covers_all = self.is_of_this_process;
+        mutant!(K04, return self.finish_for_good(channel, Ranges::all()));
+        if released < end && self.is_early {
+            self.deleted.insert(channel.clone(), end);
+            return self.finish_for_good(channel, Ranges::below(released));
+        }
+        self.finish_for_good(channel, if covers_all { Ranges::all() } else { Ranges::below(end) });
+    }
+
+    /// Finishes records for a channel that has no reading to remember it.
+    fn finish_for_good(&mut self, channel: &ChannelName, done: Ranges) {
+        self.hear(channel, &done);
+        self.news.finished.push((channel.clone(), done));
+        self.news.must_save = true;
+    }
+
+    /// The backlog is released.
+    pub(crate) fn released_backlog(&mut self) {
+        for (channel, end) in std::mem::take(&mut self.deleted) {
+            self.finish_for_good(&channel, Ranges::below(end));
+        }
+        self.has_less_backlog = true;
+    }
+
+    /// The backlog from `from` up to `to` is dropped.
+    pub(crate) fn dropped_backlog(&mut self, from: Cursor, to: Cursor) {
+        let done = Ranges::from_iter([(from.seq, to.seq)]);
+        for (channel, known) in &mut self.listed {
+            known.finished.union(&done);
+            self.news.finished.push((channel.clone(), done.clone()));
+        }
+        self.has_less_backlog = true;
+    }
+
+    /// Notes the news of a channel, if it is listed.
+    pub(crate) fn note(&mut self, channel: &ChannelName, done: Ranges, tries: Tries) {
+        if self.is_listed(channel) {
+            self.news.finished.extend((!done.is_empty()).then(|| (channel.clone(), done)));
+            self.news.tried.extend((!tries.is_empty()).then(|| (channel.clone(), tries)));
+        }
+    }
+
+    /// Takes the news. `released`: how far the part is released.
+    pub(crate) fn take_news(&mut self, released: Cursor) -> PartNews {
+        let mut news = std::mem::take(&mut self.news);
+        news.finished.splice(..0, self.newly_listed.drain(..));
+        if std::mem::take(&mut self.has_less_backlog)
+            && released.seq > 0
+            && let Ok(backlog) = ChannelName::new(BACKLOG)
+        {
+            news.finished.push((backlog, Ranges::below(released.seq)));
+        }
+        news
+    }
+}
+
+impl<D: Disk> Part<D> {
+    /// Whether a channel gets the records of this part from `from` on. If so, it has a reading
+    /// afterwards that ends there.
+    pub(crate) fn admit(
+        &mut self,
+        id: PartId,
+        (name, channel): (&ChannelName, &mut Channel),
+        from: Cursor,
+    ) -> bool {
+        let age = self.age();
+        let Some(copied) = self.copies.as_mut() else { return true };
+        let is_for_all = copied.is_early || name.is_ephemeral() && copied.is_of_this_process;
+        mutant!(K02 && !copied.is_listed(name) && !name.is_ephemeral(), return false);
+        if copied.role == Role::Ceased || !is_for_all && !copied.is_listed(name) {
+            return false;
+        }
+        copied.list(name, from.seq);
+        match channel.readings().get(id).map(|reading| reading.end) {
+            Some(end) if end >= from => {}
+            Some(end) => channel.skip(id, end.seq, from),
+            None => {
+                let Known { finished, tries } = copied.take_known(name);
+                let mut reading = Reading::new(age, from);
+                (reading.elsewhere, reading.tries) = (finished, tries);
+                channel.set_reading(id, reading);
+            }
+        }
+        true
+    }
+}

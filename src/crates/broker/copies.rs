@@ -1,0 +1,374 @@
+//! The life of a topic's parts with copies: they begin, end, hear of other nodes, and go.
+//!
+//! `ARCHITECTURE.md` has the rules K1 to K7. The topic does not know where the copies are. Its
+//! owner does, and implements [`Copier`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{Batch, Cursor, Disk, Log, PartId, PartName, Ranges, Span};
+
+use crate::IdSource;
+use crate::clock::Now;
+use crate::copied::{Copied, Role};
+use crate::part::{DeferredPublish, Part};
+use crate::reading::Reading;
+use crate::topic::{PublishError, Topic, Wakes};
+
+/// Size of a part, in segments, after which the next one begins. It bounds what a node reads when
+/// it takes a part over.
+const PART_SEGMENTS_MAX: u64 = 8;
+
+/// What a new part with copies is for.
+#[derive(Clone, Debug)]
+pub struct NewPart {
+    /// The topic's lasting channels.
+    pub listed: BTreeSet<ChannelName>,
+    /// Whether other channels may get it, because it is not released to lasting ones at once.
+    pub is_early: bool,
+    /// Whether it is for moved messages.
+    pub is_side: bool,
+}
+
+/// The owner of a topic, as far as it keeps copies on other nodes. Called under the topic's lock.
+pub trait Copier<D: Disk> {
+    /// Begins a part. Returns its name and its empty log.
+    ///
+    /// # Errors
+    ///
+    /// Too few nodes are in reach, or the disk fails.
+    fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<D>), PublishError>;
+
+    /// Lists a new channel in an open part, for the records from `first` on. Returns `false` if the
+    /// other nodes might store such a record before they store the channel.
+    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool;
+
+    /// Has the records of a part up to `end` sent to the other nodes.
+    fn appended(&mut self, part: PartName, end: Cursor);
+
+    /// Number of nodes that have a part up to `end`. `None`: it is finished and forgotten.
+    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize>;
+}
+
+/// Where a batch was stored.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Stored {
+    /// The part, for syncs.
+    pub part: PartId,
+    /// Its name, if it has copies.
+    pub name: Option<PartName>,
+    /// The end of its log after the batch.
+    pub end: Cursor,
+}
+
+impl<D: Disk> Topic<D> {
+    /// The open part for publishes, or for moved messages. Begins one if there is none.
+    pub(crate) fn open_part(
+        &mut self,
+        is_side: bool,
+        copier: &mut dyn Copier<D>,
+    ) -> Result<PartId, PublishError> {
+        let open = if is_side { self.moved_to } else { self.written };
+        if let Some((id, part)) = open.and_then(|id| Some((id, self.parts.get_mut(id)?))) {
+            let end = part.log.end();
+            if end.offset / PART_SEGMENTS_MAX < part.log.options().segment_bytes_max
+                && part.copies.as_mut().is_some_and(|it| it.list_joining(end.seq, copier))
+            {
+                return Ok(id);
+            }
+            self.end(id);
+        }
+        let lasting = self.channels.keys().filter(|name| !name.is_ephemeral());
+        let listed: BTreeSet<_> = lasting.cloned().collect();
+        let is_early = listed.is_empty() || self.is_paused && !is_side;
+        let new = NewPart { listed, is_early, is_side };
+        let (name, log) = copier.begin(&new)?;
+        let (id, copied) = (self.next_part_id(is_side), Copied::begun(name, new.listed, is_early));
+        self.parts.insert(id, Part::new(log, Cursor::default(), Some(copied)));
+        *(if is_side { &mut self.moved_to } else { &mut self.written }) = Some(id);
+        Ok(id)
+    }
+
+    /// The number for a part that is added.
+    pub(crate) fn next_part_id(&mut self, is_side: bool) -> PartId {
+        self.last_part = self.last_part.next(is_side);
+        self.has_new_parts = true;
+        self.last_part
+    }
+
+    /// As [`publish`](Self::publish), into a part with copies.
+    ///
+    /// # Errors
+    ///
+    /// [`PublishError`]; nothing of the batch is stored then.
+    pub fn publish_with_copies(
+        &mut self,
+        batch: &mut Batch,
+        ids: &IdSource,
+        now: Now,
+        wakes: &mut Wakes,
+        copier: &mut dyn Copier<D>,
+    ) -> Result<Stored, PublishError> {
+        self.accept(batch)?;
+        let part = self.open_part(false, copier)?;
+        let end = self.store(part, batch, ids, now, wakes)?;
+        Ok(self.ship(part, end, copier))
+    }
+
+    /// Has new records of a part sent to the other nodes.
+    pub(crate) fn ship(&self, part: PartId, end: Cursor, copier: &mut dyn Copier<D>) -> Stored {
+        let name = self.parts.get(part).and_then(|part| Some(part.copies.as_ref()?.name));
+        name.into_iter().for_each(|name| copier.appended(name, end));
+        Stored { part, name, end }
+    }
+
+    /// Ends the open parts. The next message begins another one (rule K1).
+    pub fn end_parts(&mut self) {
+        for id in [self.written, self.moved_to].into_iter().flatten() {
+            self.end(id);
+        }
+    }
+
+    /// Ends one part, if it is open. Returns where its log ends; `None` without such a part.
+    pub fn end_part(&mut self, name: PartName) -> Option<Cursor> {
+        let id = self.parts.id_of(name)?;
+        self.end(id);
+        self.parts.get(id).map(|part| part.log.end())
+    }
+
+    fn end(&mut self, id: PartId) {
+        self.written.take_if(|open| *open == id);
+        if self.moved_to.take_if(|open| *open == id).is_some() {
+            self.give_up_move();
+        }
+        if let Some(Part { log, copies: Some(copied), .. }) = self.parts.get_mut(id)
+            && copied.is_open
+        {
+            copied.end(log.end());
+        }
+    }
+
+    /// Notes a new lasting channel. It gets the next message, and any backlog.
+    pub(crate) fn list_channel(&mut self, channel: &ChannelName) {
+        mutant!(K02, return self.end_parts());
+        let written = self.written.and_then(|id| self.parts.get_mut(id)?.copies.as_mut());
+        if written.is_some_and(|copied| copied.join(channel)) {
+            self.moved_to.into_iter().for_each(|id| self.end(id));
+        } else {
+            self.end_parts();
+        }
+        for (_, part) in self.parts.iter_mut().filter(|(_, part)| part.backlog() > 0) {
+            if let Some(copied) = &mut part.copies {
+                copied.list(channel, part.released.seq);
+                self.has_new_parts = true;
+            }
+        }
+    }
+
+    /// Notes that a lasting channel was deleted.
+    pub(crate) fn unlist_channel(&mut self, channel: &ChannelName) {
+        self.end_parts();
+        for (_, part) in self.parts.iter_mut() {
+            if let Some(copied) = part.copies.as_mut().filter(|it| it.role == Role::Given) {
+                copied.delete(channel, part.released.seq, part.log.end().seq);
+                self.has_new_parts = true;
+            }
+        }
+        self.finish_resting(channel);
+    }
+
+    /// The number of a part with copies, and what this node does with it.
+    pub fn part(&self, name: PartName) -> Option<(PartId, Role)> {
+        let id = self.parts.id_of(name)?;
+        Some((id, self.parts.get(id)?.role()?))
+    }
+
+    /// The names of all parts that began with copies.
+    pub fn part_names(&self) -> Vec<PartName> {
+        self.parts.iter().filter_map(|(_, part)| Some(part.copies.as_ref()?.name)).collect()
+    }
+
+    /// Unfinished messages of a part, of the channel with the most, or its backlog.
+    pub fn unfinished_in(&self, name: PartName) -> u64 {
+        let Some(id) = self.parts.id_of(name) else { return 0 };
+        let of_channels = self.channels.values().map(|channel| {
+            channel.readings().get(id).map_or(0, Reading::depth) + channel.held().places().len(id)
+        });
+        of_channels.max().unwrap_or(0) + self.parts.get(id).map_or(0, Part::backlog)
+    }
+
+    /// See [`Log::read_span`].
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read, or the part is gone.
+    pub fn read_span(
+        &mut self,
+        name: PartName,
+        from: Cursor,
+        bytes_max: usize,
+        bytes: &mut Vec<u8>,
+    ) -> io::Result<Option<Span>> {
+        let part = self.parts.id_of(name).and_then(|id| self.parts.get_mut(id));
+        part.ok_or(io::ErrorKind::NotFound)?.log.read_span(from, bytes_max, bytes)
+    }
+
+    /// Appends records of another copy, and releases them. Returns the end of the log, and the
+    /// channels that were created for the records.
+    ///
+    /// # Errors
+    ///
+    /// The log ends before `after`, because an earlier write has failed; or as
+    /// [`Log::append_span`].
+    pub fn append_span(
+        &mut self,
+        name: PartName,
+        (after, span, bytes): (Cursor, Span, &[u8]),
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> io::Result<(Cursor, Vec<ChannelName>)> {
+        let id = self.parts.id_of(name).filter(|_| !self.is_exiting);
+        let found = id.and_then(|id| Some((id, self.parts.get_mut(id)?)));
+        let (id, part) = found.ok_or(io::ErrorKind::NotFound)?;
+        crate::kept::must_reach(part.log.end(), after)?;
+        let first = span.first.max(part.log.end());
+        part.log.append_span(span, bytes)?;
+        let end = part.log.end();
+        if part.role() == Some(Role::Ceased) {
+            return Ok((end, Vec::new()));
+        }
+        part.deferred.extend(DeferredPublish::all_from((id, &mut part.log), first, now)?);
+        Ok((end, self.give_to_listed(id, now, wakes)))
+    }
+
+    /// Takes channels that are new to a part, and records that were finished at other nodes.
+    /// Consumers may still answer those in flight. Returns the channels that were created.
+    pub fn hear(
+        &mut self,
+        name: PartName,
+        finished: &BTreeMap<ChannelName, Ranges>,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Vec<ChannelName> {
+        let Some((id, Role::Given)) = self.part(name).filter(|_| !self.is_exiting) else {
+            return Vec::new();
+        };
+        for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
+            let Some(copied) = self.parts.get_mut(id).and_then(|it| it.copies.as_mut()) else {
+                break;
+            };
+            let channel = self.channels.get_mut(name).filter(|it| it.readings().get(id).is_some());
+            match channel {
+                Some(channel) if copied.is_listed(name) => channel.finish_elsewhere(id, done),
+                // It had only gone back to the part, and begins again as a listed channel.
+                Some(channel) => {
+                    channel.leave_part(id, wakes);
+                    copied.hear(name, done);
+                }
+                None => copied.hear(name, done),
+            }
+        }
+        self.give_to_listed(id, now, wakes)
+    }
+
+    /// Rule K3: gives a part to all listed channels that have something left, and creates those
+    /// that the topic lacks. Returns the new ones.
+    pub(crate) fn give_to_listed(
+        &mut self,
+        id: PartId,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Vec<ChannelName> {
+        let created = self.create_listed(id, now);
+        let Some(part) = self.parts.get_mut(id) else { return created };
+        let (age, start, released) = (part.age(), part.log.start(), part.released);
+        let Some(copied) = part.copies.as_mut() else { return created };
+        for name in Vec::from_iter(copied.with_something_left(released.seq).cloned()) {
+            let channel = self.channels.get_mut(&name).filter(|it| it.readings().get(id).is_none());
+            let Some(channel) = channel else { continue };
+            // A search for deferred publishes would read the whole part under the lock.
+            let (known, mut reading) = (copied.take_known(&name), Reading::new(age, start));
+            (reading.end, reading.deferred_from, reading.tries) = (released, released, known.tries);
+            reading.finish_elsewhere(&known.finished);
+            channel.add_released(id, reading, wakes);
+        }
+        self.release(id, now, wakes);
+        if !created.is_empty() {
+            self.release_all(now, wakes);
+        }
+        created
+    }
+
+    /// Creates the listed channels that the topic lacks and that have something left.
+    pub(crate) fn create_listed(&mut self, id: PartId, now: Now) -> Vec<ChannelName> {
+        mutant!(K03, return Vec::new());
+        let Some(Part { log, copies: Some(copied), .. }) = self.parts.get(id) else {
+            return Vec::new();
+        };
+        let left = copied.with_something_left(log.end().seq);
+        let missing = Vec::from_iter(left.filter(|name| !self.has_channel(name)).cloned());
+        missing.iter().for_each(|name| self.insert_channel(name, now));
+        missing
+    }
+
+    /// Stops delivering a part, because another node does. Take the [`news`](Self::news) first.
+    pub fn cease_part(&mut self, name: PartName) {
+        let Some((id, Role::Given)) = self.part(name) else { return };
+        self.set_role(id, Role::Ceased);
+        for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
+            channel.cease(id);
+        }
+    }
+
+    /// Notes that the other nodes have forgotten a part. It stays while this node needs it (K7).
+    pub fn forget_part(&mut self, name: PartName) {
+        if let Some(id) = self.parts.id_of(name) {
+            self.set_role(id, Role::Alone);
+        }
+    }
+
+    fn set_role(&mut self, id: PartId, role: Role) {
+        self.end(id);
+        if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
+            (copied.role, self.has_new_parts) = (role, true);
+        }
+    }
+
+    /// Notes that the saved state of a part shows its records below `seq` as finished.
+    pub fn free_part(&mut self, name: PartName, seq: u64) {
+        let part = self.parts.id_of(name).and_then(|id| self.parts.get_mut(id));
+        if let Some(copied) = part.and_then(|part| part.copies.as_mut()) {
+            copied.free_below = copied.free_below.max(seq);
+        }
+    }
+
+    /// The parts that no other node expects this one to deliver, and that nothing here needs.
+    pub fn unneeded_parts(&mut self, now: Now) -> Vec<(PartName, Role)> {
+        let mut unneeded = Vec::new();
+        for id in self.parts.oldest_first(|_, it| it.role().is_some_and(|it| it != Role::Given)) {
+            let readers = self.channels.iter_mut().filter(|(_name, _)| {
+                mutant!(K07 && _name.is_ephemeral(), return false);
+                true
+            });
+            // Each channel drops what another node delivers, so all are asked.
+            let is_read = readers.fold(false, |is_read, (_, channel)| channel.needs(id) | is_read);
+            let Some(Part { log, copies: Some(copied), .. }) = self.parts.get(id) else { continue };
+            let (name, role, end) = (copied.name, copied.role, log.end());
+            let is_busy = |part: &Part<D>| part.backlog() > 0 || part.unsaved.is_some();
+            let is_needed = is_read
+                || self.parts.get(id).is_some_and(is_busy)
+                || role == Role::Alone && self.retained_from(id, end, now) < end;
+            unneeded.extend((!is_needed).then_some((name, role)));
+        }
+        unneeded
+    }
+
+    /// Takes a part out, with all messages that channels have of it. Returns its log.
+    pub(crate) fn remove_part(&mut self, id: PartId, wakes: &mut Wakes) -> Option<Log<D>> {
+        self.end(id);
+        self.channels.values_mut().for_each(|channel| channel.leave_part(id, wakes));
+        self.has_new_parts = true;
+        self.parts.remove(id).map(|part| part.log)
+    }
+}

@@ -1,0 +1,274 @@
+//! Dead letters: messages that were delivered too often.
+//!
+//! A message that has had all its deliveries is set aside: it is in flight without a consumer. The
+//! owner first stores it in another topic, then calls [`Topic::bury`]. After a crash in between,
+//! the message is set aside again. It may be stored twice, but is never lost.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_storage::{Cursor, Disk, PartId, Record};
+
+use crate::ConsumerId;
+use crate::in_flight::Held;
+use crate::topic::Topic;
+
+/// Stands for the consumer of messages that are set aside. No connection has this id.
+pub(crate) const NO_CONSUMER: ConsumerId = ConsumerId(u64::MAX);
+
+/// Most letters read at a time, and bytes of bodies after which reading stops.
+pub(crate) const LETTERS_MAX: usize = 256;
+const LETTER_BYTES_MAX: usize = 4 << 20;
+
+/// End of the names of topics with dead letters. Their channels have no dead letters themselves.
+pub const DEAD_SUFFIX: &str = ".dead";
+
+/// Suffix of ephemeral names. Topics with dead letters are lasting, so their names leave it out.
+const EPHEMERAL_SUFFIX: &str = "#ephemeral";
+
+/// A message that was delivered too often.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct DeadLetter {
+    /// The channel that gives the message up.
+    pub channel: ChannelName,
+    /// Message id in the original topic.
+    pub id: u64,
+    /// Number of deliveries.
+    pub attempts: u16,
+    /// Wall time of its publication in nanoseconds.
+    pub timestamp: i64,
+    /// The body, as it was published.
+    pub body: Vec<u8>,
+}
+
+/// The topic for the dead letters of a channel: `<topic>.<channel>.dead`.
+///
+/// A channel with a dot gets a number too, because `a.b` and `c` would share the topic of `a` and
+/// `b.c`. Names have 64 characters at most, so a longer one is cut and gets the number.
+pub fn dead_topic(topic: &TopicName, channel: &ChannelName) -> TopicName {
+    let plain = |name: &str| name.trim_end_matches(EPHEMERAL_SUFFIX).to_owned();
+    let (topic, channel) = (plain(topic), plain(channel));
+    let whole = format!("{topic}.{channel}");
+    if !channel.contains('.')
+        && let Ok(name) = TopicName::new(format!("{whole}{DEAD_SUFFIX}"))
+    {
+        return name;
+    }
+    // FNV-1a: short, and the same in every build.
+    let hash = format!("{topic}/{channel}")
+        .bytes()
+        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let kept = &whole[..whole.len().min(KEPT_CHARS)];
+    let name = TopicName::new(format!("{kept}-{hash:08x}{DEAD_SUFFIX}"));
+    name.expect("names have ASCII characters, and this one has 64 at most")
+}
+
+/// Characters left for the names: 64 without the hash and the suffix.
+const KEPT_CHARS: usize = 64 - 9 - DEAD_SUFFIX.len();
+
+impl<D: Disk> Topic<D> {
+    /// Whether [`dead_letters`](Self::dead_letters) would return any. No I/O.
+    pub fn has_dead_letters(&mut self) -> bool {
+        self.channels.values_mut().any(|channel| channel.dying().next().is_some())
+    }
+
+    /// Messages to store as dead letters. Each call returns the same until [`bury`](Self::bury) is
+    /// called.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn dead_letters(&mut self) -> io::Result<Vec<DeadLetter>> {
+        let (mut letters, mut bytes) = (Vec::new(), 0);
+        for (name, channel) in &mut self.channels {
+            for held in Vec::from_iter(channel.dying().take(LETTERS_MAX).cloned()) {
+                if letters.len() == LETTERS_MAX || bytes > LETTER_BYTES_MAX {
+                    return Ok(letters);
+                }
+                let Held { id, attempts, timestamp, .. } = held;
+                let mut body = None;
+                self.parts.body_of(&held, &mut |found| body = Some(found.to_vec()))?;
+                match body {
+                    Some(body) => {
+                        bytes += body.len();
+                        let channel = name.clone();
+                        letters.push(DeadLetter { channel, id, attempts, timestamp, body });
+                    }
+                    // The record is damaged, so the message could not be delivered either.
+                    None => channel.bury(id),
+                }
+            }
+        }
+        Ok(letters)
+    }
+
+    /// Finishes a message that is stored as a dead letter.
+    pub fn bury(&mut self, channel: &str, id: u64) {
+        if let Some(channel) = self.channels.get_mut(channel) {
+            channel.bury(id);
+        }
+    }
+
+    /// Reads the oldest messages that the topic keeps back, of one part. Returns them, and where
+    /// they end. `from`: the end that the last call returned.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn kept_letters(&mut self, from: Option<KeptEnd>) -> io::Result<(Vec<Letter>, KeptEnd)> {
+        let mut parts = self.parts.with_backlog();
+        let done = from.and_then(|from| parts.iter().position(|&id| id == from.part));
+        parts.drain(..done.unwrap_or(0));
+        let (mut letters, mut bytes, mut end) = (Vec::new(), 0, from.unwrap_or_default());
+        for id in parts {
+            let Some(part) = self.parts.get_mut(id).filter(|_| letters.is_empty()) else { break };
+            let first = if end.part == id { end.cursor.max(part.released) } else { part.released };
+            part.log.read(first, u64::MAX, &mut |record: Record<'_>| {
+                let (body, origin) = (record.body.to_vec(), record.origin.to_vec());
+                letters.push(Letter { id: record.id, timestamp: record.timestamp, body, origin });
+                bytes += record.body.len();
+                end = KeptEnd { part: id, cursor: record.next };
+                match letters.len() < LETTERS_MAX && bytes < LETTER_BYTES_MAX {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            })?;
+        }
+        Ok((letters, end))
+    }
+
+    /// Drops the messages of one part before `end`, if the topic still has no channel. Returns
+    /// whether it did.
+    pub fn drop_kept(&mut self, KeptEnd { part: id, cursor }: KeptEnd) -> bool {
+        let part = self.parts.get(id).filter(|part| self.channels.is_empty() && part.backlog() > 0);
+        let may_drop = part.is_some_and(|part| part.released < cursor && cursor <= part.log.end());
+        if may_drop {
+            self.drop_backlog(id, cursor);
+        }
+        may_drop
+    }
+}
+
+/// A message that a topic keeps back.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Letter {
+    /// Message id.
+    pub id: u64,
+    /// Wall time of its publication in nanoseconds.
+    pub timestamp: i64,
+    /// The body.
+    pub body: Vec<u8>,
+    /// Where it comes from, if its record says so.
+    pub origin: Vec<u8>,
+}
+
+/// The place after some messages that a topic keeps back.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KeptEnd {
+    part: PartId,
+    cursor: Cursor,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use grapevine_storage::MemoryDisk;
+
+    use super::*;
+    use crate::edge_tests::{
+        BY, NOW, channel, consumer, drain, open, publish, recover, topic_named,
+    };
+    use crate::{Delivery, IdSource, Pattern, Policies, Policy, PullLimits, Rules, Wakes};
+
+    fn policies(max_attempts: u16) -> Arc<Policies> {
+        let any = || Pattern::new("*").expect("valid");
+        let rules = Rules { max_attempts: Some(max_attempts), ..Rules::default() };
+        Arc::new(Policies::new(vec![Policy { topic: any(), channel: Some(any()), rules }]))
+    }
+
+    /// Pulls one message and gives it back. `None`: there was none.
+    fn fail(topic: &mut Topic<MemoryDisk>) -> Option<u64> {
+        let (mut got, limits) = (None, PullLimits { messages_max: 1, bytes_max: 1 });
+        let mut deliver = |message: Delivery<'_>| got = Some(message.id);
+        topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
+        let id = got?;
+        topic.requeue("c", BY, id, Duration::ZERO, NOW, &mut Wakes::default()).expect("in flight");
+        Some(id)
+    }
+
+    #[test]
+    fn a_message_that_fails_too_often_is_a_dead_letter_also_after_a_crash() {
+        let disk = MemoryDisk::default();
+        let mut topic = topic_named("t", &disk, 100);
+        topic.set_policies(&policies(3));
+        channel(&mut topic, "c");
+        consumer(&mut topic, "c", BY, 1);
+        publish(&mut topic, &IdSource::new(1, 0), &["poison"], 0);
+        let failed = [(); 4].map(|()| fail(&mut topic));
+        assert!(failed[0].is_some() && failed[0] == failed[2] && failed[3].is_none());
+        let letters = topic.dead_letters().expect("reads");
+        assert_eq!(letters, topic.dead_letters().expect("reads"), "until it is buried");
+        let [letter] = &letters[..] else { panic!("{letters:?}") };
+        assert_eq!((letter.attempts, &letter.body[..]), (3, &b"poison"[..]));
+
+        let checkpoint = topic.checkpoint(NOW, true);
+        let mut again = recover(&disk, None, &checkpoint);
+        again.set_policies(&policies(3));
+        assert_eq!(again.dead_letters().expect("reads"), letters, "not stored yet");
+
+        topic.bury("c", letter.id);
+        assert_eq!(topic.dead_letters().expect("reads"), []);
+        let stats = topic.stats(NOW, &|_| true);
+        assert_eq!((stats.channels[0].in_flight_count, stats.channels[0].depth), (0, 0));
+    }
+
+    #[test]
+    fn a_letter_that_is_sent_back_comes_to_its_channel_alone() {
+        let side = MemoryDisk::default();
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        for name in ["c", "d"] {
+            channel(&mut topic, name);
+            consumer(&mut topic, name, BY, 1);
+        }
+        let letters = [Letter { id: 7, body: b"again".to_vec(), ..Letter::default() }];
+        let mut open_side = || Ok(open(&side));
+        for (name, is_there) in [("c", true), ("e", false)] {
+            let given =
+                topic.keep_for(name, &letters, (&mut open_side, None), &mut Wakes::default());
+            assert_eq!(given.expect("writes").is_some(), is_there);
+        }
+        assert_eq!(drain(&mut topic, "c", NOW), ["again"]);
+        assert_eq!(drain(&mut topic, "d", NOW), [""; 0]);
+    }
+
+    #[test]
+    fn a_topic_without_a_channel_gives_its_letters_away_in_parts() {
+        let mut topic = topic_named("t.c.dead", &MemoryDisk::default(), 100);
+        let ids = IdSource::new(1, 0);
+        publish(&mut topic, &ids, &["x"; LETTERS_MAX + 1], 0);
+        let (first, end) = topic.kept_letters(None).expect("reads");
+        let (second, last) = topic.kept_letters(Some(end)).expect("reads");
+        assert_eq!((first.len(), second.len()), (LETTERS_MAX, 1));
+        publish(&mut topic, &ids, &["new"], 0);
+        assert!(topic.drop_kept(last) && !topic.drop_kept(end));
+        assert_eq!(topic.kept_letters(None).expect("reads").0[0].body, b"new");
+    }
+
+    #[test]
+    fn the_topic_of_dead_letters_has_a_name_that_fits() {
+        let name = |topic: &str, channel: &str| {
+            let (topic, channel) = (TopicName::new(topic), ChannelName::new(channel));
+            dead_topic(&topic.expect("valid"), &channel.expect("valid")).to_string()
+        };
+        assert_eq!(name("orders", "billing"), "orders.billing.dead");
+        assert_eq!(name("orders#ephemeral", "c#ephemeral"), "orders.c.dead");
+        let (long, other) = ("t".repeat(60), format!("{}u", "t".repeat(59)));
+        let names = [name(&long, "billing"), name(&other, "billing")];
+        assert_eq!(names.clone().map(|name| name.len()), [64, 64]);
+        assert_ne!(names[0], names[1]);
+        assert!(names.iter().all(|name| name.ends_with(DEAD_SUFFIX)));
+    }
+}

@@ -1,0 +1,209 @@
+//! Handing messages to a consumer: one batch, one lock.
+
+use std::io;
+
+use grapevine_storage::Disk;
+
+use crate::{ConsumerId, Now, Topic, Wakes};
+
+/// A message on its way to a consumer.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery<'a> {
+    /// Wall time of publication in nanoseconds.
+    pub timestamp: i64,
+    /// Number of deliveries, this one included.
+    pub attempts: u16,
+    /// Message id.
+    pub id: u64,
+    /// Body.
+    pub body: &'a [u8],
+}
+
+/// Limits of one pull.
+#[derive(Clone, Copy, Debug)]
+pub struct PullLimits {
+    /// Messages.
+    pub messages_max: u64,
+    /// Body bytes after which the pull ends; the message that crosses it is still delivered.
+    pub bytes_max: usize,
+}
+
+/// Result of a pull.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Pulled {
+    /// Messages delivered.
+    pub count: u64,
+    /// Messages delivered for the first time.
+    pub fresh: u64,
+    /// Whether the consumer has room and more is waiting: pull again after this turn.
+    pub has_more: bool,
+    /// Whether the consumer can take another message.
+    pub is_ready: bool,
+}
+
+impl<D: Disk> Topic<D> {
+    /// Passes the messages that `consumer` may have now to `deliver`.
+    ///
+    /// Unknown channels and consumers get nothing. A consumer with room left calls
+    /// [`park`](Self::park) once it has written its messages.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read. Earlier deliveries of this pull stay valid.
+    pub fn pull(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerId,
+        limits: PullLimits,
+        now: Now,
+        wakes: &mut Wakes,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<Pulled> {
+        if self.bounds.is_used {
+            self.drop_excess(now)?;
+        }
+        let keeps_bodies = self.name.is_ephemeral();
+        if self.is_exiting {
+            // Another topic may use the files already.
+            return Ok(Pulled::default());
+        }
+        let Some(channel) = self.channels.get_mut(channel) else {
+            return Ok(Pulled::default());
+        };
+        let pulled =
+            channel.pull((&mut self.parts, keeps_bodies), (consumer, limits), now, wakes, deliver);
+        self.next_due = self.next_due.min(channel.next_due());
+        pulled
+    }
+
+    /// Has the next message wake `consumer`. Returns `false` if there is one to pull already.
+    ///
+    /// Only a connection whose output is written may park. Otherwise a message could wait behind a
+    /// client that does not read.
+    pub fn park(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerId,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> bool {
+        let Some(channel) = self.channels.get_mut(channel) else {
+            return true;
+        };
+        channel.expire(now, wakes);
+        channel.park(consumer)
+    }
+
+    /// Wakes others in place of `consumer`, whose client does not read. The connection pulls again,
+    /// or leaves, once its output is written.
+    pub fn unpark(&mut self, channel: &str, consumer: ConsumerId, wakes: &mut Wakes) {
+        if let Some(channel) = self.channels.get_mut(channel) {
+            channel.unpark(consumer, wakes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use grapevine_protocol::{ChannelName, Moment, TopicName};
+    use grapevine_storage::{Batch, CacheBudget, Log, LogOptions, MemoryDisk, Mode};
+
+    use super::*;
+    use crate::{ConsumerSettings, IdSource, Locality, Settings, Signal};
+
+    const BY: ConsumerId = ConsumerId(1);
+    const NOW: Now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
+
+    struct Quiet;
+
+    impl Signal for Quiet {
+        fn wake(&self) {}
+        fn close(&self) {}
+    }
+
+    fn topic_with_a_consumer(rdy: u64) -> Topic<MemoryDisk> {
+        let options = LogOptions {
+            mode: Mode::WriteThrough,
+            segment_bytes_max: 1 << 20,
+            cache: Arc::new(CacheBudget::new(1 << 20)),
+        };
+        let settings = Settings {
+            mem_queue_size: 100,
+            msg_timeout_max: Duration::from_secs(900),
+            channel_consumers_max: 0,
+            latency_window: None,
+            clock_steps: Default::default(),
+        };
+        let log = Log::open(MemoryDisk::default(), options).expect("a memory disk opens").0;
+        let name = TopicName::new("t").expect("valid");
+        let mut topic = Topic::new(name, log, Arc::new(settings));
+        let channel = ChannelName::new("c").expect("valid");
+        topic.create_channel(&channel, NOW, &mut Wakes::default());
+        let consumer = ConsumerSettings {
+            id: BY,
+            signal: Arc::new(Quiet),
+            msg_timeout: Duration::from_secs(60),
+            sample_rate: 0,
+            locality: Locality::Global,
+            seed: 1,
+        };
+        topic.subscribe("c", consumer).expect("subscribes");
+        topic.set_ready("c", BY, rdy);
+        topic
+    }
+
+    fn publish(topic: &mut Topic<MemoryDisk>, ids: &IdSource, bodies: &[&str]) {
+        let mut batch = Batch::new();
+        for body in bodies {
+            batch.push(body.as_bytes(), 0);
+        }
+        topic.publish(&mut batch, ids, NOW, &mut Wakes::default()).expect("the disk is fine");
+    }
+
+    fn pull(topic: &mut Topic<MemoryDisk>) -> Vec<(u64, u16, String)> {
+        let limits = PullLimits { messages_max: 100, bytes_max: 1 << 20 };
+        let mut got = Vec::new();
+        let mut deliver = |message: Delivery<'_>| {
+            let body = String::from_utf8_lossy(message.body).into_owned();
+            got.push((message.id, message.attempts, body));
+        };
+        topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
+        got
+    }
+
+    #[test]
+    fn a_message_requeued_again_and_again_does_not_keep_the_others_waiting() {
+        let mut topic = topic_with_a_consumer(1);
+        publish(&mut topic, &IdSource::new(1, 0), &["poison", "a", "b", "c"]);
+
+        let mut good = Vec::new();
+        for _ in 0..10 {
+            for (id, _, body) in pull(&mut topic) {
+                if body == "poison" {
+                    topic
+                        .requeue("c", BY, id, Duration::ZERO, NOW, &mut Wakes::default())
+                        .expect("it is in flight");
+                } else {
+                    topic.finish("c", BY, id, NOW).expect("it is in flight");
+                    good.push(body);
+                }
+            }
+        }
+        assert_eq!(good, ["a", "b", "c"], "one poisoned message and RDY 1");
+    }
+
+    #[test]
+    fn a_consumer_gets_as_many_messages_as_it_has_room_for() {
+        let mut topic = topic_with_a_consumer(2);
+        publish(&mut topic, &IdSource::new(1, 0), &["a", "b", "c"]);
+
+        let first = pull(&mut topic);
+        assert_eq!(first.len(), 2);
+        assert_eq!(pull(&mut topic), [], "RDY is a level");
+        topic.finish("c", BY, first[0].0, NOW).expect("it is in flight");
+        assert_eq!(pull(&mut topic).len(), 1);
+    }
+}

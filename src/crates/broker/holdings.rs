@@ -1,0 +1,284 @@
+//! The unfinished messages of a channel that it has handed out or deferred.
+
+use std::collections::BTreeMap;
+
+use grapevine_protocol::Moment;
+use grapevine_storage::{Cursor, PartId};
+
+use crate::changes::{Changes, Slot};
+use crate::clock::{Due, Now};
+use crate::in_flight::{Held, InFlight, InFlightEntry};
+use crate::news::News;
+use crate::places::Places;
+use crate::requeued::Requeued;
+use crate::{ConsumerId, Unanswered};
+
+/// Most delays that end in one call. The others stay due, so the next call follows at once.
+const ENDED_MAX: u64 = 16_384;
+
+/// Unfinished messages, each in exactly one of three places: ready again, deferred, or in flight.
+///
+/// Every step costs the same for any number of messages. That includes finding the part of the log
+/// that is needed, and the changes for a checkpoint.
+#[derive(Debug, Default)]
+pub(crate) struct Holdings {
+    /// Ready to be delivered.
+    ready: Requeued,
+    /// By due time, part and seq. Two parts may have the same id.
+    deferred: BTreeMap<(Moment, PartId, u64), (Held, Due)>,
+    in_flight: InFlight,
+    /// The records that are needed.
+    places: Places,
+    pub(crate) changes: Changes,
+    pub(crate) news: News,
+}
+
+impl Holdings {
+    /// Adds a message that is ready.
+    pub(crate) fn add_ready(&mut self, held: Held) {
+        self.enter(&held);
+        self.news.tried(&held, 0);
+        let number = self.ready.push(held);
+        self.note(Slot::Ready(number));
+    }
+
+    /// Adds a message that is deferred until `due`.
+    pub(crate) fn add_deferred(&mut self, held: Held, due: Due) {
+        self.enter(&held);
+        self.news.tried(&held, due.wall());
+        let (moment, part, seq) = key(&held, due);
+        if let Some((twin, _)) = self.deferred.insert((moment, part, seq), (held, due)) {
+            self.left(twin);
+        }
+        self.note(Slot::Deferred(moment, part, seq));
+    }
+
+    /// The end of the delay of the message at `place`, if it is deferred.
+    pub(crate) fn due_at(&self, place: Slot) -> Option<Due> {
+        let Slot::Deferred(moment, part, seq) = place else { return None };
+        self.deferred.get(&(moment, part, seq)).map(|(_, due)| *due)
+    }
+
+    /// Sorts the deferred messages anew. Their places change, so a whole checkpoint must follow.
+    pub(crate) fn clock_was_set(&mut self, now: Now) {
+        let all = std::mem::take(&mut self.deferred).into_values();
+        let all = all.map(|(held, due)| (held, due.after_step(now)));
+        self.deferred.extend(all.map(|(held, due)| (key(&held, due), (held, due))));
+    }
+
+    /// Adds a message that a consumer holds.
+    #[inline] // for each delivery
+    pub(crate) fn add_in_flight(&mut self, entry: InFlightEntry) {
+        self.enter(&entry.held);
+        if entry.held.attempts > 1 {
+            self.news.tried(&entry.held, 0); // most messages finish at their first attempt
+        }
+        let id = entry.held.id;
+        self.in_flight.insert(entry);
+        self.note(Slot::InFlight(id));
+    }
+
+    /// The first message that is ready again.
+    pub(crate) fn first_ready(&self) -> Option<&Held> {
+        self.ready.first()
+    }
+
+    /// Takes out the first message that is ready again.
+    pub(crate) fn take_ready(&mut self) -> Option<Held> {
+        let held = self.ready.pop()?;
+        Some(self.left(held))
+    }
+
+    /// Takes out a message that `consumer` has answered.
+    pub(crate) fn take(&mut self, id: u64, consumer: ConsumerId) -> Result<Held, Unanswered> {
+        let entry = self.in_flight.take(id, consumer)?;
+        Ok(self.left(entry.held))
+    }
+
+    /// Makes a message that `consumer` holds ready again.
+    pub(crate) fn give_back(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
+        let entry = self.in_flight.take(id, consumer)?;
+        self.news.tried(&entry.held, 0);
+        self.is_ready_again(entry.held);
+        Ok(())
+    }
+
+    /// As [`give_back`](Self::give_back), if its deadline is still `deadline`.
+    pub(crate) fn time_out(&mut self, id: u64, consumer: ConsumerId, deadline: Moment) -> bool {
+        let Some(entry) = self.in_flight.take_due(id, consumer, deadline) else { return false };
+        self.news.tried(&entry.held, 0);
+        self.is_ready_again(entry.held);
+        true
+    }
+
+    /// Takes out the ready and the deferred messages that `is_taken` selects.
+    pub(crate) fn take_waiting(&mut self, is_taken: impl Fn(&Held) -> bool) -> Vec<Held> {
+        let deferred = self.deferred.extract_if(.., |_, (held, _)| is_taken(held));
+        let mut taken = Vec::from_iter(deferred.map(|(_, (held, _))| held));
+        if self.ready.iter().any(|(_, held)| is_taken(held)) {
+            self.changes.write_all(); // the others get new numbers
+            for _ in 0..self.ready.len() {
+                match self.ready.pop() {
+                    Some(held) if !is_taken(&held) => drop(self.ready.push(held)),
+                    held => taken.extend(held),
+                }
+            }
+        }
+        taken.into_iter().map(|held| self.left(held)).collect()
+    }
+
+    /// Makes ready the messages deferred until `now` or before. Returns their number.
+    pub(crate) fn end_delays(&mut self, now: Moment) -> u64 {
+        let mut ready = 0;
+        while ready < ENDED_MAX
+            && let Some(first) = self.deferred.first_entry()
+            && first.key().0 <= now
+        {
+            let (held, _) = first.remove();
+            self.is_ready_again(held);
+            ready += 1;
+        }
+        ready
+    }
+
+    /// When the first delay ends.
+    pub(crate) fn next_due(&self) -> Option<Moment> {
+        self.deferred.first_key_value().map(|((due, ..), _)| *due)
+    }
+
+    /// Forgets everything.
+    pub(crate) fn clear(&mut self) {
+        self.ready.clear();
+        self.deferred.clear();
+        self.in_flight.clear();
+        self.places.clear();
+        self.changes.write_all();
+    }
+
+    /// The messages in flight.
+    pub(crate) const fn in_flight(&self) -> &InFlight {
+        &self.in_flight
+    }
+
+    /// The message, if `consumer` holds it.
+    pub(crate) fn owned(
+        &mut self,
+        id: u64,
+        consumer: ConsumerId,
+    ) -> Result<&mut InFlightEntry, Unanswered> {
+        self.in_flight.owned(id, consumer)
+    }
+
+    /// Messages that are ready again.
+    pub(crate) fn ready_len(&self) -> usize {
+        self.ready.len()
+    }
+
+    /// Messages that wait for their time.
+    pub(crate) fn deferred_len(&self) -> usize {
+        self.deferred.len()
+    }
+
+    /// All messages.
+    pub(crate) fn len(&self) -> usize {
+        self.ready.len() + self.deferred.len() + self.in_flight.len()
+    }
+
+    /// The positions that are needed in the logs.
+    pub(crate) const fn places(&self) -> &Places {
+        &self.places
+    }
+
+    /// Every message: in flight by id, ready in order, deferred by time.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Slot, &Held)> {
+        let in_flight = self.in_flight.sorted().into_iter().map(|entry| &entry.held);
+        let in_flight = in_flight.map(|held| (Slot::InFlight(held.id), held));
+        let ready = self.ready.iter().map(|(number, held)| (Slot::Ready(number), held));
+        let deferred = self
+            .deferred
+            .iter()
+            .map(|(&(due, part, seq), (held, _))| (Slot::Deferred(due, part, seq), held));
+        in_flight.chain(ready).chain(deferred)
+    }
+
+    /// Points the message at `place` to its new record. It is finished in its old place.
+    pub(crate) fn move_record(&mut self, place: Slot, part: PartId, cursor: Cursor) {
+        if let Slot::Deferred(moment, old, seq) = place {
+            let Some((held, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
+            let held = self.left(held);
+            self.news.finish_one(&held);
+            return self.add_deferred(Held { part, cursor, ..held }, due);
+        }
+        let Some(held) = self.get_mut(place) else { return };
+        let moved = Held { part, cursor, is_saved: false, ..held.clone() };
+        let old = std::mem::replace(held, moved.clone());
+        let old = self.left(old);
+        self.news.finish_one(&old);
+        self.enter(&moved);
+        self.news.tried(&moved, 0);
+        self.note(place);
+    }
+
+    /// The message at `place`, if it is still there.
+    pub(crate) fn get_mut(&mut self, place: Slot) -> Option<&mut Held> {
+        match place {
+            Slot::InFlight(id) => self.in_flight.held_mut(id),
+            Slot::Ready(number) => self.ready.get_mut(number),
+            Slot::Deferred(due, part, seq) => {
+                self.deferred.get_mut(&(due, part, seq)).map(|(held, _)| held)
+            }
+        }
+    }
+
+    /// Makes a message ready that was in flight or deferred. A checkpoint need not record that.
+    fn is_ready_again(&mut self, held: Held) {
+        let is_saved = held.is_saved;
+        let number = self.ready.push(held);
+        if !is_saved {
+            self.note(Slot::Ready(number));
+        }
+    }
+
+    fn enter(&mut self, held: &Held) {
+        if held.body.is_none() {
+            self.places.add(held.part, held.cursor);
+        }
+    }
+
+    fn left(&mut self, mut held: Held) -> Held {
+        if held.body.is_none() {
+            self.places.remove(held.part, held.cursor);
+        }
+        self.changes.leave(&mut held);
+        held
+    }
+
+    fn note(&mut self, place: Slot) {
+        if self.changes.note(place) {
+            self.sweep_changes();
+        }
+    }
+
+    /// Starts recording changes after a whole checkpoint.
+    pub(crate) fn all_saved(&mut self) {
+        self.in_flight.for_each_held(|held| held.is_saved = true);
+        self.ready.iter_mut().for_each(|held| held.is_saved = true);
+        self.deferred.values_mut().for_each(|(held, _)| held.is_saved = true);
+        self.changes.begin();
+    }
+
+    /// Drops recorded places without changes. There are many, since most messages finish soon.
+    pub(crate) fn sweep_changes(&mut self) {
+        let mut places = self.changes.take_places();
+        places.retain(|&place| self.get_mut(place).is_some_and(|held| !held.is_saved));
+        if places.len() > self.len() / 2 {
+            self.changes.write_all();
+        } else {
+            self.changes.put_places(places);
+        }
+    }
+}
+
+const fn key(held: &Held, due: Due) -> (Moment, PartId, u64) {
+    (due.moment(), held.part, held.cursor.seq)
+}

@@ -1,0 +1,436 @@
+//! Moving a few unfinished messages out of old segments, into a side part. Otherwise one message
+//! deferred for a day would keep a day of disk.
+//!
+//! Messages with copies go to a side part with copies. They stay in their old places until the new
+//! ones have as many copies (rule K5). All others go to the side log, at once.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+
+use grapevine_storage::{Batch, Cursor, Disk, Log, PartId, Record, SegmentInfo};
+
+use crate::copied::Role;
+use crate::copies::{Copier, Stored};
+use crate::in_flight::Held;
+use crate::part::Part;
+use crate::reading::Reading;
+use crate::topic::{PublishError, Topic, Wakes};
+use crate::{Channel, Letter};
+
+/// Messages moved in one call. Bounds the time the topic's lock is held.
+pub(crate) const MOVED_MESSAGES_MAX: usize = 1_024;
+
+/// Bytes of bodies read in one call. Bounds the time the topic's lock is held.
+pub(crate) const MOVED_BYTES_MAX: u64 = 4 << 20;
+
+/// Segments that may lie between the oldest unfinished message and the channels' positions.
+pub(crate) const SEGMENTS_BEHIND_MAX: usize = 2;
+
+/// Messages are moved out of a segment if that frees this many times their bytes.
+const LIVE_BYTES_DIVISOR: u64 = 8;
+
+/// Total size below which even a thorough run leaves the newest segments alone.
+const THOROUGH_BYTES_MIN: u64 = 256 * 1024;
+
+/// Number of parts above which the oldest are emptied, however little that frees. Each restart and
+/// each lost link may add a part.
+const PARTS_MAX: usize = 64;
+
+/// Opens the side log on first use.
+pub type OpenSide<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
+
+/// A record in a part.
+pub(crate) type Spot = (PartId, Cursor);
+
+/// Records that were read to be moved.
+#[derive(Default)]
+struct Cargo {
+    records: Vec<(Spot, Batch)>,
+    bytes: u64,
+    /// The state of each part once the records are moved.
+    emptying: Vec<(PartId, Emptying)>,
+}
+
+/// Messages that are in their new places too, and wait for the copies of these.
+#[derive(Debug)]
+pub(crate) struct Move {
+    to: Stored,
+    places: BTreeMap<Spot, Cursor>,
+}
+
+/// The segment of a log whose messages were moved last.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Emptying {
+    first: Cursor,
+    /// Bytes moved out of it.
+    moved_bytes: u64,
+    /// Set if its messages are too large to move: their number, and the bytes that were allowed.
+    refused: Option<(u64, u64)>,
+}
+
+impl<D: Disk> Topic<D> {
+    /// Moves unfinished messages without copies out of old segments. All channels read far ahead of
+    /// an old segment, and need little of it.
+    ///
+    /// `is_thorough` includes the newest segments: the topic is quiet, or the disk full. Returns
+    /// whether messages were moved. Then a checkpoint must be written before the segments can go,
+    /// and there may be more to move.
+    ///
+    /// # Errors
+    ///
+    /// When a log cannot be opened, read or written. Messages that were not moved stay where they
+    /// are.
+    pub fn relocate(&mut self, is_thorough: bool, open_side: OpenSide<'_, D>) -> io::Result<bool> {
+        if self.name.is_ephemeral() {
+            return Ok(false);
+        }
+        self.keep_in_memory()?;
+        let cargo = self.gather(false, is_thorough)?;
+        if cargo.records.is_empty() {
+            return Ok(false);
+        }
+        self.open_side(open_side)?;
+        let (places, result) = self.unload(PartId::SIDE, cargo);
+        for &(id, cursor) in places.keys() {
+            if let Some(part) = self.parts.get_mut(id) {
+                part.unsaved = Some(part.unsaved.map_or(cursor, |before| before.min(cursor)));
+            }
+        }
+        self.point_to(PartId::SIDE, &places);
+        result.map(|()| true)
+    }
+
+    /// As [`relocate`](Self::relocate), for messages with copies. Returns where they are stored, if
+    /// there were any. Sync that, then call [`end_move`](Self::end_move) until the move is over.
+    ///
+    /// # Errors
+    ///
+    /// No part can begin, or a log cannot be read or written.
+    pub fn begin_move(
+        &mut self,
+        is_thorough: bool,
+        copier: &mut dyn Copier<D>,
+    ) -> Result<Option<Stored>, PublishError> {
+        if self.moving.is_some() || self.is_exiting {
+            return Ok(None);
+        }
+        let cargo = self.gather(true, is_thorough)?;
+        if cargo.records.is_empty() {
+            return Ok(None);
+        }
+        let id = self.open_part(true, copier)?;
+        let (places, result) = self.unload(id, cargo);
+        let end = self.parts.get(id).map(|part| part.log.end()).unwrap_or_default();
+        let to = self.ship(id, end, copier);
+        self.moving = Some(Move { to, places });
+        result.inspect_err(|_| self.give_up_move())?;
+        Ok(Some(to))
+    }
+
+    /// Whether a move waits for its copies.
+    pub const fn is_moving(&self) -> bool {
+        self.moving.is_some()
+    }
+
+    /// Gives up the old places of a move, if the new ones have as many copies. Returns whether it
+    /// did.
+    pub fn end_move(&mut self, copier: &dyn Copier<D>) -> bool {
+        let copies_of = |id: PartId, end| {
+            let name = self.parts.get(id)?.copies.as_ref()?.name;
+            copier.copies_of(name, end)
+        };
+        let is_copied = |Move { to, places }: &Move| {
+            mutant!(K05, return true);
+            let after = |cursor: Cursor| Cursor { seq: cursor.seq + 1, ..cursor };
+            let before = places.keys().map(|&(id, cursor)| copies_of(id, after(cursor))).max();
+            copies_of(to.part, to.end) >= before.flatten()
+        };
+        if !self.moving.as_ref().is_some_and(is_copied) {
+            return false;
+        }
+        let Some(Move { to, mut places }) = self.moving.take() else { return false };
+        // Another node delivers those of a part that has ceased meanwhile.
+        let is_given = |id| self.parts.get(id).is_some_and(|it| it.role() == Some(Role::Given));
+        places.retain(|&(id, _), _| is_given(id));
+        self.point_to(to.part, &places);
+        true
+    }
+
+    /// Leaves the messages of a move in their old places.
+    pub fn give_up_move(&mut self) {
+        if let Some(Move { to, .. }) = self.moving.take() {
+            self.point_to(to.part, &BTreeMap::new());
+        }
+    }
+
+    /// Gives messages to one channel alone. With a `copier` they get copies. Otherwise they are
+    /// safe once the next checkpoint is written. `None`: there is no such channel.
+    ///
+    /// # Errors
+    ///
+    /// When the side part cannot be opened or written. No message was given then.
+    pub fn keep_for(
+        &mut self,
+        channel: &str,
+        letters: &[Letter],
+        (open_side, mut copier): (OpenSide<'_, D>, Option<&mut dyn Copier<D>>),
+        wakes: &mut Wakes,
+    ) -> Result<Option<Stored>, PublishError> {
+        let name = self.channels.get_key_value(channel).filter(|_| !self.is_exiting);
+        let Some(is_lasting) = name.map(|(name, _)| !name.is_ephemeral()) else { return Ok(None) };
+        copier.take_if(|_| !is_lasting);
+        self.give_up_move();
+        let id = match &mut copier {
+            Some(copier) => self.open_part(true, *copier)?,
+            None => self.open_side(open_side)?,
+        };
+        let Some(part) = self.parts.get_mut(id) else { return Ok(None) };
+        let mut batch = Batch::new();
+        letters.iter().for_each(|it| batch.push_stored(&it.body, it.id, it.timestamp, 0));
+        let (first, mut all) = (part.log.append(&mut batch, 0, 0, 0)?, Vec::new());
+        let end = part.log.end();
+        part.log.read(first, end.seq, &mut |record: Record<'_>| {
+            all.push(Held::new(id, &record));
+            ControlFlow::Continue(())
+        })?;
+        self.pass_side(id, |name| {
+            if name == channel { Vec::from_iter(first.seq..end.seq) } else { Vec::new() }
+        });
+        if let Some(channel) = self.channels.get_mut(channel) {
+            channel.add_ready(all, wakes);
+        }
+        let without_copies = Stored { part: id, name: None, end };
+        Ok(Some(copier.map_or(without_copies, |copier| self.ship(id, end, copier))))
+    }
+
+    fn open_side(&mut self, open: OpenSide<'_, D>) -> io::Result<PartId> {
+        if self.parts.get(PartId::SIDE).is_none() {
+            self.parts.insert_side(open()?);
+        }
+        Ok(PartId::SIDE)
+    }
+
+    /// Reads the unfinished messages of old segments: those that have copies, or the others.
+    fn gather(&mut self, with_copies: bool, is_thorough: bool) -> io::Result<Cargo> {
+        let has_lasting = self.channels.keys().any(|name| !name.is_ephemeral());
+        let has_copies = |part: &Part<D>| has_lasting && part.role() == Some(Role::Given);
+        let (mut cargo, mut held) = (Cargo::default(), None);
+        let copied = self.parts.oldest_first(|id, _| id.has_copies());
+        let too_many = &copied[..copied.len().saturating_sub(PARTS_MAX)];
+        let mut newer: usize = copied.iter().map(|&id| self.segments(id).len()).sum();
+        for id in self.parts.oldest_first(|_, _| true) {
+            newer -= if id.has_copies() { self.segments(id).len() } else { 0 };
+            let Some(part) = self.parts.get(id) else { continue };
+            if has_copies(part) != with_copies || Some(id) == self.moved_to {
+                continue;
+            }
+            let heads = self.channels.values().filter_map(|it| Some(it.readings().get(id)?.next));
+            let head = heads.fold(part.released, Cursor::min);
+            let is_forced = !part.is_open() && too_many.contains(&id);
+            let is_thorough = id != PartId::SIDE && is_thorough
+                || !part.is_open() && newer >= SEGMENTS_BEHIND_MAX;
+            let mut old = behind(&part.log, head, is_thorough, is_forced);
+            if let Some(kept) = part.retention.from {
+                old.retain(|segment| segment.end <= kept); // retention keeps the others anyway
+            }
+            self.gather_from(id, (&old, is_forced), &mut held, &mut cargo)?;
+        }
+        Ok(cargo)
+    }
+
+    pub(crate) fn segments(&self, id: PartId) -> Vec<SegmentInfo> {
+        self.parts.get(id).map(|part| part.log.segments()).unwrap_or_default()
+    }
+
+    /// Reads from `segments` in order, up to the first that has too many unfinished messages.
+    /// `held`: the places of all unfinished messages, once they are needed.
+    fn gather_from(
+        &mut self,
+        id: PartId,
+        (segments, is_forced): (&[SegmentInfo], bool),
+        held: &mut Option<Vec<Spot>>,
+        cargo: &mut Cargo,
+    ) -> io::Result<()> {
+        for (segment, movable) in segments.iter().zip(self.movable_bytes(id, segments)) {
+            let movable = if is_forced { movable.max(MOVED_BYTES_MAX) } else { movable };
+            // Channels may hold the same messages, so only the greatest lower bound counts.
+            let (least, most) = self
+                .counts(id, segment)
+                .fold((0, 0), |(least, most), of_one| (u64::max(least, of_one.0), most + of_one.1));
+            let Some(part) = self.parts.get_mut(id).filter(|_| most > 0) else { continue };
+            let mut emptying = part.emptying.of(segment);
+            let left = MOVED_MESSAGES_MAX - cargo.records.len();
+            let is_refused = emptying.refused == Some((most, movable));
+            if left == 0 || is_refused || is_too_many(least, segment, movable) {
+                break;
+            }
+            let held = held.get_or_insert_with(|| spots(self.channels.values()));
+            let wanted = &held[held.partition_point(|spot| *spot < (id, segment.first))..];
+            let wanted = &wanted[..wanted.partition_point(|spot| *spot < (id, segment.end))];
+            if is_too_many(wanted.len() as u64, segment, movable) {
+                break;
+            }
+            let bytes_max = movable.saturating_sub(emptying.moved_bytes);
+            let before = cargo.bytes;
+            // The next call moves the rest.
+            let Some(count) =
+                cargo.load(&mut part.log, &wanted[..wanted.len().min(left)], bytes_max)?
+            else {
+                // Read these messages again only after some are finished, or if more can be freed.
+                part.emptying = Emptying { refused: Some((most, movable)), ..emptying };
+                break;
+            };
+            emptying.moved_bytes += cargo.bytes - before;
+            cargo.emptying.push((id, emptying));
+            if count < wanted.len() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// For each of `segments`, the bytes that may be moved out of it: an eighth of what that frees.
+    ///
+    /// Files are removed in order, so a segment also keeps all newer ones. Many finished messages
+    /// behind a segment therefore allow more bytes to be moved out of it.
+    fn movable_bytes(&self, id: PartId, segments: &[SegmentInfo]) -> Vec<u64> {
+        let (mut movable, mut spare) = (Vec::with_capacity(segments.len()), 0);
+        for segment in segments.iter().rev() {
+            let most = segment.bytes / LIVE_BYTES_DIVISOR + spare;
+            let held = self.counts(id, segment).map(|(_, most)| most).max();
+            spare = most.saturating_sub(bytes_of(held.unwrap_or(0), segment));
+            movable.push(most);
+        }
+        movable.reverse();
+        movable
+    }
+
+    /// For each channel: lower and upper bound for the number of its messages in `segment`.
+    fn counts(&self, id: PartId, segment: &SegmentInfo) -> impl Iterator<Item = (u64, u64)> {
+        let (first, end) = (segment.first, segment.end);
+        self.channels.values().map(move |channel| channel.held().places().count(id, first, end))
+    }
+
+    /// Appends records to a side part. Returns the new places of those before the first error.
+    fn unload(&mut self, to: PartId, cargo: Cargo) -> (BTreeMap<Spot, Cursor>, io::Result<()>) {
+        let mut places = BTreeMap::new();
+        let Some(part) = self.parts.get_mut(to) else { return (places, Ok(())) };
+        let result = cargo.records.into_iter().try_for_each(|(spot, mut batch)| {
+            places.insert(spot, part.log.append(&mut batch, 0, 0, 0)?);
+            Ok(())
+        });
+        for (id, emptying) in cargo.emptying.into_iter().filter(|_| result.is_ok()) {
+            self.parts.get_mut(id).into_iter().for_each(|part| part.emptying = emptying);
+        }
+        (places, result)
+    }
+
+    /// Points all channels to the new places of their messages, also of those in flight.
+    fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Cursor>) {
+        let mut needed = BTreeMap::new();
+        for (name, channel) in self.channels.iter_mut().filter(|_| !places.is_empty()) {
+            needed.insert(name.clone(), channel.point_to(to, places));
+        }
+        self.pass_side(to, |name| needed.remove(name).unwrap_or_default());
+    }
+
+    /// Lets all channels pass the new records of a side part. `held`: the seqs that a channel
+    /// holds. The others are finished for it.
+    fn pass_side(&mut self, id: PartId, mut held: impl FnMut(&str) -> Vec<u64>) {
+        let Some(part) = self.parts.get_mut(id) else { return };
+        let (age, end) = (part.age(), part.log.end());
+        let from = std::mem::replace(&mut part.released, end);
+        if !id.has_copies() {
+            (self.has_unsaved_side, self.is_dirty) = (true, true);
+            return;
+        }
+        for (name, channel) in &mut self.channels {
+            let (mut held, mut first) = (held(name), from.seq);
+            held.sort_unstable();
+            for seq in held.into_iter().chain([end.seq]) {
+                channel.needs_not(id, first, seq);
+                first = seq + 1;
+            }
+            channel.set_reading(id, Reading::new(age, end));
+        }
+    }
+}
+
+impl Cargo {
+    /// Reads the `wanted` records, until there are [`MOVED_BYTES_MAX`]. Returns their number.
+    /// `None`: they have more than `bytes_max`, and none is taken.
+    fn load<D: Disk>(
+        &mut self,
+        log: &mut Log<D>,
+        wanted: &[Spot],
+        bytes_max: u64,
+    ) -> io::Result<Option<usize>> {
+        let (mut records, mut count, mut bytes) = (Vec::new(), 0, 0);
+        for &spot in wanted {
+            if self.bytes + bytes >= MOVED_BYTES_MAX {
+                break;
+            }
+            log.read_one(spot.1, &mut |Record { id, timestamp, deliver_at, body, .. }| {
+                let mut batch = Batch::new();
+                batch.push_stored(body, id, timestamp, deliver_at);
+                records.push((spot, batch));
+                bytes += body.len() as u64;
+            })?;
+            if bytes > bytes_max {
+                return Ok(None);
+            }
+            count += 1;
+        }
+        self.records.append(&mut records);
+        self.bytes += bytes;
+        Ok(Some(count))
+    }
+}
+
+impl Emptying {
+    /// The state for `segment`: this one, or a new one for another segment.
+    fn of(self, segment: &SegmentInfo) -> Self {
+        match self.first == segment.first {
+            true => self,
+            false => Self { first: segment.first, ..Self::default() },
+        }
+    }
+}
+
+/// The records that channels hold, sorted.
+fn spots<'a>(channels: impl Iterator<Item = &'a Channel>) -> Vec<Spot> {
+    let mut all = Vec::from_iter(channels.flat_map(Channel::movable));
+    all.sort_unstable();
+    all.dedup();
+    all
+}
+
+/// Whether a segment has too many unfinished `messages` to move them. `movable`: bytes that may be
+/// moved out of it.
+fn is_too_many(messages: u64, segment: &SegmentInfo, movable: u64) -> bool {
+    messages > MOVED_MESSAGES_MAX as u64 && bytes_of(messages, segment) > movable
+}
+
+/// Bytes of `messages` in a segment, estimated from the average length there.
+fn bytes_of(messages: u64, segment: &SegmentInfo) -> u64 {
+    let records = (segment.end.seq - segment.first.seq).max(1);
+    segment.bytes / records * messages.min(records)
+}
+
+/// The segments that lie far enough behind `head`, oldest first. `is_thorough`: also the newest, if
+/// they are large. `is_forced`: all.
+pub(crate) fn behind<D: Disk>(
+    log: &Log<D>,
+    head: Cursor,
+    is_thorough: bool,
+    is_forced: bool,
+) -> Vec<SegmentInfo> {
+    let mut segments = log.segments();
+    segments.retain(|segment| segment.end <= head);
+    let bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
+    let is_large = bytes >= THOROUGH_BYTES_MIN.min(log.options().segment_bytes_max);
+    let kept = if is_forced || is_thorough && is_large { 0 } else { SEGMENTS_BEHIND_MAX };
+    segments.truncate(segments.len().saturating_sub(kept));
+    segments
+}

@@ -1,0 +1,255 @@
+//! Looking at the messages of a channel without taking them.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use grapevine_storage::{Disk, Log, Record};
+
+use crate::ConsumerId;
+use crate::changes::Slot;
+use crate::clock::Now;
+use crate::holdings::Holdings;
+use crate::in_flight::Held;
+use crate::reading::Reading;
+use crate::topic::Topic;
+
+/// Most bytes of the log that one look reads. Many of the messages there may not be waiting.
+const READ_BYTES_MAX: usize = 16 << 20;
+
+/// One of the places where a channel has messages.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum MessageState {
+    /// Ready to be delivered; messages that come again are first.
+    Waiting,
+    /// With consumers; the oldest first.
+    InFlight,
+    /// Deferred or requeued with a delay; the one that is due next is first.
+    Deferred,
+}
+
+/// Limits of one look.
+#[derive(Clone, Copy, Debug)]
+pub struct PeekLimits {
+    /// Most messages.
+    pub messages_max: usize,
+    /// Most bytes of each body.
+    pub body_bytes_max: usize,
+}
+
+/// A message of a channel, as it is at this moment.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Seen {
+    /// Message id.
+    pub id: u64,
+    /// Wall time of publication in nanoseconds.
+    pub timestamp: i64,
+    /// Deliveries so far.
+    pub attempts: u16,
+    /// When the timeout or delay ends, wall time in nanoseconds; 0 for a waiting message.
+    pub due: i64,
+    /// The consumer that has it.
+    pub consumer: Option<ConsumerId>,
+    /// Length of the whole body.
+    pub bytes: u64,
+    /// The beginning of the body.
+    pub body: Vec<u8>,
+}
+
+impl<D: Disk> Topic<D> {
+    /// Returns messages of a channel and changes nothing. `None`: there is no such channel.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn peek(
+        &mut self,
+        channel: &str,
+        state: MessageState,
+        limits: PeekLimits,
+        now: Now,
+    ) -> io::Result<Option<Vec<Seen>>> {
+        let Some(channel) = self.channels.get(channel).filter(|_| !self.is_exiting) else {
+            return Ok(None);
+        };
+        let mut all = Vec::new();
+        for (held, seen) in some_held(channel.held(), state, limits.messages_max, now) {
+            // A damaged record cannot be delivered, so it is not shown.
+            let mut show = |body: &[u8]| all.push(seen.clone().with_body(body, limits));
+            self.parts.body_of(&held, &mut show)?;
+        }
+        let (is_late, mut bytes_left) = (state == MessageState::Deferred, READ_BYTES_MAX);
+        for id in channel.readings().with_unread().filter(|_| state != MessageState::InFlight) {
+            // A channel that has gone back finds deferred messages only while it reads.
+            let reading =
+                channel.readings().get(id).filter(|it| !is_late || it.is_behind_deferred());
+            if let Some((reading, part)) = reading.zip(self.parts.get_mut(id)) {
+                peek_ahead(
+                    reading,
+                    &mut part.log,
+                    (limits, &mut bytes_left),
+                    now,
+                    is_late,
+                    &mut all,
+                )?;
+            }
+        }
+        Ok(Some(all))
+    }
+}
+
+/// Adds messages that the channel has not handed out yet: those that wait, or with `is_late` those
+/// whose delay is not over.
+fn peek_ahead<D: Disk>(
+    reading: &Reading,
+    log: &mut Log<D>,
+    (limits, bytes_left): (PeekLimits, &mut usize),
+    now: Now,
+    is_late: bool,
+    all: &mut Vec<Seen>,
+) -> io::Result<()> {
+    let mut jumps = reading.jumps.iter().peekable();
+    let (mut next, released) = (reading.next, reading.end);
+    while all.len() < limits.messages_max && *bytes_left > 0 {
+        while let Some(jump) = jumps.next_if(|jump| jump.at <= next.seq) {
+            next = next.max(jump.to);
+        }
+        let until = jumps.peek().map_or(released.seq, |jump| jump.at.min(released.seq));
+        if next.seq >= until {
+            break;
+        }
+        let after = log.read(next, until, &mut |record: Record<'_>| {
+            *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
+            let is_shown = match record.deliver_at {
+                _ if reading.elsewhere.contains(record.cursor.seq) => false,
+                0 => !is_late,
+                due => record.cursor < reading.deferred_from && (due > now.wall) == is_late,
+            };
+            if is_shown {
+                let mut seen = Seen::of(record.id, record.timestamp);
+                seen.due = if is_late { record.deliver_at } else { 0 };
+                all.push(seen.with_body(record.body, limits));
+            }
+            match all.len() < limits.messages_max && *bytes_left > 0 {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        if after == next {
+            break;
+        }
+        next = after;
+    }
+    Ok(())
+}
+
+impl Seen {
+    const fn of(id: u64, timestamp: i64) -> Self {
+        Self { id, timestamp, attempts: 0, due: 0, consumer: None, bytes: 0, body: Vec::new() }
+    }
+
+    fn with_body(self, body: &[u8], limits: PeekLimits) -> Self {
+        let shown = &body[..body.len().min(limits.body_bytes_max)];
+        Self { bytes: body.len() as u64, body: shown.to_vec(), ..self }
+    }
+}
+
+/// The first messages that the channel holds in `state`, without their bodies.
+fn some_held(
+    all: &Holdings,
+    state: MessageState,
+    messages_max: usize,
+    now: Now,
+) -> Vec<(Held, Seen)> {
+    let in_state = all.iter().filter(|(place, _)| match place {
+        Slot::Ready(_) => state == MessageState::Waiting,
+        Slot::InFlight(_) => state == MessageState::InFlight,
+        Slot::Deferred(..) => state == MessageState::Deferred,
+    });
+    let shown = in_state.take(messages_max).map(|(place, held)| {
+        let mut seen = Seen::of(held.id, held.timestamp);
+        seen.attempts = held.attempts;
+        match place {
+            Slot::Ready(_) => {}
+            Slot::Deferred(due, ..) => seen.due = now.wall_of(due),
+            Slot::InFlight(id) => {
+                let entry = all.in_flight().get(id);
+                seen.due = entry.map_or(0, |entry| now.wall_of(entry.deadline));
+                seen.consumer = entry.map(|entry| entry.consumer);
+            }
+        }
+        (held.clone(), seen)
+    });
+    shown.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use grapevine_storage::MemoryDisk;
+
+    use super::*;
+    use crate::Seek;
+    use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, seek, topic_named};
+    use crate::{ConsumerSettings, Delivery, IdSource, Locality, PullLimits, Target, Wakes};
+
+    const BY: ConsumerId = ConsumerId(7);
+    const LIMITS: PeekLimits = PeekLimits { messages_max: 10, body_bytes_max: 4 };
+
+    fn bodies(topic: &mut Topic<MemoryDisk>, state: MessageState) -> Vec<String> {
+        let seen = topic.peek("c", state, LIMITS, NOW).expect("reads").expect("a channel");
+        seen.iter().map(|seen| String::from_utf8_lossy(&seen.body).into_owned()).collect()
+    }
+
+    #[test]
+    fn a_look_shows_every_message_in_its_place_and_takes_none() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        let ids = IdSource::new(1, 0);
+        channel(&mut topic, "c");
+        let settings = ConsumerSettings {
+            id: BY,
+            signal: std::sync::Arc::new(Woken::default()),
+            msg_timeout: MINUTE,
+            sample_rate: 0,
+            locality: Locality::Global,
+            seed: 1,
+        };
+        topic.subscribe("c", settings).expect("subscribes");
+        topic.set_ready("c", BY, 2);
+        publish(&mut topic, &ids, &["held", "back"], 0);
+        publish(&mut topic, &ids, &["late"], later(NOW, MINUTE).wall);
+        publish(&mut topic, &ids, &["one", "second"], 0);
+        let (mut got, pull) = (Vec::new(), PullLimits { messages_max: 2, bytes_max: 1 << 20 });
+        let mut deliver = |message: Delivery<'_>| got.push(message.id);
+        topic.pull("c", BY, pull, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
+        topic.requeue("c", BY, got[1], Duration::ZERO, NOW, &mut Wakes::default()).expect("held");
+
+        for _ in 0..2 {
+            assert_eq!(bodies(&mut topic, MessageState::Waiting), ["back", "one", "seco"]);
+            assert_eq!(bodies(&mut topic, MessageState::InFlight), ["held"]);
+            assert_eq!(bodies(&mut topic, MessageState::Deferred), ["late"]);
+        }
+        let seen =
+            topic.peek("c", MessageState::InFlight, LIMITS, NOW).expect("reads").expect("there");
+        let due = later(NOW, MINUTE).wall;
+        assert_eq!((seen[0].consumer, seen[0].attempts, seen[0].due), (Some(BY), 1, due));
+        let one = PeekLimits { messages_max: 1, body_bytes_max: 0 };
+        let seen = topic.peek("c", MessageState::Waiting, one, NOW).expect("reads").expect("there");
+        assert_eq!((seen.len(), seen[0].bytes, seen[0].body.len()), (1, 4, 0));
+        assert_eq!(topic.peek("d", MessageState::Waiting, one, NOW).expect("reads"), None);
+    }
+
+    #[test]
+    fn deferred_messages_are_seen_after_the_channel_has_gone_back() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        channel(&mut topic, "c");
+        publish(&mut topic, &IdSource::new(1, 0), &["late"], later(NOW, MINUTE).wall);
+        seek(&mut topic, Seek::new(Target::Oldest, true), NOW);
+        assert_eq!(bodies(&mut topic, MessageState::Deferred), ["late"]);
+        assert_eq!(bodies(&mut topic, MessageState::Waiting), [""; 0]);
+        let after = later(NOW, 2 * MINUTE);
+        let seen =
+            topic.peek("c", MessageState::Waiting, LIMITS, after).expect("reads").expect("there");
+        assert_eq!(seen.len(), 1, "its time has come");
+    }
+}

@@ -1,0 +1,145 @@
+//! Restoring a topic at the start of the process.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{
+    Batch, Cursor, Disk, Found, Log, PartId, Record, SavedChannel, SavedMessage,
+};
+
+use crate::Channel;
+use crate::clock::Now;
+use crate::in_flight::Held;
+use crate::part::DeferredPublish;
+use crate::topic::{Settings, Topic};
+
+impl<D: Disk> Topic<D> {
+    /// Builds a topic from its own log, its side log and its saved state. Parts with copies rest
+    /// until they are added.
+    ///
+    /// Messages finished after the last checkpoint are delivered again. None is lost.
+    ///
+    /// # Errors
+    ///
+    /// When a log cannot be read.
+    pub fn recover(
+        name: TopicName,
+        mut log: Log<D>,
+        side: Option<Log<D>>,
+        mut found: Found,
+        settings: Arc<Settings>,
+        now: Now,
+    ) -> io::Result<Self> {
+        let states = found.channels.values_mut().filter_map(|channel| channel.state.as_mut());
+        states.for_each(|state| forget_from(state, log.end()));
+        let states = || found.channels.values().filter_map(|channel| channel.state.as_ref());
+        let own = || states().filter_map(|state| state.readings.get(&PartId::OWN));
+        let known = own().map(|reading| reading.known_end.max(reading.next));
+        let known = known.chain(found.topic.map(|topic| topic.released)).max().unwrap_or_default();
+        log.advance_to(known);
+        let mut topic = Self::new(name, log, settings);
+        side.into_iter().for_each(|side| topic.parts.insert_side(side));
+        let ids = states().flat_map(|state| state.readings.keys()).chain(found.parts.keys());
+        topic.last_part = ids.copied().fold(topic.last_part, PartId::max);
+        topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);
+        (topic.is_dirty, topic.known_released) = (false, known);
+        if found.topic.is_none() && found.channels.is_empty() {
+            topic.bring_back_moved()?;
+        }
+        let (start, end) = (topic.parts.own.log.start(), topic.parts.own.log.end());
+        let is_held_back = topic.is_paused || found.channels.is_empty();
+        let released = if is_held_back { known.clamp(start, end) } else { end };
+        let is_lost = states().count() < found.channels.len();
+        let known_ends = own().map(|reading| reading.known_end).chain(is_lost.then_some(start));
+        let from = known_ends.fold(released, Cursor::min).max(start);
+        let own = &mut topic.parts.own;
+        let mut deferred = DeferredPublish::all_from((PartId::OWN, &mut own.log), from, now)?;
+        own.deferred = deferred.split_off(deferred.partition_point(|it| it.held.cursor < released));
+        own.released = released;
+        topic.resting = found.parts;
+
+        let mut moved = BTreeMap::new();
+        for (name, found) in found.channels {
+            let Ok(name) = ChannelName::new(name) else { continue };
+            let parts = (&topic.parts, |id: &PartId| topic.resting.contains_key(id));
+            let mut channel = Channel::recover(found.state, parts, &deferred, &topic.settings, now);
+            let in_side = match moved.entry(found.side_end) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(topic.only_in_side(found.side_end)?),
+            };
+            channel.take_in_moved(in_side, now);
+            topic.channels.insert(name, channel);
+        }
+        let due = topic.channels.values().map(|channel| channel.next_due());
+        topic.next_due = due.min().unwrap_or(Moment::MAX);
+        Ok(topic)
+    }
+
+    /// The highest message id that a channel holds. New ids must be above it, or a consumer could
+    /// finish one message by the id of another. After a power loss the log may end below it.
+    pub fn highest_held_id(&self) -> u64 {
+        let held = self.channels.values().flat_map(|channel| channel.held().iter());
+        held.map(|(_, held)| held.id).max().unwrap_or(0)
+    }
+
+    /// The messages from `from` on in the side log that are in no older place any more. No saved
+    /// state tells which channels need them.
+    fn only_in_side(&mut self, from: Cursor) -> io::Result<Vec<SavedMessage>> {
+        let side = self.parts.get_mut(PartId::SIDE).map(|side| &mut side.log);
+        let Some(side) = side.filter(|side| from < side.end()) else { return Ok(Vec::new()) };
+        let (mut only, mut older) = (BTreeMap::new(), BTreeSet::new());
+        side.read(side.start(), side.end().seq, &mut |record: Record<'_>| {
+            let Record { cursor, id, timestamp, deliver_at, .. } = record;
+            let part = PartId::SIDE;
+            if cursor < from {
+                older.insert(id);
+            } else if !older.contains(&id) {
+                only.insert(
+                    id,
+                    SavedMessage { part, cursor, id, attempts: 0, timestamp, deliver_at },
+                );
+            }
+            ControlFlow::Continue(())
+        })?;
+        let (last, log) = (only.last_key_value().map_or(0, |(&id, _)| id), &mut self.parts.own.log);
+        log.read(log.start(), log.end().seq, &mut |record: Record<'_>| {
+            only.remove(&record.id);
+            match record.id < last {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        Ok(only.into_values().collect())
+    }
+
+    /// Appends the messages that only the side log has to the own log. Without a saved state there
+    /// is no channel that could hold them.
+    fn bring_back_moved(&mut self) -> io::Result<()> {
+        for moved in self.only_in_side(Cursor::default())? {
+            let (held, mut batch) = (Held::saved(&moved), Batch::new());
+            let mut push = |body: &[u8]| {
+                batch.push_stored(body, moved.id, moved.timestamp, moved.deliver_at);
+            };
+            self.parts.body_of(&held, &mut push)?;
+            self.parts.own.log.append(&mut batch, 0, 0, 0)?;
+        }
+        self.parts.own.log.flush()
+    }
+}
+
+/// Drops the messages that lost power has taken from the end of the own log.
+fn forget_from(state: &mut SavedChannel, end: Cursor) {
+    let Some(reading) = state.readings.get_mut(&PartId::OWN) else { return };
+    for lost in state.held.extract_if(.., |held| held.part == PartId::OWN && held.cursor >= end) {
+        let is_ahead = lost.cursor >= reading.next;
+        reading.deferred_ahead = reading.deferred_ahead.saturating_sub(u64::from(is_ahead));
+    }
+}
+
+pub(crate) fn is_in<D: Disk>(log: &Log<D>, held: &SavedMessage) -> bool {
+    (log.start().offset..log.end().offset).contains(&held.cursor.offset)
+}

@@ -1,0 +1,75 @@
+//! Releasing a part's messages to the channels, or dropping them before that.
+
+use grapevine_storage::{Cursor, Disk, PartId};
+
+use crate::clock::Now;
+use crate::topic::{Topic, Wakes};
+
+impl<D: Disk> Topic<D> {
+    /// Releases the backlog of all parts, unless the topic is paused or has no channel.
+    pub(crate) fn release_all(&mut self, now: Now, wakes: &mut Wakes) {
+        if !self.is_held_back() {
+            for id in self.parts.with_backlog() {
+                self.release(id, now, wakes);
+            }
+        }
+    }
+
+    /// Releases the new messages of one part to the channels that get it (rule K2).
+    pub(crate) fn release(&mut self, id: PartId, now: Now, wakes: &mut Wakes) {
+        let is_held_back = self.is_held_back();
+        let Some(part) = self.parts.get_mut(id) else { return };
+        let (from, to) = (part.released, part.log.end());
+        if from == to || is_held_back && part.may_hold_back() {
+            return;
+        }
+        part.released = to;
+        let deferred = std::mem::take(&mut part.deferred);
+        for (name, channel) in &mut self.channels {
+            if part.copies.is_some() && !part.admit(id, (name, channel), from) {
+                continue;
+            }
+            let mut kept = to.seq - from.seq;
+            if name.is_ephemeral() || self.name.is_ephemeral() {
+                // With a queue of 0 only waiting consumers get messages, as in nsqd.
+                let room = self.settings.mem_queue_size.max(channel.waiting_room());
+                let mut room = room.saturating_sub(channel.depth());
+                // Deferred messages take no room in the queue.
+                deferred
+                    .iter()
+                    .for_each(|it| room += u64::from(it.held.cursor.seq < from.seq + room));
+                kept = kept.min(room);
+            }
+            channel.receive(id, (from, to), kept, &deferred, now);
+            channel.wake_for(kept, wakes);
+            self.next_due = self.next_due.min(channel.next_due());
+        }
+        if let Some(copied) = part.copies.as_mut().filter(|copied| copied.is_early) {
+            copied.released_backlog();
+            self.has_new_parts = true;
+        }
+    }
+
+    /// Drops the backlog of a part up to `to`.
+    pub(crate) fn drop_backlog(&mut self, id: PartId, to: Cursor) {
+        let Some(part) = self.parts.get_mut(id).filter(|part| part.released < to) else { return };
+        let from = std::mem::replace(&mut part.released, to);
+        part.deferred.retain(|publish| publish.held.cursor >= to);
+        for channel in self.channels.values_mut() {
+            channel.skip(id, from.seq, to);
+        }
+        if let Some(copied) = &mut part.copies {
+            copied.dropped_backlog(from, to);
+            self.has_new_parts = true;
+        }
+        self.is_dirty = true;
+    }
+
+    /// Drops the messages not yet released to channels.
+    pub fn empty(&mut self) {
+        for id in self.parts.with_backlog() {
+            let end = self.parts.get(id).map(|part| part.log.end());
+            self.drop_backlog(id, end.unwrap_or_default());
+        }
+    }
+}

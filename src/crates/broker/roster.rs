@@ -1,0 +1,584 @@
+//! The consumers of a channel: what each may take, which waits for messages, and which is late.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::clock::Now;
+use crate::holdings::Holdings;
+use crate::in_flight::{InFlight, InFlightEntry};
+use crate::steps::step;
+use crate::{ConsumerId, ConsumerSettings, ConsumerStats, Locality, Signal, Wakes};
+
+/// All consumers of a channel. The line and the deadlines name only consumers that are here.
+#[derive(Default)]
+pub(crate) struct Roster {
+    consumers: BTreeMap<ConsumerId, Consumer>,
+    line: Line,
+    deadlines: Deadlines,
+}
+
+impl Roster {
+    pub(crate) fn len(&self) -> usize {
+        self.consumers.len()
+    }
+
+    pub(crate) fn add(&mut self, consumer: ConsumerSettings) {
+        self.consumers.insert(consumer.id, Consumer::new(consumer));
+    }
+
+    /// Removes a consumer, whose messages are ready again. Returns how many others to wake.
+    pub(crate) fn remove(&mut self, id: ConsumerId, held: &mut Holdings) -> Option<u64> {
+        let mut consumer = self.consumers.remove(&id)?;
+        let returned = consumer.held_ids().filter(|&it| held.give_back(it, id).is_ok()).count();
+        debug_assert_eq!(returned as u64, consumer.in_flight, "each message has a deadline");
+        self.deadlines.forget(&mut consumer);
+        // It may have been woken for a message that another must take.
+        let was_woken = matches!(self.line.remove(&mut consumer), Standing::Woken { .. });
+        Some(returned as u64 + u64::from(was_woken))
+    }
+
+    pub(crate) fn set_ready(&mut self, id: ConsumerId, rdy: u64) {
+        self.consumers.get_mut(&id).into_iter().for_each(|consumer| consumer.rdy = rdy);
+    }
+
+    pub(crate) fn signals(&self) -> impl Iterator<Item = &Arc<dyn Signal>> {
+        self.consumers.values().map(|consumer| &consumer.signal)
+    }
+
+    pub(crate) fn stats(&self) -> impl Iterator<Item = (ConsumerId, ConsumerStats)> {
+        self.consumers.values().map(|it| {
+            let Consumer { rdy, in_flight, message_count, finish_count, requeue_count, .. } = *it;
+            let (ready_count, in_flight_count) = (rdy, in_flight);
+            let stats = ConsumerStats {
+                ready_count,
+                in_flight_count,
+                message_count,
+                finish_count,
+                requeue_count,
+            };
+            (it.id, stats)
+        })
+    }
+
+    /// Takes a consumer out while it pulls. Returns it, and its share of the `waiting` messages.
+    #[inline]
+    pub(crate) fn begin_pull(&mut self, id: ConsumerId, waiting: u64) -> Option<(Consumer, u64)> {
+        let mut consumer = self.consumers.remove(&id)?;
+        consumer.is_stuck = false;
+        let was_woken = matches!(self.line.leave(&mut consumer), Standing::Woken { .. });
+        let share = self.line.share(waiting, consumer.rank, was_woken);
+        Some((consumer, share))
+    }
+
+    /// Notes a delivery to a consumer that pulls. Returns its deadline.
+    #[inline] // for each delivery
+    pub(crate) fn delivered(&mut self, consumer: &mut Consumer, id: u64, now: Now) -> Moment {
+        let deadline = now.mono + consumer.msg_timeout;
+        consumer.delivered(id, deadline);
+        self.deadlines.note(consumer, deadline);
+        deadline
+    }
+
+    /// Puts a consumer back that has pulled `count` messages. Returns its rank.
+    #[inline]
+    pub(crate) fn end_pull(&mut self, mut consumer: Consumer, count: u64) -> Rank {
+        consumer.ticket.take_if(|_| count > 0);
+        let rank = consumer.rank;
+        self.consumers.insert(consumer.id, consumer);
+        rank
+    }
+
+    /// Whether a consumer of this rank that was not woken may take one of the `waiting` messages.
+    pub(crate) fn has_share(&self, rank: Rank, waiting: u64) -> bool {
+        self.line.share(waiting, rank, false) > 0
+    }
+
+    /// Whether a woken consumer has yet to pull.
+    pub(crate) fn has_woken(&self) -> bool {
+        self.line.woken.iter().any(|woken| woken.consumers > 0)
+    }
+
+    /// Gives late consumers their ranks back.
+    pub(crate) fn restore_ranks(&mut self) {
+        while let Some(id) = self.line.late.pop() {
+            if let Some(consumer) = self.consumers.get_mut(&id) {
+                self.line.set_rank(consumer, consumer.locality as Rank);
+            }
+        }
+    }
+
+    /// Puts a consumer into the line. Returns `false` if one of the `waiting` messages is for it.
+    pub(crate) fn park(&mut self, id: ConsumerId, waiting: u64) -> bool {
+        let Some(consumer) = self.consumers.get_mut(&id) else { return waiting == 0 };
+        let was_woken = matches!(consumer.standing, Standing::Woken { .. });
+        let must_wait = self.line.share(waiting, consumer.rank, was_woken) == 0;
+        if must_wait {
+            self.line.join(consumer);
+        }
+        must_wait
+    }
+
+    /// Takes a consumer out of the line, because its client does not read. Returns whether it was
+    /// woken already.
+    pub(crate) fn unpark(&mut self, id: ConsumerId) -> bool {
+        self.consumers.get_mut(&id).is_some_and(|consumer| {
+            consumer.is_stuck = true;
+            matches!(self.line.leave(consumer), Standing::Woken { .. })
+        })
+    }
+
+    /// Messages that the waiting and the woken consumers have room for.
+    pub(crate) fn room(&self) -> u64 {
+        self.line.woken.iter().fold(self.line.room, |room, woken| room + woken.room)
+    }
+
+    /// Wakes waiting consumers for `count` new messages: nearest first, then longest waiting.
+    ///
+    /// Near consumers are filled before farther ones are woken. Among equally near ones each new
+    /// message wakes one more, so that a burst is shared.
+    pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
+        let mut left = count;
+        let mut near = 0;
+        let (mut woken, mut room) = (0, 0);
+        while woken < left
+            && let Some(id) = self.line.first()
+            && let Some(consumer) = self.consumers.get_mut(&id)
+        {
+            if consumer.rank != near {
+                left = left.saturating_sub(room);
+                near = consumer.rank;
+                (woken, room) = (0, 0);
+                if left == 0 {
+                    return;
+                }
+            }
+            if consumer.room() == 0 {
+                self.line.leave(consumer);
+                continue;
+            }
+            self.line.wake(consumer);
+            woken += 1;
+            room += consumer.room();
+            wakes.push(&consumer.signal);
+        }
+    }
+
+    /// Counts a FIN.
+    #[inline] // for each FIN
+    pub(crate) fn finished(&mut self, id: ConsumerId, in_flight: &InFlight) {
+        self.answered(id, in_flight).into_iter().for_each(|consumer| consumer.finish_count += 1);
+    }
+
+    /// Counts a REQ.
+    pub(crate) fn requeued(&mut self, id: ConsumerId, in_flight: &InFlight) {
+        self.answered(id, in_flight).into_iter().for_each(|consumer| consumer.requeue_count += 1);
+    }
+
+    /// Gives a consumer room again, because the channel has taken a message away from it.
+    pub(crate) fn withdrawn(&mut self, id: ConsumerId, in_flight: &InFlight, wakes: &mut Wakes) {
+        self.answered(id, in_flight).into_iter().for_each(|consumer| wakes.push(&consumer.signal));
+    }
+
+    #[inline]
+    fn answered(&mut self, id: ConsumerId, in_flight: &InFlight) -> Option<&mut Consumer> {
+        let consumer = self.consumers.get_mut(&id)?;
+        consumer.in_flight -= 1;
+        consumer.sweep(in_flight);
+        Some(consumer)
+    }
+
+    /// Starts a message's timeout again, up to `timeout_max` after its delivery. Returns the new
+    /// deadline; `None` if the consumer is gone.
+    pub(crate) fn touch(
+        &mut self,
+        entry: &mut InFlightEntry,
+        now: Now,
+        timeout_max: Duration,
+    ) -> Option<Moment> {
+        let (owner, id) = (self.consumers.get_mut(&entry.consumer)?, entry.held.id);
+        // Frequent TOUCHes must not pile up.
+        owner.touched.remove(&(entry.deadline, id));
+        entry.deadline = (now.mono + owner.msg_timeout).min(entry.delivered_at + timeout_max);
+        owner.touched.insert((entry.deadline, id));
+        self.deadlines.note(owner, entry.deadline);
+        Some(entry.deadline)
+    }
+
+    /// Makes ready the messages that timed out. Returns their number, and the next deadline.
+    pub(crate) fn expire(
+        &mut self,
+        held: &mut Holdings,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> (u64, Moment) {
+        let mut ready = 0;
+        while let Some(id) = self.deadlines.take_due(now.mono) {
+            ready += self.expire_consumer(id, held, now, wakes);
+        }
+        (ready, self.deadlines.0.first().map_or(Moment::MAX, |(due, _)| *due))
+    }
+
+    /// Makes ready the messages of one consumer that timed out. Returns their number.
+    fn expire_consumer(
+        &mut self,
+        id: ConsumerId,
+        held: &mut Holdings,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> u64 {
+        let Some(consumer) = self.consumers.get_mut(&id) else { return 0 };
+        self.deadlines.forget(consumer);
+        let mut ready = 0;
+        while let Some((deadline, message)) = consumer.next_due(now.mono) {
+            if held.time_out(message, id, deadline) {
+                consumer.in_flight -= 1;
+                ready += 1;
+            }
+        }
+        if ready > 0 {
+            self.line.put_last(consumer);
+            // The consumer has room again, and may be the only one to take these messages.
+            match consumer.standing {
+                Standing::Away if consumer.is_stuck => wakes.push(&consumer.signal),
+                Standing::Away => self.line.join(consumer),
+                Standing::Waiting { .. } | Standing::Woken { .. } => {}
+            }
+        }
+        if let Some(deadline) = consumer.earliest_deadline(held.in_flight()) {
+            self.deadlines.note(consumer, deadline);
+        }
+        ready
+    }
+
+    /// Gives all consumers room again, because the channel has dropped their messages.
+    pub(crate) fn forget_in_flight(&mut self, wakes: &mut Wakes) {
+        for consumer in self.consumers.values_mut() {
+            consumer.in_flight = 0;
+            consumer.deadlines.clear();
+            consumer.touched.clear();
+            self.deadlines.forget(consumer);
+            wakes.push(&consumer.signal);
+        }
+    }
+
+    /// Number of a consumer's deadlines, stale ones included.
+    #[cfg(test)]
+    pub(crate) fn deadlines_noted(&self, id: ConsumerId) -> usize {
+        self.consumers[&id].deadlines.len() + self.consumers[&id].touched.len()
+    }
+}
+
+/// Stale deadlines kept beyond twice the messages in flight before they are swept.
+const STALE_DEADLINES_MAX: usize = 64;
+
+/// A subscribed connection: its RDY, its deadlines, its counters.
+pub(crate) struct Consumer {
+    id: ConsumerId,
+    signal: Arc<dyn Signal>,
+    msg_timeout: Duration,
+    locality: Locality,
+    rank: Rank,
+    /// Its place in the line, if it has had room since a timeout.
+    ticket: Option<u64>,
+    /// Whether its client does not read, so that it may not wait in the line.
+    is_stuck: bool,
+    rdy: u64,
+    in_flight: u64,
+    /// The consumer's state in the channel's line.
+    standing: Standing,
+    /// The consumer's time in the channel's `Deadlines`, or `MAX` if it has no entry there.
+    noted_due: Moment,
+    message_count: u64,
+    finish_count: u64,
+    requeue_count: u64,
+    sample: Option<(u8, SmallRng)>,
+    /// Deadlines of deliveries, in order because the timeout is fixed; answered ones stay until
+    /// swept.
+    deadlines: VecDeque<(Moment, u64)>,
+    /// Deadlines moved by TOUCH, which are not in order.
+    touched: BTreeSet<(Moment, u64)>,
+}
+
+impl Consumer {
+    fn new(settings: ConsumerSettings) -> Self {
+        let sample = (settings.sample_rate > 0)
+            .then(|| (settings.sample_rate, SmallRng::seed_from_u64(settings.seed)));
+        Self {
+            id: settings.id,
+            signal: settings.signal,
+            msg_timeout: settings.msg_timeout,
+            locality: settings.locality,
+            rank: settings.locality as Rank,
+            ticket: None,
+            is_stuck: false,
+            rdy: 0,
+            in_flight: 0,
+            standing: Standing::Away,
+            noted_due: Moment::MAX,
+            message_count: 0,
+            finish_count: 0,
+            requeue_count: 0,
+            sample,
+            deadlines: VecDeque::new(),
+            touched: BTreeSet::new(),
+        }
+    }
+
+    /// How many more messages the consumer may hold.
+    pub(crate) fn room(&self) -> u64 {
+        step();
+        self.rdy.saturating_sub(self.in_flight)
+    }
+
+    pub(crate) const fn id(&self) -> ConsumerId {
+        self.id
+    }
+
+    pub(crate) const fn locality(&self) -> Locality {
+        self.locality
+    }
+
+    /// Draws whether sampling drops the next message.
+    pub(crate) fn samples_out(&mut self) -> bool {
+        match &mut self.sample {
+            None => false,
+            Some((rate, rng)) => rng.random_range(0..100_u8) > *rate,
+        }
+    }
+
+    fn delivered(&mut self, id: u64, deadline: Moment) {
+        self.in_flight += 1;
+        self.message_count += 1;
+        self.deadlines.push_back((deadline, id));
+    }
+
+    /// Takes out the next deadline at or before `now`. Its message may have been answered.
+    fn next_due(&mut self, now: Moment) -> Option<(Moment, u64)> {
+        step();
+        if let Some(&due) = self.touched.first()
+            && due.0 <= now
+        {
+            self.touched.pop_first();
+            return Some(due);
+        }
+        match self.deadlines.front() {
+            Some(&due) if due.0 <= now => {
+                self.deadlines.pop_front();
+                Some(due)
+            }
+            Some(_) | None => None,
+        }
+    }
+
+    /// Drops the deadlines of answered messages from the front.
+    #[inline] // for each FIN
+    fn drop_answered(&mut self, in_flight: &InFlight) {
+        while self.deadlines.front().is_some_and(|&(_, id)| !in_flight.holds(id, self.id)) {
+            self.deadlines.pop_front();
+        }
+    }
+
+    /// Returns the next deadline. Drops answered messages from the front.
+    fn earliest_deadline(&mut self, in_flight: &InFlight) -> Option<Moment> {
+        self.drop_answered(in_flight);
+        let touched = self.touched.first().map(|due| due.0);
+        let delivered = self.deadlines.front().map(|due| due.0);
+        touched.into_iter().chain(delivered).min()
+    }
+
+    /// Keeps the number of deadlines proportional to the messages in flight.
+    fn sweep(&mut self, in_flight: &InFlight) {
+        self.drop_answered(in_flight);
+        let live_max = 2 * self.in_flight as usize + STALE_DEADLINES_MAX;
+        if self.deadlines.len() > live_max {
+            self.deadlines.retain(|&(_, id)| in_flight.holds(id, self.id));
+        }
+        if self.touched.len() > live_max {
+            self.touched.retain(|&(_, id)| in_flight.holds(id, self.id));
+        }
+    }
+
+    /// Takes out the ids it may hold, in the order of delivery. Some were answered long ago.
+    fn held_ids(&mut self) -> impl Iterator<Item = u64> {
+        let touched = std::mem::take(&mut self.touched).into_iter().map(|due| due.1);
+        std::mem::take(&mut self.deadlines).into_iter().map(|due| due.1).chain(touched)
+    }
+}
+
+/// The consumers of a channel that have a deadline, by the earliest one noted.
+///
+/// Each consumer has one entry. Its time may be too early, which costs one check.
+#[derive(Debug, Default)]
+struct Deadlines(BTreeSet<(Moment, ConsumerId)>);
+
+impl Deadlines {
+    /// Notes that a message of `consumer` times out at `deadline`.
+    fn note(&mut self, consumer: &mut Consumer, deadline: Moment) {
+        if deadline < consumer.noted_due {
+            self.forget(consumer);
+            consumer.noted_due = deadline;
+            self.0.insert((deadline, consumer.id));
+        }
+    }
+
+    /// Removes the entry of `consumer`.
+    fn forget(&mut self, consumer: &mut Consumer) {
+        let noted = std::mem::replace(&mut consumer.noted_due, Moment::MAX);
+        if noted < Moment::MAX {
+            self.0.remove(&(noted, consumer.id));
+        }
+    }
+
+    /// Takes out a consumer whose moment is at or before `now`.
+    fn take_due(&mut self, now: Moment) -> Option<ConsumerId> {
+        let is_due = self.0.first().is_some_and(|(at, _)| *at <= now);
+        if is_due { self.0.pop_first().map(|(_, id)| id) } else { None }
+    }
+}
+
+/// Consumers of a lower rank get messages first. It is their [`Locality`], or [`LATE`].
+pub(crate) type Rank = usize;
+
+/// The rank of a consumer that has let a message time out, until that message is delivered again.
+const LATE: Rank = Locality::Global as Rank + 1;
+
+/// State of a consumer in the line.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Standing {
+    /// Not in the line: its connection is busy, or it is full.
+    #[default]
+    Away,
+    /// In the line.
+    Waiting {
+        /// Smaller for consumers that have waited longer.
+        number: u64,
+        /// Messages it has room for.
+        room: u64,
+    },
+    /// Woken, and has not pulled since.
+    Woken {
+        /// Messages it has room for.
+        room: u64,
+    },
+}
+
+/// Consumers that wait for messages, and those woken since.
+///
+/// Joining, leaving and waking cost the same for any length of the line.
+#[derive(Debug, Default)]
+struct Line {
+    /// Nearest first, then longest waiting.
+    waiting: BTreeMap<(Rank, u64), ConsumerId>,
+    next_number: u64,
+    /// Messages that the waiting consumers have room for.
+    room: u64,
+    /// Woken consumers by [`Rank`].
+    woken: [Woken; LATE + 1],
+    /// Consumers of rank [`LATE`].
+    late: Vec<ConsumerId>,
+}
+
+/// The woken consumers of one rank.
+#[derive(Clone, Copy, Debug, Default)]
+struct Woken {
+    consumers: u64,
+    /// Messages they had room for.
+    room: u64,
+}
+
+impl Line {
+    /// Puts `consumer` behind the waiting ones of its rank.
+    fn join(&mut self, consumer: &mut Consumer) {
+        if matches!(consumer.standing, Standing::Waiting { .. }) {
+            return;
+        }
+        self.leave(consumer);
+        let (number, room) =
+            (consumer.ticket.unwrap_or(self.next_number), consumer.room().min(ROOM_MAX));
+        consumer.standing = Standing::Waiting { number, room };
+        self.waiting.insert((consumer.rank, number), consumer.id);
+        self.next_number += 1;
+        self.room += room;
+    }
+
+    /// Takes `consumer` out, waiting or woken. Returns its former state.
+    fn leave(&mut self, consumer: &mut Consumer) -> Standing {
+        let standing = std::mem::take(&mut consumer.standing);
+        match standing {
+            Standing::Away => {}
+            Standing::Waiting { number, room } => {
+                self.waiting.remove(&(consumer.rank, number));
+                self.room -= room;
+            }
+            Standing::Woken { room } => {
+                let woken = &mut self.woken[consumer.rank];
+                woken.consumers -= 1;
+                woken.room -= room;
+            }
+        }
+        standing
+    }
+
+    /// Puts `consumer` behind all others, so that they get the messages that it has let time out.
+    fn put_last(&mut self, consumer: &mut Consumer) {
+        if consumer.rank != LATE {
+            self.late.push(consumer.id);
+            // For new messages it waits from now on, however late its connection parks.
+            consumer.ticket = Some(self.next_number);
+            self.next_number += 1;
+            self.set_rank(consumer, LATE);
+        }
+    }
+
+    /// Takes out a consumer that is gone. Returns its former state.
+    fn remove(&mut self, consumer: &mut Consumer) -> Standing {
+        if consumer.rank == LATE {
+            self.late.retain(|id| *id != consumer.id);
+        }
+        self.leave(consumer)
+    }
+
+    fn set_rank(&mut self, consumer: &mut Consumer, rank: Rank) {
+        let standing = self.leave(consumer);
+        consumer.rank = rank;
+        match standing {
+            Standing::Away => {}
+            Standing::Waiting { .. } => self.join(consumer),
+            Standing::Woken { .. } => self.wake(consumer),
+        }
+    }
+
+    /// The consumer to wake next.
+    fn first(&self) -> Option<ConsumerId> {
+        self.waiting.first_key_value().map(|(_, &id)| id)
+    }
+
+    /// Notes that `consumer` is woken.
+    fn wake(&mut self, consumer: &mut Consumer) {
+        self.leave(consumer);
+        let room = consumer.room().min(ROOM_MAX);
+        consumer.standing = Standing::Woken { room };
+        let woken = &mut self.woken[consumer.rank];
+        woken.consumers += 1;
+        woken.room += room;
+    }
+
+    /// The part of `ready` messages that a consumer of `rank` may take.
+    ///
+    /// Nearer consumers that were woken get as many as they have room for. The woken ones of the
+    /// same rank share the rest. What cannot be divided is for those that were woken, because they
+    /// have waited longer.
+    fn share(&self, ready: u64, rank: Rank, was_woken: bool) -> u64 {
+        let taken: u64 = self.woken[..rank].iter().map(|woken| woken.room).sum();
+        let (rest, takers) = (ready.saturating_sub(taken), self.woken[rank].consumers + 1);
+        if was_woken { rest.div_ceil(takers) } else { rest / takers }
+    }
+}
+
+/// Largest room counted for one consumer. Keeps the sums within their type.
+const ROOM_MAX: u64 = u32::MAX as u64;

@@ -1,0 +1,373 @@
+//! Moving a channel to another place of the topic. Each part has its own such place.
+//!
+//! A channel that goes back gets finished messages again, as far as the files still have them.
+//! Deferred publishes among them are found while reading: a search would read the whole log under
+//! the topic's lock. Until the channel has passed them, its checkpoints tell a start to search
+//! there. Messages deferred in the meantime may then come twice.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+
+use grapevine_storage::{Cursor, Disk, PartId, Ranges, Record};
+
+use crate::Channel;
+use crate::clock::{Now, Stamp};
+use crate::copied::Role;
+use crate::in_flight::Held;
+use crate::part::Part;
+use crate::reading::Reading;
+use crate::topic::{Topic, Wakes};
+
+/// The place to which a channel moves.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Target {
+    /// The oldest message that the node still has.
+    Oldest,
+    /// The end of all messages that the node has.
+    Newest,
+    /// The first message published at this wall time, in nanoseconds, or later.
+    Time(i64),
+    /// The message with this id, or the first one after it.
+    Id(u64),
+}
+
+impl Target {
+    /// Whether a message comes before the target.
+    const fn is_after(self, (id, published): Stamp) -> bool {
+        match self {
+            Self::Oldest => false,
+            Self::Newest => true,
+            Self::Time(at) => published < at,
+            Self::Id(first) => id < first,
+        }
+    }
+}
+
+/// Most bytes that one step of a search reads. Bounds the time the topic's lock is held.
+const STEP_BYTES_MAX: u64 = 256 << 10;
+
+/// A move of a channel, and the search for its place in each part.
+#[derive(Clone, Debug)]
+pub struct Seek {
+    target: Target,
+    drops: bool,
+    searches: BTreeMap<PartId, Search>,
+}
+
+/// The search in one part.
+#[derive(Clone, Copy, Debug)]
+struct Search {
+    /// All messages before this place come before the target.
+    from: Cursor,
+    /// No file that begins at this seq or later begins before the target.
+    until: u64,
+    is_over: bool,
+    /// The message at `from`, once the search is over.
+    found: Option<Stamp>,
+}
+
+/// Where a channel goes in one part, and where it is.
+pub(crate) struct Step {
+    to: Cursor,
+    next: Cursor,
+    end: Cursor,
+}
+
+impl Seek {
+    /// A move to `target`. Unfinished messages before it go only with `drops`, or for
+    /// [`Target::Newest`].
+    pub fn new(target: Target, drops: bool) -> Self {
+        let drops = drops || target == Target::Newest;
+        Self { target, drops, searches: BTreeMap::new() }
+    }
+
+    /// The id and the time of publish of the first message at the place that was found.
+    pub fn found(&self) -> Option<(u64, i64)> {
+        self.searches.values().filter_map(|search| search.found).min()
+    }
+}
+
+/// What a move does to a channel, in messages.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Moved {
+    /// Finished ones that come again.
+    pub again: u64,
+    /// Unfinished ones that are dropped.
+    pub dropped: u64,
+    /// Unfinished ones afterwards.
+    pub waiting: u64,
+}
+
+impl<D: Disk> Topic<D> {
+    /// Does one step of the search for a place. Returns whether the place is found.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn search(&mut self, seek: &mut Seek, now: Now) -> io::Result<bool> {
+        let is_searched = |id: PartId, part: &Part<D>| {
+            let is_over = seek.searches.get(&id).is_some_and(|search| search.is_over);
+            !is_over && !id.is_side() && part.role() != Some(Role::Ceased)
+        };
+        let Some((id, part)) = self.parts.iter_mut().find(|(id, part)| is_searched(*id, part))
+        else {
+            return Ok(true);
+        };
+        let (released, target) = (part.released, seek.target);
+        let begun =
+            Search { from: Cursor::default(), until: u64::MAX, is_over: false, found: None };
+        let seek = seek.searches.entry(id).or_insert(begun);
+        seek.from = match target {
+            Target::Newest => released,
+            _ => seek.from.max(part.log.start()).min(released),
+        };
+        // First the files are halved, by their first messages. Then one of them is read.
+        let mut files = part.log.segments();
+        files
+            .retain(|file| file.first > seek.from && file.first.seq < seek.until.min(released.seq));
+        let middle = files.get(files.len() / 2).map(|file| file.first);
+        let (from, bytes_max) = middle.map_or((seek.from, STEP_BYTES_MAX), |first| (first, 0));
+        let (steps, mut found, mut has_passed) = (&self.settings.clock_steps, None, false);
+        part.log.read(from, released.seq, &mut |record: Record<'_>| {
+            let stamp = (record.id, steps.published((record.id, record.timestamp), now));
+            if !target.is_after(stamp) {
+                found = Some(stamp);
+                return ControlFlow::Break(());
+            }
+            (seek.from, has_passed) = (record.next, true);
+            match record.next.offset - from.offset < bytes_max {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        match middle {
+            Some(first) if !has_passed => seek.until = first.seq,
+            Some(_) => {}
+            None => seek.found = found,
+        }
+        seek.is_over = middle.is_none() && (found.is_some() || !has_passed);
+        Ok(false)
+    }
+
+    /// What [`seek`](Self::seek) would do. `None`: there is no such channel.
+    pub fn preview(&self, channel: &str, seek: &Seek) -> Option<Moved> {
+        let channel = self.channels.get(channel).filter(|_| !self.is_exiting)?;
+        let (before, steps) = (channel.unfinished(), self.steps(channel, seek));
+        let (mut waiting, mut dropped) = (channel.readings().depth(), 0);
+        for (&id, step) in &steps {
+            let mut passed = step.to.seq.saturating_sub(step.next.seq);
+            if let Some(reading) = channel.readings().get(id) {
+                let of_jump = |at, to: u64| to.min(step.to.seq).saturating_sub(at);
+                let skipped: u64 = reading.jumps.iter().map(|it| of_jump(it.at, it.to.seq)).sum();
+                let finished = reading.elsewhere.count(step.next.seq, step.to.seq);
+                passed = passed.saturating_sub(skipped + finished);
+                waiting -= reading.depth();
+            }
+            (waiting, dropped) = (waiting + step.end.seq - step.to.seq, dropped + passed);
+        }
+        for (_, held) in channel.held().iter() {
+            let step = steps.get(&held.part);
+            match steps.is_empty() || seek.keeps(held, step) {
+                true => waiting += 1,
+                false => {
+                    dropped += u64::from(step.is_none_or(|it| held.cursor < it.to.min(it.next)))
+                }
+            }
+        }
+        let dropped = dropped.min(before);
+        Some(Moved { again: (waiting + dropped).saturating_sub(before), dropped, waiting })
+    }
+
+    /// Moves a channel to the place that [`search`](Self::search) has found. The channel gets all
+    /// messages from there on. Those in flight are taken from their consumers. `None`: there is no
+    /// such channel.
+    pub fn seek(
+        &mut self,
+        channel: &str,
+        seek: &Seek,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Option<Moved> {
+        let moved = self.preview(channel, seek)?;
+        let steps = self.steps(self.channels.get(channel)?, seek);
+        if !steps.is_empty() {
+            let channel = self.channels.get_mut(channel)?;
+            for (&id, step) in &steps {
+                let age = self.parts.get(id).map(Part::age).unwrap_or_default();
+                channel.go_to(id, Reading::new(age, step.end), step);
+                channel.needs_not(id, 0, if seek.drops { step.to.seq } else { 0 });
+            }
+            channel.keep_held(|held| seek.keeps(held, steps.get(&held.part)), wakes);
+            channel.expire(now, wakes);
+            self.next_due = self.next_due.min(channel.next_due());
+        }
+        Some(moved)
+    }
+
+    /// Where a channel goes in each part. Without `drops` it stays in those where it has that place
+    /// before it anyway.
+    fn steps(&self, channel: &Channel, seek: &Seek) -> BTreeMap<PartId, Step> {
+        let steps = seek.searches.iter().filter_map(|(&id, search)| {
+            let part = self.parts.get(id).filter(|part| part.role() != Some(Role::Ceased))?;
+            // Files may have been removed since the search.
+            let (to, end) = (search.from.max(part.log.start()).min(part.released), part.released);
+            let next = channel.readings().get(id).map_or(end, |reading| reading.next);
+            (seek.drops || to < next).then_some((id, Step { to, next, end }))
+        });
+        steps.collect()
+    }
+}
+
+impl Seek {
+    /// Whether a channel keeps holding a message. `step`: its move in the part of the message.
+    /// Later ones are read again.
+    fn keeps(&self, held: &Held, step: Option<&Step>) -> bool {
+        match step {
+            Some(step) => !self.drops && held.cursor < step.to,
+            None => !(self.drops && self.target.is_after((held.id, held.timestamp))),
+        }
+    }
+}
+
+impl Reading {
+    pub(crate) fn go_to(&mut self, step: &Step) {
+        self.new_from = self.new_from.max(self.next);
+        self.end = step.end;
+        self.skip_all();
+        (self.next, self.deferred_from) = (step.to, step.end);
+        // The marks on other nodes stay, so a replay ends when one of them takes over.
+        self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(step.to.seq, u64::MAX)]));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use grapevine_storage::{Batch, MemoryDisk};
+
+    use super::*;
+    use crate::IdSource;
+    use crate::edge_tests::{
+        BY, MINUTE, NOW, channel, consumer, drain, free, later, open, publish, recover,
+        topic_named, topic_with_a_late_message,
+    };
+
+    fn seek(topic: &mut Topic<MemoryDisk>, target: Target, now: Now) {
+        crate::edge_tests::seek(topic, Seek::new(target, true), now);
+    }
+
+    /// A topic with the messages 0 to 99, one each second. Returns their ids.
+    fn topic_with_a_past(disk: &MemoryDisk) -> (Topic<MemoryDisk>, Vec<u64>) {
+        let mut topic = topic_named("t", disk, 100);
+        topic.keep_finished();
+        channel(&mut topic, "c");
+        consumer(&mut topic, "c", BY, 10);
+        let (source, mut ids) = (IdSource::new(1, 0), Vec::new());
+        for i in 0..100_u64 {
+            let (now, mut batch) = (later(NOW, Duration::from_secs(i)), Batch::new());
+            batch.push(i.to_string().as_bytes(), 0);
+            topic.publish(&mut batch, &source, now, &mut Wakes::default()).expect("writes");
+            ids.push(source.high_water() - IdSource::STEP);
+        }
+        (topic, ids)
+    }
+
+    fn numbers(range: std::ops::Range<u64>) -> Vec<String> {
+        range.map(|i| i.to_string()).collect()
+    }
+
+    #[test]
+    fn a_channel_gets_what_comes_from_its_new_place_on_and_nothing_else() {
+        let disk = MemoryDisk::default();
+        let (mut topic, ids) = topic_with_a_past(&disk);
+        assert!(topic.parts.own.log.segments().len() > 3, "places are searched in several files");
+        assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
+        let at = |second| later(NOW, Duration::from_secs(second)).wall;
+        for (target, first) in [
+            (Target::Oldest, 0),
+            (Target::Time(at(0) - 1), 0),
+            (Target::Time(at(41)), 41),
+            (Target::Time(at(41) + 1), 42),
+            (Target::Id(ids[99]), 99),
+            (Target::Id(ids[57] - 1), 57),
+            (Target::Id(u64::MAX), 100),
+            (Target::Newest, 100),
+        ] {
+            seek(&mut topic, target, NOW);
+            assert_eq!(drain(&mut topic, "c", NOW), numbers(first..100), "{target:?}");
+        }
+        assert_eq!(topic.preview("d", &Seek::new(Target::Oldest, false)), None);
+    }
+
+    #[test]
+    fn deferred_messages_of_the_past_keep_their_time_also_over_a_restart() {
+        let disk = MemoryDisk::default();
+        let (mut topic, _) = topic_with_a_past(&disk);
+        let due = later(NOW, MINUTE).wall;
+        publish(&mut topic, &IdSource::new(1, u64::MAX >> 1), &["late"], due);
+        assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
+        seek(&mut topic, Target::Oldest, NOW);
+        let checkpoint = topic.checkpoint(NOW, true);
+        assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
+        assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);
+        seek(&mut topic, Target::Oldest, later(NOW, 2 * MINUTE));
+        let again = drain(&mut topic, "c", later(NOW, 2 * MINUTE));
+        assert_eq!((again.len(), &*again[100]), (101, "late"), "its time has come");
+        drop(topic);
+
+        let mut topic = recover(&disk, None, &checkpoint);
+        consumer(&mut topic, "c", BY, 10);
+        assert_eq!(drain(&mut topic, "c", NOW), numbers(0..100));
+        assert_eq!(drain(&mut topic, "c", later(NOW, 2 * MINUTE)), ["late"]);
+    }
+
+    #[test]
+    fn files_that_a_channel_has_gone_back_to_are_not_removed() {
+        let disk = MemoryDisk::default();
+        let (mut topic, _) = topic_with_a_past(&disk);
+        topic.keeps_finished = false;
+        assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
+        let checkpoint = topic.checkpoint(NOW, true);
+        seek(&mut topic, Target::Oldest, NOW); // while the checkpoint is written
+        assert_eq!(free(&mut topic, &checkpoint, true), 0);
+        assert_eq!(drain(&mut topic, "c", NOW).len(), 100);
+        let checkpoint = topic.checkpoint(NOW, true);
+        assert!(free(&mut topic, &checkpoint, true) > 0);
+    }
+
+    #[test]
+    fn old_messages_that_were_moved_come_once() {
+        for is_removed in [false, true] {
+            let (disk, side) = (MemoryDisk::default(), MemoryDisk::default());
+            let mut topic = topic_with_a_late_message(&disk);
+            assert!(topic.relocate(false, &mut || Ok(open(&side))).expect("moves"));
+            if is_removed {
+                let checkpoint = topic.checkpoint(NOW, true);
+                free(&mut topic, &checkpoint, true);
+            }
+            seek(&mut topic, Target::Oldest, NOW);
+            let mut got = drain(&mut topic, "c", NOW);
+            got.extend(drain(&mut topic, "c", later(NOW, 2 * MINUTE)));
+            assert_eq!(got.iter().filter(|body| **body == "late").count(), 1, "{is_removed}");
+        }
+    }
+
+    #[test]
+    fn unfinished_messages_go_only_on_request_and_are_counted() {
+        let (mut topic, ids) = topic_with_a_past(&MemoryDisk::default());
+        let limits = crate::PullLimits { messages_max: 10, bytes_max: 1 << 20 };
+        topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut |_| {}).expect("reads");
+        ids[2..10].iter().for_each(|&id| topic.finish("c", BY, id, NOW).expect("in flight"));
+        for (index, drops, (again, dropped, waiting)) in
+            [(50, false, (0, 0, 92)), (5, false, (5, 0, 97)), (50, true, (0, 47, 50))]
+        {
+            let moved =
+                crate::edge_tests::seek(&mut topic, Seek::new(Target::Id(ids[index]), drops), NOW);
+            assert_eq!(moved, Moved { again, dropped, waiting });
+            assert_eq!(topic.channels["c"].unfinished(), waiting);
+        }
+        assert_eq!(drain(&mut topic, "c", NOW), numbers(50..100));
+    }
+}

@@ -1,0 +1,122 @@
+//! Figures of a topic, its channels and their consumers at one moment.
+
+use std::collections::BTreeMap;
+
+use grapevine_protocol::{ChannelName, TopicName};
+use hdrhistogram::Histogram;
+
+use crate::ConsumerId;
+use crate::clock::Now;
+use crate::topic::Topic;
+
+/// One topic's figures; counters are since the start of the process.
+#[derive(Clone, Debug)]
+pub struct TopicStats {
+    /// Name.
+    pub name: TopicName,
+    /// Messages not yet released to channels.
+    pub depth: u64,
+    /// The part of `depth` beyond `--mem-queue-size`.
+    pub backend_depth: u64,
+    /// Messages published.
+    pub message_count: u64,
+    /// Bytes of their bodies.
+    pub message_bytes: u64,
+    /// Whether its channels get nothing new.
+    pub is_paused: bool,
+    /// Latencies of its channels together, in microseconds, if percentiles are configured.
+    pub latency: Option<Histogram<u64>>,
+    /// By name.
+    pub channels: Vec<ChannelStats>,
+}
+
+/// One channel's figures.
+#[derive(Clone, Debug)]
+pub struct ChannelStats {
+    /// Name.
+    pub name: ChannelName,
+    /// Messages waiting, without in-flight and deferred ones.
+    pub depth: u64,
+    /// The part of `depth` beyond `--mem-queue-size`.
+    pub backend_depth: u64,
+    /// With consumers, unanswered.
+    pub in_flight_count: u64,
+    /// Waiting for their time.
+    pub deferred_count: u64,
+    /// Handed to the channel.
+    pub message_count: u64,
+    /// REQs.
+    pub requeue_count: u64,
+    /// Deadlines passed.
+    pub timeout_count: u64,
+    /// Deliveries to consumers of the node's zone.
+    pub zone_local_count: u64,
+    /// Deliveries to consumers of the node's region.
+    pub region_local_count: u64,
+    /// Other deliveries.
+    pub global_count: u64,
+    /// Whether consumers get nothing.
+    pub is_paused: bool,
+    /// Latencies in microseconds, if percentiles are configured.
+    pub latency: Option<Histogram<u64>>,
+    /// Its consumers' figures.
+    pub consumers: BTreeMap<ConsumerId, ConsumerStats>,
+}
+
+/// One consumer's figures.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConsumerStats {
+    /// RDY.
+    pub ready_count: u64,
+    /// Unanswered.
+    pub in_flight_count: u64,
+    /// Deliveries.
+    pub message_count: u64,
+    /// FINs.
+    pub finish_count: u64,
+    /// REQs.
+    pub requeue_count: u64,
+}
+
+impl<D: grapevine_storage::Disk> Topic<D> {
+    /// Figures at `now`; `wants` chooses the channels.
+    pub fn stats(&mut self, now: Now, wants: &dyn Fn(&ChannelName) -> bool) -> TopicStats {
+        // Nothing of an ephemeral queue is on disk.
+        let is_ephemeral = self.name.is_ephemeral();
+        let memory_max = if is_ephemeral { u64::MAX } else { self.settings.mem_queue_size };
+        let depth = self.depth();
+        let mut latency: Option<Histogram<u64>> = None;
+        let mut channels = Vec::new();
+        for (name, channel) in &mut self.channels {
+            let channel_latency = channel.latency(now);
+            if let Some(add) = &channel_latency {
+                match &mut latency {
+                    Some(all) => all.add(add).expect("all latencies have the same bounds"),
+                    None => latency = Some(add.clone()),
+                }
+            }
+            if wants(name) {
+                let stats =
+                    channel.stats(name, if name.is_ephemeral() { u64::MAX } else { memory_max });
+                channels.push(ChannelStats { latency: channel_latency, ..stats });
+            }
+        }
+        TopicStats {
+            name: self.name.clone(),
+            depth,
+            backend_depth: depth.saturating_sub(memory_max),
+            message_count: self.message_count,
+            message_bytes: self.message_bytes,
+            is_paused: self.is_paused,
+            latency,
+            channels,
+        }
+    }
+}
+
+impl ChannelStats {
+    /// Messages that wait, are in flight or deferred.
+    pub const fn unfinished(&self) -> u64 {
+        self.depth + self.in_flight_count + self.deferred_count
+    }
+}

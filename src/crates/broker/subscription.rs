@@ -1,0 +1,143 @@
+//! Commands of a subscribed connection: SUB, RDY, FIN, REQ, TOUCH, and its end.
+
+use std::time::Duration;
+
+use grapevine_storage::Disk;
+
+use crate::clock::Now;
+use crate::topic::{Topic, Wakes};
+use crate::{Channel, ConsumerId, ConsumerSettings, Unanswered};
+
+/// A refused SUB. `Display` gives the text after `E_SUB_FAILED SUB failed`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum SubscribeError {
+    /// The topic or channel was deleted meanwhile.
+    #[error("exiting")]
+    Exiting,
+    /// The channel has `--max-channel-consumers` already.
+    #[error("consumers exceed limit of {0}")]
+    TooManyConsumers(usize),
+}
+
+/// Effect of a consumer's departure.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Unsubscribed {
+    /// The channel stays.
+    Stays,
+    /// The last consumer left an ephemeral channel, which is deleted.
+    ChannelEnded,
+    /// The ephemeral topic has lost its last channel too. The owner removes the topic.
+    TopicEnded,
+}
+
+impl<D: Disk> Topic<D> {
+    /// Subscribes a connection to an existing channel; it gets nothing before
+    /// [`set_ready`](Self::set_ready).
+    ///
+    /// # Errors
+    ///
+    /// [`SubscribeError`]; nothing changed.
+    pub fn subscribe(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerSettings,
+    ) -> Result<(), SubscribeError> {
+        let consumers_max = self.settings.channel_consumers_max;
+        let is_exiting = self.is_exiting;
+        let Some(channel) = self.channels.get_mut(channel).filter(|_| !is_exiting) else {
+            return Err(SubscribeError::Exiting);
+        };
+        if consumers_max > 0 && channel.roster().len() >= consumers_max {
+            return Err(SubscribeError::TooManyConsumers(consumers_max));
+        }
+        channel.add_consumer(consumer);
+        Ok(())
+    }
+
+    /// Ends a subscription. The messages of the connection are ready again.
+    pub fn unsubscribe(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerId,
+        wakes: &mut Wakes,
+    ) -> Unsubscribed {
+        let is_ephemeral =
+            self.channels.get_key_value(channel).is_some_and(|it| it.0.is_ephemeral());
+        let was_last = self.channels.get_mut(channel).is_some_and(|channel| {
+            channel.remove_consumer(consumer, wakes) && channel.roster().len() == 0
+        });
+        if !is_ephemeral || !was_last {
+            return Unsubscribed::Stays;
+        }
+        self.delete_channel(channel);
+        match self.name.is_ephemeral() && self.channels.is_empty() {
+            true => Unsubscribed::TopicEnded,
+            false => Unsubscribed::ChannelEnded,
+        }
+    }
+
+    /// RDY: how many messages the consumer may hold from now on.
+    pub fn set_ready(&mut self, channel: &str, consumer: ConsumerId, rdy: u64) {
+        self.channels.get_mut(channel).into_iter().for_each(|it| it.set_ready(consumer, rdy));
+    }
+
+    /// FIN: the message is done.
+    ///
+    /// # Errors
+    ///
+    /// [`Unanswered`]; nothing changed.
+    pub fn finish(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerId,
+        id: u64,
+        now: Now,
+    ) -> Result<(), Unanswered> {
+        self.channel(channel)?.finish(consumer, id, now)
+    }
+
+    /// REQ: makes the message ready again, after `delay` if that is not zero.
+    ///
+    /// # Errors
+    ///
+    /// [`Unanswered`]; nothing changed.
+    pub fn requeue(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerId,
+        id: u64,
+        delay: Duration,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Result<(), Unanswered> {
+        let channel = self.channel(channel)?;
+        let result = channel.requeue(consumer, id, delay, now, wakes);
+        let due = channel.next_due();
+        self.next_due = self.next_due.min(due);
+        result
+    }
+
+    /// TOUCH: the message's timeout starts again, up to `--max-msg-timeout` after its delivery.
+    ///
+    /// # Errors
+    ///
+    /// [`Unanswered`]; nothing changed.
+    pub fn touch(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerId,
+        id: u64,
+        now: Now,
+    ) -> Result<(), Unanswered> {
+        let timeout_max = self.settings.msg_timeout_max;
+        let channel = self.channel(channel)?;
+        let result = channel.touch(consumer, id, now, timeout_max);
+        let due = channel.next_due();
+        self.next_due = self.next_due.min(due);
+        result
+    }
+
+    fn channel(&mut self, channel: &str) -> Result<&mut Channel, Unanswered> {
+        self.channels.get_mut(channel).ok_or(Unanswered::NotInFlight)
+    }
+}

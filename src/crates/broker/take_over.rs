@@ -1,0 +1,240 @@
+//! Adding a part that another process wrote: one of another node, or of this one before a restart.
+//!
+//! A node delivers its old parts only after the other nodes have answered. Until then the parts
+//! *rest*: the topic keeps their readings for the journal, and does nothing else with them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{
+    BACKLOG, Cursor, Disk, Found, Log, PartId, PartName, Ranges, SavedMessage, SavedPart,
+    SavedReading, Tries,
+};
+
+use crate::clock::Now;
+use crate::copied::{Copied, Known, Role};
+use crate::part::{DeferredPublish, Part};
+use crate::reading::Reading;
+use crate::topic::{Topic, Wakes};
+
+/// What the nodes with copies know of a part.
+#[derive(Clone, Debug, Default)]
+pub struct KnownPart {
+    /// The listed channels, and what each has finished.
+    pub channels: BTreeMap<ChannelName, Ranges>,
+    /// See [`NewPart::is_early`](crate::NewPart::is_early).
+    pub is_early: bool,
+    /// Earlier deliveries of unfinished messages.
+    pub tries: BTreeMap<ChannelName, Tries>,
+}
+
+impl KnownPart {
+    /// The first record of an early part that its last server had not released.
+    fn backlog_from(&self) -> u64 {
+        match self.channels.get(BACKLOG) {
+            Some(released) => released.first_missing(0),
+            // Older builds do not tell. They release a part whole.
+            None if self.channels.values().any(|done| !done.is_empty()) => u64::MAX,
+            None => 0,
+        }
+    }
+}
+
+/// A channel's saved state in a resting part.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Resting {
+    pub(crate) reading: SavedReading,
+    pub(crate) held: Vec<SavedMessage>,
+}
+
+/// A part whose log was searched, outside the topic's lock.
+pub struct Searched<D: Disk> {
+    log: Log<D>,
+    from: Cursor,
+    deferred: Vec<DeferredPublish>,
+    /// For some seqs: the place of that record, or of the next one.
+    places: BTreeMap<u64, Cursor>,
+}
+
+impl<D: Disk> Searched<D> {
+    /// Reads `log` from `from` on, which [`Topic::search_from`] has returned.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn new(mut log: Log<D>, from: Cursor, known: &KnownPart, now: Now) -> io::Result<Self> {
+        let firsts = known.channels.values().map(|done| done.first_missing(0));
+        let mut wanted = Vec::from_iter(firsts.chain([known.backlog_from()]));
+        wanted.sort_unstable_by(|a, b| b.cmp(a));
+        let (from, end) = (from.clamp(log.start(), log.end()), log.end());
+        let (mut deferred, mut places) = (Vec::new(), BTreeMap::new());
+        if wanted.last().is_some_and(|&first| first < end.seq) || from > log.start() {
+            log.read(from, end.seq, &mut |record| {
+                while let Some(seq) = wanted.pop_if(|seq| *seq <= record.cursor.seq) {
+                    places.insert(seq, record.cursor);
+                }
+                deferred.extend(DeferredPublish::of(PartId::OWN, &record, now));
+                ControlFlow::Continue(())
+            })?;
+        }
+        log.go_idle();
+        Ok(Self { log, from, deferred, places })
+    }
+}
+
+impl<D: Disk> Topic<D> {
+    fn resting_id(&self, name: PartName) -> Option<PartId> {
+        self.resting.iter().find(|(_, part)| part.name == name).map(|(&id, _)| id)
+    }
+
+    /// The resting parts, and for each whether the other nodes have forgotten it.
+    pub fn resting_parts(&self) -> Vec<(PartName, bool)> {
+        self.resting.values().map(|part| (part.name, part.is_alone)).collect()
+    }
+
+    /// Forgets a resting part: it is gone, or another node delivers it.
+    pub fn drop_resting(&mut self, name: PartName) {
+        let Some(id) = self.resting_id(name) else { return };
+        self.resting.remove(&id);
+        self.has_new_parts = true;
+        self.channels.values_mut().for_each(|channel| channel.set_resting(id, None));
+    }
+
+    /// Lets a part rest whose folder has files of format 1. `found`: what these say.
+    pub fn adopt_part(&mut self, name: PartName, found: Found) {
+        if self.resting_id(name).is_some() {
+            return;
+        }
+        let (id, topic) = (self.next_part_id(false), found.topic.unwrap_or_default());
+        let (mut released, has_channels) = (topic.released, !found.channels.is_empty());
+        for (name, found) in found.channels {
+            let (Some(channel), Some(mut state)) = (self.channels.get_mut(&*name), found.state)
+            else {
+                continue;
+            };
+            let reading = state.readings.remove(&PartId::OWN).unwrap_or_default();
+            released = released.max(reading.known_end);
+            state.held.iter_mut().for_each(|held| held.part = id);
+            channel.set_resting(id, Some(Resting { reading, held: state.held }));
+        }
+        let backlog_from = (topic.is_paused || !has_channels).then_some(released);
+        self.resting.insert(id, SavedPart { name, backlog_from, ..SavedPart::default() });
+    }
+
+    /// Notes that a channel was emptied or deleted. That covers all records of resting parts.
+    pub(crate) fn finish_resting(&mut self, channel: &str) {
+        for part in self.resting.values_mut() {
+            part.deleted.insert(channel.to_owned(), u64::MAX);
+            self.has_new_parts = true;
+        }
+        if let Some(channel) = self.channels.get_mut(channel) {
+            channel.forget_resting();
+        }
+    }
+
+    /// From where the log of a part must be searched for deferred publishes.
+    pub fn search_from(&self, name: PartName, known: &KnownPart) -> Cursor {
+        let Some(id) = self.resting_id(name) else { return Cursor::default() };
+        let saved_end = |channel: &crate::Channel| Some(channel.resting(id)?.reading.known_end);
+        let listed = known.channels.iter();
+        let listed = listed.filter(|(name, done)| !name.is_ephemeral() && **done != Ranges::all());
+        let of_listed = listed.map(|(name, _)| self.channels.get(name).and_then(saved_end));
+        let ends = of_listed.map(Option::unwrap_or_default);
+        let ends = ends.chain(self.channels.values().filter_map(saved_end));
+        ends.chain(self.resting[&id].backlog_from).min().unwrap_or_default()
+    }
+
+    /// Gives a part to the channels (rule K3). Returns the channels that were created for it.
+    ///
+    /// # Errors
+    ///
+    /// The topic is closing, or has the part already.
+    pub fn add_part(
+        &mut self,
+        name: PartName,
+        (mut searched, known): (Searched<D>, KnownPart),
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> io::Result<Vec<ChannelName>> {
+        if self.is_exiting || self.parts.id_of(name).is_some() {
+            return Err(io::Error::other("the topic is closing, or has the part already"));
+        }
+        let id = self.resting_id(name).unwrap_or_else(|| self.next_part_id(false));
+        let saved = self.resting.remove(&id);
+        searched.deferred.iter_mut().for_each(|publish| publish.held.part = id);
+        let Searched { log, from, mut deferred, places } = searched;
+        let (start, end) = (log.start(), log.end());
+        let place_of = |seq: u64| match places.range(..=seq).next_back() {
+            _ if seq >= end.seq => end,
+            known => known.map_or(start, |(_, place)| *place),
+        };
+        let told = known.is_early.then(|| place_of(known.backlog_from()));
+        let backlog_from = match saved.as_ref().and_then(|saved| saved.backlog_from) {
+            Some(own) if known.channels.contains_key(BACKLOG) => told.max(Some(own)),
+            Some(own) => Some(own),
+            None => told,
+        };
+        let released = backlog_from.map_or(end, |from| from.clamp(start, end));
+        let copied = copied(name, known, saved, backlog_from.map(|_| released.seq), end.seq);
+        let mut part = Part::new(log, released, Some(copied));
+        part.deferred =
+            deferred.split_off(deferred.partition_point(|it| it.held.cursor < released));
+        self.parts.insert(id, part);
+        self.has_new_parts = true;
+
+        let created = self.create_listed(id, now);
+        let Some(part) = self.parts.get_mut(id) else { return Ok(created) };
+        let (age, has_backlog) = (part.age(), part.backlog() > 0);
+        let Some(copied) = &mut part.copies else { return Ok(created) };
+        for (name, channel) in &mut self.channels {
+            let saved_end = channel.resting(id).map(|saved| saved.reading.known_end);
+            if saved_end.is_some() || copied.is_listed(name) {
+                let Known { finished, tries } = copied.take_known(name);
+                let first = place_of(finished.first_missing(0));
+                // After a search that began later, the first place is not known.
+                let first = if first <= from { start } else { first.min(released) };
+                let fresh = SavedReading { next: first, known_end: first, ..Default::default() };
+                let fresh = Resting { reading: fresh, held: Vec::new() };
+                let mut reading = Reading::new(age, released);
+                (reading.elsewhere, reading.tries) = (finished, tries);
+                reading.deferred_from =
+                    if saved_end.unwrap_or(first) < from { from } else { start };
+                channel.add_part((id, &part.log), (reading, fresh), &deferred, (now, wakes));
+                self.next_due = self.next_due.min(channel.next_due());
+            }
+            if has_backlog {
+                copied.list(name, released.seq);
+            }
+        }
+        self.release_all(now, wakes);
+        Ok(created)
+    }
+}
+
+/// The state of a part that is added. `released`: where its backlog begins, if it may have any.
+fn copied(
+    name: PartName,
+    KnownPart { channels, mut tries, .. }: KnownPart,
+    saved: Option<SavedPart>,
+    released: Option<u64>,
+    end: u64,
+) -> Copied {
+    let real = channels.into_iter().filter(|(name, _)| !name.is_ephemeral());
+    let listed = real.map(|(name, finished)| {
+        let tries = tries.remove(&name).unwrap_or_default();
+        (name, Known { finished, tries })
+    });
+    let mut copied = Copied::found(name, listed.collect(), released.is_some());
+    let saved = saved.unwrap_or_default();
+    if saved.is_alone && !copied.has_listed() {
+        copied.role = Role::Alone;
+    }
+    for (channel, records) in saved.deleted {
+        if let Ok(channel) = ChannelName::new(channel) {
+            copied.delete(&channel, released.unwrap_or(end), records.min(end));
+        }
+    }
+    copied
+}

@@ -1,0 +1,439 @@
+//! A topic: its parts, which are append-only logs of messages, and the channels that read them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{Batch, Cursor, Damage, Disk, Log, PartId, SavedPart};
+
+use crate::bounds::Bounds;
+use crate::checkpoint::WHOLE_BYTES_MAX;
+use crate::clock::{ClockSteps, Now};
+use crate::in_flight::Held;
+use crate::moving::Move;
+use crate::part::{DeferredPublish, Parts};
+use crate::{Channel, IdSource, Signal};
+
+/// Settings shared by all topics of a node.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// `--mem-queue-size`: where an ephemeral topic or channel starts to drop, in messages.
+    pub mem_queue_size: u64,
+    /// `--max-msg-timeout`: how far TOUCH can reach beyond the delivery.
+    pub msg_timeout_max: Duration,
+    /// `--max-channel-consumers`; 0 means any number.
+    pub channel_consumers_max: usize,
+    /// `--e2e-processing-latency-window-time`, if there are percentiles to keep.
+    pub latency_window: Option<Duration>,
+    /// The steps of the node's wall clock, for the ages of messages.
+    pub clock_steps: ClockSteps,
+}
+
+/// Signals to send after all locks are released.
+#[derive(Default)]
+pub struct Wakes {
+    signals: Vec<Arc<dyn Signal>>,
+}
+
+impl Wakes {
+    pub(crate) fn push(&mut self, signal: &Arc<dyn Signal>) {
+        self.signals.push(Arc::clone(signal));
+    }
+
+    /// Wakes every consumer noted so far.
+    pub fn wake(&mut self) {
+        for signal in self.signals.drain(..) {
+            signal.wake();
+        }
+    }
+}
+
+/// A publish that stored nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum PublishError {
+    /// The named queue or disk bound is full, so the publish is refused.
+    #[error("{0} is full")]
+    Full(String),
+    /// The topic was deleted or the node is stopping.
+    #[error("exiting")]
+    Exiting,
+    /// Too few nodes are in reach for the copies.
+    #[error("not enough replicas")]
+    TooFew,
+    /// The log could not be written. `Display` gives the operating system's message.
+    #[error("{0}")]
+    Disk(#[from] std::io::Error),
+}
+
+/// Work left after a topic or channel was deleted.
+#[derive(Default)]
+pub struct Deleted {
+    /// Connections to close.
+    pub consumers: Vec<Arc<dyn Signal>>,
+}
+
+/// Size of an ephemeral topic's log above which a publish tries to free memory.
+const MEMORY_BYTES_UNSWEPT_MAX: u64 = 1 << 20;
+
+/// A topic with its channels. The owner guards all of it with one lock.
+pub struct Topic<D: Disk> {
+    pub(crate) name: TopicName,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) parts: Parts<D>,
+    /// The open parts with copies: for publishes, and for moved messages.
+    pub(crate) written: Option<PartId>,
+    pub(crate) moved_to: Option<PartId>,
+    pub(crate) moving: Option<Move>,
+    /// Parts of the last process that the topic does not deliver yet (see `take_over`).
+    pub(crate) resting: BTreeMap<PartId, SavedPart>,
+    /// The highest number of any part.
+    pub(crate) last_part: PartId,
+    pub(crate) channels: BTreeMap<ChannelName, Channel>,
+    pub(crate) is_paused: bool,
+    pub(crate) is_exiting: bool,
+    /// Changes since the last checkpoint: of the topic itself, of its parts with copies, and new
+    /// records in the side log.
+    pub(crate) is_dirty: bool,
+    pub(crate) has_new_parts: bool,
+    pub(crate) has_unsaved_side: bool,
+    /// Lasting channels that were deleted, and that were created, since the last checkpoint.
+    pub(crate) unsaved_names: (BTreeSet<ChannelName>, BTreeSet<ChannelName>),
+    /// How far the own log was released at the last checkpoint.
+    pub(crate) known_released: Cursor,
+    /// Size up to which a channel's checkpoint is written whole each time.
+    pub(crate) whole_bytes_max: u64,
+    /// Whether finished segments stay.
+    pub(crate) keeps_finished: bool,
+    pub(crate) bounds: Bounds,
+    /// Whether retention is off because the disk is full.
+    pub(crate) lacks_room: bool,
+    /// No later than the `next_due` of any channel.
+    pub(crate) next_due: Moment,
+    pub(crate) message_count: u64,
+    pub(crate) message_bytes: u64,
+}
+
+impl<D: Disk> Topic<D> {
+    /// A topic without saved state.
+    pub fn new(name: TopicName, log: Log<D>, settings: Arc<Settings>) -> Self {
+        Self {
+            name,
+            settings,
+            known_released: log.start(),
+            parts: Parts::new(log),
+            written: None,
+            moved_to: None,
+            moving: None,
+            resting: BTreeMap::new(),
+            last_part: PartId::SIDE,
+            channels: BTreeMap::new(),
+            is_paused: false,
+            is_exiting: false,
+            is_dirty: true,
+            has_new_parts: false,
+            has_unsaved_side: false,
+            unsaved_names: Default::default(),
+            whole_bytes_max: WHOLE_BYTES_MAX,
+            keeps_finished: false,
+            bounds: Bounds::default(),
+            lacks_room: false,
+            next_due: Moment::MAX,
+            message_count: 0,
+            message_bytes: 0,
+        }
+    }
+
+    /// Appends a batch to the own log, and releases it to the channels.
+    ///
+    /// Returns the new end of the log: with `--durability=fsync` the owner waits until that is on
+    /// the device. An ephemeral topic that is paused or has no channels keeps `mem_queue_size`
+    /// messages. It drops the rest, as nsqd does.
+    ///
+    /// # Errors
+    ///
+    /// [`PublishError`]; nothing of the batch is stored then.
+    pub fn publish(
+        &mut self,
+        batch: &mut Batch,
+        ids: &IdSource,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Result<Cursor, PublishError> {
+        self.accept(batch)?;
+        self.store(PartId::OWN, batch, ids, now, wakes)
+    }
+
+    /// Checks that the topic takes a batch. Cuts a divisible one to what fits.
+    pub(crate) fn accept(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
+        if self.is_exiting {
+            return Err(PublishError::Exiting);
+        }
+        if self.bounds.is_used { self.check_room(batch) } else { Ok(()) }
+    }
+
+    /// Appends a batch to an open part, and releases it. Returns the new end of the part.
+    pub(crate) fn store(
+        &mut self,
+        id: PartId,
+        batch: &mut Batch,
+        ids: &IdSource,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Result<Cursor, PublishError> {
+        let (count, bytes) = (batch.len() as u64, batch.body_bytes());
+        let is_ephemeral = self.name.is_ephemeral();
+        if is_ephemeral && self.is_held_back() {
+            batch.truncate(self.settings.mem_queue_size.saturating_sub(self.depth()) as usize);
+        }
+        let part = self.parts.get_mut(id).ok_or(PublishError::Exiting)?;
+        if !batch.is_empty() {
+            let first_id = ids.reserve(batch.len() as u64, now.wall);
+            let first = part.log.append(batch, first_id, IdSource::STEP, now.wall)?;
+            if batch.has_deferred() {
+                part.deferred.extend(deferred(batch, (id, first), is_ephemeral, now));
+            }
+        }
+        let end = part.log.end();
+        part.retention.last = Some(now.mono);
+        self.message_count += count;
+        self.message_bytes += bytes;
+        self.release(id, now, wakes);
+        if self.bounds.is_used {
+            drop(self.drop_excess(now)); // the next pull reports an error
+        }
+        if is_ephemeral {
+            self.free_memory();
+        }
+        Ok(end)
+    }
+
+    /// Whether published messages stay in the topic for now.
+    pub(crate) fn is_held_back(&self) -> bool {
+        self.is_paused || self.channels.is_empty()
+    }
+
+    /// Messages published and not yet released to channels.
+    pub(crate) fn depth(&self) -> u64 {
+        self.parts.iter().map(|(_, part)| part.backlog()).sum()
+    }
+
+    /// Frees the messages that all channels of an ephemeral topic have finished. Its log needs no
+    /// checkpoint first.
+    fn free_memory(&mut self) {
+        let log = &self.parts.own.log;
+        if log.end().offset - log.start().offset > MEMORY_BYTES_UNSWEPT_MAX {
+            let floor = self.floor(PartId::OWN);
+            self.parts.own.log.release(floor);
+        }
+    }
+
+    /// All channels have finished a part below this place.
+    pub(crate) fn floor(&self, id: PartId) -> Cursor {
+        let Some(part) = self.parts.get(id) else { return Cursor::default() };
+        self.channels.values().fold(part.released, |floor, channel| {
+            let next = channel.readings().get(id).map_or(floor, |reading| reading.next.min(floor));
+            channel.floor(id, next)
+        })
+    }
+
+    /// Whether the channel exists.
+    pub fn has_channel(&self, channel: &str) -> bool {
+        self.channels.contains_key(channel)
+    }
+
+    /// The channels' names, in order.
+    pub fn channel_names(&self) -> impl Iterator<Item = &ChannelName> {
+        self.channels.keys()
+    }
+
+    /// Creates a channel; `false` if it was there, or the topic is gone.
+    ///
+    /// The first channel gets the topic's backlog, later ones what is released from now on.
+    pub fn create_channel(&mut self, channel: &ChannelName, now: Now, wakes: &mut Wakes) -> bool {
+        !self.create_channels([channel], now, wakes).is_empty()
+    }
+
+    /// Creates channels together, so that each gets the topic's backlog. Returns the new ones.
+    pub fn create_channels<'a>(
+        &mut self,
+        channels: impl IntoIterator<Item = &'a ChannelName>,
+        now: Now,
+        wakes: &mut Wakes,
+    ) -> Vec<ChannelName> {
+        let mut created = Vec::new();
+        for channel in channels {
+            if !self.is_exiting && !self.has_channel(channel) {
+                self.insert_channel(channel, now);
+                created.push(channel.clone());
+            }
+        }
+        if !created.is_empty() {
+            self.release_all(now, wakes);
+        }
+        created
+    }
+
+    /// Adds a channel, and releases nothing.
+    pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
+        let mut created = Channel::new(self.parts.own.released, &self.settings, now);
+        created.set_rules(self.rules_for(name));
+        self.channels.insert(name.clone(), created);
+        self.is_dirty = true;
+        if !name.is_ephemeral() {
+            self.unsaved_names.1.insert(name.clone());
+            self.list_channel(name);
+        }
+    }
+
+    /// Deletes a channel with everything in it; `None` if there is none.
+    pub fn delete_channel(&mut self, channel: &str) -> Option<Deleted> {
+        let (name, channel) = self.channels.remove_entry(channel)?;
+        self.is_dirty = true;
+        if !name.is_ephemeral() {
+            self.unlist_channel(&name);
+            self.unsaved_names.1.remove(&name);
+            self.unsaved_names.0.insert(name);
+        }
+        Some(Deleted { consumers: channel.roster().signals().cloned().collect() })
+    }
+
+    /// Refuses further publishes and subscriptions. The owner then deletes or stores the topic.
+    pub fn exit(&mut self) -> Deleted {
+        self.is_exiting = true;
+        self.end_parts();
+        let signals = self.channels.values().flat_map(|channel| channel.roster().signals());
+        Deleted { consumers: signals.cloned().collect() }
+    }
+
+    /// Whether [`exit`](Self::exit) was called.
+    pub const fn is_exiting(&self) -> bool {
+        self.is_exiting
+    }
+
+    /// Where a part's log ends.
+    pub fn end_of(&self, part: PartId) -> Cursor {
+        self.parts.get(part).map(|part| part.log.end()).unwrap_or_default()
+    }
+
+    /// Keeps the files of finished messages, also without a `retention`.
+    pub const fn keep_finished(&mut self) {
+        self.keeps_finished = true;
+    }
+
+    /// Bytes of the topic's message files. No I/O.
+    pub fn disk_bytes(&self) -> u64 {
+        let segments = self.parts.iter().flat_map(|(_, part)| part.log.segments());
+        segments.map(|segment| segment.bytes).sum()
+    }
+
+    /// Writes what is only in memory (`--durability=memory`).
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be written.
+    pub fn flush(&mut self) -> std::io::Result<()> {
+        self.parts.iter_mut().map(|(_, part)| part.log.flush()).fold(Ok(()), Result::and)
+    }
+
+    /// Whether storing this batch takes disk space.
+    pub fn needs_disk(&self, batch: &Batch) -> bool {
+        let written = self.written.and_then(|id| self.parts.get(id));
+        written.unwrap_or(&self.parts.own).log.needs_disk(batch)
+    }
+
+    /// Lets the next checkpoint remove the last segments too, if everything in them is finished.
+    /// For a quiet topic or a full disk.
+    pub fn give_up_last(&mut self) {
+        self.parts.iter_mut().for_each(|(_, part)| part.log.give_up_last());
+    }
+
+    /// Releases file handles and buffers.
+    pub fn rest(&mut self) {
+        self.parts.iter_mut().for_each(|(_, part)| part.log.go_idle());
+    }
+
+    /// Damage found while reading since the last call.
+    pub fn take_damage(&mut self) -> Vec<Damage> {
+        self.parts.iter_mut().flat_map(|(_, part)| part.log.take_damage()).collect()
+    }
+
+    /// The time of the next [`expire`](Self::expire), or an earlier one.
+    pub fn next_due(&self) -> Option<Moment> {
+        (self.next_due < Moment::MAX).then_some(self.next_due)
+    }
+
+    /// Makes ready the messages that timed out or whose delay is over.
+    pub fn expire(&mut self, now: Now, wakes: &mut Wakes) {
+        if self.next_due > now.mono {
+            return;
+        }
+        self.next_due = Moment::MAX;
+        for channel in self.channels.values_mut() {
+            channel.expire(now, wakes);
+            self.next_due = self.next_due.min(channel.next_due());
+        }
+    }
+
+    /// Whether consumers have messages, or can get some before `end`.
+    pub fn has_work_until(&self, end: Moment) -> bool {
+        self.channels.values().any(|channel| channel.has_work_until(end))
+    }
+
+    /// Whether the topic is paused.
+    pub const fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// Pauses or resumes the release of messages to channels.
+    pub fn set_paused(&mut self, is_paused: bool, now: Now, wakes: &mut Wakes) {
+        if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
+            self.is_dirty = true;
+            mutant!(K01, return self.release_all(now, wakes));
+            self.end_parts();
+        }
+        self.release_all(now, wakes);
+    }
+
+    /// Stops or resumes a channel's deliveries; `false` if there is no such channel.
+    pub fn set_channel_paused(
+        &mut self,
+        channel: &str,
+        is_paused: bool,
+        wakes: &mut Wakes,
+    ) -> bool {
+        self.channels.get_mut(channel).map(|channel| channel.set_paused(is_paused, wakes)).is_some()
+    }
+
+    /// Drops all unfinished messages of a channel. Returns `false` if there is no such channel.
+    pub fn empty_channel(&mut self, channel: &str, wakes: &mut Wakes) -> bool {
+        let Some(found) = self.channels.get_mut(channel) else {
+            return false;
+        };
+        found.empty(wakes);
+        self.finish_resting(channel);
+        true
+    }
+}
+
+/// The deferred publishes of a batch that was just appended at `first`.
+fn deferred(
+    batch: &Batch,
+    (part, first): (PartId, Cursor),
+    keeps_bodies: bool,
+    now: Now,
+) -> impl Iterator<Item = DeferredPublish> {
+    batch.deferred().map(move |message| {
+        let seq = first.seq + message.index as u64;
+        let held = Held {
+            part,
+            cursor: Cursor { seq, offset: first.offset + message.offset as u64 },
+            id: message.id,
+            attempts: 0,
+            timestamp: message.timestamp,
+            is_saved: false,
+            body: keeps_bodies.then(|| bytes::Bytes::copy_from_slice(message.body)),
+        };
+        DeferredPublish { held, due: now.due(message.deliver_at, message.timestamp) }
+    })
+}

@@ -1,0 +1,160 @@
+//! Tests of cost: ten times the consumers take about ten times the steps.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_storage::MemoryDisk;
+
+use crate::edge_tests::{MINUTE, NOW, Woken, channel, later, publish, topic_named};
+use crate::steps::steps_of;
+use crate::{
+    ConsumerId, ConsumerSettings, IdSource, Locality, Now, PullLimits, Signal, Topic, Wakes,
+};
+
+const LIMITS: PullLimits = PullLimits { messages_max: 1, bytes_max: 1 };
+
+/// Runs `work` with 500 and with 5,000 consumers. Its steps must grow in proportion.
+fn grows_with_the_work(work: fn(u64)) {
+    let (few, many) = (steps_of(|| work(500)), steps_of(|| work(5_000)));
+    assert!(few > 500, "{few} steps: nothing was counted");
+    assert!(many < 20 * few, "{few} steps for 500 consumers, {many} for 5,000");
+}
+
+/// A channel whose consumers wait, each with room for one message.
+fn waiting(channel_name: &str, count: u64, mem_queue_size: u64) -> Topic<MemoryDisk> {
+    let mut topic = topic_named("t", &MemoryDisk::default(), mem_queue_size);
+    channel(&mut topic, channel_name);
+    for id in 0..count {
+        let settings = ConsumerSettings {
+            id: ConsumerId(id),
+            signal: Arc::new(Woken::default()) as Arc<dyn Signal>,
+            msg_timeout: MINUTE,
+            sample_rate: 0,
+            locality: [Locality::Zone, Locality::Region, Locality::Global][id as usize % 3],
+            seed: 1,
+        };
+        topic.subscribe(channel_name, settings).expect("subscribes");
+        topic.set_ready(channel_name, ConsumerId(id), 1);
+        assert!(topic.park(channel_name, ConsumerId(id), NOW, &mut Wakes::default()));
+    }
+    topic
+}
+
+fn pull(topic: &mut Topic<MemoryDisk>, channel: &str, id: u64, now: Now) -> u64 {
+    let by = ConsumerId(id);
+    let pulled = topic.pull(channel, by, LIMITS, now, &mut Wakes::default(), &mut |_| {});
+    pulled.expect("reads").count
+}
+
+#[test]
+fn consumers_that_leave_together_cost_as_much_as_one_by_one() {
+    grows_with_the_work(|count| {
+        let mut topic = waiting("c", count, 100);
+        let ids = IdSource::new(1, 0);
+        for _ in 0..count / 10 {
+            publish(&mut topic, &ids, &["a"], 0);
+        }
+        let held: u64 = (0..count / 2).map(|id| pull(&mut topic, "c", id, NOW)).sum();
+        assert!(held > 0);
+        for id in (0..count).rev() {
+            topic.unsubscribe("c", ConsumerId(id), &mut Wakes::default());
+        }
+        assert_eq!(topic.stats(NOW, &|_| true).channels[0].depth, count / 10);
+    });
+}
+
+#[test]
+fn turns_without_a_message_do_not_look_at_the_others() {
+    grows_with_the_work(|count| {
+        let mut topic = waiting("c", count, 100);
+        for id in 0..count {
+            assert_eq!(pull(&mut topic, "c", id, NOW), 0);
+            assert!(topic.park("c", ConsumerId(id), NOW, &mut Wakes::default()));
+        }
+    });
+}
+
+#[test]
+fn timeouts_one_by_one_do_not_look_at_the_others() {
+    grows_with_the_work(|count| {
+        let mut topic = waiting("c", count, 100);
+        publish(&mut topic, &IdSource::new(1, 0), &vec!["a"; count as usize], 0);
+        for id in 0..count {
+            assert_eq!(pull(&mut topic, "c", id, later(NOW, Duration::from_millis(id))), 1);
+        }
+        for id in 0..count {
+            topic.expire(later(NOW, MINUTE + Duration::from_millis(id)), &mut Wakes::default());
+            assert_eq!(
+                topic.channels["c"]
+                    .stats(&grapevine_protocol::ChannelName::new("c").unwrap(), 0)
+                    .timeout_count,
+                id + 1
+            );
+        }
+    });
+}
+
+#[test]
+fn publishing_without_a_queue_does_not_look_at_all_that_wait() {
+    grows_with_the_work(|count| {
+        let mut topic = waiting("c#ephemeral", count, 0);
+        let ids = IdSource::new(1, 0);
+        for _ in 0..count + 1 {
+            publish(&mut topic, &ids, &["a"], 0);
+        }
+        let depth = topic.stats(NOW, &|_| true).channels[0].depth;
+        assert_eq!(depth, count, "one for each that waits, and none more");
+    });
+}
+
+/// Counts the messages in a checkpoint, which must hold changes only.
+fn changed(topic: &mut Topic<MemoryDisk>, now: Now) -> usize {
+    let checkpoint = topic.checkpoint(now, false);
+    topic.checkpointed(&checkpoint, true);
+    let entry = &checkpoint.frame.expect("it has changes").channels[0].1;
+    entry.left.as_ref().expect("it is not whole").len() + entry.state.held.len()
+}
+
+#[test]
+fn a_checkpoint_names_as_many_messages_as_have_changed() {
+    const HELD: usize = 20_000;
+    let mut topic = waiting("c", 2, 100);
+    let ids = IdSource::new(1, 0);
+    let due = later(NOW, 2 * MINUTE).wall;
+    publish(&mut topic, &ids, &vec!["deferred"; HELD], due);
+    publish(&mut topic, &ids, &vec!["in flight"; HELD], 0);
+    let limits = PullLimits { messages_max: u64::MAX, bytes_max: usize::MAX };
+    let by = ConsumerId(0);
+    topic.set_ready("c", by, HELD as u64);
+    let mut held = Vec::new();
+    while held.len() < HELD {
+        let deliver = &mut |message: crate::Delivery<'_>| held.push(message.id);
+        topic.pull("c", by, limits, NOW, &mut Wakes::default(), deliver).expect("reads");
+    }
+    let first = topic.checkpoint(NOW, false);
+    assert_eq!(first.frame.as_ref().expect("it is new").channels[0].1.left, None);
+    topic.checkpointed(&first, true);
+
+    // Finished and requeued out of order, and some new ones.
+    for &id in held.iter().step_by(1_000) {
+        topic.finish("c", by, id, NOW).expect("held");
+    }
+    assert_eq!(changed(&mut topic, NOW), 20);
+    for &id in held.iter().skip(7).step_by(1_000) {
+        topic.requeue("c", by, id, MINUTE, NOW, &mut Wakes::default()).expect("held");
+    }
+    publish(&mut topic, &ids, &["deferred"; 5], due);
+    assert_eq!(changed(&mut topic, NOW), 20 + 20 + 5, "before, after, and new");
+    for _ in 0..10 {
+        publish(&mut topic, &ids, &["soon finished"; 1_000], 0);
+        topic.set_ready("c", by, u64::MAX);
+        let mut ids = Vec::new();
+        let deliver = &mut |message: crate::Delivery<'_>| ids.push(message.id);
+        topic.pull("c", by, limits, NOW, &mut Wakes::default(), deliver).expect("reads");
+        ids.iter().for_each(|&id| topic.finish("c", by, id, NOW).expect("held"));
+    }
+    assert_eq!(changed(&mut topic, NOW), 0);
+    // All delays end at once. The files have these messages already.
+    topic.expire(later(NOW, 3 * MINUTE), &mut Wakes::default());
+    assert_eq!(changed(&mut topic, later(NOW, 3 * MINUTE)), 0);
+}

@@ -1,0 +1,31 @@
+//! The HTTP server that all of NSQ's programs share.
+//!
+//! [`Routes`] declares paths. [`Api`] answers requests as Go's NSQ does, wrong paths and methods
+//! included. [`serve_connection`] speaks HTTP/1 over one byte stream. This package accepts no
+//! connections and spawns no tasks; the program does.
+
+mod access;
+mod answer;
+mod body;
+mod compression;
+mod events;
+mod framing;
+mod journal;
+mod path;
+mod presence;
+mod query;
+mod refusal;
+mod requests;
+mod routes;
+mod serve;
+mod target;
+
+pub use access::{Guard, Identity, Need};
+pub use answer::{ApiError, empty, json, plain, text, v1_json_text};
+pub use body::{BodyError, UNREAD_BODY_BYTES_MAX, content_length, discard, read_body};
+pub use events::{EVENT_STREAM, Events};
+pub use framing::HEADER_BYTES_MAX;
+pub use presence::Presence;
+pub use query::Query;
+pub use routes::{Api, Gate, Remote, Routes};
+pub use serve::{CONNECTIONS_MAX, serve_connection};

@@ -1,0 +1,325 @@
+//! Inputs, outputs and settings of a [`Replicator`](crate::Replicator).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_storage::{Cursor, Ranges, Span, Tries};
+
+use crate::chapter::{Chapter, State};
+use crate::replicator::order::{Order, Subject};
+use crate::replicator::wish::Wish;
+
+/// Periods and limits.
+#[derive(Clone, Copy, Debug)]
+pub struct Config {
+    /// `-replication-timeout`: how long publishers wait for a keeper that stores nothing.
+    pub replication_timeout: Duration,
+    /// `-takeover-after`: how long holders wait for a lost server before one of them takes over.
+    pub takeover_after: Duration,
+    /// `-repair-after`: how long a lost holder may take to return before another node gets a copy.
+    pub repair_after: Duration,
+    /// `-repair-rate`: most bytes a second that this node sends to make new copies.
+    pub repair_rate: u64,
+    /// `-forget-after`: how long finished chapters are remembered for nodes that are gone.
+    pub forget_after: Duration,
+    /// Longest wait for the answers of other nodes after claiming a chapter.
+    pub asking_max: Duration,
+    /// How long a node that gossip holds to be gone may leave a question without a word before its
+    /// stream ends. If a host loses its power or its link, the system notices after many minutes.
+    pub silence_max: Duration,
+    /// Longest record that is taken from another node, in bytes.
+    pub record_bytes_max: usize,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            replication_timeout: Duration::from_secs(1),
+            takeover_after: Duration::from_secs(10),
+            repair_after: Duration::from_secs(300),
+            repair_rate: 32 * 1024 * 1024,
+            forget_after: Duration::from_secs(7 * 24 * 3600),
+            asking_max: Duration::from_secs(1),
+            silence_max: Duration::from_secs(3),
+            record_bytes_max: 1 << 20,
+        }
+    }
+}
+
+/// Another member of the cluster, as gossip describes it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Member {
+    /// The node.
+    pub node: NodeId,
+    /// Its epoch.
+    pub epoch: u64,
+    /// Whether the node accepts copies. A draining node does not.
+    pub takes_copies: bool,
+    /// Whether it has missed a probe of gossip. A slow disk does not cause that.
+    pub is_suspect: bool,
+    /// Whether the node is in this node's zone.
+    pub is_near: bool,
+    /// The newest version of gossip that it speaks; 0: not known yet.
+    pub wire: u8,
+}
+
+impl Member {
+    /// Whether the node knows orders, the origins of dead letters, and the backlog of a part.
+    pub const fn knows_parts(&self) -> bool {
+        self.wire >= 3
+    }
+}
+
+/// Whether a node hands its chapters over to other nodes.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Leaving {
+    /// No.
+    #[default]
+    No,
+    /// The node stops, and returns later: its copies still count.
+    Stops,
+    /// The node drains: other nodes must have all copies first.
+    Drains,
+}
+
+/// An event for the core.
+#[derive(Debug)]
+pub enum Input<'a> {
+    /// All other members that gossip reports as alive. Before this input no chapter is claimed.
+    Members(Vec<Member>),
+    /// A stream to a node has opened. It replaces any earlier stream, whose unread frames are lost.
+    Opened {
+        /// The node.
+        node: NodeId,
+        /// The epoch that the node itself has reported.
+        epoch: u64,
+    },
+    /// The stream to a node has ended.
+    Lost(NodeId),
+    /// A frame has arrived.
+    Frame {
+        /// The sender.
+        from: NodeId,
+        /// The frame, without its envelope.
+        bytes: &'a [u8],
+    },
+    /// At the start: a copy was found on the disk.
+    Found {
+        /// The chapter.
+        chapter: Chapter,
+        /// Its saved state.
+        state: State,
+        /// Where its log ends.
+        end: Cursor,
+        /// Whether this node was away for longer than `-forget-after`. Then it serves the copy only
+        /// if another node knows the chapter, or if an operator asks for it.
+        is_old: bool,
+    },
+    /// This node has appended records to a chapter that it writes.
+    Appended {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// Where its log ends now.
+        end: Cursor,
+    },
+    /// This node has ended a chapter that it wrote.
+    Ended {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// Where its log ends.
+        end: Cursor,
+    },
+    /// The answer to [`Output::Read`].
+    Read {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The node that gets the records.
+        to: NodeId,
+        /// Where reading began.
+        from: Cursor,
+        /// Records from there on, and their bytes; `None` if there are none, or on an error.
+        records: Option<(Span, &'a [u8])>,
+    },
+    /// The answer to [`Output::Write`].
+    Written {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The node that sent the records.
+        from: NodeId,
+        /// Where the log ends now.
+        end: Cursor,
+        /// Whether the records are written. If not, the disk is full or fails.
+        is_written: bool,
+    },
+    /// The answer to [`Output::Save`].
+    Saved {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The version that is on the disk.
+        version: u64,
+        /// Whether it is there. If not, the disk is full or fails.
+        is_saved: bool,
+    },
+    /// A chapter could not be given to consumers, for example because its files cannot be read or
+    /// the disk is full. [`Output::Serve`] comes again after a while.
+    NotServed(&'a Chapter),
+    /// Such a chapter can be given to consumers at once.
+    ServeAgain(&'a Chapter),
+    /// The caller is about to give a finished chapter to consumers, for replays. It then needs
+    /// [`Output::Cease`] as for any other: more records may come.
+    Served(&'a Chapter),
+    /// What a channel has finished of a chapter that this node serves, or has served. A channel
+    /// that is new gets the chapter from here on.
+    Finished {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The channel.
+        channel: &'a ChannelName,
+        /// The finished records. Those of earlier inputs may be left out.
+        done: &'a Ranges,
+    },
+    /// Earlier deliveries in a chapter that this node serves. They add to those of earlier inputs.
+    Tried {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The channel.
+        channel: &'a ChannelName,
+        /// The tries.
+        tries: Tries,
+    },
+    /// A topic was deleted here, with the chapters of it that this node serves.
+    Deleted(&'a TopicName),
+    /// The state of a chapter has something that nothing else here remembers. It is saved at once.
+    Keep(&'a Chapter),
+    /// An operator has paused, resumed or deleted something here, perhaps before this start.
+    Order(&'a Subject, Order),
+    /// An operator has set the number of copies of a topic, perhaps before this start.
+    Wish {
+        /// The topic.
+        topic: &'a TopicName,
+        /// The number, with its time and node.
+        wish: Wish,
+    },
+    /// An operator has reported that a node never returns. Its chapters are claimed at once.
+    Dead(NodeId),
+    /// An operator has reported that a node never returns. Its chapters are claimed at once, and
+    /// finished chapters are not remembered for it.
+    Forget(NodeId),
+    /// This node stops, drains, or stays after all.
+    Leaving(Leaving),
+    /// The time of [`Replicator::next_wake`] has come.
+    Wake,
+}
+
+/// Work for the caller, which must carry out all outputs in order.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Output {
+    /// Send a frame on the current stream to `to`, never on a later one.
+    Send {
+        /// The node.
+        to: NodeId,
+        /// The frame, without an envelope.
+        frame: Vec<u8>,
+    },
+    /// Close the stream to a node that has violated the protocol.
+    Close {
+        /// The node.
+        node: NodeId,
+        /// What was wrong, for the log.
+        reason: String,
+    },
+    /// End the stream to a node that is gone without a word.
+    HangUp(NodeId),
+    /// Read records for another node, at most [`SPAN_BYTES_MAX`](crate::SPAN_BYTES_MAX) bytes
+    /// unless one record is longer. Answer with [`Input::Read`].
+    Read {
+        /// The chapter.
+        chapter: Chapter,
+        /// The node that gets them.
+        to: NodeId,
+        /// Where to begin. Finished records may be gone.
+        from: Cursor,
+    },
+    /// Replace the state file of a chapter. Answer with [`Input::Saved`].
+    Save {
+        /// The chapter.
+        chapter: Chapter,
+        /// The bytes of the file.
+        state: Vec<u8>,
+        /// The version of the state.
+        version: u64,
+        /// Whether the file must be synced before any later output is carried out.
+        is_durable: bool,
+    },
+    /// Append records from another node to a copy. Records that are missing before the first one
+    /// are finished. Answer with [`Input::Written`].
+    Write {
+        /// The chapter.
+        chapter: Chapter,
+        /// The node that sent them.
+        from: NodeId,
+        /// The log's end after all earlier writes. If the log ends before this place, an earlier
+        /// write has failed. Then this write must fail too, or the copy lacks unfinished records.
+        after: Cursor,
+        /// Their place.
+        span: Span,
+        /// Their bytes.
+        bytes: Vec<u8>,
+    },
+    /// Files that have only finished records may go. First sync the last saved state, which shows
+    /// these records as finished.
+    Free {
+        /// The chapter.
+        chapter: Chapter,
+        /// The first record to keep.
+        below: u64,
+    },
+    /// Remove a copy with all its files.
+    Remove(Chapter),
+    /// All nodes forget a finished chapter that this node has served. Remove its state. The log may
+    /// stay, for this node alone.
+    Forget(Chapter),
+    /// Start delivering a chapter to consumers.
+    Serve {
+        /// The chapter.
+        chapter: Chapter,
+        /// Its channels, each with its finished records.
+        channels: BTreeMap<ChannelName, Ranges>,
+        /// See [`State::is_early`].
+        is_early: bool,
+        /// Earlier deliveries of unfinished messages.
+        tries: BTreeMap<ChannelName, Tries>,
+    },
+    /// Stop delivering a chapter. Consumers may still finish messages in flight.
+    Cease(Chapter),
+    /// A chapter that this node serves has new channels, or more finished records.
+    Learned {
+        /// The chapter.
+        chapter: Chapter,
+        /// What is new. A new channel gets the whole chapter.
+        channels: BTreeMap<ChannelName, Ranges>,
+    },
+    /// End a chapter: the next message begins another one. Answer with [`Input::Ended`].
+    End(Chapter),
+    /// The number of copies of a topic has changed. Store it for the next start, with all other
+    /// [wishes](crate::Replicator::wishes).
+    Wished {
+        /// The topic.
+        topic: TopicName,
+        /// Number of nodes that should have each message; 0: as the flags say.
+        replicas: u8,
+    },
+    /// There is a new order. Store all [orders](crate::Replicator::orders) for the next start.
+    Ordered,
+    /// Answer the publishers of records below `through`.
+    Settled {
+        /// The chapter.
+        chapter: Chapter,
+        /// The first record whose publisher still waits.
+        through: u64,
+        /// Number of nodes that have the records before it.
+        copies: usize,
+    },
+}

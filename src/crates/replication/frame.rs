@@ -1,0 +1,326 @@
+//! The frames between two nodes, and the state file of a chapter, which has the same parts.
+
+use grapevine_gossip::NodeId;
+use grapevine_gossip::codec::{self, BorrowDecode, CodecError, Decode, Encode};
+use grapevine_gossip::message::FRAME_BYTES_MAX;
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_storage::Cursor;
+
+use crate::chapter::{Chapter, Claim, State};
+use crate::replicator::tried::SentTry;
+
+/// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
+pub const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - 512;
+
+/// Most nodes that may hold copies of one chapter.
+pub const HOLDERS_MAX: usize = 1024;
+
+/// Most ranges of finished records in one state: 16 MiB in memory.
+pub const RANGES_MAX: usize = 1 << 20;
+
+/// Most ranges, and most channels, in one part. Both together fit a frame.
+const PART_RANGES_MAX: usize = 1500;
+const PART_CHANNELS_MAX: usize = 200;
+
+/// One frame. `seen` counts the receiver's frames that the sender has processed.
+#[derive(Clone, Debug, Eq, PartialEq, BorrowDecode, Encode)]
+pub(crate) struct Frame<'a> {
+    pub(crate) seen: u64,
+    pub(crate) chapter: Name<'a>,
+    pub(crate) word: Word<'a>,
+}
+
+/// A [`Chapter`] in a frame.
+#[derive(Clone, Debug, Eq, PartialEq, BorrowDecode, Encode)]
+pub(crate) struct Name<'a> {
+    topic: &'a str,
+    writer: NodeId,
+    epoch: u64,
+    number: u32,
+}
+
+/// The content of a frame.
+#[derive(Clone, Debug, Eq, PartialEq, BorrowDecode, Encode)]
+pub(crate) enum Word<'a> {
+    /// A part of the sender's state. The next frame of another kind completes it.
+    State(Part),
+    /// The end of the sender's copy. Up to `clear - 1` it needs nothing, even after a crash.
+    Note { kind: Kind, end: Place, clear: u64 },
+    /// The sender has no copy.
+    Nothing,
+    /// Consecutive records. `More` has the bytes that do not fit this frame.
+    Records { index_base: u64, first: Place, end: Place, bytes: &'a [u8] },
+    /// More bytes of the same records.
+    More { bytes: &'a [u8] },
+    /// The sender has written all records before `end`.
+    Stored { end: Place },
+    /// The sender cannot write. Records before `end` are written.
+    Full { end: Place },
+    /// A [`Wish`](crate::Wish) for the topic.
+    Wish { at: u64, node: NodeId, replicas: u8 },
+    /// Earlier deliveries of messages that a channel has not finished.
+    Tried { channel: &'a str, tries: Vec<SentTry> },
+    /// An [`Order`](crate::Order) about the topic. Only for members that speak version 3.
+    Order { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
+}
+
+/// The purpose of a note.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
+pub(crate) enum Kind {
+    /// News.
+    Tell,
+    /// News, and a request for an answer.
+    Ask,
+    /// The answer to `Ask`.
+    Answer,
+    /// The receiver should drop its copy, because enough other nodes have one.
+    Drop,
+    /// The answer to `Drop` if the sender must keep its copy.
+    Keep,
+}
+
+/// A [`Cursor`] in a frame: number, then offset.
+pub(crate) type Place = (u64, u64);
+
+pub(crate) const fn place(cursor: Cursor) -> Place {
+    (cursor.seq, cursor.offset)
+}
+
+pub(crate) const fn cursor((seq, offset): Place) -> Cursor {
+    Cursor { seq, offset }
+}
+
+/// A state to send, or the changed part of one.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(crate) struct News {
+    pub(crate) state: State,
+    /// Whether this is the whole state. A node without a copy needs it to begin one.
+    pub(crate) is_whole: bool,
+}
+
+/// A part of [`News`] that fits a frame.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Decode, Encode)]
+pub(crate) struct Part {
+    is_whole: bool,
+    is_early: bool,
+    is_deleted: bool,
+    replicas: u8,
+    claim: (u32, NodeId, u64),
+    holders: Vec<NodeId>,
+    /// The next part may have more ranges of the last channel.
+    channels: Vec<(String, Vec<(u64, u64)>)>,
+}
+
+/// Why a frame was refused. The stream then ends.
+#[derive(Debug, thiserror::Error)]
+pub enum FrameError {
+    /// The frame cannot be decoded.
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    /// A name is not valid.
+    #[error("not a valid name")]
+    Name,
+    /// A list or a run of records is too long.
+    #[error("too long")]
+    TooLong,
+    /// The frame is not valid after the previous one.
+    #[error("out of turn")]
+    Turn,
+}
+
+impl<'a> Frame<'a> {
+    pub(crate) fn new(seen: u64, chapter: &'a Chapter, word: Word<'a>) -> Self {
+        let Chapter { topic, writer, epoch, number } = chapter;
+        let chapter = Name { topic, writer: *writer, epoch: *epoch, number: *number };
+        Self { seen, chapter, word }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, FrameError> {
+        Ok(codec::decode_frame(bytes)?)
+    }
+}
+
+/// The chapter of a frame that answers a question; `None` for other frames. The simulator uses it
+/// to check takeovers.
+pub fn answered_chapter(frame: &[u8]) -> Option<Chapter> {
+    let Frame { chapter, word, .. } = Frame::decode(frame).ok()?;
+    matches!(word, Word::Note { kind: Kind::Answer, .. }).then(|| chapter.chapter().ok())?
+}
+
+impl Name<'_> {
+    pub(crate) fn chapter(&self) -> Result<Chapter, FrameError> {
+        let topic = TopicName::new(self.topic).map_err(|_| FrameError::Name)?;
+        Ok(Chapter { topic, writer: self.writer, epoch: self.epoch, number: self.number })
+    }
+}
+
+impl Part {
+    /// Adds this part to `news`.
+    pub(crate) fn join_to(self, news: &mut News) -> Result<(), FrameError> {
+        news.is_whole = self.is_whole;
+        let state = &mut news.state;
+        let (term, node, epoch) = self.claim;
+        let mut channels = std::collections::BTreeMap::new();
+        for (name, ranges) in self.channels {
+            let name = ChannelName::new(name).map_err(|_| FrameError::Name)?;
+            channels.insert(name, ranges.into_iter().collect());
+        }
+        let claim = Claim { term, node, epoch };
+        let holders = self.holders.into_iter().collect();
+        let Self { is_early, is_deleted, replicas, .. } = self;
+        state.join(&State { channels, is_early, holders, claim, replicas, is_deleted });
+        let ranges: usize = state.channels.values().map(grapevine_storage::Ranges::len).sum();
+        let is_bounded = state.holders.len() <= HOLDERS_MAX && ranges <= RANGES_MAX;
+        if is_bounded { Ok(()) } else { Err(FrameError::TooLong) }
+    }
+}
+
+impl News {
+    /// Splits the news into parts that fit a frame. There is at least one.
+    pub(crate) fn parts(&self) -> Vec<Part> {
+        let Self { state, is_whole } = self;
+        let Claim { term, node, epoch } = state.claim;
+        let claim = (term, node, epoch);
+        let head = Part {
+            is_whole: *is_whole,
+            is_early: state.is_early,
+            is_deleted: state.is_deleted,
+            replicas: state.replicas,
+            claim,
+            holders: state.holders.iter().copied().collect(),
+            channels: Vec::new(),
+        };
+        let (mut parts, mut left) = (vec![head], PART_RANGES_MAX);
+        for (name, done) in &state.channels {
+            let all: Vec<(u64, u64)> = done.iter().collect();
+            let mut rest = &all[..];
+            loop {
+                let is_full = |part: &Part| part.channels.len() == PART_CHANNELS_MAX;
+                if left == 0 || parts.last().is_none_or(is_full) {
+                    parts.push(Part { is_whole: *is_whole, claim, ..Part::default() });
+                    left = PART_RANGES_MAX;
+                }
+                let (some, others) = rest.split_at(rest.len().min(left));
+                if let Some(part) = parts.last_mut() {
+                    part.channels.push((name.to_string(), some.to_vec()));
+                }
+                (left, rest) = (left - some.len(), others);
+                if rest.is_empty() {
+                    break;
+                }
+            }
+        }
+        parts
+    }
+}
+
+impl State {
+    /// The bytes of a chapter's state file.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
+        for part in (News { state: self.clone(), is_whole: true }).parts() {
+            let part = codec::encode(&part);
+            bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
+            bytes.extend_from_slice(&part);
+        }
+        let check = crc32c::crc32c(&bytes);
+        bytes.extend_from_slice(&check.to_le_bytes());
+        bytes
+    }
+
+    /// Decodes the bytes of [`encode`](Self::encode); `None` if they are damaged.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (content, check) = bytes.split_last_chunk()?;
+        let (magic, rest) = content.split_first_chunk::<4>()?;
+        let (version, mut rest) = rest.split_first_chunk::<4>()?;
+        let is_good = crc32c::crc32c(content) == u32::from_le_bytes(*check)
+            && *magic == MAGIC
+            && u32::from_le_bytes(*version) == VERSION;
+        let mut news = News::default();
+        while is_good && !rest.is_empty() {
+            let (length, after) = rest.split_first_chunk()?;
+            let (part, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            codec::decode_frame::<Part>(part).ok()?.join_to(&mut news).ok()?;
+            rest = after;
+        }
+        is_good.then_some(news.state)
+    }
+}
+
+/// First bytes of the file of a chapter's state.
+const MAGIC: [u8; 4] = *b"gvcp";
+/// The format written, and the only one read.
+const VERSION: u32 = 1;
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::Ranges;
+
+    use super::*;
+
+    fn state(channels: usize, ranges: u64) -> State {
+        let done: Ranges =
+            (0..ranges).map(|i| (u64::MAX / 2 + 3 * i, u64::MAX / 2 + 3 * i + 1)).collect();
+        let name = |i| ChannelName::new(format!("{i:0>64}")).unwrap();
+        State {
+            channels: (0..channels).map(|i| (name(i), done.clone())).collect(),
+            is_early: true,
+            holders: (0..HOLDERS_MAX as u64).map(|i| NodeId(u64::MAX - i)).collect(),
+            claim: Claim { term: 7, node: NodeId(u64::MAX), epoch: u64::MAX },
+            replicas: 3,
+            is_deleted: true,
+        }
+    }
+
+    #[test]
+    fn a_state_of_any_size_fits_into_frames_and_into_its_file() {
+        let chapter = Chapter {
+            topic: TopicName::new("t".repeat(64)).unwrap(),
+            writer: NodeId(u64::MAX),
+            epoch: u64::MAX,
+            number: u32::MAX,
+        };
+        for (channels, ranges) in [(0, 0), (1, 0), (2, 3), (1, 20_000), (700, 0), (450, 7)] {
+            let (state, mut joined) = (state(channels, ranges), News::default());
+            for part in (News { state: state.clone(), is_whole: true }).parts() {
+                let frame = Frame::new(u64::MAX, &chapter, Word::State(part)).encode();
+                assert!(
+                    frame.len() + 64 <= FRAME_BYTES_MAX,
+                    "{channels} {ranges}: {}",
+                    frame.len()
+                );
+                let frame = Frame::decode(&frame).unwrap();
+                assert_eq!(frame.chapter.chapter().unwrap(), chapter);
+                let Word::State(part) = frame.word else { panic!("{frame:?}") };
+                part.join_to(&mut joined).unwrap();
+            }
+            assert_eq!(joined, News { state: state.clone(), is_whole: true });
+            assert_eq!(State::decode(&state.encode()), Some(state));
+        }
+        let bytes = [7; PIECE_BYTES_MAX];
+        let (first, end) = ((u64::MAX, u64::MAX), (u64::MAX, u64::MAX));
+        let word = Word::Records { index_base: u64::MAX, first, end, bytes: &bytes };
+        assert!(Frame::new(u64::MAX, &chapter, word).encode().len() + 64 <= FRAME_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_damaged_file_or_frame_is_refused() {
+        let bytes = state(2, 5).encode();
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 0x20;
+            assert_eq!(State::decode(&changed), None, "byte {at}");
+            assert_eq!(State::decode(&bytes[..at]), None, "cut at {at}");
+        }
+        assert!(Frame::decode(&bytes).is_err());
+        let part = Part { channels: vec![("no name".to_owned(), Vec::new())], ..Part::default() };
+        assert!(matches!(part.join_to(&mut News::default()), Err(FrameError::Name)));
+        let holders = (0..=HOLDERS_MAX as u64).map(NodeId).collect();
+        let part = Part { holders, ..Part::default() };
+        assert!(matches!(part.join_to(&mut News::default()), Err(FrameError::TooLong)));
+    }
+}

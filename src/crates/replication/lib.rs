@@ -1,0 +1,49 @@
+//! Copies of messages on other nodes, without a quorum.
+//!
+//! A [`Chapter`] is a part of a topic that one node writes between two starts. It has its own log
+//! and a list of channels. Some nodes hold copies of it, byte for byte. All else about a
+//! chapter is its [`State`], which only grows. Nodes join the states that they receive. So a late
+//! or lost one does no harm, and there is no vote.
+//!
+//! ```text
+//!  publisher -> Input::Appended -> Output::Read -> Input::Read -> frames -> the keepers
+//!  Output::Settled <- "stored" <-------------------------------- Output::Write, Input::Written
+//!  consumer's FIN -> Input::Finished -> "state" -> the holders, which free their disks
+//!  a server is gone -> a holder claims, asks all members, then Output::Serve
+//! ```
+//!
+//! [`Replicator`] is a state machine without I/O, clock or randomness. Its caller passes in every
+//! [`Input`] and carries out each [`Output`] in order. Start reading at [`Replicator`], then `hear`
+//! and `tend`.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `chapter` | [`Chapter`], [`Claim`], [`State`] and how states are joined |
+//! | `frame` | the frames between nodes, and the state file |
+//! | `copy` | this node's copy of a chapter, and what is known about the others |
+//! | `replicator` | [`Replicator`] |
+//! | `events` | its inputs and outputs, and its settings |
+//! | `publish` | begins chapters, and tells publishers how many copies there are |
+//! | `hear`, `say` | handling and sending frames |
+//! | `ship` | sending records to other nodes |
+//! | `tend` | which node serves a chapter |
+//! | `serve` | which nodes have copies of it, and when it is forgotten |
+//! | `wish`, `order` | numbers of copies, pauses and deletions, which all nodes know |
+//! | `report` | figures for operators |
+
+mod chapter;
+mod events;
+mod frame;
+mod replicator;
+
+pub use self::replicator::copy::Role;
+pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
+pub use self::replicator::publish::{TooFew, Wanted};
+pub use self::replicator::report::{Figures, Holding, Report, Summary};
+pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
+pub use self::replicator::wave::WAVE_JOBS_MAX;
+pub use self::replicator::wish::{REPLICAS_MAX, WISHES_MAX, Wish};
+pub use chapter::{Chapter, Claim, State};
+pub use events::{Config, Input, Leaving, Member, Output};
+pub use frame::{FrameError, HOLDERS_MAX, PIECE_BYTES_MAX, RANGES_MAX, answered_chapter};
+pub use replicator::Replicator;

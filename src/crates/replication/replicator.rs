@@ -1,0 +1,431 @@
+//! The state machine.
+
+#[cfg(test)]
+mod case_tests;
+pub(crate) mod copy;
+pub(crate) mod hear;
+#[cfg(test)]
+mod model_tests;
+pub(crate) mod order;
+pub(crate) mod publish;
+pub(crate) mod report;
+pub(crate) mod saving;
+pub(crate) mod say;
+pub(crate) mod serve;
+pub(crate) mod ship;
+pub(crate) mod stream;
+pub(crate) mod tend;
+pub(crate) mod tried;
+pub(crate) mod wave;
+pub(crate) mod wish;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{BACKLOG, Cursor, Ranges};
+
+use self::copy::{Copy, Role};
+use self::order::Orders;
+use self::report::Figures;
+use self::saving::Saving;
+use self::ship::Allowance;
+use self::stream::Stream;
+use self::wish::Wish;
+use crate::chapter::{Chapter, State};
+use crate::events::{Config, Input, Leaving, Member, Output};
+
+/// Decides which copies a node keeps, sends and serves.
+#[derive(Debug)]
+pub struct Replicator {
+    me: NodeId,
+    epoch: u64,
+    config: Config,
+    /// `None` before the first `Input::Members`.
+    members: Option<BTreeMap<NodeId, Member>>,
+    /// Nodes that are gone, and since when.
+    gone: BTreeMap<NodeId, Moment>,
+    /// When this node first got a list of members.
+    since: Option<Moment>,
+    /// Nodes that never return, according to an operator.
+    given_up: BTreeSet<NodeId>,
+    repairs: Allowance,
+    streams: BTreeMap<NodeId, Stream>,
+    /// Number of unfinished writes of records from closed streams, by sender.
+    lost_writes: BTreeMap<NodeId, usize>,
+    copies: BTreeMap<Chapter, Copy>,
+    /// The chapters that this node writes.
+    open: BTreeSet<Chapter>,
+    /// Chapters that have ended while publishers wait for their copies.
+    unsettled: BTreeSet<Chapter>,
+    orders: Orders,
+    /// The numbers of copies that operators have set, by topic.
+    wishes: BTreeMap<TopicName, Wish>,
+    /// Chapters with changes that other nodes may not know yet.
+    untold: BTreeSet<Chapter>,
+    leaving: Leaving,
+    chapters_begun: u32,
+    outputs: VecDeque<Output>,
+    figures: Figures,
+    next_tend: Moment,
+}
+
+/// Time between two rounds over all copies.
+const TEND_PERIOD: Duration = Duration::from_secs(1);
+
+/// Time after which changes are sent to other nodes, and late keepers are noticed.
+const TELL_PERIOD: Duration = Duration::from_millis(100);
+
+/// Time after which a chapter is given to consumers again, if that has failed.
+const SERVE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+impl Replicator {
+    /// Creates the replicator of node `me` in this epoch, without any copy.
+    pub fn new(me: NodeId, epoch: u64, config: Config) -> Self {
+        Self {
+            me,
+            epoch,
+            config,
+            members: None,
+            gone: BTreeMap::new(),
+            since: None,
+            given_up: BTreeSet::new(),
+            repairs: Allowance::new(config.repair_rate),
+            streams: BTreeMap::new(),
+            lost_writes: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            open: BTreeSet::new(),
+            unsettled: BTreeSet::new(),
+            orders: Orders::default(),
+            wishes: BTreeMap::new(),
+            untold: BTreeSet::new(),
+            leaving: Leaving::No,
+            chapters_begun: 0,
+            outputs: VecDeque::new(),
+            figures: Figures::default(),
+            next_tend: Moment::default(),
+        }
+    }
+
+    /// Handles an event.
+    pub fn handle(&mut self, now: Moment, input: Input<'_>) {
+        match input {
+            Input::Members(members) => self.see(now, members),
+            Input::Opened { node, epoch } => self.opened(now, node, epoch),
+            Input::Lost(node) => self.lost(now, node),
+            Input::Frame { from, bytes } => self.hear(now, from, bytes),
+            Input::Found { chapter, state, end, is_old } => {
+                self.found(now, chapter.clone(), state, end);
+                self.copies.get_mut(&chapter).into_iter().for_each(|copy| copy.is_old = is_old);
+            }
+            Input::Appended { chapter, end } => self.appended(now, chapter, end),
+            Input::Ended { chapter, end } => self.ended(now, chapter, end),
+            Input::Read { chapter, to, from, records } => {
+                self.read(now, chapter, to, from, records);
+            }
+            Input::Written { chapter, from, end, is_written } => {
+                self.written(now, chapter, from, end, is_written);
+            }
+            Input::Saved { chapter, version, is_saved: true } => self.saved(now, chapter, version),
+            Input::Saved { chapter, is_saved: false, .. } => self.not_saved(now, chapter),
+            Input::NotServed(chapter) => {
+                if let Some(copy) = self.copies.get_mut(chapter) {
+                    (copy.is_given, copy.give_at) = (false, now + SERVE_AGAIN_AFTER);
+                }
+            }
+            Input::ServeAgain(chapter) => {
+                self.copies.get_mut(chapter).into_iter().for_each(|copy| copy.give_at = now);
+                self.give(now, chapter);
+            }
+            Input::Served(chapter) => self.served(chapter),
+            Input::Finished { chapter, channel, done } => self.finish(now, chapter, channel, done),
+            Input::Tried { chapter, channel, tries } => self.tried(chapter, channel, tries),
+            Input::Deleted(topic) => self.deleted(now, topic),
+            Input::Keep(chapter) => self.save(chapter, true),
+            Input::Order(subject, order) => self.take_order(subject, order, None),
+            Input::Wish { topic, wish } => self.take_wish(now, topic, wish, None),
+            Input::Dead(node) => self.serve_chapters_of(now, node),
+            Input::Forget(node) => {
+                self.given_up.insert(node);
+                self.serve_chapters_of(now, node);
+                self.next_tend = now;
+            }
+            Input::Leaving(leaving) => {
+                self.leaving = leaving;
+                self.next_tend = now;
+            }
+            Input::Wake => self.wake(now),
+        }
+    }
+
+    /// The next piece of work, if there is any.
+    pub fn poll(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// When to pass in [`Input::Wake`]; `None`: there is nothing to wait for.
+    pub fn next_wake(&self, now: Moment) -> Option<Moment> {
+        let is_waiting = |chapter: &Chapter| {
+            self.copies.get(chapter).is_some_and(|copy| copy.settled < copy.end.seq)
+        };
+        let has_repairs = self.streams.values().any(|stream| !stream.repairs.is_empty());
+        if has_repairs
+            || !self.untold.is_empty()
+            || self.open.iter().chain(&self.unsettled).any(is_waiting)
+        {
+            return Some((now + TELL_PERIOD).min(self.next_tend));
+        }
+        (!self.copies.is_empty()).then_some(self.next_tend)
+    }
+
+    /// Whether `node` seems to run in this epoch. A node with an open stream is alive, even if
+    /// gossip disagrees.
+    fn is_alive(&self, node: NodeId, epoch: u64) -> bool {
+        if let Some(stream) = self.streams.get(&node).filter(|stream| stream.epoch >= epoch) {
+            return stream.epoch == epoch;
+        }
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        member.is_some_and(|member| member.epoch == epoch)
+    }
+
+    fn see(&mut self, now: Moment, members: Vec<Member>) {
+        let members: BTreeMap<_, _> =
+            members.into_iter().map(|member| (member.node, member)).collect();
+        for &node in self.members.iter().flat_map(|members| members.keys()) {
+            if !members.contains_key(&node) {
+                self.gone.entry(node).or_insert(now);
+                // Its stream may be open still. Ask soon, to know.
+                let served = self.copies.values_mut().filter(|copy| copy.state.claim.node == node);
+                served.for_each(|copy| copy.hurry(now));
+            }
+        }
+        // A node may seem alive to others although no stream reaches it.
+        let streams = &self.streams;
+        let is_back = |node: &NodeId| members.contains_key(node) && streams.contains_key(node);
+        // After that it makes no difference that they were here.
+        let kept = self.config.repair_after.max(self.config.forget_after);
+        let is_recent = |since: Moment| now.since(since) < kept;
+        self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
+        self.lost_writes.retain(|_, writes| *writes > 0);
+        self.members = Some(members);
+        self.since.get_or_insert(now);
+        self.tell_orders();
+    }
+
+    /// Whether this node has given up waiting for `node`, which may still have copies of finished
+    /// chapters.
+    fn is_given_up(&self, now: Moment, node: NodeId) -> bool {
+        let since = self.gone.get(&node).copied().or(self.since);
+        let is_there = self.streams.contains_key(&node);
+        let is_long = since.is_some_and(|since| now.since(since) >= self.config.forget_after);
+        !is_there && (is_long || self.given_up.contains(&node))
+    }
+
+    fn opened(&mut self, now: Moment, node: NodeId, epoch: u64) {
+        self.lost(now, node);
+        self.gone.remove(&node);
+        self.given_up.remove(&node);
+        self.streams.insert(node, Stream::new(epoch));
+        self.tell_wishes(node);
+        self.tell_orders();
+        let concerned = |copy: &Copy| {
+            copy.role == Role::Asking
+                || copy.state.claim.node == node
+                || copy.role == Role::Serving && copy.state.holders.contains(&node)
+        };
+        let chapters = self.copies.iter().filter(|(_, copy)| concerned(copy));
+        let chapters: Vec<Chapter> = chapters.map(|(chapter, _)| chapter.clone()).collect();
+        for chapter in &chapters {
+            self.say(now, node, chapter, crate::frame::Kind::Ask);
+        }
+    }
+
+    fn lost(&mut self, now: Moment, node: NodeId) {
+        let Some(stream) = self.streams.remove(&node) else { return };
+        *self.lost_writes.entry(node).or_default() += stream.writes();
+        // Frames for this stream must not go to the next one.
+        self.outputs.retain(|output| !matches!(output, Output::Send { to, .. } if *to == node));
+        self.gone.entry(node).or_insert(now);
+        self.copies.values_mut().for_each(|copy| copy.hang_up(node, now));
+        self.settle_all(now);
+    }
+
+    /// Ends the streams to nodes that gossip holds to be gone, and that do not answer either.
+    fn hang_up_on_silent(&mut self, now: Moment) {
+        let Some(members) = &self.members else { return };
+        let is_silent = |stream: &Stream| {
+            stream.asked_since.is_some_and(|since| now.since(since) >= self.config.silence_max)
+        };
+        let gone = self.streams.iter().filter(|(node, _)| !members.contains_key(node));
+        let silent = gone.filter(|(_, stream)| is_silent(stream)).map(|(&node, _)| node);
+        for node in Vec::from_iter(silent) {
+            self.lost(now, node);
+            self.outputs.push_back(Output::HangUp(node));
+        }
+    }
+
+    fn found(&mut self, now: Moment, chapter: Chapter, state: State, end: Cursor) {
+        let mut copy = Copy::new(state, end, now);
+        copy.saving = Saving::found(copy.version);
+        if mutant!(C03) && chapter.writer == self.me {
+            (copy.role, copy.is_written) = (Role::Serving, true);
+            self.open.insert(chapter.clone());
+        }
+        self.copies.insert(chapter, copy);
+    }
+
+    fn finish(&mut self, now: Moment, chapter: &Chapter, channel: &ChannelName, done: &Ranges) {
+        let Some(copy) = self.copies.get(chapter) else { return };
+        if **channel == *BACKLOG && !copy.state.channels.contains_key(BACKLOG) {
+            // An older build would take the backlog for a real channel, and give messages to it.
+            let is_over = !copy.is_written && done.first_missing(0) >= copy.end.seq;
+            if !(self.all_know_parts() || is_over && copy.state.channels.is_empty()) {
+                return;
+            }
+        }
+        let channels = BTreeMap::from([(channel.clone(), done.clone())]);
+        self.learn(now, chapter, &State { channels, ..State::default() }, None);
+    }
+
+    fn deleted(&mut self, now: Moment, topic: &TopicName) {
+        let served = self
+            .copies
+            .iter()
+            .filter(|(chapter, copy)| chapter.topic == *topic && copy.role == Role::Serving);
+        for chapter in Vec::from_iter(served.map(|(chapter, _)| chapter.clone())) {
+            self.give_up(now, &chapter);
+        }
+    }
+
+    /// Deletes a chapter that this node serves, with all copies. The deletion covers only the
+    /// records that this node has: the writer may have accepted more (rule K4).
+    fn give_up(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        copy.is_given = false;
+        if (chapter.writer, chapter.epoch) == (self.me, self.epoch) {
+            self.learn(now, chapter, &State { is_deleted: true, ..State::default() }, None);
+        } else {
+            let backlog = ChannelName::new(BACKLOG).ok().filter(|_| copy.state.channels.is_empty());
+            let names = copy.state.channels.keys().cloned().chain(backlog);
+            let channels = names.map(|name| (name, Ranges::below(copy.end.seq))).collect();
+            self.learn(now, chapter, &State { channels, ..State::default() }, None);
+        }
+        self.tend(now, chapter);
+    }
+
+    /// Whether the caller has outputs to carry out.
+    pub fn has_work(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
+    /// Joins `news` into a chapter's state. Changes are sent to other nodes later.
+    fn learn(&mut self, now: Moment, chapter: &Chapter, news: &State, from: Option<NodeId>) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let before = (copy.state.holders.len(), copy.state.channels.len());
+        let Some(channels) = copy.learn(news, from) else { return };
+        copy.hurry(now);
+        copy.forget_tries(&channels);
+        // A forgotten holder would bring the chapter back, and a deleted channel its messages. A
+        // forgotten channel would lose its messages.
+        let all = Ranges::all();
+        let is_deleted = channels.keys().any(|name| copy.state.channels.get(name) == Some(&all));
+        if is_deleted || (copy.state.holders.len(), copy.state.channels.len()) != before {
+            self.save(chapter, true);
+        }
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        self.untold.insert(chapter.clone());
+        if copy.role == Role::Serving && from.is_some() && !channels.is_empty() {
+            self.outputs.push_back(Output::Learned { chapter: chapter.clone(), channels });
+        }
+        self.clear_if_over(chapter);
+    }
+
+    /// Syncs the state once all records are finished, so that the copy can be forgotten.
+    fn clear_if_over(&mut self, chapter: &Chapter) {
+        if self.copies.get_mut(chapter).is_some_and(Copy::begins_clearing) {
+            self.save(chapter, true);
+        }
+    }
+
+    fn save(&mut self, chapter: &Chapter, is_durable: bool) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        copy.saving.begin(copy.version, |freed| copy.state.first_kept(freed, copy.end.seq));
+        let mut state = copy.state.encode();
+        let version = copy.version;
+        if mutant!(C17) && copy.role == Role::Serving && !copy.is_over() {
+            let holders = std::iter::once(self.me).collect();
+            state = State { holders, ..copy.state.clone() }.encode();
+        }
+        self.outputs.push_back(Output::Save {
+            chapter: chapter.clone(),
+            state,
+            version,
+            is_durable,
+        });
+    }
+
+    /// The disk refuses the state of a chapter. Records that rely on the state are not written, and
+    /// none are sent.
+    fn not_saved(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        copy.saving.refused();
+        let relies_on_it = |output: &Output| match output {
+            Output::Read { chapter: of, .. } | Output::Write { chapter: of, .. } => of == chapter,
+            _ => false,
+        };
+        let outputs = std::mem::take(&mut self.outputs).into_iter();
+        let (refused, others): (VecDeque<_>, VecDeque<_>) = outputs.partition(relies_on_it);
+        self.outputs = others;
+        for output in refused {
+            match output {
+                Output::Read { to, from, .. } => self.read(now, chapter, to, from, None),
+                Output::Write { from, .. } => {
+                    self.written(now, chapter, from, Cursor::default(), false);
+                }
+                _ => {}
+            }
+        }
+        self.settle(now, chapter);
+    }
+
+    fn saved(&mut self, now: Moment, chapter: &Chapter, version: u64) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        if copy.saving.set_on_disk(true) {
+            self.settle(now, chapter);
+        }
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let (is_clear, below) = copy.saving.done(version);
+        if let Some(below) = below {
+            self.outputs.push_back(Output::Free { chapter: chapter.clone(), below });
+        }
+        self.clear_if_over(chapter); // the log may have grown meanwhile
+        let Some(copy) = self.copies.get_mut(chapter).filter(|_| is_clear) else { return };
+        match copy.role {
+            Role::Serving => self.tend(now, chapter),
+            Role::Holder | Role::Asking => {
+                let server = copy.state.claim.node;
+                self.say(now, server, chapter, crate::frame::Kind::Tell);
+            }
+        }
+    }
+
+    fn wake(&mut self, now: Moment) {
+        self.tell_news(now);
+        for node in Vec::from_iter(self.streams.keys().copied()) {
+            self.pump(now, node);
+        }
+        self.settle_all(now);
+        if now < self.next_tend {
+            return;
+        }
+        self.next_tend = now + TEND_PERIOD;
+        self.copies.iter().for_each(|(chapter, copy)| copy.assert_sound(chapter.writer == self.me));
+        self.hang_up_on_silent(now);
+        if self.members.is_some() {
+            for chapter in Vec::from_iter(self.copies.keys().cloned()) {
+                self.tend(now, &chapter);
+            }
+        }
+    }
+}

@@ -1,0 +1,491 @@
+//! Cases with two nodes, made by hand: a disk that refuses, and what the other node hears of it.
+//! Some are for planted bugs that the random runs of `model_tests` seldom find.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, plant};
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{BACKLOG, Cursor, Ranges, Span, Tries, Try};
+
+use super::ship::Allowance;
+use crate::frame::{Frame, Kind, Word};
+use crate::{
+    Chapter, Config, Input, Member, Order, Output, Replicator, State, Subject, Wanted, Wish,
+};
+
+const NOW: Moment = Moment(1_000_000_000);
+const WRITER: NodeId = NodeId(1);
+const KEEPER: NodeId = NodeId(2);
+const RECORD_BYTES: u64 = 40;
+
+fn cursor(seq: u64) -> Cursor {
+    Cursor { seq, offset: seq * RECORD_BYTES }
+}
+
+fn member(node: NodeId) -> Member {
+    Member { node, epoch: 1, takes_copies: true, is_suspect: false, is_near: false, wire: 3 }
+}
+
+/// Two nodes with a stream. One writes a chapter, the other keeps a copy.
+struct Pair {
+    writer: Replicator,
+    keeper: Replicator,
+    chapter: Chapter,
+}
+
+impl Pair {
+    fn new() -> Self {
+        Self::speaking(3)
+    }
+
+    /// Each node takes the other for one with this version of the wire format.
+    fn speaking(wire: u8) -> Self {
+        let core = |me, other| {
+            let mut core = Replicator::new(me, 1, Config::default());
+            core.handle(NOW, Input::Members(vec![Member { wire, ..member(other) }]));
+            core.handle(NOW, Input::Opened { node: other, epoch: 1 });
+            core
+        };
+        let (mut writer, keeper) = (core(WRITER, KEEPER), core(KEEPER, WRITER));
+        let (topic, channel) = (TopicName::new("t").unwrap(), ChannelName::new("c").unwrap());
+        let wanted = Wanted { replicas: 2, min: 1 };
+        let chapter =
+            writer.begin(NOW, &topic, (&BTreeSet::from([channel]), false), wanted).unwrap();
+        Self { writer, keeper, chapter }
+    }
+
+    /// Two nodes with a complete copy of `end` records each.
+    fn with_records(end: u64) -> Self {
+        let mut pair = Self::new();
+        pair.append(end);
+        pair.writes_of_keeper();
+        pair.has_written(end, true);
+        pair.writes_of_keeper();
+        pair
+    }
+
+    /// The writer appends records up to `end`, and the keeper hears of them.
+    fn append(&mut self, end: u64) {
+        self.append_without(0, end);
+    }
+
+    /// The same, but the writer's log has no records below `first` any more.
+    fn append_without(&mut self, first: u64, end: u64) {
+        self.writer.handle(NOW, Input::Appended { chapter: &self.chapter, end: cursor(end) });
+        while let Some(output) = self.writer.poll() {
+            match output {
+                Output::Save { chapter, version, .. } => {
+                    self.writer
+                        .handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: true });
+                }
+                Output::Read { chapter, to, from } => {
+                    let first = cursor(first.max(from.seq));
+                    let bytes = vec![0; ((end - first.seq) * RECORD_BYTES) as usize];
+                    let span = Span { index_base: 0, first, end: cursor(end) };
+                    let records = Some((span, &bytes[..]));
+                    self.writer.handle(NOW, Input::Read { chapter: &chapter, to, from, records });
+                }
+                Output::Send { frame, .. } => {
+                    self.keeper.handle(NOW, Input::Frame { from: WRITER, bytes: &frame });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Carries out what the keeper wants, except for writes of records. Returns the place of each:
+    /// where the log must end, and the records.
+    fn writes_of_keeper(&mut self) -> Vec<(u64, u64, u64)> {
+        let mut writes = Vec::new();
+        while let Some(output) = self.keeper.poll() {
+            match output {
+                Output::Save { chapter, version, .. } => {
+                    self.keeper
+                        .handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: true });
+                }
+                Output::Write { after, span, .. } => {
+                    writes.push((after.seq, span.first.seq, span.end.seq));
+                }
+                Output::Send { frame, .. } => {
+                    self.writer.handle(NOW, Input::Frame { from: KEEPER, bytes: &frame });
+                }
+                _ => {}
+            }
+        }
+        writes
+    }
+
+    fn has_written(&mut self, end: u64, is_written: bool) {
+        let (chapter, end) = (&self.chapter, cursor(end));
+        self.keeper.handle(NOW, Input::Written { chapter, from: WRITER, end, is_written });
+    }
+
+    /// Records that the keeper has, as the writer knows.
+    fn records_at_keeper(&self) -> Option<u64> {
+        self.writer.report()[0].holders[&KEEPER].records
+    }
+}
+
+#[test]
+fn a_write_that_fails_is_no_reason_to_leave_a_hole() {
+    let mut pair = Pair::new();
+    pair.append(3);
+    pair.append(5);
+    assert_eq!(pair.writes_of_keeper(), [(0, 0, 3), (3, 3, 5)], "each follows the one before");
+    pair.has_written(0, false);
+    pair.has_written(0, false); // its log does not end at 3
+    assert_eq!(pair.writes_of_keeper(), []);
+    assert_eq!(pair.records_at_keeper(), Some(0));
+}
+
+#[test]
+fn no_record_counts_while_the_state_of_its_copy_cannot_be_saved() {
+    let mut pair = Pair::new();
+    pair.append(3);
+    let Some(Output::Save { chapter, version, .. }) = pair.keeper.poll() else {
+        panic!("a copy begins with its state");
+    };
+    pair.keeper.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
+    assert_eq!(pair.writes_of_keeper(), []);
+    assert_eq!(pair.records_at_keeper(), Some(0));
+
+    pair.keeper.handle(NOW + Duration::from_secs(1), Input::Wake);
+    let mut outputs = std::iter::from_fn(|| pair.keeper.poll());
+    assert!(outputs.any(|output| matches!(output, Output::Save { is_durable: true, .. })));
+}
+
+#[test]
+fn a_publisher_without_any_copy_is_refused() {
+    let mut pair = Pair::new();
+    let Some(Output::Save { chapter, version, .. }) = pair.writer.poll() else {
+        panic!("a chapter begins with its state");
+    };
+    pair.writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(1) });
+    pair.writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
+    pair.writer.handle(NOW + Duration::from_secs(2), Input::Lost(KEEPER));
+    let settled = std::iter::from_fn(|| pair.writer.poll()).find_map(|output| match output {
+        Output::Settled { copies, .. } => Some(copies),
+        _ => None,
+    });
+    assert_eq!(settled, Some(0));
+}
+
+#[test]
+fn a_chapter_that_could_not_be_served_is_served_later() {
+    let mut pair = Pair::with_records(3);
+    let serves = |core: &mut Replicator, at: Moment| {
+        core.handle(at, Input::Wake);
+        std::iter::from_fn(|| core.poll()).any(|output| matches!(output, Output::Serve { .. }))
+    };
+    pair.keeper.handle(NOW, Input::Lost(WRITER));
+    pair.keeper.handle(NOW, Input::Members(Vec::new()));
+    let mut now = NOW;
+    while !serves(&mut pair.keeper, now) {
+        now = now + Duration::from_secs(1);
+        assert!(now < NOW + Duration::from_secs(60), "nobody else has a copy");
+    }
+    pair.keeper.handle(now, Input::NotServed(&pair.chapter));
+    assert!(!serves(&mut pair.keeper, now + Duration::from_secs(1)));
+    assert!(serves(&mut pair.keeper, now + Duration::from_secs(11)));
+}
+
+#[test]
+fn records_that_were_refused_are_not_sent_again_at_once() {
+    let mut pair = Pair::new();
+    pair.append(3);
+    assert_eq!(pair.writes_of_keeper(), [(0, 0, 3)]);
+    pair.has_written(0, false);
+    assert_eq!(pair.writes_of_keeper(), []);
+    let reads = |core: &mut Replicator| {
+        std::iter::from_fn(|| core.poll()).filter(|it| matches!(it, Output::Read { .. })).count()
+    };
+    assert_eq!(reads(&mut pair.writer), 0, "or two nodes would do nothing else");
+    pair.writer.handle(NOW + Duration::from_secs(1), Input::Wake);
+    assert_eq!(reads(&mut pair.writer), 1);
+}
+
+#[test]
+fn the_chapters_of_a_host_without_power_are_served_although_its_stream_looks_open() {
+    let mut pair = Pair::with_records(3);
+    pair.keeper.handle(NOW, Input::Members(Vec::new()));
+    let mut seen = Vec::new();
+    for second in 0..30 {
+        pair.keeper.handle(NOW + Duration::from_secs(second), Input::Wake);
+        for output in std::iter::from_fn(|| pair.keeper.poll()) {
+            match output {
+                Output::HangUp(node) => seen.push((second, node)),
+                Output::Serve { .. } => seen.push((second, KEEPER)),
+                _ => {}
+            }
+        }
+    }
+    let [(left, WRITER), (served, KEEPER)] = seen[..] else { panic!("{seen:?}") };
+    assert!(left <= 5 && served <= left + 12, "{seen:?}");
+}
+
+#[test]
+fn an_old_copy_is_served_only_if_an_operator_says_so() {
+    let mut core = Replicator::new(KEEPER, 2, Config::default());
+    let topic = TopicName::new("t").unwrap();
+    let chapter = Chapter { topic, writer: KEEPER, epoch: 1, number: 1 };
+    let mut state = State { replicas: 2, ..State::default() };
+    state.claim.node = KEEPER;
+    state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
+    let found = Input::Found { chapter, state, end: cursor(3), is_old: true };
+    core.handle(NOW, found);
+    core.handle(NOW, Input::Members(Vec::new()));
+    let serves = |core: &mut Replicator, second: u64| {
+        core.handle(NOW + Duration::from_secs(second), Input::Wake);
+        std::iter::from_fn(|| core.poll()).any(|output| matches!(output, Output::Serve { .. }))
+    };
+    assert!((0..100).all(|second| !serves(&mut core, second)));
+    assert!(core.report()[0].is_old);
+    core.handle(NOW + Duration::from_secs(100), Input::Dead(KEEPER));
+    assert!(serves(&mut core, 101));
+}
+
+#[test]
+fn the_next_server_knows_how_often_messages_were_tried() {
+    let mut pair = Pair::with_records(3);
+    let channel = ChannelName::new("c").unwrap();
+    let tries = Tries::from([(1, Try { attempts: 4, due: 0 })]);
+    let (chapter, told) = (&pair.chapter, tries.clone());
+    pair.writer.handle(NOW, Input::Tried { chapter, channel: &channel, tries: told });
+    pair.writer.handle(NOW + Duration::from_secs(2), Input::Wake);
+    pair.append(3);
+
+    pair.keeper.handle(NOW, Input::Lost(WRITER));
+    pair.keeper.handle(NOW, Input::Members(Vec::new()));
+    let served = (0..60).find_map(|second| {
+        pair.keeper.handle(NOW + Duration::from_secs(second), Input::Wake);
+        std::iter::from_fn(|| pair.keeper.poll()).find_map(|output| match output {
+            Output::Serve { tries, .. } => Some(tries),
+            _ => None,
+        })
+    });
+    assert_eq!(served.unwrap()[&channel], tries);
+}
+
+#[test]
+fn every_node_follows_the_greatest_wish_also_one_that_was_away() {
+    let mut pair = Pair::new();
+    let topic = pair.chapter.topic.clone();
+    let wish = |at, replicas| Wish { at, node: WRITER, replicas };
+    for (wish, follows) in [(wish(7, 3), 3), (wish(6, 1), 3), (wish(8, 1), 1)] {
+        pair.writer.handle(NOW, Input::Wish { topic: &topic, wish });
+        pair.append(0);
+        assert_eq!(pair.keeper.wish(&topic).map(|wish| wish.replicas), Some(follows));
+        assert_eq!(pair.writer.report()[0].replicas, usize::from(follows));
+    }
+    pair.keeper = Replicator::new(KEEPER, 2, Config::default());
+    pair.keeper.handle(NOW, Input::Opened { node: WRITER, epoch: 1 });
+    pair.writer.handle(NOW, Input::Opened { node: KEEPER, epoch: 2 });
+    pair.append(0);
+    assert_eq!(pair.keeper.wish(&topic), Some(wish(8, 1)));
+}
+
+#[test]
+fn repairs_keep_to_their_rate() {
+    let mut allowance = Allowance::new(1_000);
+    assert!(allowance.may_go(NOW));
+    allowance.spend(5_000);
+    assert!(!allowance.may_go(NOW));
+    assert!(!allowance.may_go(NOW + Duration::from_secs(3)));
+    assert!(allowance.may_go(NOW + Duration::from_secs(5)));
+}
+
+/// Checks that `is_kept` holds, and that it does not with this bug.
+fn check(is_kept: fn() -> bool, bug: Mutant) {
+    assert!(is_kept());
+    assert!(!IS_AVAILABLE || !plant(Some(bug), is_kept), "{bug} is not found");
+}
+
+fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64>) {
+    let (channel, mut done) = (ChannelName::new("c").unwrap(), Ranges::new());
+    done.insert(records.start, records.end);
+    core.handle(NOW, Input::Finished { chapter, channel: &channel, done: &done });
+}
+
+#[test]
+fn a_copy_stays_while_only_it_knows_what_is_finished() {
+    let is_kept = || {
+        let mut pair = Pair::with_records(3);
+        // The keeper has served before, and a consumer finishes what it still had in hand.
+        finish(&mut pair.keeper, &pair.chapter, 0..1);
+        pair.writer.say(NOW, KEEPER, &pair.chapter, Kind::Drop);
+        pair.append(3);
+        !std::iter::from_fn(|| pair.keeper.poll()).any(|it| matches!(it, Output::Remove(_)))
+    };
+    check(is_kept, Mutant::C09);
+}
+
+#[test]
+fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
+    let is_kept = || {
+        let mut pair = Pair::with_records(3);
+        finish(&mut pair.writer, &pair.chapter, 1..5);
+        pair.append_without(5, 6);
+        let mut saved = State::default();
+        while let Some(output) = pair.keeper.poll() {
+            match output {
+                Output::Save { state, .. } => saved = State::decode(&state).unwrap(),
+                Output::Write { span, .. } => {
+                    assert_eq!((span.first.seq, span.end.seq), (5, 6));
+                    return !saved.channels.is_empty() && saved.first_needed(3, 5) == 5;
+                }
+                _ => {}
+            }
+        }
+        panic!("the keeper does not write the last record");
+    };
+    check(is_kept, Mutant::C11);
+}
+
+#[test]
+fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
+    let is_kept = || {
+        let mut pair = Pair::new();
+        pair.append(3); // the keeper answers nothing yet
+        finish(&mut pair.writer, &pair.chapter, 0..3);
+        pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(3) });
+        pair.append(3);
+        let asker = NodeId(3);
+        pair.writer.handle(NOW, Input::Opened { node: asker, epoch: 1 });
+        let word = Word::Note { kind: Kind::Ask, end: (0, 0), clear: 0 };
+        let bytes = Frame::new(0, &pair.chapter, word).encode();
+        pair.writer.handle(NOW, Input::Frame { from: asker, bytes: &bytes });
+        let answers = std::iter::from_fn(|| pair.writer.poll()).filter_map(|output| match output {
+            Output::Send { to, frame } if to == asker => {
+                match Frame::decode(&frame).unwrap().word {
+                    Word::Note { kind: Kind::Answer, clear, .. } => Some(clear),
+                    _ => None,
+                }
+            }
+            _ => None,
+        });
+        answers.last().expect("an answer") == 0
+    };
+    check(is_kept, Mutant::C20);
+}
+
+#[test]
+fn publishers_do_not_wait_for_a_keeper_that_goes_after_the_chapter_has_ended() {
+    const THIRD: NodeId = NodeId(3);
+    let mut pair = Pair::new();
+    let (writer, chapter) = (&mut pair.writer, pair.chapter.clone());
+    let (keeper, third) = (member(KEEPER), member(THIRD));
+    writer.handle(NOW, Input::Members(vec![keeper, third]));
+    writer.handle(NOW, Input::Opened { node: THIRD, epoch: 1 });
+    let mut settled = Vec::new();
+    let mut carry_out = |writer: &mut Replicator, now: Moment| {
+        while let Some(output) = writer.poll() {
+            match output {
+                Output::Save { chapter, version, .. } => {
+                    writer.handle(now, Input::Saved { chapter: &chapter, version, is_saved: true });
+                }
+                Output::End(chapter) => {
+                    writer.handle(now, Input::Ended { chapter: &chapter, end: cursor(1) });
+                }
+                Output::Settled { through, .. } => settled.push((now, through)),
+                _ => {}
+            }
+        }
+        settled.len()
+    };
+    carry_out(writer, NOW);
+    // A message on its way to the keeper, which says goodbye. Then its stream ends.
+    let now = NOW + Duration::from_secs(5);
+    writer.handle(now, Input::Appended { chapter: &chapter, end: cursor(1) });
+    carry_out(writer, now);
+    writer.handle(now, Input::Members(vec![third]));
+    writer.handle(now, Input::Wake);
+    carry_out(writer, now);
+    let now = now + Duration::from_millis(300);
+    writer.handle(now, Input::Lost(KEEPER));
+    carry_out(writer, now);
+    for tenth in 1..100 {
+        let now = now + Duration::from_millis(100 * tenth);
+        writer.handle(now, Input::Wake);
+        if carry_out(writer, now) > 0 {
+            assert!(tenth < 12, "only after {tenth} tenths of a second");
+            return;
+        }
+    }
+    panic!("the publisher waits for more than 10 s");
+}
+
+#[test]
+fn a_keeper_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
+    let mut pair = Pair::new();
+    let (writer, first) = (&mut pair.writer, pair.chapter.clone());
+    let (topic, wanted) = (TopicName::new("other").unwrap(), Wanted { replicas: 2, min: 1 });
+    let second = writer.begin(NOW, &topic, (&Default::default(), true), wanted).unwrap();
+    let members = |is_suspect| {
+        Input::Members(
+            [KEEPER, NodeId(3)].map(|node| Member { is_suspect, ..member(node) }).to_vec(),
+        )
+    };
+    writer.handle(NOW, members(false));
+    writer.handle(NOW, Input::Opened { node: NodeId(3), epoch: 1 });
+    // Returns how many chapters were settled, and how many ended.
+    let mut at = |seconds, input: Input<'_>| {
+        let (now, mut counts) = (NOW + Duration::from_secs(seconds), (0, 0));
+        writer.handle(now, input);
+        while let Some(output) = writer.poll() {
+            match output {
+                Output::Save { chapter, version, .. } => {
+                    writer.handle(now, Input::Saved { chapter: &chapter, version, is_saved: true })
+                }
+                Output::Read { chapter, to, from } => {
+                    let records =
+                        Some((Span { index_base: 0, first: from, end: cursor(1) }, &b"x"[..]));
+                    writer.handle(now, Input::Read { chapter: &chapter, to, from, records });
+                }
+                Output::Settled { .. } => counts.0 += 1,
+                Output::End(_) => counts.1 += 1,
+                _ => {}
+            }
+        }
+        counts
+    };
+    assert_eq!(at(0, Input::Appended { chapter: &first, end: cursor(1) }), (0, 0));
+    assert_eq!(at(2, Input::Wake), (1, 0));
+    assert_eq!(at(2, Input::Appended { chapter: &second, end: cursor(1) }), (1, 0));
+    at(2, members(true));
+    assert_eq!(at(2, Input::Wake), (0, 2));
+}
+
+#[test]
+fn a_keeper_syncs_a_new_channel_before_it_writes_later_records() {
+    let (mut pair, new) = (Pair::with_records(2), ChannelName::new("new").unwrap());
+    assert!(pair.writer.list(NOW, &pair.chapter, &new, 2));
+    pair.append(3);
+    let Some(Output::Save { state, is_durable: true, .. }) = pair.keeper.poll() else {
+        panic!("the state comes first");
+    };
+    assert_eq!(State::decode(&state).unwrap().channels[&new], Ranges::below(2));
+    assert_eq!(pair.writes_of_keeper(), [(2, 2, 3)]);
+}
+
+#[test]
+fn an_older_build_gets_no_order_no_backlog_and_no_joining_channel() {
+    for (wire, is_new) in [(2, false), (3, true)] {
+        let Pair { mut writer, chapter, .. } = Pair::speaking(wire);
+        let [new, backlog] = ["new", BACKLOG].map(|name| ChannelName::new(name).unwrap());
+        assert_eq!(writer.list(NOW, &chapter, &new, 0), is_new);
+        let done = &Ranges::below(1);
+        writer.handle(NOW, Input::Finished { chapter: &chapter, channel: &backlog, done });
+        assert_eq!(writer.finished(&chapter).unwrap().contains_key(&backlog), is_new);
+        let order = Order { at: 1, node: WRITER, is_paused: true };
+        writer.handle(NOW, Input::Order(&Subject::Topic(chapter.topic.clone()), order));
+        let is_order = |output| match output {
+            Output::Send { frame, .. } => {
+                matches!(Frame::decode(&frame).unwrap().word, Word::Order { .. })
+            }
+            _ => false,
+        };
+        assert_eq!(std::iter::from_fn(|| writer.poll()).any(is_order), is_new);
+    }
+}

@@ -1,0 +1,316 @@
+//! This node's copy of a chapter, and what is known about the copies on other nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::{ChannelName, Moment};
+use grapevine_storage::{Cursor, Ranges, Tries};
+
+use super::saving::Saving;
+use crate::chapter::{Claim, State};
+use crate::frame::News;
+
+/// What a node does with its copy.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Role {
+    /// The node only stores the copy.
+    #[default]
+    Holder,
+    /// The node has claimed the chapter, and asks other nodes about it before serving.
+    Asking,
+    /// The node delivers the messages to consumers.
+    Serving,
+}
+
+/// This node's copy of a chapter. An entry of `peers` lives as long as the stream to that node.
+#[derive(Clone, Debug)]
+pub(super) struct Copy {
+    pub(super) state: State,
+    /// Grows with each change of `state`.
+    pub(super) version: u64,
+    /// Records finished after version `recent_from`, which most other nodes know.
+    recent: BTreeMap<ChannelName, Ranges>,
+    recent_from: u64,
+    pub(super) saving: Saving,
+    /// The end of the log, and its end after the writes in progress.
+    pub(super) end: Cursor,
+    pub(super) next: Cursor,
+    /// The greatest end that another node has reported for its copy.
+    pub(super) heard_end: u64,
+    pub(super) role: Role,
+    /// Whether this node still writes new messages to the chapter.
+    pub(super) is_written: bool,
+    /// Whether consumers get it, and the earliest time for giving it to them.
+    pub(super) is_given: bool,
+    pub(super) give_at: Moment,
+    /// Whether other nodes may have finished and forgotten the chapter. This node does not claim
+    /// such a copy.
+    pub(super) is_old: bool,
+    /// Whether the caller was asked to write no more.
+    pub(super) is_ending: bool,
+    /// `-min-replicas`: with fewer copies a publish fails.
+    pub(super) min: u8,
+    /// When this copy began, or was found on the disk.
+    pub(super) began: Moment,
+    /// The other nodes that should have copies. Publishers wait for these.
+    pub(super) keepers: Vec<NodeId>,
+    /// Publishers of records below this one know the number of copies.
+    pub(super) settled: u64,
+    /// When this node last took a role because of a claim.
+    pub(super) claimed: Moment,
+    pub(super) answered: BTreeSet<NodeId>,
+    /// The claim of a server that reported that it has no copy.
+    pub(super) void: Option<Claim>,
+    /// Since when the chapter seems to have no server.
+    pub(super) gone_since: Option<Moment>,
+    /// When to ask other nodes again, and the pause before that.
+    pub(super) ask_at: Moment,
+    pub(super) ask_every: Duration,
+    pub(super) peers: BTreeMap<NodeId, Peer>,
+    /// Whether the holders were asked again, after all of them had reported that they need nothing.
+    pub(super) is_asked_again: bool,
+    /// Earlier deliveries of unfinished messages, as far as this node knows.
+    pub(super) tries: BTreeMap<ChannelName, Tries>,
+}
+
+/// What another node has reported about its copy, and what was sent to it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Peer {
+    /// The end of the node's copy; `None` until the node reports it.
+    pub(super) has: Option<Cursor>,
+    /// Records below this position were sent.
+    pub(super) sent: Cursor,
+    /// 1 + the end up to which the node needs no records, even after a crash. 0: not reported.
+    pub(super) clear: u64,
+    /// Number of the last frame that may have changed what the node needs: records, or a question.
+    /// 0 once the node has processed it.
+    pub(super) given: u64,
+    /// Whether the node was told to drop its copy. Until it answers, the copy does not count.
+    pub(super) is_leaving: bool,
+    /// The last version of the state that was sent to the node.
+    told: u64,
+    /// Whether records for the node are being read.
+    pub(super) is_reading: bool,
+    /// Since when the node has lacked records without storing any.
+    pub(super) late_since: Option<Moment>,
+    /// Whether it did not take the last records. The next round sends them again.
+    pub(super) has_refused: bool,
+    /// Whether the node knows earlier deliveries. Then it gets only new ones.
+    pub(super) knows_tries: bool,
+}
+
+impl Copy {
+    pub(super) fn new(state: State, end: Cursor, now: Moment) -> Self {
+        Self {
+            state,
+            version: 1,
+            recent: BTreeMap::new(),
+            recent_from: 1,
+            saving: Saving::default(),
+            end,
+            next: end,
+            heard_end: 0,
+            role: Role::Holder,
+            is_written: false,
+            is_given: false,
+            give_at: now,
+            is_old: false,
+            is_ending: false,
+            min: 1,
+            began: now,
+            keepers: Vec::new(),
+            settled: end.seq,
+            claimed: now,
+            answered: BTreeSet::new(),
+            void: None,
+            gone_since: None,
+            ask_at: now,
+            ask_every: Duration::ZERO,
+            peers: BTreeMap::new(),
+            is_asked_again: false,
+            tries: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn peer(&mut self, node: NodeId) -> &mut Peer {
+        self.peers.entry(node).or_default()
+    }
+
+    /// Joins `news`, sent by `from`. Returns new channels and newly finished records, or `None` if
+    /// nothing has changed.
+    pub(super) fn learn(
+        &mut self,
+        news: &State,
+        from: Option<NodeId>,
+    ) -> Option<BTreeMap<ChannelName, Ranges>> {
+        let mut fresh = BTreeMap::new();
+        for (channel, done) in &news.channels {
+            match self.state.channels.get(channel) {
+                Some(known) => {
+                    let more = done.without(known);
+                    if !more.is_empty() {
+                        fresh.insert(channel.clone(), more);
+                    }
+                }
+                None => {
+                    self.saving.lacks_a_channel();
+                    fresh.insert(channel.clone(), done.clone());
+                }
+            }
+        }
+        mutant!(C04 && from.is_some() && news.claim < self.state.claim, fresh.clear());
+        mutant!(C05 && from.is_some() && news.claim >= self.state.claim, return self.replace(news));
+        let is_known = fresh.is_empty()
+            && news.holders.is_subset(&self.state.holders)
+            && news.claim <= self.state.claim
+            && news.is_early <= self.state.is_early
+            && news.replicas <= self.state.replicas
+            && news.is_deleted <= self.state.is_deleted;
+        if is_known {
+            return None;
+        }
+        self.state.join(&State { channels: fresh.clone(), ..news.without_channels() });
+        for (channel, done) in &fresh {
+            self.recent.entry(channel.clone()).or_default().union(done);
+        }
+        self.version += 1;
+        self.is_asked_again = false;
+        let before = self.version - 1;
+        if let Some(peer) = from.and_then(|from| self.peers.get_mut(&from))
+            && peer.told == before
+        {
+            peer.told = self.version; // `from` knows its own news
+        }
+        Some(fresh)
+    }
+
+    /// For the planted bug C05: replaces the state with `news`.
+    fn replace(&mut self, news: &State) -> Option<BTreeMap<ChannelName, Ranges>> {
+        let holders = self.state.holders.union(&news.holders).copied().collect();
+        self.state = State { holders, ..news.clone() };
+        self.version += 1;
+        Some(news.channels.clone())
+    }
+
+    /// Returns what `to` lacks of the state, or all of it with `is_whole`. Marks it as sent.
+    pub(super) fn news_for(&mut self, to: NodeId, is_whole: bool) -> Option<News> {
+        let (version, recent_from) = (self.version, self.recent_from);
+        let told = std::mem::replace(&mut self.peer(to).told, version);
+        if is_whole || told < recent_from {
+            return Some(News { state: self.state.clone(), is_whole: true });
+        }
+        let recent = || State { channels: self.recent.clone(), ..self.state.without_channels() };
+        (told < version).then(|| News { state: recent(), is_whole: false })
+    }
+
+    /// Clears the recent changes, after all connected nodes were sent them.
+    pub(super) fn all_told(&mut self) {
+        self.recent.clear();
+        self.recent_from = self.version;
+    }
+
+    /// The end of the chapter. Finished records past this copy's end count too: they need no copy.
+    pub(super) fn last(&self) -> u64 {
+        let (end, heard) = (self.end.seq, self.end.seq.max(self.heard_end));
+        if self.state.first_needed(end, heard) == heard { heard } else { end }
+    }
+
+    /// Whether all records are finished, and no more are being written here.
+    pub(super) fn is_over(&self) -> bool {
+        !self.is_written && self.next == self.end && self.state.is_finished(self.last())
+    }
+
+    /// The `clear` of a note: 1 + the end up to which this node needs nothing, even after a crash.
+    /// `is_quiet`: no records are on their way to other nodes.
+    pub(super) fn clear(&self, is_quiet: bool) -> u64 {
+        let is_clear = self.is_over() && is_quiet;
+        mutant!(C06 && is_clear, return self.last() + 1);
+        if is_clear && self.saving.is_cleared(self.last()) { self.last() + 1 } else { 0 }
+    }
+
+    /// Returns whether the caller must sync the state now, so that this copy can be forgotten.
+    pub(super) fn begins_clearing(&mut self) -> bool {
+        mutant!(C06, return false);
+        self.is_over() && self.saving.begin_clearing(self.version, self.last())
+    }
+
+    /// Checks what holds for a copy between two inputs. `is_mine`: this node began it.
+    pub(super) fn assert_sound(&self, is_mine: bool) {
+        debug_assert!(self.end <= self.next, "writes only add records");
+        debug_assert!(self.settled <= self.end.seq, "no publisher hears of records to come");
+        debug_assert!(is_mine || !self.is_written, "a chapter has one writer");
+        debug_assert!(self.keepers.iter().all(|node| self.state.holders.contains(node)));
+    }
+
+    /// Whether this copy can go, as its state's file says.
+    pub(super) fn is_needless(&self) -> bool {
+        self.is_over() && self.saving.is_cleared(self.last())
+    }
+
+    /// Sets the role that follows from a new claim, and forgets earlier answers.
+    pub(super) fn claimed(&mut self, role: Role, now: Moment) {
+        (self.role, self.claimed) = (role, now);
+        self.answered.clear();
+        self.gone_since = None;
+        self.hurry(now);
+    }
+
+    /// Lets this node ask others at once, because something has changed.
+    pub(super) const fn hurry(&mut self, now: Moment) {
+        (self.ask_at, self.ask_every) = (now, Duration::ZERO);
+    }
+
+    /// Forgets what `node` has reported, because the stream to it has ended.
+    pub(super) fn hang_up(&mut self, node: NodeId, now: Moment) {
+        if self.peers.remove(&node).is_some() {
+            self.hurry(now);
+        }
+    }
+}
+
+impl Peer {
+    /// Notes that the node has no copy, so that the next frame for it has the whole state.
+    pub(super) fn has_nothing(&mut self, seen: u64, now: Moment) {
+        self.heard(seen, u64::MAX);
+        self.ends_at(Cursor::default(), now);
+        (self.is_leaving, self.told) = (false, 0);
+    }
+
+    /// Notes the end of the node's copy. Records that were sent but not stored are sent again.
+    pub(super) fn ends_at(&mut self, end: Cursor, now: Moment) {
+        let has_grown = self.has.is_none_or(|before| before.seq < end.seq);
+        self.has = Some(end);
+        if self.given == 0 || self.sent.seq < end.seq {
+            self.sent = end;
+        }
+        if has_grown && self.late_since.is_some() {
+            self.late_since = Some(now);
+        }
+    }
+
+    /// Notes up to where the node needs nothing. This counts only if the node has processed all
+    /// records that were sent to it.
+    pub(super) fn heard(&mut self, seen: u64, clear: u64) {
+        let is_after = seen >= self.given || mutant!(C16);
+        if is_after {
+            (self.clear, self.given) = (clear, 0);
+        } else {
+            self.clear = 0;
+        }
+    }
+}
+
+impl State {
+    /// This state without its channels.
+    fn without_channels(&self) -> Self {
+        Self {
+            channels: BTreeMap::new(),
+            is_early: self.is_early,
+            holders: self.holders.clone(),
+            claim: self.claim,
+            replicas: self.replicas,
+            is_deleted: self.is_deleted,
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! Handles frames from other nodes.
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::Moment;
+use grapevine_storage::{Cursor, ORIGIN_BYTES_MAX, Span};
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use super::order::{Order, Subject};
+use super::ship::SPAN_BYTES_MAX;
+use super::stream::Run;
+use super::wish::{REPLICAS_MAX, Wish};
+use crate::chapter::{Chapter, State};
+use crate::events::Output;
+use crate::frame::{Frame, FrameError, Kind, News, Place, Word, cursor, place};
+
+/// Bytes of a record besides its body.
+const RECORD_HEAD_BYTES: u64 = 40;
+
+/// Most bytes that a record has beside its head and its body: an origin, a key and an id.
+const BESIDE_BYTES_MAX: usize = ORIGIN_BYTES_MAX + 22;
+
+/// The sender of a frame, and how far the sender has read.
+#[derive(Clone, Copy, Debug)]
+struct Heard {
+    from: NodeId,
+    /// Number of this node's frames that the sender had processed.
+    seen: u64,
+}
+
+impl Replicator {
+    /// Handles a frame. An invalid frame ends the stream.
+    pub(super) fn hear(&mut self, now: Moment, from: NodeId, bytes: &[u8]) {
+        let Some(stream) = self.streams.get_mut(&from) else { return };
+        (stream.heard_at, stream.is_silent) = (now, false);
+        if let Err(error) = self.take(now, from, bytes) {
+            self.lost(now, from);
+            self.outputs.push_back(Output::Close { node: from, reason: error.to_string() });
+        }
+    }
+
+    fn take(&mut self, now: Moment, from: NodeId, bytes: &[u8]) -> Result<(), FrameError> {
+        let Frame { seen, chapter, word } = Frame::decode(bytes)?;
+        let chapter = chapter.chapter()?;
+        let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
+        stream.read += 1;
+        stream.asked_since = None;
+        stream.settle();
+        stream.heard = stream.heard.max(seen);
+        if stream.run.is_some() && !matches!(word, Word::More { .. }) {
+            return Err(FrameError::Turn);
+        }
+        let news = match stream.news.take() {
+            Some((of, news)) if of == chapter => Some(news),
+            Some(_) => return Err(FrameError::Turn),
+            None => None,
+        };
+        let heard = Heard { from, seen };
+        match word {
+            Word::State(part) => {
+                let mut news = news.unwrap_or_default();
+                part.join_to(&mut news)?;
+                stream.news = Some((chapter, news));
+            }
+            Word::Records { index_base, first, end, bytes } => {
+                let span = Span { index_base, first: cursor(first), end: cursor(end) };
+                self.check(&span)?;
+                self.take_piece(now, heard, Run { chapter, news, span, bytes: Vec::new() }, bytes)?;
+            }
+            Word::More { bytes } => {
+                let run = stream.run.take().filter(|run| run.chapter == chapter);
+                self.take_piece(now, heard, run.ok_or(FrameError::Turn)?, bytes)?;
+            }
+            Word::Note { kind, end, clear } => {
+                self.take_note(now, heard, &chapter, news, (kind, end, clear));
+            }
+            Word::Nothing => self.has_nothing(now, heard, &chapter),
+            Word::Stored { end } => self.has_stored(now, heard, &chapter, end),
+            Word::Full { end } => {
+                stream.full_at = Some(now);
+                self.has_stored(now, heard, &chapter, end);
+            }
+            Word::Tried { channel, tries } => self.hear_tries(&chapter, channel, tries)?,
+            Word::Order { at, node, subject, is_paused } => {
+                let subject = Subject::of(chapter.topic, subject).ok_or(FrameError::Name)?;
+                self.take_order(&subject, Order { at, node, is_paused }, Some(from));
+            }
+            Word::Wish { replicas, .. } if replicas > REPLICAS_MAX => {
+                return Err(FrameError::TooLong);
+            }
+            Word::Wish { at, node, replicas } => {
+                self.take_wish(now, &chapter.topic, Wish { at, node, replicas }, Some(from));
+            }
+        }
+        self.pump(now, from);
+        Ok(())
+    }
+
+    /// Refuses records that are too long, or whose numbers contradict each other.
+    fn check(&self, span: &Span) -> Result<(), FrameError> {
+        let Span { index_base, first, end } = *span;
+        let count = end.seq.checked_sub(first.seq).filter(|&count| count > 0);
+        let bytes = end.offset.checked_sub(first.offset);
+        let (Some(count), Some(bytes)) = (count, bytes) else { return Err(FrameError::Turn) };
+        let longest = RECORD_HEAD_BYTES + (self.config.record_bytes_max + BESIDE_BYTES_MAX) as u64;
+        if bytes > longest.max(SPAN_BYTES_MAX as u64) || bytes / RECORD_HEAD_BYTES < count {
+            return Err(FrameError::TooLong);
+        }
+        if index_base > first.seq { Err(FrameError::Turn) } else { Ok(()) }
+    }
+
+    /// Adds bytes to a run of records. Handles the run once it is complete.
+    fn take_piece(
+        &mut self,
+        now: Moment,
+        heard: Heard,
+        mut run: Run,
+        bytes: &[u8],
+    ) -> Result<(), FrameError> {
+        let whole = (run.span.end.offset - run.span.first.offset) as usize;
+        if bytes.len() > whole - run.bytes.len() {
+            return Err(FrameError::TooLong);
+        }
+        run.bytes.extend_from_slice(bytes);
+        if run.bytes.len() == whole {
+            self.take_records(now, heard, run);
+        } else if let Some(stream) = self.streams.get_mut(&heard.from) {
+            stream.run = Some(run);
+        }
+        Ok(())
+    }
+
+    fn take_records(&mut self, now: Moment, heard: Heard, run: Run) {
+        let Run { chapter, news, span, bytes } = run;
+        if self.copies.contains_key(&chapter) {
+            self.join(now, heard.from, &chapter, news.map(|news| news.state));
+        } else {
+            let whole = news.filter(|news| news.is_whole);
+            let Some(News { mut state, .. }) = whole else {
+                return self.send(heard.from, &chapter, Word::Nothing);
+            };
+            state.holders.extend([heard.from, self.me]);
+            mutant!(C19, state.channels.pop_first());
+            self.copies.insert(chapter.clone(), Copy::new(state, Cursor::default(), now));
+            // Saved before the records: after lost power, a start removes records without a state.
+            self.save(&chapter, true);
+        }
+        let Some(copy) = self.copies.get_mut(&chapter) else { return };
+        copy.peer(heard.from).heard(heard.seen, 0);
+        if copy.saving.is_refused() {
+            let end = place(copy.end);
+            return self.send(heard.from, &chapter, Word::Full { end });
+        }
+        let next = copy.next;
+        let is_gap = span.first.seq > next.seq && span.first.offset >= next.offset;
+        let is_left_out = || copy.state.first_kept(next.seq, span.first.seq) == span.first.seq;
+        if span.first != next && !(is_gap && is_left_out()) {
+            let end = place(copy.end);
+            return self.send(heard.from, &chapter, Word::Stored { end });
+        }
+        let after = std::mem::replace(&mut copy.next, span.end);
+        if is_gap && !mutant!(C11) {
+            // After a crash the state file must show the skipped records as finished.
+            self.save(&chapter, true);
+        }
+        if let Some(stream) = self.streams.get_mut(&heard.from) {
+            stream.begin_write();
+        }
+        let from = heard.from;
+        self.outputs.push_back(Output::Write { chapter, from, after, span, bytes });
+    }
+
+    /// Handles the end of a write of another node's records.
+    pub(super) fn written(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        from: NodeId,
+        end: Cursor,
+        is_written: bool,
+    ) {
+        match self.lost_writes.get_mut(&from).filter(|writes| **writes > 0) {
+            Some(writes) => *writes -= 1, // from an earlier stream
+            None => self.streams.get_mut(&from).into_iter().for_each(|stream| stream.has_written()),
+        }
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.end = copy.end.max(end);
+            copy.next = if is_written { copy.next.max(copy.end) } else { copy.end };
+            let end = place(copy.end);
+            let word = if is_written { Word::Stored { end } } else { Word::Full { end } };
+            self.send(from, chapter, word);
+            self.ship_to_all(now, chapter);
+            self.clear_if_over(chapter);
+        }
+    }
+
+    fn take_note(
+        &mut self,
+        now: Moment,
+        heard: Heard,
+        chapter: &Chapter,
+        news: Option<News>,
+        (kind, end, clear): (Kind, Place, u64),
+    ) {
+        let Heard { from, seen } = heard;
+        if !self.copies.contains_key(chapter) {
+            if kind != Kind::Drop {
+                self.send(from, chapter, Word::Nothing);
+            }
+            return;
+        }
+        let news = news.map(|news| news.state);
+        if kind == Kind::Drop {
+            let news = news.unwrap_or_default();
+            if self.may_drop(chapter, &news, cursor(end)) {
+                self.remove(chapter);
+                return self.send(from, chapter, Word::Nothing);
+            }
+            self.join(now, from, chapter, Some(news));
+            return self.say(now, from, chapter, Kind::Keep);
+        }
+        self.join(now, from, chapter, news);
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let peer = copy.peer(from);
+        peer.heard(seen, clear);
+        peer.ends_at(cursor(end), now);
+        peer.is_leaving &= kind != Kind::Keep;
+        if kind == Kind::Answer {
+            copy.answered.insert(from);
+        }
+        copy.heard_end = copy.heard_end.max(end.0);
+        copy.is_asked_again &= clear > 0;
+        self.clear_if_over(chapter);
+        match kind {
+            Kind::Ask => self.say(now, from, chapter, Kind::Answer),
+            Kind::Tell | Kind::Answer | Kind::Drop | Kind::Keep => self.ship(now, chapter, from),
+        }
+        self.decide(now, chapter);
+    }
+
+    /// Joins the state of another node. A greater claim in it changes this node's role.
+    fn join(&mut self, now: Moment, from: NodeId, chapter: &Chapter, news: Option<State>) {
+        let Some(before) = self.copies.get(chapter).map(|copy| copy.state.claim) else { return };
+        let mut news = news.unwrap_or_default();
+        news.holders.extend([from, self.me]);
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.is_old = false; // another node knows the chapter
+        }
+        mutant!(C19, news.channels.pop_first());
+        self.learn(now, chapter, &news, Some(from));
+        let Some(copy) = self.copies.get(chapter) else { return };
+        let claim = copy.state.claim;
+        if claim > before && !(mutant!(C12) && copy.role != Role::Holder) {
+            let is_mine = (claim.node, claim.epoch) == (self.me, self.epoch);
+            self.figures.handed_over += u64::from(is_mine);
+            self.yield_to(now, chapter, if is_mine { Role::Asking } else { Role::Holder });
+        }
+    }
+
+    /// Whether to drop this copy, as its server asks. The server must lack nothing that is here.
+    fn may_drop(&self, chapter: &Chapter, news: &State, end: Cursor) -> bool {
+        let Some(copy) = self.copies.get(chapter) else { return false };
+        let is_order = news.claim >= copy.state.claim || mutant!(C08);
+        let has_more = copy.state.first_kept(end.seq, copy.end.seq) < copy.end.seq;
+        let is_known = news.covers(&copy.state) && !has_more;
+        let is_at_rest = copy.role == Role::Holder && !copy.is_written && copy.next == copy.end;
+        is_order && is_at_rest && self.is_quiet(copy) && (is_known || mutant!(C09))
+    }
+
+    fn has_nothing(&mut self, now: Moment, heard: Heard, chapter: &Chapter) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        copy.peer(heard.from).has_nothing(heard.seen, now);
+        copy.answered.insert(heard.from);
+        if copy.state.claim.node == heard.from && copy.role == Role::Holder {
+            copy.void = Some(copy.state.claim);
+            if copy.is_needless() || mutant!(C07) {
+                return self.remove(chapter);
+            }
+        }
+        self.ship(now, chapter, heard.from);
+        self.decide(now, chapter);
+    }
+
+    fn has_stored(&mut self, now: Moment, heard: Heard, chapter: &Chapter, end: Place) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let own_end = copy.end.seq;
+        let peer = copy.peer(heard.from);
+        // It has dealt with all records that it was sent, and did not take them: others before them
+        // are damaged here, or its disk fails.
+        peer.has_refused = heard.seen >= peer.given && end.0 < peer.sent.seq;
+        peer.heard(heard.seen, 0);
+        peer.ends_at(cursor(end), now);
+        peer.late_since = (end.0 < own_end).then(|| peer.late_since.unwrap_or(now));
+        copy.is_asked_again = false;
+        self.settle(now, chapter);
+        self.ship(now, chapter, heard.from);
+        self.decide(now, chapter);
+    }
+}

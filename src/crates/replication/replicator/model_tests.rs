@@ -1,0 +1,101 @@
+//! Random runs of four machines with real [`Replicator`](crate::Replicator)s. Each run checks all
+//! rules:
+//!
+//! | rule | |
+//! |---|---|
+//! | R1 one-writer | a record of a chapter is the same message in every copy |
+//! | R2 kept | an acknowledged message that a channel needs is lost only with all its copies |
+//! | R3 finished-stays | a node that was told that a message is finished does not deliver it |
+//! | R4 asks-first | nor does a new server, if a node that it asked knew |
+//! | R5 once | without a fault no message is delivered after its FIN |
+//! | R6 one-server | without a partition one node serves a chapter; after a heal exactly one |
+//! | R7 repaired | after a heal each unfinished message has as many copies as asked for |
+//! | R8 freed | once all is finished and all nodes are back, no copy is left or returns |
+//! | R9 drained | a draining node ends without unfinished records, if there are others |
+//!
+//! `GRAPEVINE_COPIES_RUNS=20000` runs more seeds. `GRAPEVINE_COPIES_SEED=7` runs only one, and
+//! prints each step. `GRAPEVINE_COPIES_BUG=C11` plants only that bug.
+
+mod brokers;
+mod checks;
+mod faults;
+mod machine;
+mod world;
+
+use grapevine_gossip::mutant::{Mutant, plant};
+
+use self::world::World;
+
+/// Number of runs in a normal test.
+const RUNS: u64 = 400;
+
+#[allow(clippy::disallowed_methods, reason = "the tests, not the core")]
+fn setting(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+fn number(name: &str) -> Option<u64> {
+    setting(name)?.parse().ok()
+}
+
+/// Runs seeds until a rule is broken. Returns the seed and the rule.
+fn first_broken(seeds: impl Iterator<Item = u64>, mutant: Option<Mutant>) -> Option<(u64, String)> {
+    let is_traced = number("GRAPEVINE_COPIES_SEED").is_some();
+    seeds.into_iter().find_map(|seed| {
+        let run = || World::new(seed, is_traced).run(300 + seed as usize * 7 % 1200);
+        plant(mutant, run).err().map(|rule| (seed, rule))
+    })
+}
+
+#[test]
+fn no_rule_of_copies_is_broken_whatever_happens() {
+    let runs = number("GRAPEVINE_COPIES_RUNS").unwrap_or(RUNS);
+    let seeds = number("GRAPEVINE_COPIES_SEED").map_or(1..=runs, |seed| seed..=seed);
+    assert_eq!(first_broken(seeds, None), None);
+}
+
+#[test]
+fn the_runs_have_enough_of_everything() {
+    let mut sums = std::collections::BTreeMap::<&str, usize>::new();
+    for seed in 1..=200 {
+        let mut world = World::new(seed, false);
+        world.run(1000).unwrap();
+        world.counts.iter().for_each(|(&what, many)| *sums.entry(what).or_default() += many);
+    }
+    for (what, least) in [
+        ("replicated", 500),
+        ("degraded", 50),
+        ("refused", 10),
+        ("deliveries", 2000),
+        ("deliveries after FIN", 5),
+        ("crashes", 100),
+        ("taken over", 100),
+        ("forgotten", 200),
+        ("left out", 5),
+    ] {
+        assert!(sums.get(what).is_some_and(|&many| many >= least), "{what}: {sums:?}");
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn each_planted_bug_breaks_its_rule() {
+    use grapevine_gossip::mutant::Shelf;
+
+    // A normal test may miss the bugs in `rare`. `case_tests` finds C09, C11 and C20. C07 and C08
+    // break no rule while the others hold.
+    let runs = number("GRAPEVINE_COPIES_RUNS").unwrap_or(RUNS);
+    let mut missed = Vec::new();
+    let one = setting("GRAPEVINE_COPIES_BUG");
+    let is_wanted = |mutant: &Mutant| one.as_ref().is_none_or(|id| id == mutant.id());
+    for mutant in Mutant::on(Shelf::Copies).filter(is_wanted) {
+        let found = first_broken(1..=runs, Some(mutant));
+        println!("{mutant} {found:?}: {}", mutant.meaning());
+        if found.is_none() {
+            missed.push(mutant.id());
+        }
+    }
+    let rare = ["C07", "C08", "C09", "C11", "C13", "C16", "C17", "C20"];
+    missed.retain(|id| !rare.contains(id));
+    assert_eq!(missed, [""; 0]);
+}

@@ -1,0 +1,184 @@
+//! The last pauses and deletions in the cluster. A node that takes messages over follows them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{ChannelName, TopicName};
+
+use super::Replicator;
+use crate::chapter::Chapter;
+use crate::events::Output;
+use crate::frame::Word;
+
+/// Most orders that a node remembers. The oldest one goes first.
+pub const ORDERS_MAX: usize = 10_000;
+
+/// What an order is about.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Subject {
+    /// The pause of a topic.
+    Topic(TopicName),
+    /// The pause of a channel. Its deletion ends the pause.
+    Channel(TopicName, ChannelName),
+    /// The deletion of a topic. It ends all earlier pauses.
+    Deletion(TopicName),
+}
+
+impl Subject {
+    /// The topic concerned.
+    pub const fn topic(&self) -> &TopicName {
+        let (Self::Topic(topic) | Self::Channel(topic, _) | Self::Deletion(topic)) = self;
+        topic
+    }
+
+    /// One word that tells it from the other subjects of its topic.
+    pub fn word(&self) -> &str {
+        match self {
+            Self::Topic(_) => "+pause",
+            Self::Channel(_, channel) => channel,
+            Self::Deletion(_) => "+deletion",
+        }
+    }
+
+    /// The subject with this [`word`](Self::word).
+    pub fn of(topic: TopicName, word: &str) -> Option<Self> {
+        match word {
+            "+pause" => Some(Self::Topic(topic)),
+            "+deletion" => Some(Self::Deletion(topic)),
+            channel => ChannelName::new(channel).ok().map(|name| Self::Channel(topic, name)),
+        }
+    }
+}
+
+/// A request of an operator at one node. Of two about one subject the greater counts.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Order {
+    /// Time of the request in milliseconds since 1970, but later than that of the order before.
+    pub at: u64,
+    /// The node that got the request.
+    pub node: NodeId,
+    /// Whether it pauses its subject.
+    pub is_paused: bool,
+}
+
+/// The last order about each subject.
+#[derive(Debug, Default)]
+pub struct Orders {
+    by_subject: BTreeMap<Subject, Order>,
+    by_age: BTreeSet<(Order, Subject)>,
+}
+
+impl Orders {
+    /// The last order about a subject.
+    pub fn get(&self, subject: &Subject) -> Option<Order> {
+        self.by_subject.get(subject).copied()
+    }
+
+    /// All orders.
+    pub fn iter(&self) -> impl Iterator<Item = (&Subject, &Order)> {
+        self.by_subject.iter()
+    }
+
+    /// When a topic was last deleted, in milliseconds since 1970; 0: never.
+    pub fn deleted_at(&self, topic: &TopicName) -> u64 {
+        self.get(&Subject::Deletion(topic.clone())).map_or(0, |order| order.at)
+    }
+
+    /// Whether the last word about a topic or channel is a pause.
+    pub fn is_paused(&self, subject: &Subject) -> bool {
+        self.get(subject).is_some_and(|it| it.is_paused && it.at > self.deleted_at(subject.topic()))
+    }
+
+    /// Returns whether the order is new, and not older than all of a full list.
+    fn insert(&mut self, subject: &Subject, order: Order) -> bool {
+        let known = self.get(subject);
+        if known >= Some(order) {
+            return false;
+        }
+        known.into_iter().for_each(|known| drop(self.by_age.take(&(known, subject.clone()))));
+        self.by_subject.insert(subject.clone(), order);
+        self.by_age.insert((order, subject.clone()));
+        if self.by_age.len() > ORDERS_MAX
+            && let Some((_, oldest)) = self.by_age.pop_first()
+        {
+            self.by_subject.remove(&oldest);
+        }
+        self.by_subject.contains_key(subject)
+    }
+}
+
+impl Replicator {
+    /// The last pauses and deletions that this node knows.
+    pub const fn orders(&self) -> &Orders {
+        &self.orders
+    }
+
+    /// Takes an order and passes it on, unless a greater one is known.
+    pub(super) fn take_order(&mut self, subject: &Subject, order: Order, from: Option<NodeId>) {
+        if !self.orders.insert(subject, order) {
+            return;
+        }
+        let told = self.streams.iter().filter(|(node, it)| it.knows_orders && Some(**node) != from);
+        for node in Vec::from_iter(told.map(|(&node, _)| node)) {
+            self.send_order(node, subject, order);
+        }
+        self.outputs.push_back(Output::Ordered);
+    }
+
+    /// Sends all orders on new streams. Older builds would take them for a broken frame.
+    pub(super) fn tell_orders(&mut self) {
+        let members = self.members.iter().flatten().filter(|(_, member)| member.knows_parts());
+        let untold = members.filter(|(node, member)| {
+            let stream = self.streams.get_mut(node).filter(|it| it.epoch == member.epoch);
+            stream.is_some_and(|stream| !std::mem::replace(&mut stream.knows_orders, true))
+        });
+        for node in Vec::from_iter(untold.map(|(&node, _)| node)) {
+            for (subject, order) in self.orders.by_subject.clone() {
+                self.send_order(node, &subject, order);
+            }
+        }
+    }
+
+    fn send_order(&mut self, to: NodeId, subject: &Subject, order: Order) {
+        let Order { at, node, is_paused } = order;
+        // Each frame names a chapter. Here only its topic counts.
+        let chapter = Chapter { topic: subject.topic().clone(), writer: node, epoch: 0, number: 0 };
+        self.send(to, &chapter, Word::Order { at, node, subject: subject.word(), is_paused });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(number: usize) -> TopicName {
+        TopicName::new(format!("t{number}")).unwrap()
+    }
+
+    fn order(at: u64, is_paused: bool) -> Order {
+        Order { at, node: NodeId(1), is_paused }
+    }
+
+    #[test]
+    fn the_later_order_counts_and_a_deletion_ends_earlier_pauses() {
+        let (mut orders, channel) = (Orders::default(), Subject::of(topic(0), "c").unwrap());
+        assert!(
+            orders.insert(&channel, order(5, true)) && !orders.insert(&channel, order(4, false))
+        );
+        assert!(orders.is_paused(&channel) && !orders.is_paused(&Subject::Topic(topic(0))));
+        orders.insert(&Subject::Deletion(topic(0)), order(6, false));
+        assert!(!orders.is_paused(&channel));
+        orders.insert(&channel, order(7, true));
+        assert!(orders.is_paused(&channel));
+    }
+
+    #[test]
+    fn the_oldest_order_makes_room() {
+        let mut orders = Orders::default();
+        for number in 0..=ORDERS_MAX {
+            assert!(orders.insert(&Subject::Topic(topic(number)), order(number as u64 + 1, true)));
+        }
+        assert_eq!(orders.iter().count(), ORDERS_MAX);
+        assert!(!orders.insert(&Subject::Topic(topic(0)), order(1, true)), "or it would circle");
+    }
+}

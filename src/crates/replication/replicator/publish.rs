@@ -1,0 +1,236 @@
+//! Begins chapters, and tells their publishers how many copies there are.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{Cursor, Ranges};
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use crate::chapter::{Chapter, Claim, State};
+use crate::events::{Leaving, Output};
+
+/// How many copies each message gets.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Wanted {
+    /// `-replicas`.
+    pub replicas: u8,
+    /// `-min-replicas`: with fewer, a publish is refused.
+    pub min: u8,
+}
+
+/// Too few nodes are in reach to begin a chapter.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("not enough replicas")]
+pub struct TooFew;
+
+/// Shortest time before a chapter ends to get other keepers. So a node that comes and goes costs at
+/// most one chapter a second.
+const LIFE_MIN: Duration = Duration::from_secs(1);
+
+/// A keeper that gossip reaches is replaced after so many `-replication-timeout`s without progress.
+/// New chapters cost syncs, so replacing a keeper that is only late makes others late too.
+const LATE_TIMEOUTS_MAX: u32 = 5;
+
+impl Replicator {
+    /// Begins a chapter of `topic`, to which this node writes from now on. `channels` get it,
+    /// without ephemeral ones. `is_early`: see [`State::is_early`].
+    ///
+    /// # Errors
+    ///
+    /// [`TooFew`] if there would be fewer than `wanted.min` copies.
+    pub fn begin(
+        &mut self,
+        now: Moment,
+        topic: &TopicName,
+        (channels, is_early): (&BTreeSet<ChannelName>, bool),
+        wanted: Wanted,
+    ) -> Result<Chapter, TooFew> {
+        let others = usize::from(wanted.replicas.saturating_sub(1));
+        let mut keepers = self.candidates(now);
+        keepers.sort_by_key(|&node| {
+            (self.is_silent(node), self.is_near(node), self.rank_of_topic(topic, node))
+        });
+        keepers.truncate(others);
+        if keepers.len() + 1 < usize::from(wanted.min) {
+            return Err(TooFew);
+        }
+        self.chapters_begun += 1;
+        let (writer, epoch, number) = (self.me, self.epoch, self.chapters_begun);
+        let chapter = Chapter { topic: topic.clone(), writer, epoch, number };
+        let state = State {
+            channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
+            is_early,
+            holders: keepers.iter().copied().chain([self.me]).collect(),
+            claim: Claim { term: 0, node: self.me, epoch },
+            replicas: wanted.replicas,
+            is_deleted: false,
+        };
+        let mut copy = Copy::new(state, Cursor::default(), now);
+        (copy.role, copy.is_written, copy.is_given) = (Role::Serving, true, true);
+        copy.min = wanted.min;
+        for &node in &keepers {
+            copy.peer(node).has = Some(Cursor::default()); // the chapter is new
+        }
+        copy.keepers = keepers;
+        self.copies.insert(chapter.clone(), copy);
+        self.open.insert(chapter.clone());
+        self.save(&chapter, true);
+        Ok(chapter)
+    }
+
+    /// Adds a channel to a chapter that this node writes, for the records from `first` on. Returns
+    /// `false` while a member is an older build, which may store records before a new channel.
+    pub fn list(&mut self, now: Moment, of: &Chapter, channel: &ChannelName, first: u64) -> bool {
+        let is_safe = self.all_know_parts();
+        let is_open = |copy: &&mut Copy| copy.is_written && copy.role == Role::Serving;
+        let Some(copy) = self.copies.get_mut(of).filter(is_open) else { return false };
+        if !is_safe || copy.state.channels.contains_key(channel) {
+            return false;
+        }
+        copy.saving.set_on_disk(false); // this copy counts again when its file has the channel
+        let channels = [(channel.clone(), Ranges::below(first))].into();
+        self.learn(now, of, &State { channels, ..State::default() }, None);
+        true
+    }
+
+    /// The chapters to which this node writes.
+    pub fn written_chapters(&self) -> impl Iterator<Item = &Chapter> {
+        self.open.iter()
+    }
+
+    /// Whether all members [know parts](crate::Member::knows_parts).
+    pub fn all_know_parts(&self) -> bool {
+        self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::knows_parts))
+    }
+
+    /// Nodes that can take copies now.
+    pub fn candidates(&self, now: Moment) -> Vec<NodeId> {
+        let members = self.members.iter().flatten();
+        let taking = members.filter(|(_, member)| member.takes_copies).map(|(&node, _)| node);
+        taking.filter(|node| !self.is_lost(now, *node)).collect()
+    }
+
+    /// Whether a node cannot take records now: there is no stream to it, or its disk is full.
+    fn is_lost(&self, now: Moment, node: NodeId) -> bool {
+        self.streams.get(&node).is_none_or(|stream| stream.is_full(now))
+    }
+
+    pub(super) fn is_near(&self, node: NodeId) -> bool {
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        member.is_some_and(|member| member.is_near)
+    }
+
+    pub(super) fn appended(&mut self, now: Moment, chapter: &Chapter, end: Cursor) {
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.end = copy.end.max(end);
+            copy.next = copy.end;
+            self.ship_to_all(now, chapter);
+            self.settle(now, chapter);
+        }
+    }
+
+    pub(super) fn ended(&mut self, now: Moment, chapter: &Chapter, end: Cursor) {
+        self.appended(now, chapter, end);
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.is_written = false;
+            copy.hurry(now);
+        }
+        if self.open.remove(chapter) {
+            self.unsettled.insert(chapter.clone());
+        }
+        self.clear_if_over(chapter);
+        self.tend(now, chapter);
+    }
+
+    /// Settles all chapters for which publishers may wait.
+    pub(super) fn settle_all(&mut self, now: Moment) {
+        let copies = &self.copies;
+        self.unsettled
+            .retain(|chapter| copies.get(chapter).is_some_and(|copy| copy.settled < copy.end.seq));
+        let chapters = Vec::from_iter(self.open.iter().chain(&self.unsettled).cloned());
+        let peers =
+            chapters.iter().filter_map(|chapter| copies.get(chapter)).flat_map(|it| &it.peers);
+        for (node, peer) in peers {
+            if let (Some(since), Some(stream)) = (peer.late_since, self.streams.get_mut(node))
+                && peer.has.is_some_and(|has| has < peer.sent)
+            {
+                stream.is_silent |=
+                    now.since(since.max(stream.heard_at)) >= self.config.replication_timeout;
+            }
+        }
+        chapters.iter().for_each(|chapter| self.settle(now, chapter));
+    }
+
+    fn is_silent(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.is_silent)
+    }
+
+    /// Whether a keeper that publishers do not wait for is worth keeping all the same.
+    fn is_only_late(&self, now: Moment, copy: &Copy, node: NodeId) -> bool {
+        let member = self.members.as_ref().and_then(|members| members.get(&node));
+        let patience = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
+        let peer = copy.peers.get(&node).filter(|peer| peer.has.is_some() && !peer.has_refused);
+        !self.is_lost(now, node)
+            && member.is_some_and(|member| !member.is_suspect)
+            && peer
+                .is_some_and(|peer| peer.late_since.is_none_or(|since| now.since(since) < patience))
+    }
+
+    /// Tells publishers how many copies there are, without waiting for lost or late keepers. Ends
+    /// the chapter if other keepers would be better.
+    pub(super) fn settle(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get(chapter) else { return };
+        let is_beginning = !copy.saving.is_on_disk() && !copy.saving.is_refused(); // its state is being saved
+        if copy.settled >= copy.end.seq && !copy.is_written || is_beginning {
+            return;
+        }
+        let timeout = self.config.replication_timeout;
+        let is_late = |node: &NodeId| {
+            let peer = copy.peers.get(node);
+            let since = peer.and_then(|peer| peer.late_since);
+            peer.is_none_or(|peer| peer.has.is_none())
+                || since.is_some_and(|since| now.since(since) >= timeout)
+        };
+        let has = |node: &NodeId| {
+            let peer = copy.peers.get(node);
+            peer.and_then(|peer| peer.has).unwrap_or_default().seq
+        };
+        let (lost, there): (Vec<NodeId>, Vec<NodeId>) = copy
+            .keepers
+            .iter()
+            .partition(|node| self.is_lost(now, **node) || is_late(node) || self.is_silent(**node));
+        let through = there.iter().map(has).fold(copy.end.seq, u64::min);
+        let stored = copy.keepers.iter().filter(|node| has(node) >= through).count();
+        let own = usize::from(copy.saving.is_on_disk());
+        // What is finished needs no copies.
+        let copies = if copy.is_over() { usize::from(copy.state.replicas) } else { own + stored };
+        let late = lost.iter().filter(|node| self.is_only_late(now, copy, **node)).count();
+        let is_short = there.len() + late + 1 < self.replicas_of(chapter, copy);
+        let takers = self.candidates(now);
+        let is_left = copy.keepers.iter().any(|node| !takers.contains(node));
+        let has_better = takers.iter().any(|node| !copy.keepers.contains(node));
+        let is_due = now.since(copy.began) >= LIFE_MIN && has_better
+            || there.len() + 1 < usize::from(copy.min)
+            || self.leaving != Leaving::No;
+        let ends = copy.is_written
+            && !copy.is_ending
+            && is_due
+            && (is_short
+                || is_left
+                || lost.len() > late
+                || there.len() + 1 < usize::from(copy.min));
+        let ends = ends || copy.is_written && !copy.is_ending && self.leaving != Leaving::No;
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        if through > copy.settled {
+            copy.settled = through;
+            self.outputs.push_back(Output::Settled { chapter: chapter.clone(), through, copies });
+        }
+        if ends {
+            copy.is_ending = true;
+            self.outputs.push_back(Output::End(chapter.clone()));
+        }
+    }
+}

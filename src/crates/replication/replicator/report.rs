@@ -1,0 +1,182 @@
+//! Figures about this node's copies, for operators.
+
+use std::collections::BTreeMap;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_storage::Ranges;
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use crate::chapter::{Chapter, Claim, State};
+
+/// A copy of this node.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Report {
+    /// The chapter.
+    pub chapter: Chapter,
+    /// What this node does with it.
+    pub role: Role,
+    /// The claim of the node that serves it.
+    pub claim: Claim,
+    /// Whether this node still writes into it.
+    pub is_written: bool,
+    /// Whether this node was away for so long that other nodes may have forgotten the chapter. Then
+    /// an operator must ask for its delivery.
+    pub is_old: bool,
+    /// Number of records, finished ones included.
+    pub records: u64,
+    /// Records before this one are finished for all channels.
+    pub finished: u64,
+    /// The wanted number of copies.
+    pub replicas: usize,
+    /// The other nodes that may have copies.
+    pub holders: BTreeMap<NodeId, Holding>,
+}
+
+/// A copy at another node, as far as this node knows.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Holding {
+    /// Whether there is a stream to the node.
+    pub is_in_reach: bool,
+    /// Number of records in the copy; `None` until the node reports it.
+    pub records: Option<u64>,
+}
+
+/// The copies of a topic's messages that a node serves.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Summary {
+    /// Smallest number of nodes that have all of an unfinished chapter.
+    pub copies_min: usize,
+    /// Number of messages with fewer copies than wanted.
+    pub behind: u64,
+}
+
+/// Counters of a node since its start.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Figures {
+    /// Chapters claimed because the node that served them was gone.
+    pub claimed_from_gone: u64,
+    /// Chapters claimed because an operator asked for it.
+    pub claimed_as_told: u64,
+    /// Chapters that another node has handed over to this one.
+    pub handed_over: u64,
+    /// Bytes of records sent to make new copies.
+    pub repair_bytes: u64,
+}
+
+impl Replicator {
+    /// Counters since the start.
+    pub const fn figures(&self) -> Figures {
+        self.figures
+    }
+
+    /// The copies of all messages that this node serves, by topic. Topics without unfinished
+    /// messages are left out.
+    pub fn summaries(&self) -> BTreeMap<TopicName, Summary> {
+        let mut all = BTreeMap::new();
+        let served = self.copies.iter().filter(|(_, copy)| copy.role == Role::Serving);
+        for (chapter, copy) in served.filter(|(_, copy)| !copy.state.is_finished(copy.last())) {
+            let (copies, behind) = (copy.whole_copies(), self.short_of_copies(chapter, copy));
+            let new = Summary { copies_min: copies, behind: 0 };
+            let summary = all.entry(chapter.topic.clone()).or_insert(new);
+            summary.copies_min = summary.copies_min.min(copies);
+            summary.behind += behind;
+        }
+        all
+    }
+
+    /// Bytes of messages served here that each other node should have and lacks.
+    pub fn behind_bytes(&self) -> BTreeMap<NodeId, u64> {
+        let mut behind = BTreeMap::new();
+        for copy in self.copies.values().filter(|copy| copy.role == Role::Serving) {
+            for &node in &copy.keepers {
+                let has = copy.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
+                let is_needed = copy.state.first_needed(has.seq, copy.end.seq) < copy.end.seq;
+                let missing = if is_needed { copy.end.offset - has.offset } else { 0 };
+                *behind.entry(node).or_default() += missing;
+            }
+        }
+        behind
+    }
+
+    /// All copies, by chapter.
+    pub fn report(&self) -> Vec<Report> {
+        let reports = self.copies.iter().map(|(chapter, copy)| {
+            let others = copy.state.holders.iter().filter(|&&node| node != self.me);
+            let holders = others.map(|&node| {
+                let has = copy.peers.get(&node).and_then(|peer| peer.has);
+                let is_in_reach = self.streams.contains_key(&node);
+                (node, Holding { is_in_reach, records: has.map(|end| end.seq) })
+            });
+            Report {
+                chapter: chapter.clone(),
+                role: copy.role,
+                claim: copy.state.claim,
+                is_written: copy.is_written,
+                is_old: copy.is_old,
+                records: copy.end.seq,
+                finished: copy.state.first_needed(0, copy.end.seq),
+                replicas: self.replicas_of(chapter, copy),
+                holders: holders.collect(),
+            }
+        });
+        reports.collect()
+    }
+
+    /// Number of nodes that have all records of a chapter below `end`, as far as known. `None`: the
+    /// chapter is finished and forgotten.
+    pub fn copies_of(&self, chapter: &Chapter, end: u64) -> Option<usize> {
+        let copy = self.copies.get(chapter)?;
+        let others = copy.peers.values().filter_map(|peer| peer.has);
+        Some(usize::from(copy.saving.is_on_disk()) + others.filter(|has| has.seq >= end).count())
+    }
+
+    /// The state of a chapter, and what this node does with it; `None` without a copy.
+    pub fn state(&self, chapter: &Chapter) -> Option<(&State, Role)> {
+        self.copies.get(chapter).map(|copy| (&copy.state, copy.role))
+    }
+
+    /// Whether no channel needs a record of this node's copy.
+    pub fn is_over(&self, chapter: &Chapter) -> bool {
+        self.copies.get(chapter).is_some_and(Copy::is_over)
+    }
+
+    /// The known finished records of a chapter, by channel; `None` without a copy.
+    pub fn finished(&self, chapter: &Chapter) -> Option<&BTreeMap<ChannelName, Ranges>> {
+        self.copies.get(chapter).map(|copy| &copy.state.channels)
+    }
+
+    /// Number of messages with fewer copies than wanted, in chapters that this node serves.
+    pub fn messages_short_of_copies(&self) -> u64 {
+        let served = self.copies.iter().filter(|(_, copy)| copy.role == Role::Serving);
+        served.map(|(chapter, copy)| self.short_of_copies(chapter, copy)).sum()
+    }
+
+    fn short_of_copies(&self, chapter: &Chapter, copy: &Copy) -> u64 {
+        let wanted = self.replicas_of(chapter, copy).saturating_sub(1);
+        let others = copy.keepers.iter();
+        let mut have: Vec<u64> =
+            others.filter_map(|node| Some(copy.peers.get(node)?.has?.seq)).collect();
+        have.sort_unstable_by(|a, b| b.cmp(a));
+        let stored = match wanted {
+            0 => copy.end.seq,
+            wanted => have.get(wanted - 1).copied().unwrap_or(0),
+        };
+        // Copies for which a publisher still waits are not missing.
+        let end = if copy.is_written { copy.settled } else { copy.end.seq };
+        end - copy.state.first_needed(stored.min(end), end)
+    }
+}
+
+impl Copy {
+    /// Number of nodes that have all messages, except those whose publishers still wait.
+    fn whole_copies(&self) -> usize {
+        let end = if self.is_written { self.settled } else { self.end.seq };
+        let is_whole = |node: &&NodeId| {
+            let has = self.peers.get(*node).and_then(|peer| peer.has);
+            has.is_some_and(|has| self.state.first_needed(has.seq.min(end), end) == end)
+        };
+        usize::from(self.saving.is_on_disk()) + self.keepers.iter().filter(is_whole).count()
+    }
+}

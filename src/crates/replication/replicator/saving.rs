@@ -1,0 +1,81 @@
+//! What the state file of a copy has, and what is on its way there.
+
+/// The state file of one copy. Versions are those of [`Copy`](super::copy::Copy).
+#[derive(Clone, Debug, Default)]
+pub(super) struct Saving {
+    /// The version in the file, or on its way there. 0: the disk has refused it.
+    version: u64,
+    /// The first record that a copy must have, as that version says.
+    kept: u64,
+    /// The caller was told to free records below this one.
+    freed: u64,
+    /// Whether there is a file, with all channels that this node has listed. Without a file the
+    /// next start removes the copy.
+    is_on_disk: bool,
+    /// The version and the end for which a durable save was asked, with all records finished.
+    clearing: Option<(u64, u64)>,
+    /// The chapter's end, if the synced file shows all records as finished.
+    cleared: Option<u64>,
+}
+
+impl Saving {
+    /// The file of a copy that was found on the disk.
+    pub(super) fn found(version: u64) -> Self {
+        Self { version, is_on_disk: true, ..Self::default() }
+    }
+
+    pub(super) const fn has(&self, version: u64) -> bool {
+        self.version == version
+    }
+
+    pub(super) const fn is_refused(&self) -> bool {
+        self.version == 0
+    }
+
+    /// Whether this node counts as one of the copies.
+    pub(super) const fn is_on_disk(&self) -> bool {
+        self.is_on_disk
+    }
+
+    /// Whether the synced file shows all records below `end` as finished.
+    pub(super) fn is_cleared(&self, end: u64) -> bool {
+        self.cleared == Some(end)
+    }
+
+    /// Notes that `version` is on its way. `first_kept` finds the first record that it needs.
+    pub(super) fn begin(&mut self, version: u64, first_kept: impl FnOnce(u64) -> u64) {
+        (self.version, self.kept) = (version, first_kept(self.freed));
+    }
+
+    /// Returns whether a durable save must begin, because `version` has finished all below `end`.
+    pub(super) fn begin_clearing(&mut self, version: u64, end: u64) -> bool {
+        // The next round saves a state again that the disk has refused.
+        let is_due = !self.is_refused() && self.clearing.is_none() && !self.is_cleared(end);
+        self.clearing = self.clearing.or(is_due.then_some((version, end)));
+        is_due
+    }
+
+    /// Notes that the state has a channel which the file lacks.
+    pub(super) const fn lacks_a_channel(&mut self) {
+        (self.cleared, self.clearing) = (None, None);
+    }
+
+    /// Lets this copy count, or not. Returns whether that is a change.
+    pub(super) const fn set_on_disk(&mut self, is_on_disk: bool) -> bool {
+        std::mem::replace(&mut self.is_on_disk, is_on_disk) != is_on_disk
+    }
+
+    /// Notes that `version` is saved. Returns whether the file now shows all records as finished,
+    /// and the record below which files may go.
+    pub(super) fn done(&mut self, version: u64) -> (bool, Option<u64>) {
+        let cleared = self.clearing.take_if(|(wanted, _)| *wanted <= version).map(|(_, end)| end);
+        let below = (self.version == version && self.kept > self.freed).then_some(self.kept);
+        (self.cleared, self.freed) = (cleared.or(self.cleared), below.unwrap_or(self.freed));
+        (cleared.is_some(), below)
+    }
+
+    /// The disk has refused the state. The next round saves it again.
+    pub(super) const fn refused(&mut self) {
+        (self.version, self.clearing) = (0, None);
+    }
+}

@@ -1,0 +1,78 @@
+//! Sends frames to other nodes.
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::Moment;
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use crate::chapter::Chapter;
+use crate::events::Output;
+use crate::frame::{Frame, Kind, Word, place};
+
+impl Replicator {
+    /// Sends one frame, if there is a stream.
+    pub(super) fn send(&mut self, to: NodeId, chapter: &Chapter, word: Word<'_>) {
+        let Some(stream) = self.streams.get_mut(&to) else { return };
+        stream.sent += 1;
+        let frame = Frame::new(stream.settled, chapter, word).encode();
+        self.outputs.push_back(Output::Send { to, frame });
+    }
+
+    /// Sends the part of the state that `to` lacks, or all of it with `is_whole`.
+    pub(super) fn send_news(&mut self, to: NodeId, chapter: &Chapter, is_whole: bool) {
+        let copy = self.copies.get_mut(chapter).filter(|_| self.streams.contains_key(&to));
+        let news = copy.and_then(|copy| copy.news_for(to, is_whole));
+        for part in news.iter().flat_map(|news| news.parts()) {
+            self.send(to, chapter, Word::State(part));
+        }
+    }
+
+    /// Sends news of a chapter and the end of this copy, then records that `to` should have and
+    /// lacks.
+    pub(super) fn say(&mut self, now: Moment, to: NodeId, chapter: &Chapter, kind: Kind) {
+        if to == self.me || !self.streams.contains_key(&to) {
+            return;
+        }
+        if !self.copies.contains_key(chapter) {
+            return self.send(to, chapter, Word::Nothing);
+        }
+        // A holder drops its copy only if it sees that the server's state has all of its own.
+        self.send_news(to, chapter, kind == Kind::Drop);
+        let Some(copy) = self.copies.get(chapter) else { return };
+        let clear = copy.clear(self.is_quiet(copy));
+        let note = Word::Note { kind, end: place(copy.end), clear };
+        self.send(to, chapter, note);
+        if kind == Kind::Ask
+            && let Some(stream) = self.streams.get_mut(&to)
+        {
+            stream.asked_since.get_or_insert(now);
+        }
+        self.ship(now, chapter, to);
+    }
+
+    /// Whether no records of this copy are on their way to other nodes.
+    pub(super) fn is_quiet(&self, copy: &Copy) -> bool {
+        mutant!(C20, return true);
+        copy.peers.iter().all(|(node, peer)| {
+            self.streams.get(node).is_none_or(|stream| stream.heard >= peer.given)
+        })
+    }
+
+    /// Sends changes to other nodes: a server to all holders, a holder to its server.
+    pub(super) fn tell_news(&mut self, now: Moment) {
+        for chapter in std::mem::take(&mut self.untold) {
+            let Some(copy) = self.copies.get(&chapter) else { continue };
+            let claim = copy.state.claim;
+            let to = match copy.role {
+                Role::Serving => copy.state.holders.iter().copied().collect(),
+                Role::Holder | Role::Asking => vec![claim.node],
+            };
+            for node in to {
+                self.say(now, node, &chapter, Kind::Tell);
+            }
+            if let Some(copy) = self.copies.get_mut(&chapter) {
+                copy.all_told();
+            }
+        }
+    }
+}

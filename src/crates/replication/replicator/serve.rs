@@ -1,0 +1,198 @@
+//! Decides which nodes have copies of a served chapter, and when the chapter is forgotten.
+
+use std::collections::BTreeSet;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::Moment;
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use super::tend::{chapter_seed, rank};
+use crate::chapter::{Chapter, Claim, State};
+use crate::events::{Leaving, Output};
+use crate::frame::Kind;
+
+impl Copy {
+    /// Whether `node` has all records that a copy must have.
+    fn is_whole_at(&self, node: NodeId) -> bool {
+        let peer = self.peers.get(&node);
+        let has = peer.and_then(|peer| peer.has).unwrap_or_default().seq;
+        let has_peer = peer.is_some_and(|peer| peer.has.is_some());
+        has_peer && self.state.first_kept(has, self.end.seq) == self.end.seq || mutant!(C14)
+    }
+}
+
+impl Replicator {
+    /// Does the regular work for a chapter that this node serves.
+    pub(super) fn serve(&mut self, now: Moment, chapter: &Chapter) {
+        if self.forget_if_clear(now, chapter) {
+            return;
+        }
+        if self.copies.get(chapter).is_some_and(|copy| !copy.saving.has(copy.version)) {
+            self.save(chapter, false); // files of finished records go only after this
+        }
+        self.give(now, chapter); // records may have come from another copy
+        let keepers = self.choose_keepers(now, chapter);
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        copy.keepers.clone_from(&keepers);
+        let keepers: BTreeSet<NodeId> = keepers.into_iter().collect();
+        if !keepers.is_subset(&copy.state.holders) {
+            let holders = keepers.clone();
+            // Saves the new keepers before they get records.
+            self.learn(now, chapter, &State { holders, ..State::default() }, None);
+        }
+        let Some(copy) = self.copies.get(chapter) else { return };
+        let others = copy.state.holders.iter().copied().filter(|&node| node != self.me).collect();
+        self.ask(now, chapter, &others);
+        self.ship_to_all(now, chapter);
+        self.tell_tries(chapter);
+        self.hand_over(now, chapter);
+        self.drop_others(now, chapter);
+    }
+
+    /// Forgets a finished chapter once no node can return with an older copy. Returns whether the
+    /// chapter is gone.
+    pub(super) fn forget_if_clear(&mut self, now: Moment, chapter: &Chapter) -> bool {
+        let Some(copy) = self.copies.get(chapter) else { return true };
+        if !copy.is_over() {
+            return false;
+        }
+        let is_clear = |node: &NodeId| {
+            let clear = copy.peers.get(node).map_or(0, |peer| peer.clear);
+            clear > copy.end.seq
+                || self.is_given_up(now, *node)
+                || mutant!(C10) && !self.streams.contains_key(node)
+        };
+        let others = copy.state.holders.iter().copied().filter(|&node| node != self.me);
+        let others: Vec<NodeId> = others.collect();
+        if !others.iter().all(is_clear) || self.asks_again(now, chapter, &others) {
+            return false;
+        }
+        self.remove(chapter);
+        for node in others {
+            self.send(node, chapter, crate::frame::Word::Nothing);
+        }
+        true
+    }
+
+    /// Asks all holders a second time whether they need nothing. After a partition, another server
+    /// may have sent records to a holder that had already answered. Returns whether answers are
+    /// missing.
+    fn asks_again(&mut self, now: Moment, chapter: &Chapter, holders: &[NodeId]) -> bool {
+        let Some(copy) = self.copies.get_mut(chapter) else { return false };
+        if std::mem::replace(&mut copy.is_asked_again, true) {
+            return false;
+        }
+        let in_reach = holders.iter().filter(|node| self.streams.contains_key(node));
+        let in_reach: Vec<NodeId> = in_reach.copied().collect();
+        for &node in &in_reach {
+            self.say(now, node, chapter, Kind::Ask);
+            let sent = self.streams.get(&node).map_or(0, |stream| stream.sent);
+            if let Some(copy) = self.copies.get_mut(chapter) {
+                let peer = copy.peer(node);
+                (peer.given, peer.clear) = (sent, 0);
+            }
+        }
+        !in_reach.is_empty()
+    }
+
+    pub(super) fn remove(&mut self, chapter: &Chapter) {
+        let Some(copy) = self.copies.remove(chapter) else { return };
+        if copy.settled < copy.end.seq {
+            // All records are finished, so publishers need no copies.
+            let (through, copies) = (copy.end.seq, usize::from(copy.state.replicas));
+            self.outputs.push_back(Output::Settled { chapter: chapter.clone(), through, copies });
+        }
+        self.untold.remove(chapter);
+        let is_history = copy.role == Role::Serving && !copy.state.is_deleted;
+        let output = if is_history { Output::Forget } else { Output::Remove };
+        self.outputs.push_back(output(chapter.clone()));
+    }
+
+    /// Chooses the other nodes that should have a copy. Nodes that have most of it come first.
+    fn choose_keepers(&self, now: Moment, chapter: &Chapter) -> Vec<NodeId> {
+        let Some(copy) = self.copies.get(chapter) else { return Vec::new() };
+        if copy.is_written {
+            return copy.keepers.clone(); // only a new chapter gets other keepers
+        }
+        if copy.is_over() {
+            return Vec::new();
+        }
+        let drains = self.leaving == Leaving::Drains;
+        let wanted = self.replicas_of(chapter, copy).saturating_sub(usize::from(!drains));
+        let holders = &copy.state.holders;
+        let mut all = self.candidates(now);
+        all.retain(|node| copy.peers.get(node).is_none_or(|peer| !peer.is_leaving));
+        let missing = |node: NodeId| {
+            let has = copy.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
+            copy.end.offset.saturating_sub(has.offset)
+        };
+        all.sort_by_key(|&node| {
+            let place = rank(chapter_seed(chapter), node);
+            (missing(node), !holders.contains(&node), self.is_near(node), place)
+        });
+        // A holder that was lost a short time ago may return, so it is not replaced yet.
+        let is_expected = |node: &&NodeId| {
+            let gone = self.gone.get(node);
+            gone.is_some_and(|&since| now.since(since) < self.config.repair_after)
+        };
+        let expected = holders.iter().filter(is_expected).count();
+        let there = all.iter().filter(|node| holders.contains(node)).count();
+        let mut new = if drains { wanted } else { wanted.saturating_sub(there + expected) };
+        all.retain(|node| {
+            let is_new = !holders.contains(node);
+            let may_come = !is_new || new > 0;
+            new -= usize::from(is_new && may_come);
+            may_come
+        });
+        all.truncate(wanted);
+        all
+    }
+
+    /// Whether there are enough copies, and all of them are complete.
+    fn is_whole(&self, chapter: &Chapter, copy: &Copy) -> bool {
+        let own = usize::from(self.leaving != Leaving::Drains);
+        copy.keepers.len() + own >= self.replicas_of(chapter, copy)
+            && copy.keepers.iter().all(|&node| copy.is_whole_at(node))
+    }
+
+    /// If this node is leaving, makes a node with a complete copy the new server.
+    pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get(chapter).filter(|copy| !copy.is_written) else { return };
+        if copy.role != Role::Serving || copy.is_over() {
+            return;
+        }
+        let next = match self.leaving {
+            Leaving::No => return,
+            Leaving::Stops => copy.keepers.iter().find(|&&node| copy.is_whole_at(node)),
+            Leaving::Drains => copy.keepers.first().filter(|_| self.is_whole(chapter, copy)),
+        };
+        let Some((&node, stream)) = next.and_then(|node| self.streams.get_key_value(node)) else {
+            return;
+        };
+        let claim = Claim { term: copy.state.claim.term + 1, node, epoch: stream.epoch };
+        self.learn(now, chapter, &State { claim, ..State::default() }, None);
+        self.yield_to(now, chapter, Role::Holder);
+        self.say(now, node, chapter, Kind::Tell);
+    }
+
+    /// Tells all other holders to drop their copies, once the keepers have complete ones.
+    fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get(chapter) else { return };
+        let may_drop = copy.role == Role::Serving && !copy.is_written && !copy.is_over();
+        if !may_drop || self.leaving != Leaving::No || !self.is_whole(chapter, copy) {
+            return;
+        }
+        let is_needless = |node: &&NodeId| {
+            let peer = copy.peers.get(node).filter(|peer| !peer.is_leaving);
+            let has_some = peer.and_then(|peer| peer.has).is_some_and(|end| end.seq > 0);
+            has_some && !copy.keepers.contains(node)
+        };
+        for node in Vec::from_iter(copy.state.holders.iter().filter(is_needless).copied()) {
+            self.say(now, node, chapter, Kind::Drop);
+            if let Some(copy) = self.copies.get_mut(chapter) {
+                copy.peer(node).is_leaving = true; // its copy does not count any more
+            }
+        }
+    }
+}

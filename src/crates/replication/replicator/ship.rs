@@ -1,0 +1,184 @@
+//! Sends records to other nodes.
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::Moment;
+use grapevine_storage::{Cursor, Span};
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use crate::chapter::Chapter;
+use crate::events::Output;
+use crate::frame::{PIECE_BYTES_MAX, Word, place};
+
+/// Most bytes of records that are read and sent at a time, unless one record is longer.
+pub const SPAN_BYTES_MAX: usize = 256 * 1024;
+
+/// Most bytes of unconfirmed records on the way to one node. Above that, publishers wait.
+pub const BYTES_UNDER_WAY_MAX: usize = 4 * 1024 * 1024;
+
+/// Limits the bytes that repairs send.
+#[derive(Debug)]
+pub(super) struct Allowance {
+    /// Bytes a second.
+    rate: u64,
+    /// Bytes that may be sent now. Below 0: the bytes sent beyond the rate.
+    left: i64,
+    at: Moment,
+}
+
+impl Allowance {
+    pub(super) fn new(rate: u64) -> Self {
+        Self { rate, left: i64::try_from(rate).unwrap_or(i64::MAX), at: Moment::default() }
+    }
+
+    /// Whether a repair may begin. It may send more than is left, and the next ones then wait
+    /// longer.
+    pub(super) fn may_go(&mut self, now: Moment) -> bool {
+        let ms = u64::try_from(now.since(self.at).as_millis()).unwrap_or(u64::MAX);
+        let more = i64::try_from(self.rate.saturating_mul(ms) / 1000).unwrap_or(i64::MAX);
+        if more > 0 {
+            let most = i64::try_from(self.rate).unwrap_or(i64::MAX);
+            (self.left, self.at) = (self.left.saturating_add(more).min(most), now);
+        }
+        self.left > 0
+    }
+
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.left = self.left.saturating_sub_unsigned(bytes as u64);
+    }
+}
+
+impl Copy {
+    /// Whether records for `to` make a new copy, which neither publishers nor consumers wait for.
+    fn is_repair_at(&self, to: NodeId) -> bool {
+        let has_publishers = self.state.claim.term == 0 && self.settled < self.end.seq;
+        let is_at_rest = !self.is_written && !has_publishers;
+        self.role == Role::Serving && is_at_rest && to != self.state.claim.node
+    }
+
+    /// Whether `to` has no records, as far as this node knows.
+    fn has_none(&self, to: NodeId) -> bool {
+        self.peers.get(&to).and_then(|peer| peer.has).is_none_or(|end| end.seq == 0)
+    }
+
+    /// Whether `to` should have all records: it is the server, or a keeper of this server.
+    fn is_wanted_at(&self, to: NodeId) -> bool {
+        to == self.state.claim.node || self.role == Role::Serving && self.keepers.contains(&to)
+    }
+
+    /// Where to start reading for `to`; `None` if that node needs no records now.
+    fn lacks(&self, to: NodeId) -> Option<Cursor> {
+        let peer = self.peers.get(&to).filter(|peer| !peer.is_reading && !peer.is_leaving)?;
+        let is_behind =
+            !self.saving.is_refused() && peer.has.is_some() && peer.sent.seq < self.end.seq;
+        let is_needed = || self.state.first_kept(peer.sent.seq, self.end.seq) < self.end.seq;
+        (is_behind && self.is_wanted_at(to) && is_needed()).then_some(peer.sent)
+    }
+}
+
+impl Replicator {
+    /// Schedules records for `to`, if that node lacks any that it should have.
+    pub(super) fn ship(&mut self, now: Moment, chapter: &Chapter, to: NodeId) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        if copy.lacks(to).is_none() || copy.peer(to).has_refused {
+            return;
+        }
+        let late_since = &mut copy.peer(to).late_since;
+        *late_since = late_since.or(Some(now));
+        self.line_up(chapter, to);
+        self.pump(now, to);
+    }
+
+    fn line_up(&mut self, chapter: &Chapter, to: NodeId) {
+        let is_repair = self.copies.get(chapter).is_some_and(|copy| copy.is_repair_at(to));
+        if let Some(stream) = self.streams.get_mut(&to) {
+            let line = if is_repair { &mut stream.repairs } else { &mut stream.waiting };
+            line.insert(chapter.clone());
+        }
+    }
+
+    /// Schedules records for every node that should have all of them.
+    pub(super) fn ship_to_all(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get(chapter) else { return };
+        let to: Vec<NodeId> = match copy.role {
+            Role::Serving => copy.keepers.clone(),
+            Role::Holder | Role::Asking => vec![copy.state.claim.node],
+        };
+        to.into_iter().for_each(|to| self.ship(now, chapter, to));
+    }
+
+    /// Sends the waiting records of all chapters to `to`, unless too much is on its way already.
+    /// Repairs go one chapter at a time, when nothing else waits.
+    pub(super) fn pump(&mut self, now: Moment, to: NodeId) {
+        let Some(stream) = self.streams.get_mut(&to) else { return };
+        let is_idle = stream.waiting.is_empty() && stream.repairs.is_empty();
+        if is_idle || !stream.has_room() {
+            return;
+        }
+        let mut chapters = std::mem::take(&mut stream.waiting);
+        if chapters.is_empty() && self.repairs.may_go(now) {
+            chapters.extend(stream.repairs.pop_first());
+        }
+        let mut reads = 0;
+        for chapter in chapters {
+            let Some(copy) = self.copies.get_mut(&chapter) else { continue };
+            let Some(from) = copy.lacks(to) else { continue };
+            copy.peer(to).is_reading = true;
+            reads += 1;
+            self.outputs.push_back(Output::Read { chapter, to, from });
+        }
+        stream.begin_group(reads);
+    }
+
+    /// Sends records that were read for `to`.
+    pub(super) fn read(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        to: NodeId,
+        from: Cursor,
+        records: Option<(Span, &[u8])>,
+    ) {
+        let is_expected = self.copies.get_mut(chapter).is_some_and(|copy| {
+            let is_reading = copy.peers.get(&to).is_some_and(|peer| peer.is_reading);
+            if is_reading {
+                copy.peer(to).is_reading = false;
+            }
+            // The records may be finished by now, or the stream may be another one.
+            is_reading && copy.lacks(to) == Some(from)
+        });
+        let records = records.filter(|_| is_expected);
+        let bytes = records.map_or(0, |(_, bytes)| bytes.len());
+        if let Some((span, bytes)) = records {
+            // A node without a copy needs the whole state.
+            let has_none = self.copies.get(chapter).is_some_and(|copy| copy.has_none(to));
+            self.send_news(to, chapter, has_none);
+            let (first, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES_MAX));
+            let Span { index_base, first: begin, end } = span;
+            let (begin, end) = (place(begin), place(end));
+            let word = Word::Records { index_base, first: begin, end, bytes: first };
+            self.send(to, chapter, word);
+            for bytes in rest.chunks(PIECE_BYTES_MAX) {
+                self.send(to, chapter, Word::More { bytes });
+            }
+            let sent = self.streams.get(&to).map_or(0, |stream| stream.sent);
+            if let Some(copy) = self.copies.get_mut(chapter) {
+                let peer = copy.peer(to);
+                (peer.sent, peer.given, peer.clear) = (span.end, sent, 0);
+                mutant!(C01, peer.has = Some(span.end));
+                let (is_repair, has_more) = (copy.is_repair_at(to), copy.lacks(to).is_some());
+                if is_repair {
+                    self.repairs.spend(bytes.len());
+                    self.figures.repair_bytes += bytes.len() as u64;
+                }
+                if has_more {
+                    self.line_up(chapter, to);
+                }
+            }
+        }
+        if let Some(stream) = self.streams.get_mut(&to) {
+            stream.sent_in_group(bytes);
+        }
+        self.pump(now, to);
+    }
+}

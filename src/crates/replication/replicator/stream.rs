@@ -1,0 +1,155 @@
+//! Frames and records on their way between this node and another one.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+use grapevine_storage::Span;
+
+use super::ship::BYTES_UNDER_WAY_MAX;
+use crate::chapter::Chapter;
+use crate::frame::News;
+
+/// The state of one stream to another node, dropped when the stream ends.
+#[derive(Debug)]
+pub(super) struct Stream {
+    /// When the last frame came.
+    pub(super) heard_at: Moment,
+    /// Whether the node was late with records, and has said nothing since. No topic waits for it.
+    pub(super) is_silent: bool,
+    /// Whether the node was sent all orders.
+    pub(super) knows_orders: bool,
+    /// The other node's epoch.
+    pub(super) epoch: u64,
+    /// Number of frames sent, and of frames read.
+    pub(super) sent: u64,
+    pub(super) read: u64,
+    /// Since when a question waits for any frame of the other node.
+    pub(super) asked_since: Option<Moment>,
+    /// Frames that were dealt with: before this one, all records are written.
+    pub(super) settled: u64,
+    /// Number of unfinished writes of records from this stream.
+    writing: usize,
+    /// When the other node last reported that it cannot write.
+    pub(super) full_at: Option<Moment>,
+    /// Number of this node's frames that the other node has processed.
+    pub(super) heard: u64,
+    /// Received parts of a state, which belong to the next frame.
+    pub(super) news: Option<(Chapter, News)>,
+    /// Records that have arrived only in part.
+    pub(super) run: Option<Run>,
+    /// Chapters with records to send that publishers or consumers wait for.
+    pub(super) waiting: BTreeSet<Chapter>,
+    /// Chapters with records to send for a new copy. They go when `waiting` is empty.
+    pub(super) repairs: BTreeSet<Chapter>,
+    /// Groups of records that the other node has not processed yet, oldest first.
+    groups: VecDeque<Group>,
+}
+
+/// Consecutive records, and their bytes that have arrived.
+#[derive(Debug)]
+pub(super) struct Run {
+    pub(super) chapter: Chapter,
+    pub(super) news: Option<News>,
+    pub(super) span: Span,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// Records of several chapters that were sent together.
+#[derive(Clone, Copy, Debug, Default)]
+struct Group {
+    /// Number of chapters whose records are still being read.
+    reads: usize,
+    /// Number of the last frame.
+    last: u64,
+    bytes: usize,
+}
+
+/// Most groups on their way on one stream. Later records wait for the next group, so that frames
+/// are few and large under load.
+const GROUPS_MAX: usize = 2;
+
+/// How long a node gets no new copies after it could not write.
+const FULL_PERIOD: Duration = Duration::from_secs(10);
+
+impl Stream {
+    pub(super) fn new(epoch: u64) -> Self {
+        Self {
+            epoch,
+            sent: 0,
+            read: 0,
+            asked_since: None,
+            settled: 0,
+            writing: 0,
+            full_at: None,
+            heard_at: Moment::default(),
+            is_silent: false,
+            knows_orders: false,
+            heard: 0,
+            news: None,
+            run: None,
+            waiting: BTreeSet::new(),
+            repairs: BTreeSet::new(),
+            groups: VecDeque::new(),
+        }
+    }
+
+    /// Whether another group may be sent.
+    pub(super) fn has_room(&mut self) -> bool {
+        while self.groups.front().is_some_and(|group| group.reads == 0 && group.last <= self.heard)
+        {
+            self.groups.pop_front();
+        }
+        let bytes: usize = self.groups.iter().map(|group| group.bytes).sum();
+        self.groups.len() < GROUPS_MAX && bytes < BYTES_UNDER_WAY_MAX
+    }
+
+    /// Begins a group of `reads` chapters, whose records are being read.
+    pub(super) fn begin_group(&mut self, reads: usize) {
+        if reads > 0 {
+            self.groups.push_back(Group { reads, ..Group::default() });
+        }
+    }
+
+    /// Notes that the records of one chapter in the oldest unfinished group were sent.
+    pub(super) fn sent_in_group(&mut self, bytes: usize) {
+        let last = self.sent;
+        if let Some(group) = self.groups.iter_mut().find(|group| group.reads > 0) {
+            group.reads -= 1;
+            group.last = last;
+            group.bytes += bytes;
+        }
+    }
+
+    /// Whether the other node reported a short time ago that it cannot write.
+    pub(super) fn is_full(&self, now: Moment) -> bool {
+        self.full_at.is_some_and(|at| now.since(at) < FULL_PERIOD)
+    }
+
+    /// Number of unfinished writes.
+    pub(super) const fn writes(&self) -> usize {
+        self.writing
+    }
+
+    /// Notes that a write of records from this stream has begun.
+    pub(super) const fn begin_write(&mut self) {
+        // The frame with these records counts as processed only after the write.
+        if self.writing == 0 {
+            self.settled = self.read - 1;
+        }
+        self.writing += 1;
+    }
+
+    /// Notes that a write has ended, successful or not.
+    pub(super) fn has_written(&mut self) {
+        self.writing = self.writing.saturating_sub(1);
+        self.settle();
+    }
+
+    /// Counts all frames read as processed, unless a write is unfinished.
+    pub(super) const fn settle(&mut self) {
+        if self.writing == 0 {
+            self.settled = self.read;
+        }
+    }
+}

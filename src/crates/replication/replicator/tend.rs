@@ -1,0 +1,221 @@
+//! Decides which node serves a chapter.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::{Moment, TopicName};
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use crate::chapter::{Chapter, Claim, State};
+use crate::events::Output;
+use crate::frame::Kind;
+
+/// How much longer the next holder in order waits before it claims a chapter.
+const CLAIM_STEP: Duration = Duration::from_secs(1);
+
+/// Shortest and longest time between two questions about a chapter without changes.
+const ASK_PERIOD_MIN: Duration = Duration::from_secs(1);
+const ASK_PERIOD_MAX: Duration = Duration::from_secs(64);
+
+impl Replicator {
+    /// Does the regular work for a copy.
+    pub(super) fn tend(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        copy.peers.values_mut().for_each(|peer| peer.has_refused = false);
+        let (role, was_refused) = (copy.role, copy.saving.is_refused());
+        if was_refused {
+            self.save(chapter, true);
+        }
+        match role {
+            Role::Holder => self.hold(now, chapter),
+            Role::Asking => self.decide(now, chapter),
+            Role::Serving => self.serve(now, chapter),
+        }
+    }
+
+    /// Acts on the answers that have arrived.
+    pub(super) fn decide(&mut self, now: Moment, chapter: &Chapter) {
+        match self.copies.get(chapter).map(|copy| copy.role) {
+            Some(Role::Asking) => self.serve_if_answered(now, chapter),
+            Some(Role::Serving) if !self.forget_if_clear(now, chapter) => {
+                self.hand_over(now, chapter)
+            }
+            Some(Role::Serving | Role::Holder) | None => {}
+        }
+    }
+
+    fn hold(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get(chapter) else { return };
+        if copy.is_written {
+            return; // the caller has not ended it yet
+        }
+        if copy.is_old {
+            let others = self.streams.keys().copied().collect();
+            return self.ask(now, chapter, &others);
+        }
+        if !copy.saving.has(copy.version) && !mutant!(C11) {
+            self.save(chapter, false);
+        }
+        let Some(copy) = self.copies.get(chapter) else { return };
+        let (claim, is_void) = (copy.state.claim, copy.void == Some(copy.state.claim));
+        if !is_void && claim.node != self.me && self.is_alive(claim.node, claim.epoch) {
+            if let Some(copy) = self.copies.get_mut(chapter) {
+                copy.gone_since = None;
+            }
+            return self.ask(now, chapter, &BTreeSet::from([claim.node]));
+        }
+        // The last server claims first, if it is back. The other holders follow in order.
+        let in_reach = copy.state.holders.iter().filter(|node| self.streams.contains_key(node));
+        let rank = |node: NodeId| (rank(chapter_seed(chapter), node), node);
+        let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
+        let patience = match claim.node == self.me {
+            true if !is_void => Duration::ZERO,
+            _ if is_void => CLAIM_STEP * before as u32,
+            _ => self.config.takeover_after + CLAIM_STEP * before as u32,
+        };
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let since = *copy.gone_since.get_or_insert(now);
+        if now.since(since) >= patience {
+            self.figures.claimed_from_gone += u64::from(claim.node != self.me);
+            self.claim(now, chapter);
+        }
+    }
+
+    /// Claims a chapter, and asks all known nodes about it.
+    pub(super) fn claim(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get(chapter) else { return };
+        let term = copy.state.claim.term + 1;
+        let claim = Claim { term, node: self.me, epoch: self.epoch };
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.is_old = false;
+        }
+        self.learn(now, chapter, &State { claim, ..State::default() }, None);
+        self.yield_to(now, chapter, Role::Asking);
+    }
+
+    /// Notes that the caller gives a chapter to consumers without an [`Output::Serve`].
+    pub(super) fn served(&mut self, chapter: &Chapter) {
+        match self.copies.get_mut(chapter) {
+            Some(copy) if copy.role == Role::Serving => copy.is_given = true,
+            Some(_) => self.outputs.push_back(Output::Cease(chapter.clone())),
+            None => {}
+        }
+    }
+
+    /// Changes this node's role after a new claim.
+    pub(super) fn yield_to(&mut self, now: Moment, chapter: &Chapter, role: Role) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let (before, server) = (copy.role, copy.state.claim.node);
+        copy.claimed(role, now);
+        if role == Role::Holder {
+            copy.keepers = vec![server]; // publishers wait for the server's copy
+        }
+        if copy.is_written && !std::mem::replace(&mut copy.is_ending, true) {
+            self.outputs.push_back(Output::End(chapter.clone()));
+        }
+        if before == Role::Serving && std::mem::take(&mut copy.is_given) {
+            self.outputs.push_back(Output::Cease(chapter.clone()));
+        }
+        if role == Role::Asking {
+            for node in self.asked(chapter) {
+                self.say(now, node, chapter, Kind::Ask);
+            }
+            self.decide(now, chapter);
+        }
+    }
+
+    /// The nodes to ask after claiming a chapter: all of them. The last server may have made
+    /// holders that this node does not know.
+    fn asked(&self, chapter: &Chapter) -> BTreeSet<NodeId> {
+        let members = self.members.iter().flatten().map(|(&node, _)| node);
+        let mut asked: BTreeSet<NodeId> = members.chain(self.streams.keys().copied()).collect();
+        let holders = self.copies.get(chapter).map(|copy| &copy.state.holders);
+        mutant!(C13, asked.retain(|node| holders.is_some_and(|holders| holders.contains(node))));
+        let _ = holders;
+        asked.remove(&self.me);
+        asked
+    }
+
+    /// Serves a chapter that this node has claimed, once all others have answered or are late.
+    fn serve_if_answered(&mut self, now: Moment, chapter: &Chapter) {
+        let asked = self.asked(chapter);
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let is_late = now.since(copy.claimed) >= self.config.asking_max;
+        let is_written_to = copy.next != copy.end || copy.is_written;
+        if is_written_to || !(is_late || asked.is_subset(&copy.answered) || mutant!(C02)) {
+            return;
+        }
+        copy.role = Role::Serving;
+        copy.hurry(now);
+        self.give(now, chapter);
+        self.tend(now, chapter);
+    }
+
+    /// Gives a chapter that this node serves to consumers, if it has anything for them.
+    pub(super) fn give(&mut self, now: Moment, chapter: &Chapter) {
+        let copy = self.copies.get_mut(chapter);
+        let is_due =
+            |copy: &&mut Copy| copy.role == Role::Serving && !copy.is_given && copy.give_at <= now;
+        if let Some(copy) = copy.filter(is_due).filter(|copy| !copy.is_over()) {
+            copy.is_given = true;
+            let (channels, is_early) = (copy.state.channels.clone(), copy.state.is_early);
+            let (chapter, tries) = (chapter.clone(), copy.tries.clone());
+            self.outputs.push_back(Output::Serve { chapter, channels, is_early, tries });
+        }
+    }
+
+    /// Asks `nodes` about a chapter, if `ask_at` has come.
+    pub(super) fn ask(&mut self, now: Moment, chapter: &Chapter, nodes: &BTreeSet<NodeId>) {
+        let Some(copy) = self.copies.get_mut(chapter).filter(|copy| copy.ask_at <= now) else {
+            return;
+        };
+        copy.ask_every = (copy.ask_every * 2).clamp(ASK_PERIOD_MIN, ASK_PERIOD_MAX);
+        copy.ask_at = now + copy.ask_every;
+        for &node in nodes {
+            self.say(now, node, chapter, Kind::Ask);
+        }
+    }
+
+    /// Claims all chapters of `node`, which never returns according to an operator.
+    pub(super) fn serve_chapters_of(&mut self, now: Moment, node: NodeId) {
+        let me = self.me;
+        let is_waiting = |copy: &Copy| {
+            let is_of_node = copy.state.claim.node == node || node == me && copy.is_old;
+            copy.role == Role::Holder && !copy.is_written && is_of_node
+        };
+        let of_node = self.copies.iter().filter(|(_, copy)| is_waiting(copy));
+        for chapter in Vec::from_iter(of_node.map(|(chapter, _)| chapter.clone())) {
+            self.figures.claimed_as_told += 1;
+            self.claim(now, &chapter);
+        }
+    }
+
+    /// The rank of `node` as a keeper for `topic`. Topics share a few sets of keepers. So streams
+    /// are few, and two nodes that fail together seldom have both copies.
+    pub(super) fn rank_of_topic(&self, topic: &TopicName, node: NodeId) -> u64 {
+        let topic = topic.bytes().fold(0, |sum: u64, byte| mix(sum ^ u64::from(byte)));
+        rank(mix(self.me.0) ^ (topic % KEEPER_SETS), node)
+    }
+}
+
+/// Number of keeper sets of one writer.
+const KEEPER_SETS: u64 = 4;
+
+/// The rank of `node` in an order that depends on `seed`: rendezvous hashing.
+pub(super) const fn rank(seed: u64, node: NodeId) -> u64 {
+    mix(mix(seed) ^ node.0)
+}
+
+pub(super) fn chapter_seed(chapter: &Chapter) -> u64 {
+    mix(chapter.writer.0 ^ chapter.epoch.rotate_left(20)) ^ u64::from(chapter.number)
+}
+
+/// Mixes all bits of `x` (the last step of splitmix64).
+const fn mix(x: u64) -> u64 {
+    let x = x.wrapping_add(0x9E37_79B9_7F4A_7C15);
+    let x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let x = (x ^ (x >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    x ^ (x >> 31)
+}

@@ -1,0 +1,83 @@
+//! The metrics of a node for `/metrics`. `docs/metrics.md` explains the names.
+
+mod cluster;
+mod copies;
+mod exposition;
+mod page;
+mod queues;
+mod storage;
+mod topics;
+
+pub(crate) use self::exposition::Format;
+pub(crate) use self::page::api;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use self::exposition::Exposition;
+use super::figures::memory;
+use crate::node::{ClusterLink, Node};
+
+/// The metrics of a node.
+pub(crate) struct OfNode {
+    node: Arc<Node>,
+    /// The last metrics of topics and of the disk, in each format.
+    of_disk: [Mutex<String>; 2],
+}
+
+impl OfNode {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
+        Self { node, of_disk: Default::default() }
+    }
+
+    /// All metrics. Those of topics need their locks, which may wait for the disk. Without
+    /// `may_wait` they are those of the last page.
+    pub(crate) fn page(&self, format: Format, may_wait: bool) -> String {
+        let (node, of_disk) = (&self.node, &self.of_disk[format as usize]);
+        if may_wait {
+            let mut part = Exposition::new(format);
+            topics::write(&mut part, &node.registry, node.options.max_metrics_names);
+            queues::write(&mut part, &node.registry, node.options.max_metrics_names);
+            storage::write(&mut part, &node.registry);
+            *of_disk.lock() = part.into_part();
+        }
+        whole(node, format, &of_disk.lock())
+    }
+}
+
+fn whole(node: &Node, format: Format, of_disk: &str) -> String {
+    let mut page = Exposition::new(format);
+    let registry = &node.registry;
+    let mut gauge = |name, help, value: u64| page.metric(name, help).add(&[], value);
+    let start = u64::try_from(node.started_at()).unwrap_or(0);
+    gauge("process_start_time_seconds", "Start of the process, since 1970.", start);
+    let resident = memory().heap_in_use_bytes;
+    gauge("process_resident_memory_bytes", "Memory of the process.", resident);
+    let is_well = registry.health().is_ok();
+    let (is_ready, is_draining) = (registry.why_not_ready().is_none(), registry.drain.is_on());
+    gauge("grapevine_ready", "1 if the node takes messages, as /health/ready.", is_ready.into());
+    gauge("grapevine_draining", "1 if the node is being emptied.", is_draining.into());
+    gauge("grapevine_storage_ok", "1 if messages can be stored, as /ping.", is_well.into());
+    let clients = registry.client_count() as u64;
+    gauge("grapevine_clients", "Connections of TCP clients.", clients);
+    gauge(
+        "grapevine_disk_slow",
+        "1 if clients have just waited for the disk.",
+        crate::node::stalls::is_slow().into(),
+    );
+    let help = "Lines of the log that were dropped, because its reader did not keep up.";
+    page.metric("grapevine_log_dropped_lines_total", help)
+        .add(&[], crate::cli::logging::dropped_lines());
+    page.add_part(of_disk);
+    copies::write(&mut page, registry);
+    cluster::write(&mut page, registry.cluster());
+    page.finish()
+}
+
+/// Metrics of the cluster, also for a member that stores no messages.
+pub(crate) fn of_cluster(link: &ClusterLink, format: Format) -> String {
+    let mut page = Exposition::new(format);
+    cluster::write(&mut page, link);
+    page.finish()
+}

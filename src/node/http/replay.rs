@@ -1,0 +1,197 @@
+//! `/channel/peek` shows messages of a channel, and `/channel/seek` moves the channel.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use data_encoding::BASE64;
+use grapevine_broker::{MessageState, PeekLimits, Seen, Target};
+use grapevine_http::{ApiError, Query, json};
+use grapevine_net::task;
+use grapevine_protocol::MessageId;
+use grapevine_protocol::documents::{MessageView, MessagesDocument};
+use http::Method;
+use jiff::Timestamp;
+use tracing::error;
+
+use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
+use crate::config::values::{count, duration};
+use crate::node::topic::SeekError;
+use crate::node::{Node, wall_ns};
+
+/// Messages shown of each state: default and maximum.
+const SHOWN: (u64, u64) = (10, 100);
+
+/// Bytes shown of each body: default and maximum.
+const BODY_BYTES: (u64, u64) = (1 << 10, 16 << 10);
+
+const STATES: [(&str, MessageState); 3] = [
+    ("waiting", MessageState::Waiting),
+    ("in_flight", MessageState::InFlight),
+    ("deferred", MessageState::Deferred),
+];
+
+/// `GET /channel/peek?topic=T&channel=C`: messages that wait, are in flight, or deferred.
+pub(super) async fn peek(
+    State(node): State<Arc<Node>>,
+    query: Query,
+) -> Result<Response, ApiError> {
+    let (topic, channel) = topic_of_channel(&node, &query)?;
+    let state = query.first("state");
+    let wanted: Vec<_> =
+        STATES.into_iter().filter(|(name, _)| state.is_none_or(|state| state == *name)).collect();
+    if wanted.is_empty() {
+        return Err(ApiError::bad_request("INVALID_ARG_STATE"));
+    }
+    let limits = PeekLimits {
+        messages_max: limit(&query, "count", SHOWN, "INVALID_ARG_COUNT")?,
+        body_bytes_max: limit(&query, "bytes", BODY_BYTES, "INVALID_ARG_BYTES")?,
+    };
+    // `peek` may read files.
+    let looked = task::blocking(move || {
+        let mut messages = Vec::new();
+        for (name, state) in wanted {
+            let Some(seen) = topic.peek(&channel, state, limits)? else { return Ok(None) };
+            messages.extend(seen.into_iter().map(|seen| view(&node, name, seen)));
+        }
+        Ok::<_, std::io::Error>(Some(MessagesDocument { messages }))
+    });
+    match looked.await {
+        Ok(Ok(Some(document))) => Ok(json(&document)),
+        Ok(Ok(None)) => Err(CHANNEL_NOT_FOUND),
+        Ok(Err(error)) => {
+            error!(%error, "cannot read messages to show them");
+            Err(ApiError::INTERNAL_ERROR)
+        }
+        Err(_) => Err(ApiError::INTERNAL_ERROR),
+    }
+}
+
+/// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
+pub(super) async fn seek(
+    State(node): State<Arc<Node>>,
+    method: Method,
+    query: Query,
+) -> Result<Response, ApiError> {
+    let (topic, channel) = topic_of_channel(&node, &query)?;
+    let to = query.require("to", "MISSING_ARG_TO")?;
+    let to = (place(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?, drops(&query)?);
+    let moved = task::blocking(move || topic.seek(&channel, to, method != Method::POST));
+    let moved = moved.await.map_err(|_| ApiError::INTERNAL_ERROR)?;
+    moved.map(|moved| json(&moved)).map_err(|error| refusal(&error))
+}
+
+/// The parameter `drop`: whether unfinished messages before a place go.
+pub(super) fn drops(query: &Query) -> Result<bool, ApiError> {
+    match query.first("drop") {
+        None | Some("false" | "0") => Ok(false),
+        Some("true" | "1") => Ok(true),
+        Some(_) => Err(ApiError::bad_request("INVALID_ARG_DROP")),
+    }
+}
+
+/// The answer if a channel cannot move.
+pub(super) fn refusal(error: &SeekError) -> ApiError {
+    match error {
+        SeekError::Ephemeral => ApiError::bad_request("EPHEMERAL_HAS_NO_PAST"),
+        SeekError::NoChannel => CHANNEL_NOT_FOUND,
+        SeekError::NoMessage => ApiError::not_found("MESSAGE_NOT_FOUND"),
+        SeekError::Future => ApiError::bad_request("TIME_IS_IN_THE_FUTURE"),
+        SeekError::Disk(error) => {
+            error!(%error, "cannot read the log to move a channel");
+            ApiError::INTERNAL_ERROR
+        }
+    }
+}
+
+/// Parses a place: `oldest`, `newest`, the id of a message, a time (RFC 3339), or an age (`90m`).
+pub(crate) fn place(text: &str, now: i64) -> Option<Target> {
+    match text {
+        "oldest" => return Some(Target::Oldest),
+        "newest" => return Some(Target::Newest),
+        _ => {}
+    }
+    if let Some(id) = MessageId::from_bytes(text.as_bytes()).and_then(|id| id.as_u64()) {
+        return Some(Target::Id(id));
+    }
+    if let Ok(ago) = duration(text) {
+        return Some(Target::Time(now.saturating_sub(i64::try_from(ago.as_nanos()).ok()?)));
+    }
+    let time: Timestamp = text.parse().ok()?;
+    i64::try_from(time.as_nanosecond()).ok().map(Target::Time)
+}
+
+/// A number from the query. `usual`: the default. `max`: the highest accepted.
+fn limit(
+    query: &Query,
+    name: &str,
+    (usual, max): (u64, u64),
+    code: &'static str,
+) -> Result<usize, ApiError> {
+    let number = match query.first(name) {
+        Some(text) => count(text).ok().filter(|number| *number <= max),
+        None => Some(usual),
+    };
+    let number = number.and_then(|number| usize::try_from(number).ok());
+    number.ok_or(ApiError::bad_request(code))
+}
+
+fn view(node: &Node, state: &str, seen: Seen) -> MessageView {
+    let (encoding, body) = readable(&seen.body, seen.bytes);
+    let client = seen.consumer.and_then(|id| node.registry.client(id));
+    MessageView {
+        id: MessageId::from_u64(seen.id).to_string(),
+        state: state.to_owned(),
+        timestamp: seen.timestamp,
+        attempts: seen.attempts,
+        due: seen.due,
+        client: client.map(|client| client.remote_address.clone()).unwrap_or_default(),
+        bytes: seen.bytes,
+        encoding: encoding.to_owned(),
+        body,
+    }
+}
+
+/// The shown part of a body of `bytes` bytes, and how it is encoded.
+pub(super) fn readable(body: &[u8], bytes: u64) -> (&'static str, String) {
+    let is_cut = bytes > body.len() as u64;
+    match std::str::from_utf8(body) {
+        Ok(text) => ("utf-8", text.to_owned()),
+        // The last character was cut.
+        Err(error) if is_cut && error.error_len().is_none() => {
+            ("utf-8", String::from_utf8_lossy(&body[..error.valid_up_to()]).into_owned())
+        }
+        Err(_) => ("base64", BASE64.encode(body)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_is_a_word_an_id_a_time_or_how_long_ago() {
+        let now = 1_800_000_000_000_000_000;
+        for (text, wanted) in [
+            ("oldest", Some(Target::Oldest)),
+            ("newest", Some(Target::Newest)),
+            ("00000000000000ff", Some(Target::Id(255))),
+            ("90m", Some(Target::Time(now - 5_400_000_000_000))),
+            ("2027-01-15T08:00:00Z", Some(Target::Time(now))),
+            ("2027-01-15T09:00:00+01:00", Some(Target::Time(now))),
+            ("", None),
+            ("5", None),
+            ("yesterday", None),
+        ] {
+            assert_eq!(place(text, now), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_body_is_text_even_if_its_last_character_was_cut() {
+        assert_eq!(readable("aé".as_bytes(), 3), ("utf-8", "aé".to_owned()));
+        assert_eq!(readable(b"a\xc3", 9), ("utf-8", "a".to_owned()));
+        assert_eq!(readable(b"a\xc3", 2), ("base64", "YcM=".to_owned()));
+        assert_eq!(readable(b"\xff\0", 9), ("base64", "/wA=".to_owned()));
+    }
+}

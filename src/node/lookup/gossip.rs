@@ -1,0 +1,103 @@
+//! Joins the cluster, as a node or as an nsqlookupd.
+
+mod keys;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use grapevine_gossip::{Handle, Producer, agent};
+use grapevine_net::{sockets, task};
+use tracing::warn;
+
+use self::keys::KeyFile;
+use crate::config::{Address, GossipOptions};
+use crate::node::listeners::Taken;
+use crate::node::start::StartError;
+
+/// Bind address of a node without gossip. No other node learns it.
+const NO_GOSSIP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// Cluster name of nodes that do not set one.
+const DEFAULT_CLUSTER: &str = "default";
+
+/// Settings with which a program joins its cluster.
+pub(crate) struct Membership<'a> {
+    pub(crate) options: &'a GossipOptions,
+    /// Whether the operator has chosen the port.
+    pub(crate) is_port_named: bool,
+    /// Directory for the node's identity. Without it, the identity changes with each start.
+    pub(crate) state_dir: Option<&'a Path>,
+    /// Whether topics are on disk.
+    pub(crate) has_topics: bool,
+    pub(crate) inactive_producer_timeout: Duration,
+    pub(crate) tombstone_lifetime: Duration,
+}
+
+impl Membership<'_> {
+    /// Joins the cluster and gets its state. Other nodes do not find this producer before
+    /// [`Handle::set_producer_info`].
+    pub(crate) async fn start(&self, taken: &mut Taken) -> Result<Handle, StartError> {
+        let bind = match &self.options.address {
+            Address::Off => None,
+            address => Some(own_address(address).await?),
+        };
+        let key_file = Some(&self.options.key_file).filter(|it| bind.is_some() && !it.is_empty());
+        let key_file = key_file.map(|path| KeyFile::open(path)).transpose();
+        let (key_file, keys) = key_file.map_err(StartError::Gossip)?.unzip();
+        let config = agent::Config {
+            bind: bind.unwrap_or(NO_GOSSIP),
+            advertise: self.options.advertise_address.0,
+            seeds: self.options.seed_addresses.clone(),
+            cluster_name: self.options.cluster_name.clone(),
+            keys,
+            state_dir: self.state_dir.map(Path::to_owned),
+            has_topics: self.has_topics,
+            producer: Producer::default(),
+            inactive_producer_timeout: self.inactive_producer_timeout,
+            tombstone_lifetime: self.tombstone_lifetime,
+        };
+        if bind.is_some() && !config.seeds.is_empty() && config.cluster_name == DEFAULT_CLUSTER {
+            warn!(
+                "-cluster-name is the default; a wrong seed can join a new node to another cluster \
+                 of that name, so give each a name of its own"
+            );
+        }
+        let gossip = self.join(config, taken).await?;
+        if let Some(file) = key_file {
+            task::spawn(file.watch(gossip.clone()));
+        }
+        Ok(gossip)
+    }
+
+    /// Joins with the wanted port. If it is taken and is only the default, uses another one.
+    async fn join(
+        &self,
+        mut config: agent::Config,
+        taken: &mut Taken,
+    ) -> Result<Handle, StartError> {
+        let failed = |error: agent::StartError| StartError::Gossip(error.to_string());
+        let wanted = config.bind;
+        let reason = match agent::start(config.clone()).await {
+            Err(agent::StartError::Bind { source, .. }) if !self.is_port_named => source.kind(),
+            started => return started.map_err(failed),
+        };
+        config.bind.set_port(0);
+        // The advertised port changes too, if it is the same one.
+        let is_promised = |address: &&mut SocketAddr| address.port() == wanted.port();
+        if let Some(advertised) = config.advertise.as_mut().filter(is_promised) {
+            advertised.set_port(0);
+        }
+        let gossip = agent::start(config).await.map_err(failed)?;
+        taken.gossip_moved(wanted, reason, gossip.port());
+        Ok(gossip)
+    }
+}
+
+async fn own_address(address: &Address) -> Result<SocketAddr, StartError> {
+    let refused = |why: String| StartError::Gossip(format!("listen ({address}) failed - {why}"));
+    let Address::Tcp(text) = address else {
+        return Err(refused("want host:port".to_owned()));
+    };
+    sockets::resolve_own(text).await.map_err(|error| refused(error.to_string()))
+}

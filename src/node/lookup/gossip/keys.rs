@@ -1,0 +1,108 @@
+//! Reads the file of `-gossip-key-file`, and reads it again after each change.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use grapevine_gossip::Handle;
+use grapevine_gossip::envelope::Keyring;
+use grapevine_net::task;
+use tokio::time::MissedTickBehavior;
+use tracing::{error, info};
+
+use crate::config::{KEY_FILE_BYTES_MAX, parse_keys, read_text};
+use crate::node::tcp::auth::Stamp;
+
+/// Time between two checks of the file.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The file, and its stamp at the last check.
+#[derive(Debug)]
+pub(super) struct KeyFile {
+    path: PathBuf,
+    seen: Option<Stamp>,
+}
+
+impl KeyFile {
+    /// Reads the file for the first time.
+    ///
+    /// # Errors
+    ///
+    /// One line with the flag, the file and the reason.
+    pub(super) fn open(path: &str) -> Result<(Self, Keyring), String> {
+        let path = PathBuf::from(path);
+        // Take the stamp first, so that the next check finds a change during the read.
+        let seen = Stamp::of(&path).ok();
+        let keys = read(&path).map_err(|error| format!("--gossip-key-file {path:?}: {error}"))?;
+        Ok((Self { path, seen }, keys))
+    }
+
+    /// Checks the file each second, and gives changed keys to `gossip`.
+    pub(super) async fn watch(mut self, gossip: Handle) {
+        let mut looks = tokio::time::interval(LOOK_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            looks.tick().await;
+            let looked = task::blocking(move || (self.look(), self)).await;
+            let Ok((changed, file)) = looked else { return };
+            self = file;
+            if let Some(keys) = changed {
+                gossip.set_keys(keys);
+            }
+        }
+    }
+
+    /// Returns the keys if the file has changed. Logs an error if the file is not valid.
+    fn look(&mut self) -> Option<Keyring> {
+        let stamp = Stamp::of(&self.path);
+        let now = stamp.as_ref().ok().copied();
+        if std::mem::replace(&mut self.seen, now) == now {
+            return None;
+        }
+        let path = self.path.display();
+        match stamp.map_err(|error| error.to_string()).and_then(|_| read(&self.path)) {
+            Ok(keys) => {
+                let accepted: Vec<u8> = keys.accepted().collect();
+                info!(%path, used = keys.used(), ?accepted, "gossip keys read again");
+                Some(keys)
+            }
+            Err(error) => {
+                error!(%path, %error, "the changed key file is bad; the last keys stay in force");
+                None
+            }
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<Keyring, String> {
+    parse_keys(&read_text(path, KEY_FILE_BYTES_MAX)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::key_entry;
+
+    #[test]
+    fn a_change_is_taken_over_and_a_bad_file_changes_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("keys.toml");
+        let write = |text: &str| {
+            std::fs::write(dir.path().join("new"), text).unwrap();
+            std::fs::rename(dir.path().join("new"), &path).unwrap();
+        };
+        let (first, second) = (key_entry(1, &[1; 32], true), key_entry(2, &[2; 32], false));
+        write(&first);
+        let (mut file, keys) = KeyFile::open(path.to_str().unwrap()).unwrap();
+        assert_eq!((keys.used(), file.look()), (1, None));
+        write(&(first + &second));
+        assert_eq!(file.look().unwrap().accepted().collect::<Vec<_>>(), [1, 2]);
+        for bad in ["", "no TOML", &second] {
+            write(bad);
+            assert_eq!(file.look(), None, "{bad:?}");
+        }
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(file.look(), None);
+        let refused = KeyFile::open(path.to_str().unwrap()).unwrap_err();
+        assert!(refused.starts_with("--gossip-key-file") && refused.contains("keys.toml"));
+    }
+}

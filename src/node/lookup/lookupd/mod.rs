@@ -1,0 +1,249 @@
+//! Registers this node with stock nsqlookupds, for consumers and tools that still use them.
+//!
+//! Each nsqlookupd has a task of its own, so that one that hangs does not delay the others. Source:
+//! nsqd/lookup.go, nsqd/lookup_peer.go (nsq 3103474b).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_net::task::Tasks;
+use grapevine_net::{HttpClient, Limits};
+use grapevine_protocol::{ChannelName, LookupIdentity, PeerInfo, TopicName, VERSION, read_go_json};
+use parking_lot::Mutex;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use tokio::sync::{Semaphore, watch};
+use tracing::{info, warn};
+
+use self::peer::Peer;
+use self::standings::Standings;
+use self::wanted::{Change, Registrations};
+use crate::config::Options;
+use crate::node::tcp::upgrade::Tls;
+
+mod peer;
+mod standings;
+mod wanted;
+
+/// Maximum size of an nsqlookupd's list of channels: more than 60,000 of the longest names.
+const CHANNELS_BYTES_MAX: usize = 4 << 20;
+
+/// Maximum number of new topics whose channels are requested at once; more wait.
+const QUESTIONS_MAX: usize = 64;
+
+/// The registrations for the nsqlookupds, and the state of each nsqlookupd.
+///
+/// [`run`](Self::run) sends the registrations. Methods that change them only take a short lock.
+pub struct Lookupds {
+    registrations: Mutex<Registrations>,
+    /// Wakes the tasks that send changes.
+    changed: watch::Sender<()>,
+    standings: Standings,
+    http: HttpClient,
+    questions: Semaphore,
+    question_timeout: Duration,
+}
+
+impl Lookupds {
+    /// Does not connect before [`run`](Self::run).
+    pub(crate) fn new(options: &Options, tls: &Tls) -> Arc<Self> {
+        let limits = Limits {
+            connect_timeout: options.http_client_connect_timeout,
+            request_timeout: options.http_client_request_timeout,
+            body_bytes_max: CHANNELS_BYTES_MAX,
+        };
+        Arc::new(Self {
+            registrations: Mutex::default(),
+            changed: watch::Sender::default(),
+            standings: Standings::new(&options.live.nsqlookupd_tcp_addresses()),
+            http: HttpClient::new(limits, Some(Arc::clone(&tls.client))),
+            questions: Semaphore::new(QUESTIONS_MAX),
+            question_timeout: options.http_client_request_timeout,
+        })
+    }
+
+    /// Registers with the nsqlookupds of `options`, which may change, until `stop`. Then the
+    /// connections close, which tells the nsqlookupds that this node has stopped.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        options: Arc<Options>,
+        hostname: String,
+        mut stop: watch::Receiver<bool>,
+    ) {
+        let me = Arc::new(introduction(&options, hostname));
+        let answer_bytes_max = usize::try_from(options.max_body_size).unwrap_or(usize::MAX);
+        let mut addresses = options.live.watch_nsqlookupd_tcp_addresses();
+        let mut peers: BTreeMap<String, Tasks<()>> = BTreeMap::new();
+        loop {
+            let wanted: BTreeSet<String> = addresses.borrow_and_update().iter().cloned().collect();
+            let ended: Vec<String> =
+                peers.keys().filter(|&address| !wanted.contains(address)).cloned().collect();
+            for address in ended {
+                info!(address, "no longer registering with nsqlookupd");
+                self.standings.forget(&address);
+                if let Some(mut peer) = peers.remove(&address) {
+                    peer.shutdown().await;
+                }
+            }
+            for address in wanted {
+                self.standings.want(&address);
+                let (me, lookupds) = (Arc::clone(&me), Arc::clone(&self));
+                peers.entry(address.clone()).or_insert_with(|| {
+                    let mut task = Tasks::default();
+                    task.spawn(Peer { address, me, answer_bytes_max, lookupds }.run());
+                    task
+                });
+            }
+            tokio::select! {
+                _ = stop.wait_for(|stop| *stop) => return,
+                // The options outlive this task.
+                Ok(()) = addresses.changed() => {}
+            }
+        }
+    }
+
+    pub(crate) fn topic_created(&self, topic: &TopicName) {
+        self.change(|registrations| registrations.topic_created(topic));
+    }
+
+    pub(crate) fn topic_deleted(&self, topic: &TopicName) {
+        self.change(|registrations| registrations.topic_deleted(topic));
+    }
+
+    pub(crate) fn channel_created(&self, topic: &TopicName, channel: &ChannelName) {
+        self.change(|registrations| registrations.channel_created(topic, channel));
+    }
+
+    pub(crate) fn channel_deleted(&self, topic: &TopicName, channel: &str) {
+        self.change(|registrations| registrations.channel_deleted(topic, channel));
+    }
+
+    fn change(&self, how: impl FnOnce(&mut Registrations)) {
+        how(&mut self.registrations.lock());
+        self.changed.send_replace(());
+    }
+
+    fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    fn all(&self) -> (Vec<Change>, u64) {
+        self.registrations.lock().all()
+    }
+
+    fn since(&self, position: u64, max: usize) -> Option<Vec<Change>> {
+        self.registrations.lock().since(position, max)
+    }
+
+    /// Records an nsqlookupd's answer to IDENTIFY.
+    fn found(&self, address: &str, identity: &LookupIdentity) {
+        let is_named = !identity.broadcast_address.is_empty();
+        if !is_named {
+            warn!(
+                address,
+                "nsqlookupd does not say where its HTTP is; it is not asked for channels"
+            );
+        }
+        let http_address = host_port(&identity.broadcast_address, identity.http_port);
+        self.standings.found(address, is_named.then_some(http_address));
+    }
+
+    /// Waits until an nsqlookupd was reached, if any is configured. Gives up at `grace` after the
+    /// node began to register.
+    pub(crate) async fn first_answer(&self, grace: Duration) {
+        if !self.standings.first_answer(grace).await {
+            warn!("no nsqlookupd answers; a new topic starts with the channels known here");
+        }
+    }
+
+    /// The channels that nsqlookupds know for a topic, without ephemeral ones. A new topic must
+    /// have these channels before its first message.
+    ///
+    /// All nsqlookupds are asked at once. One that does not answer within
+    /// `-http-client-request-timeout` is logged and skipped.
+    ///
+    /// Source: `NSQD.GetTopic`, nsqd/nsqd.go (nsq 3103474b).
+    pub(crate) async fn channels(&self, topic: &TopicName) -> BTreeSet<ChannelName> {
+        let addresses = self.standings.http_addresses();
+        if addresses.is_empty() {
+            return BTreeSet::new();
+        }
+        let turn = tokio::time::timeout(self.question_timeout, self.questions.acquire()).await;
+        if turn.is_err() {
+            warn!(%topic, "too many new topics at once; nsqlookupds are not asked for channels");
+            return BTreeSet::new();
+        }
+        let mut asking = Tasks::default();
+        for address in addresses {
+            let name = utf8_percent_encode(topic.as_str(), NON_ALPHANUMERIC);
+            let url = format!("http://{address}/channels?topic={name}");
+            asking.spawn(ask(self.http.clone(), address, url));
+        }
+        let mut channels = BTreeSet::new();
+        for known in asking.join_all().await {
+            match known {
+                Ok(known) => channels.extend(known),
+                Err((address, reason)) => {
+                    warn!(%topic, address, reason, "nsqlookupd does not tell the topic's channels");
+                }
+            }
+        }
+        channels
+    }
+}
+
+/// The data that this node sends with IDENTIFY, as nsqd does.
+fn introduction(options: &Options, hostname: String) -> PeerInfo {
+    PeerInfo {
+        broadcast_address: options.broadcast_address.clone(),
+        hostname,
+        http_port: options.advertised_http_port().into(),
+        tcp_port: options.advertised_tcp_port().into(),
+        topology_region: options.topology_region.clone(),
+        topology_zone: options.topology_zone.clone(),
+        version: VERSION.to_owned(),
+    }
+}
+
+/// The answer of `/channels`.
+#[derive(Deserialize)]
+struct Channels {
+    channels: Option<Vec<String>>,
+}
+
+async fn ask(
+    http: HttpClient,
+    address: String,
+    url: String,
+) -> Result<Vec<ChannelName>, (String, String)> {
+    let answer = match http.get(&url, &[]).await {
+        Ok(answer) if answer.status == 200 => answer,
+        Ok(answer) => return Err((address, format!("status {}", answer.status))),
+        Err(error) => return Err((address, error.to_string())),
+    };
+    match read_go_json::<Channels>(&answer.body) {
+        Ok(Channels { channels }) => {
+            let names =
+                channels.into_iter().flatten().filter_map(|name| ChannelName::new(name).ok());
+            Ok(names.filter(|name| !name.is_ephemeral()).collect())
+        }
+        Err(error) => Err((address, format!("not a list of channels: {error}"))),
+    }
+}
+
+/// `host:port`, with an IPv6 address in brackets.
+pub(crate) fn host_port(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_of_ipv6_is_put_in_brackets() {
+        assert_eq!(host_port("one.example", 4161), "one.example:4161");
+        assert_eq!(host_port("::1", 4161), "[::1]:4161");
+    }
+}

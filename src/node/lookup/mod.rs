@@ -1,0 +1,33 @@
+//! Tells clients where topics are: the link to gossip, and nsqlookupd's two APIs.
+
+pub(crate) mod api;
+pub(super) mod cluster;
+pub(super) mod gossip;
+pub(super) mod lookupd;
+pub(super) mod nsqlookupd;
+pub(super) mod reach;
+pub(super) mod tcp;
+pub(super) mod watch;
+
+use std::sync::Arc;
+
+use self::cluster::ClusterLink;
+use super::startup::Startup;
+use super::upkeep::handles::Handles;
+use crate::http_auth::HttpAuth;
+
+/// Answers lookups and accepts registrations.
+#[derive(Clone)]
+pub(crate) struct LookupServer {
+    pub(crate) cluster: ClusterLink,
+    pub(crate) handles: Arc<Handles>,
+    /// Lookups wait until the start is over.
+    pub(crate) startup: Arc<Startup>,
+    /// Checks HTTP requests; `None`: all requests are allowed.
+    pub(crate) http_auth: Option<Arc<HttpAuth>>,
+    /// The server's address, as producers are told.
+    pub(crate) broadcast_address: String,
+    pub(crate) hostname: String,
+    /// The HTTP port, as producers are told; 0 without one.
+    pub(crate) http_port: u16,
+}

@@ -1,0 +1,9 @@
+//! NSQ's TCP protocol: the connection and the session of each client.
+
+pub(super) mod auth;
+pub(super) mod client;
+pub(super) mod connection;
+pub(super) mod pacemaker;
+pub(super) mod session;
+pub(super) mod transport;
+pub(super) mod upgrade;

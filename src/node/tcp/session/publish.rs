@@ -1,0 +1,152 @@
+//! Runs PUB, MPUB and DPUB. Successive messages to one topic are stored together.
+
+use std::sync::Arc;
+
+use grapevine_broker::PublishError;
+use grapevine_protocol::{ClientError, TopicName, Verb, frame};
+
+use super::Session;
+use crate::node::topic::Topic;
+use crate::node::upkeep::drain;
+
+/// Size in bytes at which a batch is stored, even if more messages could be added.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// Publishes of one topic that are stored together.
+pub(super) struct PendingPublish {
+    pub(super) topic: Arc<Topic>,
+    pub(super) verb: Verb,
+    /// Number of commands to acknowledge.
+    pub(super) commands: usize,
+}
+
+impl Session {
+    /// Adds a message to the batch. The batch is stored and acknowledged at the end of the turn at
+    /// the latest.
+    pub(super) async fn publish(
+        &mut self,
+        verb: Verb,
+        topic: &str,
+        body: &[u8],
+        deliver_at: i64,
+    ) -> Result<(), ClientError> {
+        if !self.answers.is_empty() {
+            self.apply_answers();
+        }
+        if !self.is_permitted(verb, topic) {
+            Box::pin(self.permit(verb, topic, "")).await?;
+        }
+        self.aim(verb, topic).await?;
+        self.batch.push(body, deliver_at);
+        match self.batch.bytes() > BATCH_BYTES_MAX {
+            true => self.store_batch(),
+            false => Ok(()),
+        }
+    }
+
+    /// Prepares a batch for `topic`. Stores the old batch first if its topic or command differs.
+    pub(super) async fn aim(&mut self, verb: Verb, topic: &str) -> Result<(), ClientError> {
+        if let Some(pending) = &mut self.pending {
+            if pending.verb == verb && **pending.topic.name() == *topic {
+                pending.commands += 1;
+                return Ok(());
+            }
+            self.store_batch()?;
+        }
+        let topic = self.topic(verb, topic).await?;
+        self.pending = Some(PendingPublish { topic, verb, commands: 1 });
+        Ok(())
+    }
+
+    /// The topic to publish to, created if it does not exist.
+    pub(super) async fn topic(
+        &mut self,
+        verb: Verb,
+        name: &str,
+    ) -> Result<Arc<Topic>, ClientError> {
+        if self.registry.drain.is_on() {
+            return Err(ClientError::publish_failed(verb, drain::REFUSAL));
+        }
+        if let Some(recent) = &self.recent
+            && **recent.name() == *name
+            && !recent.is_exiting()
+        {
+            return Ok(Arc::clone(recent));
+        }
+        let failed = |error: PublishError| ClientError::publish_failed(verb, error);
+        let name =
+            TopicName::new(name).map_err(|error| ClientError::publish_failed(verb, error))?;
+        let topic = self.registry.topic(&name).await.map_err(failed)?;
+        self.recent = Some(Arc::clone(&topic));
+        Ok(topic)
+    }
+
+    /// Checks permissions and creates the topic before the body of an MPUB is read, as in nsqd.
+    pub(super) async fn mpub_started(&mut self, topic: &str) -> Result<(), ClientError> {
+        self.store_batch()?;
+        if !self.is_permitted(Verb::Mpub, topic) {
+            Box::pin(self.permit(Verb::Mpub, topic, "")).await?;
+        }
+        self.topic(Verb::Mpub, topic).await.map(|_| ())
+    }
+
+    /// Stores the batch and acknowledges its commands.
+    pub(super) fn store_batch(&mut self) -> Result<(), ClientError> {
+        let Some(pending) = self.pending.take() else {
+            return Ok(());
+        };
+        let sent = self.batch.len();
+        if pending.verb == Verb::Pub {
+            self.batch.make_divisible();
+        }
+        let now = self.registry.now();
+        let stored = pending.topic.publish(&mut self.batch, now);
+        let name = pending.topic.name();
+        // An ephemeral topic drops what does not fit, and still says OK.
+        let refused = if name.is_ephemeral() { 0 } else { sent - self.batch.len() };
+        self.batch.clear();
+        let stored = stored.map_err(|error| ClientError::publish_failed(pending.verb, error))?;
+        self.client.count_published(name, (sent - refused) as u64);
+        for _ in refused..pending.commands {
+            frame::response(&mut self.output, frame::OK);
+        }
+        self.has_responses = true;
+        if pending.topic.must_wait(&stored) {
+            self.unkept.push((Arc::clone(&pending.topic), pending.verb, stored));
+        }
+        if refused == 0 {
+            return Ok(());
+        }
+        Err(ClientError::publish_failed(
+            pending.verb,
+            PublishError::Full(format!("a queue of topic {name}")),
+        ))
+    }
+
+    /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and copies
+    /// with `--replicas`.
+    pub(crate) fn kept(&mut self) -> impl Future<Output = Result<(), ClientError>> + use<> {
+        let unkept = std::mem::take(&mut self.unkept);
+        async {
+            for (topic, verb, stored) in unkept {
+                topic
+                    .kept(stored)
+                    .await
+                    .map_err(|error| ClientError::publish_failed(verb, error))?;
+            }
+            Ok(())
+        }
+    }
+
+    /// Whether acknowledgements must wait for [`kept`](Self::kept).
+    pub(crate) fn has_unkept(&self) -> bool {
+        !self.unkept.is_empty()
+    }
+
+    /// Drops the acknowledgements: the client must see its publishes as failed.
+    pub(crate) fn not_kept(&mut self, error: &ClientError) {
+        self.output.clear();
+        self.fail(error);
+        grapevine_broker::Signal::close(&*self.client.wake);
+    }
+}

@@ -1,0 +1,150 @@
+//! Room on the disk: the bound of `-max-disk-bytes`, and an alarm before the disk is full.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use rustix::fs::statvfs;
+use tracing::{info, warn};
+
+use crate::node::registry::Registry;
+
+/// The alarm begins when less than one part in `LOW_SHARE` is left.
+const LOW_SHARE: u64 = 10;
+
+/// A bound that was reached holds until one part in `FREE_SHARE` is free again. Otherwise publishes
+/// would be accepted and refused in turns.
+const FREE_SHARE: u64 = 20;
+
+/// History goes while less than one part in `SPARE_SHARE` is left, of the bound or of the disk.
+const SPARE_SHARE: u64 = 5;
+
+/// Of a large disk, this many bytes are enough: more than arrives between two looks.
+const SPARE_BYTES_MAX: u64 = 2 << 30;
+
+/// Room on the disk at the last look.
+#[derive(Debug, Default)]
+pub(crate) struct Room {
+    /// `-max-disk-bytes`; 0: no bound.
+    bytes_max: AtomicU64,
+    used: AtomicU64,
+    is_over: AtomicBool,
+    is_low: AtomicBool,
+    has_cut_history: AtomicBool,
+}
+
+impl Room {
+    /// Sets the bound. 0: none.
+    pub(crate) fn set_max(&self, bytes: u64) {
+        self.bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether messages have reached the bound, so that publishers are refused.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
+    }
+
+    /// Whether little is left, of the disk or of the bound.
+    pub(crate) fn is_low(&self) -> bool {
+        self.is_low.load(Ordering::Relaxed)
+    }
+
+    /// The bound, and the bytes of messages at the last look. `None` without a bound.
+    pub(crate) fn figures(&self) -> Option<(u64, u64)> {
+        let bytes_max = self.bytes_max.load(Ordering::Relaxed);
+        (bytes_max > 0).then(|| (bytes_max, self.used.load(Ordering::Relaxed)))
+    }
+
+    /// Takes new figures: bytes of messages, and size and free bytes of the disk.
+    fn update(&self, used: u64, disk: Option<(u64, u64)>) {
+        let bytes_max = self.bytes_max.load(Ordering::Relaxed);
+        self.used.store(used, Ordering::Relaxed);
+        let holds_until = bytes_max - bytes_max / FREE_SHARE;
+        let limit = if self.is_over() { holds_until } else { bytes_max };
+        let is_over = bytes_max > 0 && used > limit;
+        if self.is_over.swap(is_over, Ordering::Relaxed) != is_over {
+            match is_over {
+                true => warn!(used, bytes_max, "-max-disk-bytes is reached; publishes are refused"),
+                false => info!(used, bytes_max, "publishes are taken again"),
+            }
+        }
+        let is_disk_low = disk.is_some_and(|(size, free)| free < size / LOW_SHARE);
+        let is_low = is_disk_low || bytes_max > 0 && used > bytes_max - bytes_max / LOW_SHARE;
+        if self.is_low.swap(is_low, Ordering::Relaxed) != is_low {
+            let free = disk.map(|(_, free)| free);
+            match is_low {
+                true => warn!(used, free, "little room is left for messages"),
+                false => info!(used, free, "there is room for messages again"),
+            }
+        }
+    }
+}
+
+/// Measures how much room is left, and lets history make room in time.
+pub(crate) fn look(registry: &Registry) {
+    let has_bound = registry.room.figures().is_some();
+    let topics = if has_bound { registry.all_topics() } else { Vec::new() };
+    let used: u64 = topics.iter().map(|topic| topic.disk_bytes()).sum();
+    let disk = statvfs(registry.data_path().dir()).ok();
+    let disk = disk.map(|disk| {
+        let of = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        (of(disk.f_blocks), of(disk.f_bavail))
+    });
+    let lacking =
+        |(size, free): (u64, u64)| (size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(free);
+    let of_bound = registry
+        .room
+        .figures()
+        .map_or(0, |(max, _)| lacking((max, max.saturating_sub(used))) + used.saturating_sub(max));
+    let freed = give_up_history(registry, of_bound.max(disk.map_or(0, lacking)));
+    // History that is on its way out refuses no publisher.
+    let history = topics.iter().map(|topic| topic.history_bytes()).sum();
+    registry.room.update(used.saturating_sub(freed.min(history)), disk);
+}
+
+/// Gives up the oldest history of all topics, until `bytes` are reached. Returns the bytes.
+fn give_up_history(registry: &Registry, bytes: u64) -> u64 {
+    if bytes == 0 || registry.policies.policies().is_empty() {
+        return 0;
+    }
+    let topics = registry.all_topics();
+    let oldest = |index: usize| Some((topics[index].oldest_history()?, index));
+    let mut by_age: BTreeSet<_> = (0..topics.len()).filter_map(oldest).collect();
+    let mut freed = 0;
+    while freed < bytes
+        && let Some((_, index)) = by_age.pop_first()
+    {
+        freed += topics[index].give_up_history();
+        by_age.extend(oldest(index));
+    }
+    if freed > 0 && !registry.room.has_cut_history.swap(true, Ordering::Relaxed) {
+        warn!("the oldest history makes room; replays reach less far back than retention says");
+    }
+    freed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn publishers_are_refused_at_the_bound_until_some_room_is_free() {
+        let room = Room::default();
+        room.update(u64::MAX, Some((1_000, 500)));
+        assert!(!room.is_over() && !room.is_low(), "there is no bound");
+        room.set_max(1_000);
+        for (used, is_over, is_low) in [
+            (900, false, false),
+            (901, false, true),
+            (1_000, false, true),
+            (1_001, true, true),
+            (951, true, true),
+            (950, false, true),
+            (900, false, false),
+        ] {
+            room.update(used, Some((1_000, 500)));
+            assert_eq!((room.is_over(), room.is_low()), (is_over, is_low), "{used}");
+        }
+        room.update(0, Some((1_000, 99)));
+        assert!(room.is_low() && !room.is_over(), "other files fill the disk");
+    }
+}

@@ -1,0 +1,185 @@
+//! Drains a node: it refuses publishes while consumers empty it.
+//!
+//! A drain lasts until an operator ends it. On request, the node exits when it is empty. A drain
+//! survives restarts: a supervisor that restarts a crashed node must not end it. The drain of
+//! `-drain-on-stop` is not saved, because it belongs to one stop.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use grapevine_protocol::ChannelName;
+use grapevine_replication::Leaving;
+use grapevine_storage::{DataPath, Lock};
+use tokio::sync::Notify;
+use tracing::{info, warn};
+
+use crate::node::registry::Registry;
+
+/// Why a publish is refused, after `E_PUB_FAILED PUB failed`.
+pub(crate) const REFUSAL: &str = "draining: this node takes no new messages";
+
+/// Time between two checks for unfinished messages.
+const ROUND: Duration = Duration::from_millis(500);
+
+/// Number of checks in a row that must find nothing. One check visits topic after topic. If the
+/// drain ends and begins again meanwhile, messages may arrive in a topic already visited.
+const EMPTY_ROUNDS: u32 = 2;
+
+/// File that marks a draining node. The end of the drain empties it.
+const FILE: &str = "drain";
+
+/// Content of the file if the node exits when it is empty.
+const EXIT_WHEN_EMPTY: &str = "exit-when-empty";
+
+/// Content of the file otherwise.
+const STAY: &str = "stay";
+
+/// State of the drain.
+#[derive(Debug, Default)]
+pub(crate) struct Drain {
+    is_on: AtomicBool,
+    exits_when_empty: AtomicBool,
+    /// Held while the drain begins or ends, so that the file matches the state.
+    changing: Lock<()>,
+    changed: Notify,
+}
+
+impl Drain {
+    /// Whether publishes are refused.
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Acquire)
+    }
+
+    /// Whether the node ends when it is empty.
+    pub(crate) fn exits_when_empty(&self) -> bool {
+        self.exits_when_empty.load(Ordering::Acquire)
+    }
+}
+
+/// Unfinished messages of a channel, or of a topic if no channel has received them yet.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Unfinished {
+    pub(crate) topic: String,
+    /// `None`: the messages wait for a channel, or for the end of the topic's pause.
+    pub(crate) channel: Option<String>,
+    /// Number of messages that are queued, deferred or in flight.
+    pub(crate) messages: u64,
+}
+
+impl Registry {
+    /// Refuses publishes from now on, and tells the cluster. `None` keeps the current choice of
+    /// whether the node exits when it is empty.
+    pub(crate) fn begin_drain(&self, exits_when_empty: Option<bool>) {
+        let changing = self.drain.changing.lock();
+        let exits_when_empty = exits_when_empty.unwrap_or(self.drain.exits_when_empty());
+        let content = if exits_when_empty { EXIT_WHEN_EMPTY } else { STAY };
+        self.remember_drain(content);
+        self.set_drain(true, exits_when_empty);
+        drop(changing);
+        info!(exit_when_empty = exits_when_empty, "draining; publishes are refused");
+    }
+
+    /// Accepts publishes again.
+    pub(crate) fn end_drain(&self) {
+        let _changing = self.drain.changing.lock();
+        self.remember_drain("");
+        if self.drain.is_on() {
+            self.set_drain(false, false);
+            info!("no longer draining");
+        }
+    }
+
+    /// Continues a drain that an earlier process began.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read.
+    pub(crate) fn resume_drain(&self) -> io::Result<()> {
+        let content = self.data_path().read_file(FILE)?.unwrap_or_default();
+        if !content.is_empty() {
+            let exits_when_empty = content.trim_ascii() == EXIT_WHEN_EMPTY.as_bytes();
+            self.set_drain(true, exits_when_empty);
+            info!(exit_when_empty = exits_when_empty, "still draining; publishes are refused");
+        }
+        Ok(())
+    }
+
+    /// All unfinished messages by topic and channel. The node is empty if there are none.
+    pub(crate) fn unfinished(&self) -> Vec<Unfinished> {
+        let mut unfinished = Vec::new();
+        for topic in self.all_topics() {
+            let stats = topic.stats(&|_| true);
+            let left = |channel: Option<&ChannelName>, messages| Unfinished {
+                topic: stats.name.to_string(),
+                channel: channel.map(ToString::to_string),
+                messages,
+            };
+            unfinished.push(left(None, stats.depth));
+            unfinished.extend(
+                stats
+                    .channels
+                    .iter()
+                    .map(|channel| left(Some(&channel.name), channel.unfinished())),
+            );
+        }
+        unfinished.retain(|left| left.messages > 0);
+        unfinished
+    }
+
+    fn set_drain(&self, is_on: bool, exits_when_empty: bool) {
+        self.drain.is_on.store(is_on, Ordering::Release);
+        self.drain.exits_when_empty.store(exits_when_empty, Ordering::Release);
+        self.cluster().handle().set_draining(is_on);
+        let leaving = if is_on { Leaving::Drains } else { Leaving::No };
+        self.replication.set_leaving(self.clock.moment(), leaving);
+        self.drain.changed.notify_one();
+    }
+
+    /// Saves the state of the drain. Errors are only logged: a failing disk is a reason to drain.
+    fn remember_drain(&self, content: &str) {
+        let data_path: &DataPath = self.data_path();
+        let is_known = content.is_empty() && matches!(data_path.read_file(FILE), Ok(None));
+        if !is_known && let Err(error) = data_path.replace_file(FILE, content.as_bytes(), true) {
+            warn!(%error, "a restart will not know whether this node drains");
+        }
+    }
+}
+
+/// Returns when the node is empty, if it was asked to exit then.
+pub(crate) async fn emptied(registry: Arc<Registry>) {
+    let mut empty_rounds = 0;
+    while empty_rounds < EMPTY_ROUNDS {
+        if !registry.drain.exits_when_empty() {
+            empty_rounds = 0;
+            registry.drain.changed.notified().await;
+            continue;
+        }
+        let is_empty = registry.unfinished().is_empty();
+        empty_rounds = if is_empty { empty_rounds + 1 } else { 0 };
+        tokio::time::sleep(ROUND).await;
+    }
+    // The drain is complete, so the next start is a normal one.
+    registry.remember_drain("");
+}
+
+/// Lets consumers take the remaining messages before the node stops, for at most `time_max`.
+/// Messages without consumers, and those that are due later, are kept for the next start.
+pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
+    registry.set_drain(true, false);
+    info!(?time_max, "draining before the stop; another signal stops at once");
+    let end = registry.clock.moment() + time_max;
+    let is_left = || registry.all_topics().iter().any(|topic| topic.has_work_until(end));
+    let consumed = async {
+        let mut empty_rounds = 0;
+        while empty_rounds < EMPTY_ROUNDS {
+            empty_rounds = if is_left() { 0 } else { empty_rounds + 1 };
+            tokio::time::sleep(ROUND).await;
+        }
+    };
+    // Either way the node stops.
+    let _ = tokio::time::timeout(time_max, consumed).await;
+    let left: u64 = registry.unfinished().iter().map(|left| left.messages).sum();
+    info!(left, "drained before the stop");
+}

@@ -1,0 +1,15 @@
+//! Work that no request asks for: timers, checkpoints, disk space, health, policies.
+
+pub(super) mod clock_steps;
+pub(super) mod dead_letters;
+pub(super) mod disk_space;
+pub(super) mod drain;
+pub(super) mod handles;
+pub(super) mod health;
+pub(super) mod policies;
+pub(super) mod saving;
+pub(super) mod side_by_side;
+pub(super) mod statsd;
+pub(super) mod storekeeper;
+pub(super) mod timekeeper;
+pub(super) mod troubles;

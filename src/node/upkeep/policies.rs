@@ -1,0 +1,305 @@
+//! The policies of all topics, which are the same on every node.
+//!
+//! Policies come from `-policy-file`, from `PUT /config/policy`, or from another node. Each change
+//! gets a version, made from the time, and the newest one wins everywhere. `share` exchanges
+//! policies with other nodes.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use grapevine_broker::Policies;
+use grapevine_net::task;
+use grapevine_storage::DataPath;
+use tokio::sync::Notify;
+use tokio::time::MissedTickBehavior;
+use tracing::{error, info, warn};
+
+use crate::config::{POLICY_BYTES_MAX, check_new_policies, parse_policies, read_text};
+use crate::node::clock::wall_ns;
+use crate::node::registry::Registry;
+use crate::node::tcp::auth::Stamp;
+
+mod share;
+
+pub(in crate::node) use self::share::run;
+
+/// Time between two looks at the file.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Longest origin of policies, in bytes.
+const ORIGIN_BYTES_MAX: usize = 200;
+
+/// File in the data path with the newest policies.
+const POLICIES_FILE: &str = "policies";
+
+/// File in the data path with the last text of `-policy-file`.
+const LAST_TEXT_FILE: &str = "policies.file";
+
+/// The text of all policies. The greater of two documents is newer.
+#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Document {
+    /// Unix time of the change in milliseconds, but above the version before. 0: there never were
+    /// any.
+    pub(crate) version: u64,
+    /// The policies in TOML.
+    pub(crate) text: String,
+    /// Where the change was made.
+    pub(crate) origin: String,
+}
+
+impl Document {
+    /// Encodes the document for the disk and for other nodes: version, length of the origin,
+    /// origin, text.
+    fn encode(&self) -> Vec<u8> {
+        let origin = self.origin.as_bytes();
+        let length = u8::try_from(origin.len()).unwrap_or(0);
+        let origin = &origin[..usize::from(length)];
+        [&self.version.to_be_bytes()[..], &[length], origin, self.text.as_bytes()].concat()
+    }
+
+    /// Reads what [`encode`](Self::encode) wrote.
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (version, rest) = bytes.split_first_chunk()?;
+        let (&length, rest) = rest.split_first()?;
+        let (origin, text) = rest.split_at_checked(length.into())?;
+        let text_of = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
+        let (text, origin) = (text_of(text)?, text_of(origin)?);
+        Some(Self { version: u64::from_be_bytes(*version), text, origin })
+    }
+}
+
+/// The policies in force.
+#[derive(Debug, Default)]
+pub(crate) struct PolicyBook {
+    page: ArcSwap<Page>,
+    /// Notified after a change, so that other nodes get the new policies at once.
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Page {
+    document: Document,
+    policies: Arc<Policies>,
+}
+
+impl PolicyBook {
+    /// The text of the policies, with version and origin.
+    pub(crate) fn document(&self) -> Document {
+        self.page.load().document.clone()
+    }
+
+    /// The parsed policies.
+    pub(crate) fn policies(&self) -> Arc<Policies> {
+        Arc::clone(&self.page.load().policies)
+    }
+}
+
+/// Reads the policies of the data path, and the file of `-policy-file` if `path` names one. Call it
+/// before topics are loaded.
+///
+/// # Errors
+///
+/// One line that names the flag or the file, and what is wrong.
+pub(crate) fn open(registry: &Registry, path: &str) -> Result<Option<PolicyFile>, String> {
+    if let Some((document, policies)) = stored(registry.data_path())? {
+        registry.policies.page.store(Arc::new(Page { document, policies: Arc::new(policies) }));
+    }
+    if path.is_empty() { Ok(None) } else { PolicyFile::open(path, registry).map(Some) }
+}
+
+/// Reads the policies of a data path; `None` if it has none.
+///
+/// # Errors
+///
+/// One line that says what is wrong with the file. A node must not start without its policies: it
+/// would remove the messages that `retention` keeps.
+pub(crate) fn stored(data_path: &DataPath) -> Result<Option<(Document, Policies)>, String> {
+    let failed = |why: &str| {
+        let advice = "put back a copy of the file, or remove it to start without policies";
+        format!("the file {POLICIES_FILE:?} in the data path cannot be read ({why}); {advice}")
+    };
+    let bytes = data_path.read_file(POLICIES_FILE).map_err(|error| failed(&error.to_string()))?;
+    let Some(bytes) = bytes else { return Ok(None) };
+    let document = Document::decode(&bytes).ok_or_else(|| failed("it is damaged"))?;
+    let policies = parse_policies(&document.text).map_err(|error| failed(&error))?;
+    Ok(Some((document, policies)))
+}
+
+impl Registry {
+    /// Puts new policies of a user in force. `origin`: where the change was made.
+    ///
+    /// # Errors
+    ///
+    /// The text is wrong. One line says why.
+    pub(crate) fn set_policies(&self, text: String, origin: &str) -> Result<(), String> {
+        let now = u64::try_from(wall_ns() / 1_000_000).unwrap_or(0);
+        let version = now.max(self.policies.document().version.saturating_add(1));
+        let mut origin = origin.to_owned();
+        while origin.len() > ORIGIN_BYTES_MAX {
+            origin.pop();
+        }
+        self.adopt_policies(Document { version, text, origin })
+    }
+
+    /// Puts these policies in force if they are newer than the present ones.
+    ///
+    /// # Errors
+    ///
+    /// The text is wrong. Then nothing has changed.
+    fn adopt_policies(&self, document: Document) -> Result<(), String> {
+        let policies = Arc::new(parse_policies(&document.text)?);
+        let creation = self.creating();
+        let known = self.policies.document();
+        if document <= known {
+            return Ok(());
+        }
+        let is_same = document.text == known.text;
+        let bytes = document.encode();
+        if !is_same {
+            info!(origin = document.origin, version = document.version, "policies changed");
+        }
+        let page = Page { document, policies: Arc::clone(&policies) };
+        self.policies.page.store(Arc::new(page));
+        if let Err(error) = self.data_path().replace_file(POLICIES_FILE, &bytes, true) {
+            warn!(%error, "cannot store the policies; after a restart another node must send them");
+        }
+        if let Ok(None) = self.data_path().read_file(LAST_TEXT_FILE) {
+            // So a file that is named later is a change. Without this mark it only counts less.
+            let _ = self.data_path().replace_file(LAST_TEXT_FILE, b"", false);
+        }
+        if !is_same {
+            self.all_topics().iter().for_each(|topic| topic.set_policies(&policies));
+        }
+        drop(creation);
+        self.policies.changed.notify_one();
+        Ok(())
+    }
+}
+
+/// The file of `-policy-file`, and what it looked like when it was last read.
+#[derive(Debug)]
+pub(crate) struct PolicyFile {
+    path: PathBuf,
+    seen: Option<Stamp>,
+    /// `None`: this node has never read a policy file.
+    text: Option<String>,
+}
+
+impl PolicyFile {
+    /// Reads the file at the start. Its date says nothing: volumes, images and copies give an old
+    /// text a new date, and a new text an old one.
+    ///
+    /// # Errors
+    ///
+    /// One line that names the flag, the file and what is wrong.
+    fn open(path: &str, registry: &Registry) -> Result<Self, String> {
+        let path = PathBuf::from(path);
+        // The stamp comes first, so that the next look finds any later change.
+        let seen = Stamp::of(&path).ok();
+        let last = registry.data_path().read_file(LAST_TEXT_FILE).ok().flatten();
+        let mut file =
+            Self { path, seen, text: last.and_then(|last| String::from_utf8(last).ok()) };
+        let taken = read_file(&file.path).and_then(|text| file.take(text, registry));
+        taken.map_err(|error| format!("--policy-file {:?}: {error}", file.path))?;
+        let known = registry.policies.document();
+        if file.text.as_ref().is_some_and(|text| *text != known.text) {
+            let path = file.path.display();
+            warn!(%path, newer = known.origin, "newer policies stay in force");
+        }
+        Ok(file)
+    }
+
+    /// Puts the text of the file in force, if it differs from the file's last one.
+    fn take(&mut self, text: String, registry: &Registry) -> Result<(), String> {
+        if self.text.as_ref() == Some(&text) {
+            return Ok(());
+        }
+        let (known, origin) = (registry.policies.document(), origin(&self.path));
+        if text.trim().is_empty() && text != known.text {
+            // A file looks like this while it is written, too.
+            warn!(path = %self.path.display(), "an empty policy file removes no policies");
+            return Ok(());
+        }
+        if text != known.text {
+            check_new_policies(&text)?;
+            match self.text.is_some() || known.origin == origin {
+                true => registry.set_policies(text.clone(), &origin)?,
+                false => registry.adopt_policies(Document {
+                    version: first_seen(),
+                    text: text.clone(),
+                    origin,
+                })?,
+            }
+        }
+        if let Err(error) = registry.data_path().replace_file(LAST_TEXT_FILE, text.as_bytes(), true)
+        {
+            warn!(%error, "cannot remember the text of the policy file");
+        }
+        self.text = Some(text);
+        Ok(())
+    }
+
+    /// Looks at the file each second, for ever.
+    pub(crate) async fn watch(mut self, registry: Arc<Registry>) {
+        let mut looks = tokio::time::interval(LOOK_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            looks.tick().await;
+            let registry = Arc::clone(&registry);
+            let looked = task::blocking(move || {
+                self.look(&registry);
+                self
+            });
+            let Ok(file) = looked.await else { return };
+            self = file;
+        }
+    }
+
+    /// Applies the policies of a changed file. A wrong file changes nothing.
+    fn look(&mut self, registry: &Registry) {
+        let now = Stamp::of(&self.path).ok();
+        if std::mem::replace(&mut self.seen, now) == now {
+            return;
+        }
+        let taken = read_file(&self.path).and_then(|text| self.take(text, registry));
+        if let Err(error) = taken {
+            let path = self.path.display();
+            error!(%path, %error, "the changed policy file is bad; the last ones stay in force");
+        }
+    }
+}
+
+/// The version of a file that a node sees for the first time: the time in seconds. So it replaces
+/// the file of an earlier node, but no change, whose version counts milliseconds.
+fn first_seen() -> u64 {
+    u64::try_from(wall_ns() / 1_000_000_000).unwrap_or(0).max(1)
+}
+
+fn read_file(path: &Path) -> Result<String, String> {
+    read_text(path, POLICY_BYTES_MAX as u64)
+}
+
+/// Names a file and its host.
+fn origin(path: &Path) -> String {
+    let host = gethostname::gethostname();
+    let origin = format!("{} on {}", path.display(), host.to_string_lossy());
+    origin.chars().take(ORIGIN_BYTES_MAX / 4).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_sent_is_what_arrives() {
+        let document = Document { version: 7, text: "# none\n".into(), origin: "n1 \u{e9}".into() };
+        let bytes = document.encode();
+        assert_eq!(Document::decode(&bytes), Some(document.clone()));
+        for length in 0..9 {
+            assert_eq!(Document::decode(&bytes[..length]), None, "cut at {length}");
+        }
+        assert!(document > Document { version: 6, text: "z".into(), ..Document::default() });
+    }
+}
