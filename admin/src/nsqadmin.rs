@@ -5,7 +5,6 @@
 
 mod cluster;
 mod copies;
-mod counter;
 mod disagreements;
 mod figure;
 mod latency;
@@ -17,9 +16,9 @@ mod past;
 mod stats;
 mod topics;
 
+pub use self::stats::{Counted, counter};
 pub use cluster::{Cluster, MemberRow, Sight, View, cluster};
 pub use copies::{Copies, CopiesRow, copies};
-pub use counter::{Counted, counter};
 pub use disagreements::{Disagreement, behind, disagreements};
 pub use figure::{Figure, Figured};
 pub use latency::{LatencySums, PercentileSums};

@@ -25,7 +25,7 @@ mod topics;
 mod words;
 
 pub use content::{Content, TopicList};
-pub use frame::{Asset, Done, Frame, asset};
+pub use frame::{Action, Asset, Frame, asset};
 pub use graphs::Graphs;
 pub use letters::letters;
 pub use list::Wanted;
@@ -33,3 +33,4 @@ pub use login::{User, before_login, login};
 pub use messages::messages;
 pub use outcome::{outcome, problem, replay};
 pub use policies::policies;
+pub use words::count;

@@ -54,14 +54,13 @@ fn swim() -> Vec<Vec<u8>> {
         foca::Message::Announce,
     ] {
         let addr = std::net::SocketAddr::from(([10, 0, 0, 9], 4162));
-        let dst =
-            Identity { addr, node: NodeId(1), epoch: 5, renew: 0 };
+        let dst = Identity { addr, node: NodeId(1), epoch: 5, renew: 0 };
         let mut bytes = Vec::new();
         let header = foca::Header { src: peer(), src_incarnation: 0, dst, message };
         SwimCodec.encode_header(&header, &mut bytes).expect("a header");
         bytes.extend_from_slice(&1_u16.to_be_bytes());
         SwimCodec
-            .encode_member(&foca::Member::new(peer(), 0, foca::State::Suspect), &mut bytes)
+            .encode_member(&foca::Member::new(peer(), 0, foca::ChapterState::Suspect), &mut bytes)
             .expect("a member");
         packets.push(bytes);
     }
@@ -118,7 +117,11 @@ fn messages() -> Vec<Message> {
         Message::Deltas(vec![delta(0, 3, ops())]),
         Message::Heads { heads: vec![head], bucket_count: 2, asks: vec![0, 1] },
         Message::Pull(vec![Ask { owner: PEER, epoch: PEER_EPOCH, have: 0 }]),
-        Message::Digest { view: 1, buckets: vec![[2, 0, 0, 0], [3, 0, 0, 0]], cluster: ClusterId::NONE },
+        Message::Digest {
+            view: 1,
+            buckets: vec![[2, 0, 0, 0], [3, 0, 0, 0]],
+            cluster: ClusterId::NONE,
+        },
         wish(What::DeleteTopic),
         wish(What::DeleteChannel("c".into())),
         wish(What::Tombstone(ProducerId(0), 9)),

@@ -83,7 +83,11 @@ impl Node {
         let mut node = Self { cluster, now: 0 };
         let conn = ConnId(ConnId::ACCEPTED);
         node.tell(Input::Accepted(conn));
-        let hello = encode(&Frame::Hello { identity: peer(), purpose: Purpose::Join, cluster: ClusterId::NONE });
+        let hello = encode(&Frame::Hello {
+            identity: peer(),
+            purpose: Purpose::Join,
+            cluster: ClusterId::NONE,
+        });
         node.tell(Input::Frame(conn, &sealed(&hello)));
         node.tell(Input::Closed { conn, is_refused: false });
         assert!(node.cluster.membership().active().contains_key(&PEER));

@@ -5,7 +5,6 @@ mod deletions;
 mod driver;
 mod figures;
 mod handle;
-mod moves;
 mod names;
 pub mod side;
 mod state;
@@ -26,22 +25,20 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 
-use crate::cluster::ClusterTime;
-use crate::cluster::{Boot, Cluster, Input, Output};
+use crate::cluster::{Boot, Cluster, ClusterTime, Input, Output};
 use crate::config::Timings;
 use crate::envelope::Keyring;
 use crate::identity::Identity;
 use crate::producer::Producer;
 use crate::view::LookupView;
-
 use deletions::Deletions;
 use driver::Driver;
-use state::State;
+use state::StateDir;
 use watches::Watches;
 
+pub use self::figures::Move;
 pub use figures::{Figures, Moves};
-pub use handle::{Handle, Member, MemberStats, Stats};
-pub use moves::Move;
+pub use handle::{Handle, Member};
 pub use watches::{WATCHES_MAX, Watch};
 
 /// Attempts to find a port that is free for both UDP and TCP.
@@ -83,7 +80,7 @@ impl Default for Config {
             bind: SocketAddr::from(([0, 0, 0, 0], 4162)),
             advertise: None,
             seeds: Vec::new(),
-            cluster_name: "grapevine".to_owned(),
+            cluster_name: "default".to_owned(),
             keys: None,
             state_dir: None,
             has_topics: false,
@@ -122,7 +119,7 @@ pub enum StartError {
 /// [`StartError`] if the address or a state file cannot be used.
 pub async fn start(config: Config) -> Result<Handle, StartError> {
     let started = Instant::now();
-    let state = State::new(config.state_dir.clone());
+    let state = StateDir::new(config.state_dir.clone());
     let (socket, listener, bound) =
         bind(config.bind).map_err(|source| StartError::Bind { address: config.bind, source })?;
     let addr = address::advertised(&config, bound).await;

@@ -5,9 +5,6 @@
 //! owner's section shows the effect.
 
 mod audit;
-mod heads;
-mod inactive;
-mod orphans;
 mod owners;
 mod replica;
 mod rows;
@@ -18,17 +15,16 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
+use self::owners::Inactive;
 use crate::NodeId;
 use crate::config::Timings;
 use crate::repair::Digest;
 use crate::section::{Applied, Delta, Key, Name, Section, Snapshot, Value};
 use crate::wish::{Wish, Wishes};
-
 use audit::Audit;
-use inactive::Inactive;
 use owners::Owners;
 
-pub(crate) use heads::HeadOf;
+pub(crate) use self::replica::HeadOf;
 pub use replica::Replica;
 
 /// Most keys kept in the sections of all owners that are down; about 64 MiB.

@@ -5,23 +5,14 @@
 //! seeded random numbers, and iterates no hashed map. So a simulation runs the same code, and the
 //! same seed gives the same run.
 
-mod batch;
 mod belonging;
 mod compare;
 mod datagrams;
-mod draw;
 mod join;
 mod keys;
 mod kin;
 mod periodic;
-mod pulls;
-mod seeds;
-mod sends;
-mod side;
-mod sizes;
-mod strangers;
 mod streams;
-mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -30,6 +21,7 @@ use grapevine_protocol::Moment;
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
+use self::datagrams::Strangers;
 use crate::NodeId;
 use crate::audit::Touched;
 use crate::catalogue::Catalogue;
@@ -41,18 +33,16 @@ use crate::identity::{ClusterId, Identity};
 use crate::membership::{Change, Membership};
 use crate::registrar::{Producers, Registrar};
 use crate::spread::Spread;
-
 use belonging::Belonging;
 use join::Join;
 use keys::Refusals;
 use periodic::Periodic;
-pub(crate) use periodic::STALL;
-use strangers::Strangers;
 use streams::Streams;
 
-pub use seeds::SeedTrouble;
-pub use side::SideKeys;
-pub use sizes::Sizes;
+pub(crate) use periodic::STALL;
+
+pub use self::join::SeedTrouble;
+pub use self::keys::SideKeys;
 
 /// Capacity that the empty output queue keeps. Only a join needs thousands.
 const OUTPUTS_KEPT: usize = 64;
@@ -202,7 +192,7 @@ pub struct Cluster {
     strangers: Strangers,
     join: Join,
     periodic: Periodic,
-    pulls: BTreeMap<NodeId, pulls::PullInFlight>,
+    pulls: BTreeMap<NodeId, compare::PullInFlight>,
     boot: Boot,
     belonging: Belonging,
     seal: Seal,
@@ -270,7 +260,7 @@ impl Cluster {
             Input::Persisted(epoch) => self.epoch_persisted(now.at, epoch),
             Input::Wake => self.handle_wake(now),
         }
-        self.settle(now.at);
+        self.after_input(now.at);
     }
 
     /// Returns the next action. Call until `None`.
@@ -309,14 +299,14 @@ impl Cluster {
         let (producers, catalogue) = (&mut self.producers, &mut self.catalogue);
         let result = write(&mut Registrar { producers, catalogue, now });
         self.own_changed(before, now.at);
-        self.settle(now.at);
+        self.after_input(now.at);
         result
     }
 
     /// Starts to leave. [`ClusterEvent::Left`] follows.
     pub fn leave(&mut self, now: ClusterTime) {
         self.begin_leave(now.at);
-        self.settle(now.at);
+        self.after_input(now.at);
     }
 
     /// The catalogue, for reading.
@@ -376,7 +366,7 @@ impl Cluster {
 
     /// Runs after every input. Passes changes of members to the catalogue, and sends foca's
     /// packets.
-    fn settle(&mut self, now: Moment) {
+    fn after_input(&mut self, now: Moment) {
         self.take_changes(now);
         for identity in self.membership.take_failed_probes() {
             self.confirm_refusal(now, identity, 1);
@@ -426,5 +416,61 @@ impl Cluster {
 
     fn event(&mut self, event: ClusterEvent) {
         self.outputs.push_back(Output::Event(event));
+    }
+}
+
+/// Numbers of things held. Each has a bound.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Sizes {
+    /// Owners whose sections are held, this node included.
+    pub owners: usize,
+    /// Rumours about sections; at most one for each owner.
+    pub rumours: usize,
+    /// Requests for sections that are not answered yet; at most one for each owner.
+    pub pulls: usize,
+    /// Members known to the failure detector, dead ones included.
+    pub members: usize,
+    /// Nodes that are known to have left.
+    pub left: usize,
+    /// Wishes not yet fulfilled.
+    pub wishes: usize,
+    /// Keys of owners that are down.
+    pub detached_keys: usize,
+    /// Streams opened by this node.
+    pub outbound: usize,
+    /// Streams opened by others.
+    pub inbound: usize,
+    /// Bytes of unfinished snapshots.
+    pub staged_bytes: usize,
+}
+
+impl Sizes {
+    /// Most streams at once in each direction.
+    pub const STREAMS_MAX: usize = if streams::OUTBOUND_MAX > streams::INBOUND_MAX {
+        streams::OUTBOUND_MAX
+    } else {
+        streams::INBOUND_MAX
+    };
+
+    /// Most bytes of unfinished snapshots.
+    pub const STAGED_BYTES_MAX: usize = streams::STAGED_BYTES_MAX;
+}
+
+impl Cluster {
+    /// Returns the current numbers.
+    pub fn sizes(&self) -> Sizes {
+        let (outbound, inbound, staged_bytes) = self.streams.sizes();
+        Sizes {
+            owners: 1 + self.catalogue.replicas().len(),
+            rumours: self.spread.len(),
+            pulls: self.pulls.len(),
+            members: self.membership.known_count(),
+            left: self.membership.left().len(),
+            wishes: self.catalogue.wishes_ref().len(),
+            detached_keys: self.catalogue.inactive_keys(),
+            outbound,
+            inbound,
+            staged_bytes,
+        }
     }
 }

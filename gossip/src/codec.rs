@@ -1,7 +1,7 @@
 //! Encodes and decodes messages. Only this file uses bincode.
 //!
 //! All messages derive [`Encode`] and [`Decode`]: fields in order, integers of variable length, a
-//! length before each list. `message.rs` has the packets and frames, and `tests/wire.rs` their
+//! length before each list. `message.rs` has the packets and frames, and `tests/it/wire.rs` their
 //! bytes. A change of these bytes needs a new [`WIRE_VERSION`](crate::envelope::WIRE_VERSION).
 //!
 //! bincode 2.0.1 is the last release that works. A replacement changes only this file.

@@ -202,13 +202,7 @@ pub const fn point(name: &str) -> usize {
 /// site does not change the deviations of others.
 pub const fn site(name: &str) -> u64 {
     place(SITES, name);
-    // FNV-1a.
-    let (bytes, mut hash, mut at) = (name.as_bytes(), 0xcbf2_9ce4_8422_2325_u64, 0);
-    while at < bytes.len() {
-        hash = (hash ^ bytes[at] as u64).wrapping_mul(0x100_0000_01b3);
-        at += 1;
-    }
-    hash
+    grapevine_protocol::stable_hash(name.as_bytes())
 }
 
 /// The index of `name` in `list`. An unknown name does not compile.

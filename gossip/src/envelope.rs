@@ -10,11 +10,9 @@
 //! it. UDP's checksum of 16 bits misses some flipped bits, and nodes would spread a damaged
 //! section. Such damage stopped Amazon S3 for eight hours on 20 July 2008.
 
-mod cipher;
 mod keyring;
 pub mod sealer;
 pub mod stream;
-mod window;
 
 use std::hash::Hasher;
 
@@ -22,9 +20,9 @@ use siphasher::sip::SipHasher13;
 
 use crate::NodeId;
 
-pub use cipher::TAG_BYTES;
+pub use self::keyring::TAG_BYTES;
+pub use self::sealer::{WINDOW_COUNTERS, Window};
 pub use keyring::{KEY_BYTES, KEYS_MAX, Key, Keyring, KeyringError};
-pub use window::{WINDOW_COUNTERS, Window};
 
 /// Version of the wire format, envelope and body.
 ///

@@ -12,10 +12,8 @@
 
 mod changes;
 mod effects;
-mod foca_config;
 mod guard;
 mod packets;
-mod sends;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,18 +23,17 @@ use foca::{Foca, Member, NoCustomBroadcast, Runtime, State, Timer};
 use grapevine_protocol::Moment;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
+use self::effects::foca_config;
 use crate::NodeId;
 use crate::codec::SwimCodec;
 use crate::config::Timings;
 use crate::identity::Identity;
 use crate::keyed::hash_words;
 use crate::message::MemberState;
-
-use changes::{Known, STATES_FEW};
+use changes::{KnownMembers, STATES_FEW};
 use effects::{Effects, refused};
-use foca_config::foca_config;
 
-pub use sends::Packets;
+pub use self::packets::Packets;
 
 /// Most members known at once, those that are down included.
 pub const MEMBERS_MAX: usize = 10_000;
@@ -174,7 +171,7 @@ impl Membership {
                 refused(&error, "failure detector timer");
             }
         }
-        self.settle();
+        self.after_foca();
     }
 
     /// Runs once a second. Reconnects foca if it is disconnected although it knows active members.
@@ -182,7 +179,7 @@ impl Membership {
         if !self.has_left {
             self.effects.advance(now);
             self.reconnect_foca();
-            self.settle();
+            self.after_foca();
         }
         while self.renewals.front().is_some_and(|&at| now.since(at) > Duration::from_secs(60)) {
             self.renewals.pop_front();
@@ -201,7 +198,7 @@ impl Membership {
         let me = self.me();
         let was_cut_off = self.was_cut_off(states);
         let states = self.may_be_news(states);
-        let known = Known::new(self.foca.iter_membership_state(), &states);
+        let known = KnownMembers::new(self.foca.iter_membership_state(), &states);
         let updates: Vec<Member<Identity>> = states
             .into_iter()
             .filter(|state| !self.is_epoch_jump(&state.identity))
@@ -235,7 +232,7 @@ impl Membership {
         {
             refused(&error, "member update");
         }
-        self.settle();
+        self.after_foca();
     }
 
     /// Marks `identity` as down, and tells others.
@@ -437,7 +434,7 @@ impl Membership {
     }
 
     /// Runs after every call into foca, and handles what changed.
-    fn settle(&mut self) {
+    fn after_foca(&mut self) {
         if std::mem::take(&mut self.effects.renewed) {
             self.after_renewal();
         }

@@ -5,7 +5,7 @@
 //! [`plant`] switches on one bug in the current thread.
 
 macro_rules! mutants {
-    ($($id:ident $shelf:ident $meaning:literal,)*) => {
+    ($($id:ident $set:ident $meaning:literal,)*) => {
         /// A planted bug.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Mutant {
@@ -21,9 +21,9 @@ macro_rules! mutants {
                 match self { $(Self::$id => stringify!($id),)* }
             }
 
-            /// Its shelf.
-            pub const fn shelf(self) -> Shelf {
-                match self { $(Self::$id => Shelf::$shelf,)* }
+            /// Its set.
+            pub const fn set(self) -> Set {
+                match self { $(Self::$id => Set::$set,)* }
             }
 
             /// What the bug does.
@@ -36,12 +36,12 @@ macro_rules! mutants {
 
 /// Groups of planted bugs that are searched together.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Shelf {
+pub enum Set {
     /// For every change: all found within 30 s.
     First,
     /// Searched every night.
     Second,
-    /// One for each rule that no bug of the other shelves breaks, so that every rule is tested.
+    /// One for each rule that no bug of the other sets breaks, so that every rule is tested.
     Rules,
     /// Bugs of brokers, found by scenarios with brokers.
     Brokers,
@@ -150,9 +150,9 @@ impl Mutant {
         Self::ALL.iter().copied().find(|mutant| mutant.id().eq_ignore_ascii_case(id))
     }
 
-    /// The bugs of one shelf, in order.
-    pub fn on(shelf: Shelf) -> impl Iterator<Item = Self> {
-        Self::ALL.iter().copied().filter(move |mutant| mutant.shelf() == shelf)
+    /// The bugs of one set, in order.
+    pub fn on(set: Set) -> impl Iterator<Item = Self> {
+        Self::ALL.iter().copied().filter(move |mutant| mutant.set() == set)
     }
 }
 
@@ -240,9 +240,9 @@ mod tests {
 
     #[test]
     fn every_shelf_has_its_bugs() {
-        let first = [Shelf::First, Shelf::Second, Shelf::Rules];
-        for shelf in first.into_iter().chain([Shelf::Brokers, Shelf::Policies, Shelf::Copies]) {
-            assert!(Mutant::on(shelf).count() >= 5, "{shelf:?}");
+        let first = [Set::First, Set::Second, Set::Rules];
+        for set in first.into_iter().chain([Set::Brokers, Set::Policies, Set::Copies]) {
+            assert!(Mutant::on(set).count() >= 5, "{set:?}");
         }
         assert_eq!(Mutant::by_id("m07"), Some(Mutant::M07));
         assert_eq!(Mutant::by_id("M21"), None);

@@ -40,7 +40,7 @@ struct Rumour {
 
 /// A rumour to send in one round.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Told {
+pub struct DueRumour {
     /// Owner of the section.
     pub owner: NodeId,
     /// Version that the receivers are assumed to have.
@@ -51,7 +51,7 @@ pub struct Told {
     teller: Option<NodeId>,
 }
 
-impl Told {
+impl DueRumour {
     /// Whether `node` is the owner, or sent the rumour here.
     pub fn is_known_to(&self, node: NodeId) -> bool {
         self.owner == node || self.teller == Some(node)
@@ -105,7 +105,7 @@ impl Spread {
     }
 
     /// Rumours of this round in a cluster of `members`, those sent least often first.
-    pub fn round(&self, members: usize) -> Vec<Told> {
+    pub fn round(&self, members: usize) -> Vec<DueRumour> {
         let most = sends_max(members);
         let mut rumours: Vec<_> = self
             .rumours
@@ -113,7 +113,7 @@ impl Spread {
             .map(|(&owner, rumour)| {
                 let left = most.saturating_sub(rumour.sends).max(1) as usize;
                 let Rumour { from, teller, .. } = *rumour;
-                (rumour.sends, Told { owner, from, listeners: left.min(FANOUT), teller })
+                (rumour.sends, DueRumour { owner, from, listeners: left.min(FANOUT), teller })
             })
             .collect();
         rumours.sort_unstable_by_key(|&(sends, told)| (sends, told.owner));
@@ -124,7 +124,7 @@ impl Spread {
     ///
     /// A rumour ends after `ceil(1.5 ln(n + 1))` sends, or after [`AGE_MAX`]. About one node in `n`
     /// misses it, and finds the change by comparing digests.
-    pub fn sent(&mut self, told: &[Told], members: usize, now: Moment, period: Duration) {
+    pub fn sent(&mut self, told: &[DueRumour], members: usize, now: Moment, period: Duration) {
         mutant!(X15, return self.next = Some(now + period));
         let most = sends_max(members);
         for told in told {

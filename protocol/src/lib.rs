@@ -34,7 +34,9 @@ pub use lookup_command::{
 pub use message_id::{MESSAGE_ID_LEN, MessageId};
 pub use moment::Moment;
 pub use mpub::{Messages, parse_mpub, split_mpub_lines};
-pub use name::{ChannelName, InvalidName, NAME_BYTES_MAX, TopicName, is_ephemeral, is_valid_name};
+pub use name::{
+    ChannelName, InvalidName, NAME_BYTES_MAX, TopicName, is_ephemeral, is_valid_name, stable_hash,
+};
 pub use text_file::{NotUtf8, text_of_file};
 
 /// The version that all NSQ clients, tools and nsqadmin see.

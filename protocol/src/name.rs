@@ -13,7 +13,8 @@ const EPHEMERAL: &str = "#ephemeral";
 /// Whether NSQ accepts `name` for a topic or a channel.
 ///
 /// 1 to 64 bytes in total, `^[.a-zA-Z0-9_-]+(#ephemeral)?$`.
-pub fn is_valid_name(name: &[u8]) -> bool {
+pub fn is_valid_name(name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
+    let name = name.as_ref();
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
         return false;
     }
@@ -25,6 +26,16 @@ pub fn is_valid_name(name: &[u8]) -> bool {
 /// Whether a topic or channel of this name is in memory only and ends with its last user.
 pub fn is_ephemeral(name: &str) -> bool {
     name.ends_with(EPHEMERAL)
+}
+
+/// FNV-1a with 64 bits: a short hash that is the same on all machines and in all versions.
+pub const fn stable_hash(bytes: &[u8]) -> u64 {
+    let (mut hash, mut at) = (0xcbf2_9ce4_8422_2325_u64, 0);
+    while at < bytes.len() {
+        hash = (hash ^ bytes[at] as u64).wrapping_mul(0x100_0000_01b3);
+        at += 1;
+    }
+    hash
 }
 
 /// The bytes that names may contain. A table is fast, and every publish checks its topic.

@@ -1,4 +1,4 @@
-//! Commands as a client writes them: for the load generator, the tools and the tests.
+//! Commands as a client writes them: for the client package and the tests.
 //!
 //! Names are written as given; a server refuses invalid ones.
 
@@ -24,7 +24,7 @@ pub fn sub(out: &mut BytesMut, topic: &str, channel: &str) {
 }
 
 /// Appends `RDY`.
-pub fn rdy(out: &mut BytesMut, count: u64) {
+pub fn rdy(out: &mut BytesMut, count: usize) {
     line(out, &[b"RDY", count.to_string().as_bytes()]);
 }
 
@@ -34,7 +34,7 @@ pub fn fin(out: &mut BytesMut, id: MessageId) {
 }
 
 /// Appends `REQ`; the delay in milliseconds.
-pub fn req(out: &mut BytesMut, id: MessageId, delay_ms: u64) {
+pub fn req(out: &mut BytesMut, id: MessageId, delay_ms: u128) {
     line(out, &[b"REQ", id.as_bytes(), delay_ms.to_string().as_bytes()]);
 }
 
@@ -60,7 +60,7 @@ pub fn publish(out: &mut BytesMut, topic: &str, message: &[u8]) {
 }
 
 /// Appends `DPUB` with one message; the delay in milliseconds.
-pub fn publish_deferred(out: &mut BytesMut, topic: &str, delay_ms: u64, message: &[u8]) {
+pub fn publish_deferred(out: &mut BytesMut, topic: &str, delay_ms: u128, message: &[u8]) {
     line(out, &[b"DPUB", topic.as_bytes(), delay_ms.to_string().as_bytes()]);
     body(out, message);
 }
@@ -97,4 +97,31 @@ fn body(out: &mut BytesMut, bytes: &[u8]) {
 /// Writes a length that does not fit as one that every server refuses.
 fn put_len(out: &mut BytesMut, len: usize) {
     out.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_reads_what_a_client_writes() {
+        let topic = "t#ephemeral";
+        let id = MessageId::from_u64(7);
+        let mut out = BytesMut::new();
+        publish(&mut out, topic, b"one");
+        publish_many(&mut out, topic, &["two", "three"]);
+        publish_deferred(&mut out, topic, 1_500, b"four");
+        let want = b"PUB t#ephemeral\n\0\0\0\x03oneMPUB t#ephemeral\n\0\0\0\x14\0\0\0\x02\
+                     \0\0\0\x03two\0\0\0\x05threeDPUB t#ephemeral 1500\n\0\0\0\x04four";
+        assert_eq!(out, &want[..]);
+        out.clear();
+        sub(&mut out, topic, "c");
+        rdy(&mut out, 5);
+        fin(&mut out, id);
+        req(&mut out, id, 90_000);
+        touch(&mut out, id);
+        let want = "SUB t#ephemeral c\nRDY 5\nFIN 0000000000000007\nREQ 0000000000000007 90000\n\
+                    TOUCH 0000000000000007\n";
+        assert_eq!(out, want);
+    }
 }

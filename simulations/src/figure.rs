@@ -156,7 +156,7 @@ impl Figure {
                 Ok(Self { name: name.to_owned(), measure, share: *share })
             }
             None => Err(format!(
-                "there is no figure {name:?}; it is one of {}, with one of {}, such as converge.p99",
+                "there is no figure {name:?}; it is one of {}, with one of {}: converge.p99",
                 Vec::from_iter(MEASURES.iter().map(|measure| measure.name)).join(", "),
                 PARTS.map(|(name, _)| name).join(", ")
             )),

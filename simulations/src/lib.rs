@@ -13,6 +13,7 @@ pub mod execute;
 pub mod expect;
 pub mod figure;
 mod packed;
+mod page;
 pub mod render;
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a report has a budget")]
 pub mod report;

@@ -4,7 +4,6 @@
 //! it that works offline, for readers who do not know the protocol. The page has a summary, a
 //! space-time diagram, a heat map of errors, and each node's view at any moment.
 
-mod cone;
 mod cuts;
 mod film;
 mod heat;

@@ -18,7 +18,6 @@ mod nodes;
 mod partition;
 mod plan_file;
 mod schema;
-mod times;
 
 pub(crate) use grapevine_engine::span;
 
@@ -74,7 +73,7 @@ impl Scenario {
         }
         for end in [End::Least, End::Most] {
             let plan = expand::plan(&scenario.file, "", Dice { seed: 0, end: Some(end) })?;
-            plan::problem(&plan).or_else(|| times::problem(&plan)).map_or(Ok(()), Err)?;
+            plan::problem(&plan).or_else(|| lives::problem(&plan)).map_or(Ok(()), Err)?;
         }
         Ok(scenario)
     }

@@ -99,7 +99,7 @@ pub(crate) fn event(what: &What, plan: &Plan) -> String {
                 || format!("fault {index}"),
                 |fault| {
                     let label = &fault.label;
-                    let class = fault.fault.class();
+                    let class = fault.fault.name();
                     let about = fault.fault.node().map(|node| format!(" of node {node}"));
                     let label = if label.is_empty() { class.into() } else { name(label) };
                     format!("fault {index}, {label}{}", about.unwrap_or_default())

@@ -42,7 +42,7 @@ const COMMANDS: &[Tool] = &[
     Tool {
         name: "cluster",
         about: "run a throw-away cluster on this machine (--nodes 3, --demo)",
-        flags: cluster::Flags::command,
+        flags: cluster::ClusterFlags::command,
         main: cluster::main,
     },
     Tool {
@@ -99,7 +99,7 @@ fn commands() -> impl Iterator<Item = &'static Tool> {
 
 /// Programs that a link of their name starts too.
 pub(crate) fn linked() -> impl Iterator<Item = &'static Tool> {
-    SERVERS.iter().chain(tools::OF_NSQ)
+    SERVERS.iter().chain(tools::OF_NSQ).chain(tools::MORE_OF_NSQ)
 }
 
 fn usage() -> String {

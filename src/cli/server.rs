@@ -41,7 +41,7 @@ where
     let command = T::command();
     let name = command.get_name();
     let ignored = T::ignored(args.clone());
-    let (options, slips) = match T::parse_like_go(args) {
+    let (mut options, slips) = match T::parse_like_go(args) {
         Ok(Invocation::Run(options, slips)) => (*options, slips),
         Ok(Invocation::Help) => {
             terminal::err(&T::usage());

@@ -2,8 +2,8 @@
 //!
 //! clap has the flags with their types, defaults and help. The words are split here, by Go's rules:
 //! `-name value`, `--name=value`, `-bool=false`, and an end at the first word that is no flag.
-//! Messages are Go's too. The usage text shows clap's `value_name` as the type. `bool` and
-//! `bool-like` flags take no separate argument.
+//! Messages are Go's too. The usage text shows clap's `value_name` as the type. A
+//! field of type `bool`, and a `bool-like` flag, take no separate argument.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
@@ -84,7 +84,14 @@ impl Words {
 /// A value its flag does not accept, in Go's words.
 pub(crate) fn values<T: Parser>(flags: &[(String, String)]) -> Result<T, FlagError> {
     let words = flags.iter().map(|(name, value)| format!("--{name}={value}"));
-    let command = T::command().no_binary_name(true).args_override_self(true);
+    let command = T::command().mut_args(|arg| match arg.get_action() {
+        ArgAction::SetTrue => {
+            let default = default_text(&arg);
+            arg.action(ArgAction::Set).value_parser(super::values::boolean).default_value(default)
+        }
+        _ => arg,
+    });
+    let command = command.no_binary_name(true).args_override_self(true);
     let command = command.disable_help_flag(true).disable_version_flag(true);
     let matches = command.try_get_matches_from(words);
     let values = matches.and_then(|mut matches| T::from_arg_matches_mut(&mut matches));
@@ -110,7 +117,21 @@ pub(crate) fn usage(command: &Command) -> String {
 
 /// The type of a flag's value, as the usage text shows it.
 pub(crate) fn kind(arg: &Arg) -> &str {
-    arg.get_value_names().and_then(|names| names.first()).map_or("value", |name| name.as_str())
+    let name = arg.get_value_names().and_then(|names| names.first()).map(|name| name.as_str());
+    match arg.get_action() {
+        ArgAction::SetTrue => "bool",
+        // Without a type, clap has the field's name in capitals.
+        _ => name.filter(|name| name.starts_with(char::is_lowercase)).unwrap_or("value"),
+    }
+}
+
+/// The default of a flag; empty if there is none.
+pub(super) fn default_text(arg: &Arg) -> String {
+    match arg.get_default_values().first() {
+        Some(text) => text.to_string_lossy().into_owned(),
+        None if is_switch(arg) => "false".to_owned(),
+        None => String::new(),
+    }
 }
 
 /// Whether the flag may be repeated, each time adding one element.
@@ -124,23 +145,17 @@ pub(crate) fn is_switch(arg: &Arg) -> bool {
 
 /// ` (default ...)`, except for zero values, which Go does not show.
 fn default(arg: &Arg) -> String {
-    let texts: Vec<_> =
-        arg.get_default_values().iter().map(|text| text.to_string_lossy()).collect();
-    match texts.first().map(AsRef::as_ref) {
-        None | Some("" | "0" | "false") => String::new(),
-        Some(text) if kind(arg) == "string" => format!(" (default {text:?})"),
-        Some(text) => format!(" (default {text})"),
+    match default_text(arg).as_str() {
+        "" | "0" | "false" => String::new(),
+        text if kind(arg) == "string" => format!(" (default {text:?})"),
+        text => format!(" (default {text})"),
     }
 }
 
 /// The default of a flag in words that hold on every machine; empty if there is none.
 pub(crate) fn default_anywhere(arg: &Arg) -> String {
     let of_the_machine = OF_THE_MACHINE.iter().find(|(name, _)| arg.get_long() == Some(name));
-    match (of_the_machine, arg.get_default_values().first()) {
-        (Some((_, words)), _) => (*words).to_owned(),
-        (None, Some(text)) => text.to_string_lossy().into_owned(),
-        (None, None) => String::new(),
-    }
+    of_the_machine.map_or_else(|| default_text(arg), |(_, words)| (*words).to_owned())
 }
 
 /// Translates clap's `error` into Go's message.
@@ -205,7 +220,7 @@ mod tests {
         #[arg(long, value_name = "string", default_value = "x")]
         name: String,
         /// where
-        #[arg(long, value_name = "value", action = ArgAction::Append)]
+        #[arg(long)]
         place: Vec<String>,
     }
 

@@ -1,16 +1,12 @@
 //! The flags with which a program joins its cluster.
 
-use std::collections::BTreeSet;
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use clap::ArgAction;
-
-use super::Address;
 use super::address::is_host_port;
 use super::options::address;
 use super::validate::malformed;
+use super::{Address, Given};
 
 /// The flags that every member of a cluster has.
 #[derive(clap::Args, Clone, Debug)]
@@ -21,7 +17,7 @@ pub struct GossipOptions {
     pub address: Address,
     /// gossip host:port of any other node; one that answers is enough, and those that do not are
     /// tried again for ever (may be given multiple times)
-    #[arg(long = "gossip-seed-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "gossip-seed-address")]
     pub seed_addresses: Vec<String>,
     /// IP address, or ip:port, at which other nodes reach this node's gossip: behind NAT, in
     /// containers; empty: the address gossip is bound to, or if that is every one, the one this
@@ -51,8 +47,8 @@ impl GossipOptions {
     }
 
     /// Warnings for the log about flags that were given and have no effect.
-    pub(super) fn without_effect(&self, given: &BTreeSet<String>) -> Vec<&'static str> {
-        let is_given = |flags: &[&str]| flags.iter().any(|flag| given.contains(*flag));
+    pub(super) fn without_effect(&self, given: &Given) -> Vec<&'static str> {
+        let is_given = |flags: &[&str]| flags.iter().any(|flag| given.contains_key(*flag));
         let phrases = [
             (!self.key_file.is_empty(), "gossip is off, so -gossip-key-file has no effect"),
             (!self.seed_addresses.is_empty(), "gossip is off, so seed addresses have no effect"),
@@ -84,16 +80,5 @@ impl FromStr for Advertised {
         address
             .map(|address| Self(Some(address)))
             .map_err(|_| "must be an IP address, or an IP address and a port".to_owned())
-    }
-}
-
-impl fmt::Display for Advertised {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(address) = self;
-        match address {
-            None => Ok(()),
-            Some(address) if address.port() == 0 => write!(f, "{}", address.ip()),
-            Some(address) => write!(f, "{address}"),
-        }
     }
 }

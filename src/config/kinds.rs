@@ -59,16 +59,6 @@ pub enum LogFormat {
     Json,
 }
 
-impl LogFormat {
-    /// The value of `-log-format` that selects this format.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Text => "text",
-            Self::Json => "json",
-        }
-    }
-}
-
 impl FromStr for LogFormat {
     type Err = String;
 

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
 use std::time::Duration;
 
+use clap::{Arg, Command, CommandFactory as _};
 use grapevine_protocol::read_go_json;
 use tokio::sync::watch;
 
-use super::{Address, LogLevel, Options};
+use super::go_flags::{default_text, is_list, kind};
+use super::{Given, LogLevel, Options, file, values};
 
 /// Maximum number of nsqlookupds that a node registers with. Each costs a connection, and every new
 /// topic asks all of them. Clusters have two to five.
@@ -26,6 +28,24 @@ pub enum ConfigValue {
     Texts(Vec<String>),
     /// Sent as a JSON array.
     Floats(Vec<f64>),
+}
+
+impl ConfigValue {
+    /// The given or default value of the flag with this `key` in the config file.
+    pub(crate) fn of_flag(command: &Command, given: &Given, key: &str) -> Option<Self> {
+        let has_key = |arg: &&Arg| arg.get_long().and_then(file::key).is_some_and(|it| it == key);
+        let arg = command.get_arguments().find(has_key)?;
+        let default = || Vec::from_iter(Some(default_text(arg)).filter(|text| !text.is_empty()));
+        let texts = given.get(arg.get_long()?).cloned().unwrap_or_else(default);
+        let last = texts.last().cloned().unwrap_or_default();
+        Some(match kind(arg) {
+            _ if is_list(arg) => Self::Texts(texts),
+            "bool" => Self::Bool(values::boolean(&last).ok()?),
+            "int" => Self::Number(values::integer(&last).ok()?),
+            "duration" => nanos(values::duration(&last).ok()?),
+            _ => Self::Text(last),
+        })
+    }
 }
 
 /// Why `PUT /config/<option>` changed nothing.
@@ -62,14 +82,6 @@ impl Default for Live {
 }
 
 impl Live {
-    /// Takes the first values from `options`.
-    pub(crate) fn new(options: &Options) -> Self {
-        let live = Self::default();
-        live.log_level.store(options.log_level as u8, Ordering::Relaxed);
-        live.set_nsqlookupd_tcp_addresses(options.nsqlookupd_tcp_addresses.clone());
-        live
-    }
-
     /// Sets the bound ports. 0 stands for a listener that is off or a unix socket.
     pub fn set_ports(&self, tcp: u16, http: u16) {
         self.tcp_port.store(tcp, Ordering::Relaxed);
@@ -98,7 +110,7 @@ impl Live {
         self.nsqlookupd_tcp_addresses.subscribe()
     }
 
-    fn set_nsqlookupd_tcp_addresses(&self, addresses: Vec<String>) {
+    pub(super) fn set_nsqlookupd_tcp_addresses(&self, addresses: Vec<String>) {
         self.nsqlookupd_tcp_addresses.send_replace(Arc::new(addresses));
     }
 }
@@ -144,10 +156,24 @@ impl Options {
     ///
     /// `name` is the option's key in the config file, not the name of its flag.
     pub fn config_value(&self, name: &str) -> Option<ConfigValue> {
-        self.text_value(name)
-            .or_else(|| self.number_value(name))
-            .or_else(|| self.duration_value(name).map(nanos))
-            .or_else(|| self.switch_or_list_value(name))
+        use ConfigValue::{Floats, Number, Text, Texts};
+        // These differ from the texts of their flags.
+        Some(match name {
+            "log_level" => Number(self.live.log_level() as i64),
+            "tls_required" => Number(self.tls_required as i64),
+            "tls_min_version" => Number(self.tls_min_version as i64),
+            "broadcast_tcp_port" => Number(self.advertised_tcp_port().into()),
+            "broadcast_http_port" => Number(self.advertised_http_port().into()),
+            "broadcast_address" => Text(self.broadcast_address.clone()),
+            "data_path" => Text(self.data_path.display().to_string()),
+            "statsd_prefix" => Text(self.statsd_prefix_with_host()),
+            "max_defer_timeout" => nanos(self.max_defer_timeout),
+            "nsqlookupd_tcp_addresses" => Texts(self.live.nsqlookupd_tcp_addresses().to_vec()),
+            "e2e_processing_latency_percentiles" => {
+                Floats(self.e2e_processing_latency_percentiles.clone())
+            }
+            _ => return ConfigValue::of_flag(&Self::command(), &self.basics.given, name),
+        })
     }
 
     /// Changes an option while the node runs, for `PUT /config/<name>`.
@@ -175,118 +201,6 @@ impl Options {
             _ => return Err(SetError::InvalidOption),
         }
         Ok(())
-    }
-
-    fn text_value(&self, name: &str) -> Option<ConfigValue> {
-        let address = |address: &Address| address.to_string();
-        Some(ConfigValue::Text(match name {
-            "log_format" => self.log_format.as_str().to_owned(),
-            "log_prefix" => self.log_prefix.clone(),
-            "tcp_address" => address(&self.tcp_address),
-            "http_address" => address(&self.http_address),
-            "https_address" => address(&self.https_address),
-            "broadcast_address" => self.broadcast_address.clone(),
-            "auth_file" => self.auth_file.clone(),
-            "policy_file" => self.policy_file.clone(),
-            "auth_http_request_method" => self.auth_http_request_method.clone(),
-            "topology_region" => self.topology_region.clone(),
-            "topology_zone" => self.topology_zone.clone(),
-            "data_path" => self.data_path.display().to_string(),
-            "statsd_address" => self.statsd_address.clone(),
-            "statsd_prefix" => self.statsd_prefix_with_host(),
-            "tls_cert" => self.tls_cert.clone(),
-            "tls_key" => self.tls_key.clone(),
-            "tls_client_auth_policy" => self.tls_client_auth_policy.clone(),
-            "tls_root_ca_file" => self.tls_root_ca_file.clone(),
-            "gossip_address" => address(&self.gossip.address),
-            "gossip_advertise_address" => self.gossip.advertise_address.to_string(),
-            "gossip_key_file" => self.gossip.key_file.clone(),
-            "cluster_name" => self.gossip.cluster_name.clone(),
-            "lookup_http_address" => address(&self.lookup_http_address),
-            "lookup_tcp_address" => address(&self.lookup_tcp_address),
-            "durability" => self.durability.as_str().to_owned(),
-            _ => return None,
-        }))
-    }
-
-    fn number_value(&self, name: &str) -> Option<ConfigValue> {
-        let number = match name {
-            "id" => return Some(ConfigValue::Number(self.node_id)),
-            "max_deflate_level" => return Some(ConfigValue::Number(self.max_deflate_level)),
-            "log_level" => self.live.log_level() as u64,
-            "broadcast_tcp_port" => u64::from(self.advertised_tcp_port()),
-            "broadcast_http_port" => u64::from(self.advertised_http_port()),
-            "mem_queue_size" => self.mem_queue_size,
-            "max_bytes_per_file" => self.max_bytes_per_file,
-            "max_disk_bytes" => self.max_disk_bytes,
-            "sync_every" => self.sync_every,
-            "min_replicas" => self.min_replicas,
-            "repair_rate" => self.repair_rate,
-            "queue_scan_worker_pool_max" => self.queue_scan_worker_pool_max,
-            "queue_scan_selection_count" => self.queue_scan_selection_count,
-            "max_msg_size" => self.max_msg_size,
-            "max_body_size" => self.max_body_size,
-            "max_rdy_count" => self.max_rdy_count,
-            "max_output_buffer_size" => self.max_output_buffer_size,
-            "max_metrics_names" => self.max_metrics_names,
-            "max_channel_consumers" => self.max_channel_consumers,
-            "statsd_udp_packet_size" => self.statsd_udp_packet_size,
-            "tls_required" => self.tls_required as u64,
-            "tls_min_version" => self.tls_min_version as u64,
-            _ => return None,
-        };
-        Some(ConfigValue::Number(i64::try_from(number).unwrap_or(i64::MAX)))
-    }
-
-    fn duration_value(&self, name: &str) -> Option<Duration> {
-        Some(match name {
-            "http_client_connect_timeout" => self.http_client_connect_timeout,
-            "http_client_request_timeout" => self.http_client_request_timeout,
-            "sync_timeout" => self.sync_timeout,
-            "msg_timeout" => self.msg_timeout,
-            "max_msg_timeout" => self.max_msg_timeout,
-            "max_req_timeout" => self.max_req_timeout,
-            "max_defer_timeout" => self.max_defer_timeout,
-            "max_heartbeat_interval" => self.max_heartbeat_interval,
-            "max_output_buffer_timeout" => self.max_output_buffer_timeout,
-            "min_output_buffer_timeout" => self.min_output_buffer_timeout,
-            "output_buffer_timeout" => self.output_buffer_timeout,
-            "statsd_interval" => self.statsd_interval,
-            "e2e_processing_latency_window_time" => self.e2e_processing_latency_window_time,
-            "inactive_producer_timeout" => self.inactive_producer_timeout,
-            "tombstone_lifetime" => self.tombstone_lifetime,
-            "init_grace" => self.init_grace,
-            "replication_timeout" => self.replication_timeout,
-            "takeover_after" => self.takeover_after,
-            "repair_after" => self.repair_after,
-            "forget_after" => self.forget_after,
-            "drain_on_stop" => self.drain_on_stop,
-            _ => return None,
-        })
-    }
-
-    fn switch_or_list_value(&self, name: &str) -> Option<ConfigValue> {
-        Some(match name {
-            "deflate" => ConfigValue::Bool(self.deflate),
-            "http_auth" => ConfigValue::Bool(self.http_auth),
-            "snappy" => ConfigValue::Bool(self.snappy),
-            "statsd_mem_stats" => ConfigValue::Bool(self.statsd_mem_stats),
-            "statsd_exclude_ephemeral" => ConfigValue::Bool(self.statsd_exclude_ephemeral),
-            "nsqlookupd_tcp_addresses" => {
-                ConfigValue::Texts(self.live.nsqlookupd_tcp_addresses().to_vec())
-            }
-            "auth_http_addresses" => ConfigValue::Texts(self.auth_http_addresses.clone()),
-            "enable_experiment" => ConfigValue::Texts(self.enable_experiment.clone()),
-            "replicas" => {
-                let rules = self.replicas.iter().map(|rule| rule.text().to_owned());
-                ConfigValue::Texts(rules.collect())
-            }
-            "gossip_seed_addresses" => ConfigValue::Texts(self.gossip.seed_addresses.clone()),
-            "e2e_processing_latency_percentiles" => {
-                ConfigValue::Floats(self.e2e_processing_latency_percentiles.clone())
-            }
-            _ => return None,
-        })
     }
 }
 

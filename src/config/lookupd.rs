@@ -1,41 +1,25 @@
 //! The options of nsqlookupd.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 
 use super::options::{address, os_hostname};
 use super::validate::{auth_file_without_effect, malformed, validate_http_auth};
-use super::values::{boolean, duration};
-use super::{Address, GossipOptions, Live, LogFormat, LogLevel, ServerOptions};
+use super::values::duration;
+use super::{Address, Basics, GossipOptions, Live, LogFormat, ServerOptions};
 
 /// Options of a member that stores no messages: nsqlookupd's flags, then those of gossip.
 ///
 /// As with [`Options`](super::Options), a doc comment is the flag's line in the usage text.
 /// Source: apps/nsqlookupd/main.go (nsq 1.3.0).
 #[derive(Clone, Debug, Parser)]
-#[command(name = "nsqlookupd")]
+#[command(name = "nsqlookupd", mut_arg("log_prefix", |arg| arg.default_value("[nsqlookupd] ")))]
 pub struct LookupdOptions {
-    /// print the version and end
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
-    version: bool,
-    /// path of a file with any of these options, in TOML; a flag wins over it
-    #[arg(long, value_name = "string", default_value = "")]
-    config: String,
-    /// [deprecated] has no effect; use -log-level
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
-    verbose: bool,
-    /// how much is logged: debug, info, warn, error, or fatal
-    #[arg(long, value_name = "string", default_value = "info")]
-    log_level: LogLevel,
-    /// what a line of the log begins with
-    #[arg(long, value_name = "string", default_value = "[nsqlookupd] ")]
-    pub log_prefix: String,
-
+    /// The flags that all servers have.
+    #[command(flatten)]
+    pub(crate) basics: Basics,
     /// host:port where nsqds register; empty turns it off
     #[arg(long, value_name = "string", default_value = "0.0.0.0:4160", value_parser = address)]
     pub tcp_address: Address,
@@ -63,33 +47,21 @@ pub struct LookupdOptions {
     #[arg(long, value_name = "string", default_value = "")]
     pub auth_file: String,
     /// ask for a secret over HTTP too; http = [...] in -auth-file says who may do what
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub http_auth: bool,
 
-    /// Names of the flags that were given, on the command line or in the file.
-    #[arg(skip)]
-    pub(crate) given: BTreeSet<String>,
     /// The level of the log.
     #[arg(skip)]
     pub live: Arc<Live>,
 }
 
 impl ServerOptions for LookupdOptions {
-    fn is_version(&self) -> bool {
-        self.version
-    }
-
-    fn config(&self) -> &str {
-        &self.config
-    }
-
-    fn log_prefix(&self) -> &str {
-        &self.log_prefix
-    }
-
     fn log_format(&self) -> LogFormat {
         self.log_format
+    }
+
+    fn basics(&mut self) -> &mut Basics {
+        &mut self.basics
     }
 
     fn live(&self) -> &Arc<Live> {
@@ -97,15 +69,12 @@ impl ServerOptions for LookupdOptions {
     }
 
     fn warnings(&self) -> Vec<&'static str> {
-        let verbose = self.verbose.then_some("-verbose has no effect; use -log-level");
         let auth = auth_file_without_effect(&self.auth_file, self.http_auth);
-        let gossip = self.gossip.without_effect(&self.given);
-        verbose.into_iter().chain(auth).chain(gossip).collect()
+        let gossip = self.gossip.without_effect(&self.basics.given);
+        self.basics.warning().into_iter().chain(auth).chain(gossip).collect()
     }
 
-    fn settle(&mut self, given: BTreeSet<String>) -> Result<(), String> {
-        self.given = given;
-        self.live.set_log_level(self.log_level);
+    fn check(&mut self) -> Result<(), String> {
         for (flag, address) in
             [("tcp-address", &self.tcp_address), ("http-address", &self.http_address)]
         {
@@ -124,6 +93,7 @@ impl ServerOptions for LookupdOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::LogLevel;
     use crate::config::{Invocation, OptionsError};
 
     fn parse(line: &str) -> Result<Invocation<LookupdOptions>, OptionsError> {
@@ -145,8 +115,8 @@ mod tests {
         assert_eq!(options.http_address.to_string(), "a:2");
         assert_eq!(options.live.log_level(), LogLevel::Warn);
         assert_eq!(options.inactive_producer_timeout, Duration::from_secs(300));
-        assert_eq!(options.log_prefix, "[nsqlookupd] ");
-        assert_eq!(options.given.len(), 4, "{:?}", options.given);
+        assert_eq!(options.basics.log_prefix, "[nsqlookupd] ");
+        assert_eq!(options.basics.given.len(), 4, "{:?}", options.basics.given);
     }
 
     #[test]

@@ -12,7 +12,6 @@ mod key_file;
 mod kinds;
 mod live;
 mod lookupd;
-mod no_effect;
 mod options;
 mod parse;
 mod policy_file;
@@ -34,7 +33,7 @@ pub use kinds::{Durability, LogFormat, LogLevel, LogStyle, TlsRequired, TlsVersi
 pub use live::{ConfigValue, Live, SetError};
 pub use lookupd::LookupdOptions;
 pub use options::Options;
-pub use parse::{Invocation, OptionsError, ServerOptions};
+pub use parse::{Basics, Given, Invocation, OptionsError, ServerOptions};
 pub(crate) use policy_file::{POLICY_BYTES_MAX, check_new_policies, parse_policies};
 pub use replicas::ReplicasRule;
 pub(crate) use slips::did_you_mean;

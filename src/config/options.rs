@@ -1,52 +1,35 @@
 //! The options of nsqd.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 
-use super::values::{boolean, count, duration, integer, port};
+use super::values::{count, duration, integer, port};
 use super::{
-    Address, Durability, GossipOptions, Live, LogFormat, LogLevel, ReplicasRule, ServerOptions,
+    Address, Basics, Durability, GossipOptions, Live, LogFormat, ReplicasRule, ServerOptions,
     TlsRequired, TlsVersion,
 };
 
 /// Options of a node: nsqd's flags, then ours.
 ///
 /// A doc comment is the flag's line in the usage text; `value_name` is the type shown there. The
-/// names in a config file and in `GET /config/<option>` are the field names, except where
-/// [`config_value`](Self::config_value) says otherwise. Order follows apps/nsqd/options.go.
+/// names in a config file and in `GET /config/<option>` are the flags' names with underscores,
+/// except for a few in `file.rs`. Order follows apps/nsqd/options.go.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "nsqd")]
+#[command(name = "nsqd", mut_arg("log_prefix", |arg| arg.default_value("[nsqd] ")))]
 pub struct Options {
-    /// print the version and end
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
-    pub(crate) version: bool,
-    /// path of a file with any of these options, in TOML; a flag wins over it
-    #[arg(long, value_name = "string", default_value = "")]
-    pub(crate) config: String,
-    /// [deprecated] has no effect; use -log-level
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
-    pub(crate) verbose: bool,
+    /// The flags that all servers have.
+    #[command(flatten)]
+    pub(crate) basics: Basics,
     /// [deprecated] has no effect; use -node-id
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub(crate) worker_id: bool,
     /// part of message ids that tells nodes apart, 0 to 1023
     #[arg(long, value_name = "int", default_value_t = hostname_hash(), value_parser = integer)]
     pub node_id: i64,
-    /// how much is logged: debug, info, warn, error, or fatal
-    #[arg(long, value_name = "string", default_value = "info")]
-    pub log_level: LogLevel,
-    /// what a line of the log begins with
-    #[arg(long, value_name = "string", default_value = "[nsqd] ")]
-    pub log_prefix: String,
-
     /// host:port, or path of a unix socket, where NSQ clients connect; empty turns it off
     #[arg(long, value_name = "string", default_value = "0.0.0.0:4150", value_parser = address)]
     pub tcp_address: Address,
@@ -66,7 +49,7 @@ pub struct Options {
     #[arg(long, value_name = "int", default_value = "0", value_parser = port)]
     pub broadcast_http_port: u16,
     /// host:port of an nsqlookupd to register with (may be given multiple times)
-    #[arg(long = "lookupd-tcp-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "lookupd-tcp-address")]
     pub nsqlookupd_tcp_addresses: Vec<String>,
     /// how long a connection to an auth server, or to the HTTP port of an nsqlookupd, may take
     #[arg(long, value_name = "duration", default_value = "2s", value_parser = duration)]
@@ -75,7 +58,7 @@ pub struct Options {
     #[arg(long, value_name = "duration", default_value = "5s", value_parser = duration)]
     pub http_client_request_timeout: Duration,
     /// addr:port or a full url to query auth server (may be given multiple times)
-    #[arg(long = "auth-http-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "auth-http-address")]
     pub auth_http_addresses: Vec<String>,
     /// HTTP method to use for auth server requests: get or post
     #[arg(long, value_name = "string", default_value = "get")]
@@ -167,8 +150,7 @@ pub struct Options {
     #[arg(long, value_name = "duration", default_value = "1m0s", value_parser = duration)]
     pub statsd_interval: Duration,
     /// report memory to statsd, too
-    #[arg(long, value_name = "bool", default_value = "true", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long, default_value = "true")]
     pub statsd_mem_stats: bool,
     /// what names in statsd begin with; %s stands for the address and port of the node
     #[arg(long, value_name = "string", default_value = "nsq.%s")]
@@ -177,14 +159,12 @@ pub struct Options {
     #[arg(long, value_name = "int", default_value = "508", value_parser = count)]
     pub statsd_udp_packet_size: u64,
     /// leave ephemeral topics and channels out of reports to statsd
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub statsd_exclude_ephemeral: bool,
 
     /// percentile, in (0,1], of the time from publish to FIN that /stats and statsd show; commas
     /// separate several (may be given multiple times)
-    #[arg(long = "e2e-processing-latency-percentile", value_name = "value")]
-    #[arg(action = ArgAction::Append)]
+    #[arg(long = "e2e-processing-latency-percentile")]
     pub(crate) percentile_texts: Vec<String>,
     /// `-e2e-processing-latency-percentile` as numbers in (0, 1], descending.
     #[arg(skip)]
@@ -213,19 +193,17 @@ pub struct Options {
     #[arg(long, value_name = "string", default_value = "tls1.0")]
     pub tls_min_version: TlsVersion,
     /// let clients compress with deflate
-    #[arg(long, value_name = "bool", default_value = "true", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long, default_value = "true")]
     pub deflate: bool,
     /// highest level of deflate that a client may ask for, 1 to 9
     #[arg(long, value_name = "int", default_value = "6", value_parser = integer)]
     pub max_deflate_level: i64,
     /// let clients compress with snappy
-    #[arg(long, value_name = "bool", default_value = "true", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long, default_value = "true")]
     pub snappy: bool,
     /// topology-aware-consumption: consumers in the node's zone get messages first, then those in
     /// its region (may be given multiple times)
-    #[arg(long = "enable-experiment", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "enable-experiment")]
     pub enable_experiment: Vec<String>,
 
     /// How this node joins the others.
@@ -236,8 +214,7 @@ pub struct Options {
     #[arg(long, value_name = "string", default_value = "")]
     pub auth_file: String,
     /// ask for a secret over HTTP too; http = [...] in -auth-file says who may do what
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub http_auth: bool,
     /// host:port of nsqlookupd's HTTP API, answered for the whole cluster; empty turns it off
     #[arg(long, value_name = "string", default_value = "0.0.0.0:4161", value_parser = address)]
@@ -258,7 +235,7 @@ pub struct Options {
     pub durability: Durability,
     /// number of nodes that have each message, this one included; ^orders=3 is for topics that
     /// match a pattern, and the first match counts (may be given multiple times)
-    #[arg(long, value_name = "int", default_value = "1", action = ArgAction::Append)]
+    #[arg(long, value_name = "int", default_value = "1")]
     #[arg(value_parser = ReplicasRule::parse)]
     pub replicas: Vec<ReplicasRule>,
     /// fewest nodes that must have a message for its publish to be acknowledged; with 1 a node
@@ -302,29 +279,18 @@ pub struct Options {
     /// Whether `-broadcast-address` was empty: the hostname stands in for it.
     #[arg(skip)]
     pub(super) has_no_broadcast_address: bool,
-    /// Names of the flags that were given, on the command line or in the file.
-    #[arg(skip)]
-    pub(crate) given: BTreeSet<String>,
     /// The few values that change while the node runs.
     #[arg(skip)]
     pub live: Arc<Live>,
 }
 
 impl ServerOptions for Options {
-    fn is_version(&self) -> bool {
-        self.version
-    }
-
-    fn config(&self) -> &str {
-        &self.config
-    }
-
-    fn log_prefix(&self) -> &str {
-        &self.log_prefix
-    }
-
     fn log_format(&self) -> LogFormat {
         self.log_format
+    }
+
+    fn basics(&mut self) -> &mut Basics {
+        &mut self.basics
     }
 
     fn live(&self) -> &Arc<Live> {
@@ -333,16 +299,16 @@ impl ServerOptions for Options {
 
     fn warnings(&self) -> Vec<&'static str> {
         let mut warnings = self.without_effect();
+        warnings.extend(self.basics.warning());
         if self.has_no_broadcast_address {
             warnings.push("-broadcast-address is empty; clients are told this machine's hostname");
         }
         warnings
     }
 
-    fn settle(&mut self, given: BTreeSet<String>) -> Result<(), String> {
-        self.given = given;
+    fn check(&mut self) -> Result<(), String> {
         self.validate()?;
-        self.live = Arc::new(Live::new(self));
+        self.live.set_nsqlookupd_tcp_addresses(self.nsqlookupd_tcp_addresses.clone());
         Ok(())
     }
 }
@@ -363,9 +329,6 @@ pub(super) fn os_hostname() -> String {
 
 /// A number in 0..1024 that stays the same as long as the hostname does.
 fn hostname_hash() -> i64 {
-    // FNV-1a: short, and the same on every machine and in every build.
-    let hash = os_hostname().bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    });
+    let hash = grapevine_protocol::stable_hash(os_hostname().as_bytes());
     i64::try_from(hash % 1024).expect("less than 1024")
 }

@@ -1,6 +1,6 @@
 //! Reads the options of a server from its command line and file.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use clap::Parser;
 
 use super::file::CONFIG_FILE_BYTES_MAX;
 use super::go_flags::{self, FlagError, Words};
-use super::{Live, LogFormat, LogStyle, Options, file, read_text, slips};
+use super::{Live, LogFormat, LogLevel, LogStyle, Options, file, read_text, slips};
 
 /// The action that a valid command line asks for.
 #[derive(Debug)]
@@ -37,16 +37,42 @@ pub enum OptionsError {
     },
 }
 
+/// The values of all flags that the command line or the file sets, by name.
+pub type Given = BTreeMap<String, Vec<String>>;
+
+/// The flags that all of NSQ's servers have.
+#[derive(clap::Args, Clone, Debug)]
+pub struct Basics {
+    /// print the version and end
+    #[arg(long)]
+    version: bool,
+    /// path of a file with any of these options, in TOML; a flag wins over it
+    #[arg(long, value_name = "string", default_value = "")]
+    config: String,
+    /// [deprecated] has no effect; use -log-level
+    #[arg(long)]
+    verbose: bool,
+    /// how much is logged: debug, info, warn, error, or fatal
+    #[arg(long, value_name = "string", default_value = "info")]
+    log_level: LogLevel,
+    /// what a line of the log begins with
+    #[arg(long, value_name = "string", default_value = "")]
+    pub(crate) log_prefix: String,
+    #[arg(skip)]
+    pub(crate) given: Given,
+}
+
+impl Basics {
+    /// The warning about a flag without an effect.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        self.verbose.then_some("-verbose has no effect; use -log-level")
+    }
+}
+
 /// Options of one of NSQ's servers: flags, and the file that `-config` names.
 pub trait ServerOptions: Parser {
-    /// Whether `-version` is given.
-    fn is_version(&self) -> bool;
-
-    /// `-config`; may be empty.
-    fn config(&self) -> &str;
-
-    /// `-log-prefix`.
-    fn log_prefix(&self) -> &str;
+    /// The flags that all servers have.
+    fn basics(&mut self) -> &mut Basics;
 
     /// `-log-format`, for servers that have the flag.
     fn log_format(&self) -> LogFormat {
@@ -54,8 +80,8 @@ pub trait ServerOptions: Parser {
     }
 
     /// `-log-prefix` and `-log-format` together.
-    fn log_style(&self) -> LogStyle {
-        LogStyle { prefix: self.log_prefix().to_owned(), format: self.log_format() }
+    fn log_style(&mut self) -> LogStyle {
+        LogStyle { prefix: self.basics().log_prefix.clone(), format: self.log_format() }
     }
 
     /// The options that can change while the server runs, such as the log level.
@@ -64,13 +90,12 @@ pub trait ServerOptions: Parser {
     /// Warnings for the log about options with which the server still starts.
     fn warnings(&self) -> Vec<&'static str>;
 
-    /// Checks the options together and fills in those that depend on others. `given` has the names
-    /// of the flags that the command line or the file sets.
+    /// Checks the options together and fills in those that depend on others.
     ///
     /// # Errors
     ///
     /// Why the server cannot start, in one line that names the flag. Exit code 1.
-    fn settle(&mut self, given: BTreeSet<String>) -> Result<(), String>;
+    fn check(&mut self) -> Result<(), String>;
 
     /// Reads a command line, without the program's name, and the file named by `-config`.
     ///
@@ -89,28 +114,32 @@ pub trait ServerOptions: Parser {
         if words.is_help {
             return Ok(Invocation::Help);
         }
-        if options.is_version() {
+        if options.basics().version {
             return Ok(Invocation::Version);
         }
-        let log_style = options.log_style();
+        let (log_style, path) = (options.log_style(), options.basics().config.clone());
         let (mut flags, mut slips) = (words.flags, Vec::new());
-        if !options.config().is_empty() {
-            (options, flags, slips) = with_file(options.config(), flags).map_err(|reason| {
-                let reason =
-                    format!("failed to load config file {:?} - {reason}", options.config());
+        if !path.is_empty() {
+            (options, flags, slips) = with_file(&path, flags).map_err(|reason| {
+                let reason = format!("failed to load config file {path:?} - {reason}");
                 OptionsError::Fatal { log_style, reason }
             })?;
         }
         slips.extend(slips::of_flags(&flags));
-        let given = flags.into_iter().map(|(name, _)| name).collect();
-        options.settle(given).map_err(|reason| OptionsError::Fatal {
+        let basics = options.basics();
+        for (name, value) in flags {
+            basics.given.entry(name).or_default().push(value);
+        }
+        let log_level = basics.log_level;
+        options.live().set_log_level(log_level);
+        options.check().map_err(|reason| OptionsError::Fatal {
             log_style: options.log_style(),
             reason: format!("failed to instantiate {} - {reason}", command.get_name()),
         })?;
         Ok(Invocation::Run(Box::new(options), slips))
     }
 
-    /// The words that [`parse_like_go`](Self::parse_like_go) ignores. Flags end at the first word
+    /// The words that [`parse_like_go`](Self::parse_like_go) ignores. Pairs end at the first word
     /// that is no flag, such as the second one of `-snappy false`.
     fn ignored(args: Vec<String>) -> Vec<String> {
         Words::split(&Self::command(), args).map_or(Vec::new(), |words| words.rest)
@@ -123,10 +152,10 @@ pub trait ServerOptions: Parser {
 }
 
 /// Flags, as [`Words`] has them.
-type Flags = Vec<(String, String)>;
+type Pairs = Vec<(String, String)>;
 
 /// Merges `flags` with those of the file. Returns the options, all flags, and warnings.
-fn with_file<T: Parser>(path: &str, flags: Flags) -> Result<(T, Flags, Vec<String>), String> {
+fn with_file<T: Parser>(path: &str, flags: Pairs) -> Result<(T, Pairs, Vec<String>), String> {
     let text = read_text(Path::new(path), CONFIG_FILE_BYTES_MAX)?;
     let mut all = file::flags(&T::command(), &text)?;
     all.retain(|(name, _)| flags.iter().all(|(given, _)| given != name));

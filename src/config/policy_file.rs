@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use grapevine_broker::{Overflow, Pattern, Policies, Policy, Rules};
+use grapevine_replication::REPLICAS_MAX;
 use serde::de::{Deserialize, Deserializer, Error as _};
 
 use super::{toml_error, values};
@@ -32,6 +33,7 @@ struct Entry {
     message_ttl: Option<Time>,
     retention: Option<Time>,
     max_attempts: Option<u16>,
+    replicas: Option<u8>,
 }
 
 struct Names(Pattern);
@@ -109,6 +111,12 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
     if entry.channel.is_some() && entry.retention.is_some() {
         return Err("retention is for topics; take out channel");
     }
+    if entry.channel.is_some() && entry.replicas.is_some() {
+        return Err("replicas is for topics; take out channel");
+    }
+    if entry.replicas.is_some_and(|replicas| !(1..=REPLICAS_MAX).contains(&replicas)) {
+        return Err("replicas must be from 1 to 7");
+    }
     if entry.channel.is_none() && entry.max_attempts.is_some() {
         return Err("max_attempts is for channels; add channel = \"*\" for all of them");
     }
@@ -125,6 +133,7 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
         message_ttl: entry.message_ttl.map(|time| time.0),
         retention: entry.retention.map(|time| time.0),
         max_attempts: entry.max_attempts,
+        replicas: entry.replicas,
     };
     if rules == Rules::default() {
         return Err("it sets nothing");

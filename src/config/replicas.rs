@@ -9,7 +9,6 @@ use super::values::count;
 /// others.
 #[derive(Clone, Debug)]
 pub struct ReplicasRule {
-    text: String,
     pattern: Option<Regex>,
     replicas: u8,
 }
@@ -30,7 +29,7 @@ impl ReplicasRule {
         let replicas = replicas.ok_or_else(|| format!("must be [1,{REPLICAS_MAX}]"))?;
         let pattern = pattern.map(crate::auth::pattern).transpose();
         let pattern = pattern.map_err(|error| error.to_string())?;
-        Ok(Self { text: text.to_owned(), pattern, replicas })
+        Ok(Self { pattern, replicas })
     }
 
     /// The number for a topic, from the first pattern that matches, or else from the last value
@@ -44,11 +43,6 @@ impl ReplicasRule {
     /// The greatest number for any topic.
     pub(crate) fn most_replicas(rules: &[Self]) -> u8 {
         rules.iter().map(|rule| rule.replicas).max().unwrap_or(1)
-    }
-
-    /// The value, as it was given.
-    pub(super) fn text(&self) -> &str {
-        &self.text
     }
 }
 

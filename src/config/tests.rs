@@ -434,7 +434,9 @@ fn an_advertised_address_may_leave_its_port_to_the_listener() {
     assert_eq!(advertised("").0, None);
     let without_port = advertised("-gossip-advertise-address=10.0.0.1");
     assert_eq!(without_port.0, "10.0.0.1:0".parse().ok());
-    assert_eq!(without_port.to_string(), "10.0.0.1");
+    let shown = options("-gossip-advertise-address=10.0.0.1");
+    let shown = shown.config_value("gossip_advertise_address");
+    assert_eq!(shown, Some(ConfigValue::Text("10.0.0.1".to_owned())));
     let with_port = advertised("-gossip-advertise-address=10.0.0.1:7");
     assert_eq!(with_port.0, "10.0.0.1:7".parse().ok());
 }

@@ -1,10 +1,13 @@
-//! Checks of a node's options before it starts.
+//! Checks of a node's options before it starts, and warnings about flags without an effect.
+//!
+//! Warnings at the start about flags that were given and have no effect.
+//! Such flags are not errors, because a command line or file of nsqd must still start a node.
 
 use std::time::Duration;
 
 use super::live::NSQLOOKUPDS_MAX;
 use super::options::os_hostname;
-use super::{Address, Options, ReplicasRule, TlsRequired};
+use super::{Address, Durability, LogFormat, Options, ReplicasRule, TlsRequired};
 
 /// nsqd crashes if the interval is not longer than this.
 const STATSD_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -17,7 +20,7 @@ impl Options {
     /// Why the node cannot start, in one line that names the flag. Exit code 1.
     pub(super) fn validate(&mut self) -> Result<(), String> {
         self.e2e_processing_latency_percentiles = percentiles(&self.percentile_texts)?;
-        if !self.given.contains("max-defer-timeout") {
+        if !self.basics.given.contains_key("max-defer-timeout") {
             // In nsqd, `-max-req-timeout` limits both delays.
             self.max_defer_timeout = self.max_req_timeout;
         }
@@ -33,7 +36,10 @@ impl Options {
         if self.max_bytes_per_file == 0 {
             return Err("--max-bytes-per-file must be greater than 0".to_owned());
         }
-        let replicas_max = u64::from(ReplicasRule::most_replicas(&self.replicas));
+        let replicas_max = u64::from(match self.policy_file.is_empty() {
+            true => ReplicasRule::most_replicas(&self.replicas),
+            false => grapevine_replication::REPLICAS_MAX,
+        });
         if !(1..=replicas_max).contains(&self.min_replicas) {
             return Err("--min-replicas must be [1,--replicas]".to_owned());
         }
@@ -144,4 +150,83 @@ fn percentiles(texts: &[String]) -> Result<Vec<f64>, String> {
     }
     percentiles.sort_by(|a, b| b.total_cmp(a));
     Ok(percentiles)
+}
+
+/// The one experiment that nsqd knows.
+const EXPERIMENT: &str = "topology-aware-consumption";
+
+/// Flags that need `-statsd-address`.
+const STATSD: [&str; 5] = [
+    "statsd-interval",
+    "statsd-prefix",
+    "statsd-mem-stats",
+    "statsd-udp-packet-size",
+    "statsd-exclude-ephemeral",
+];
+
+impl Options {
+    /// Warnings for the log about flags that were given and have no effect.
+    pub(super) fn without_effect(&self) -> Vec<&'static str> {
+        let is_aware = self.enable_experiment.iter().any(|name| name == EXPERIMENT);
+        let is_nowhere = self.topology_zone.is_empty() && self.topology_region.is_empty();
+        let has_tls = !self.tls_cert.is_empty();
+        let given = |flags: &[&str]| flags.iter().any(|it| self.basics.given.contains_key(*it));
+        let phrases = [
+            (self.worker_id, "-worker-id has no effect; use -node-id"),
+            (
+                given(&["log-prefix"]) && self.log_format == LogFormat::Json,
+                "-log-prefix has no effect with -log-format=json",
+            ),
+            (
+                given(&["queue-scan-selection-count", "queue-scan-worker-pool-max"]),
+                "-queue-scan-... have no effect: due messages are not found by scanning",
+            ),
+            (
+                given(&["https-address"]) && !self.https_address.is_off() && !has_tls,
+                "-https-address has no effect without -tls-cert and -tls-key",
+            ),
+            (
+                given(&["max-deflate-level"]) && !self.deflate,
+                "-max-deflate-level has no effect with -deflate=false",
+            ),
+            (
+                given(&["sync-every", "sync-timeout"]) && self.durability == Durability::Fsync,
+                "-sync-every and -sync-timeout have no effect with -durability=fsync",
+            ),
+            (
+                ReplicasRule::most_replicas(&self.replicas) > 1 && self.gossip.address.is_off(),
+                "-replicas has no effect: gossip is off, so there are no other nodes",
+            ),
+            (
+                given(&["auth-http-request-method"]) && self.auth_http_addresses.is_empty(),
+                "-auth-http-request-method has no effect without -auth-http-address",
+            ),
+            (
+                given(&STATSD) && self.statsd_address.is_empty(),
+                "-statsd-... have no effect without -statsd-address",
+            ),
+            (
+                given(&["e2e-processing-latency-window-time"])
+                    && self.e2e_processing_latency_percentiles.is_empty(),
+                "-e2e-processing-latency-window-time has no effect without \
+                 -e2e-processing-latency-percentile",
+            ),
+            (
+                given(&["topology-region", "topology-zone"]) && !is_nowhere && !is_aware,
+                "-topology-region and -topology-zone are only reported without \
+                 -enable-experiment=topology-aware-consumption",
+            ),
+            (
+                is_aware && is_nowhere,
+                "-enable-experiment=topology-aware-consumption has no effect without \
+                 -topology-region or -topology-zone",
+            ),
+            (
+                self.enable_experiment.iter().any(|name| name != EXPERIMENT),
+                "only -enable-experiment=topology-aware-consumption has an effect",
+            ),
+        ];
+        let held = phrases.into_iter().filter(|(holds, _)| *holds).map(|(_, phrase)| phrase);
+        held.chain(self.gossip.without_effect(&self.basics.given)).collect()
+    }
 }

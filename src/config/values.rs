@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use grapevine_protocol::{DurationError, parse_go_duration};
+
 /// Reads a boolean as Go's `strconv.ParseBool` does.
 ///
 /// # Errors
@@ -69,66 +71,17 @@ pub(crate) fn port(text: &str) -> Result<u16, String> {
 ///
 /// No unit, an unknown unit, a negative duration, or more than 290 years.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let bad = || "parse error".to_owned();
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    if rest == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if rest.starts_with('-') {
-        return Err("must not be negative".to_owned());
-    }
-    if rest.is_empty() {
-        return Err(bad());
-    }
-    let mut nanos_total: u128 = 0;
-    while !rest.is_empty() {
-        let number_len = rest
-            .find(|c: char| c != '.' && !c.is_ascii_digit())
-            .ok_or_else(|| "missing unit in duration".to_owned())?;
-        let (number, after) = rest.split_at(number_len);
-        let unit_len = after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_len);
-        let unit_nanos = unit_nanos(unit).ok_or_else(bad)?;
-        nanos_total = nanos_total.saturating_add(scale(number, unit_nanos).ok_or_else(bad)?);
-        rest = after;
-    }
-    // Go keeps durations in an int64 of nanoseconds.
-    let nanos = i64::try_from(nanos_total).map_err(|_| "value out of range".to_owned())?;
-    Ok(Duration::from_nanos(nanos.unsigned_abs()))
+    let nanos = parse_go_duration(text).map_err(|error| match error {
+        DurationError::MissingUnit(_) => "missing unit in duration",
+        DurationError::Invalid(_) | DurationError::UnknownUnit { .. } => "parse error",
+    })?;
+    u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| "must not be negative".to_owned())
 }
 
 /// A duration from a bare number of milliseconds, as a config file may give it.
 pub(crate) fn milliseconds(millis: i64) -> Result<Duration, String> {
     let millis = u64::try_from(millis).map_err(|_| "must not be negative".to_owned())?;
     Ok(Duration::from_millis(millis))
-}
-
-/// `12.5` of a unit in nanoseconds; `None` unless there is a digit and at most one point.
-fn scale(number: &str, unit_nanos: u128) -> Option<u128> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
-        return None;
-    }
-    let whole_value = if whole.is_empty() { 0 } else { whole.parse::<u64>().ok()? };
-    let mut nanos = u128::from(whole_value) * unit_nanos;
-    let mut place = unit_nanos;
-    for digit in fraction.bytes() {
-        place /= 10;
-        nanos += u128::from(digit - b'0') * place;
-    }
-    Some(nanos)
-}
-
-fn unit_nanos(unit: &str) -> Option<u128> {
-    match unit {
-        "ns" => Some(1),
-        "us" | "\u{b5}s" | "\u{3bc}s" => Some(1_000),
-        "ms" => Some(1_000_000),
-        "s" => Some(1_000_000_000),
-        "m" => Some(60_000_000_000),
-        "h" => Some(3_600_000_000_000),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

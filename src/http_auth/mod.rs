@@ -4,7 +4,6 @@
 //! login page, and then a cookie. Each route declares what it needs.
 
 mod attempts;
-mod cookie;
 mod refusal;
 mod sessions;
 
@@ -98,7 +97,7 @@ impl HttpAuth {
         };
         let id = Session::begin(secret.clone(), unix_seconds()).cookie();
         tracing::info!(user = &*client.name, from = &*remote.0, "logged in");
-        Ok(cookie::set(headers, &id, self.pages.as_deref(), is_tls))
+        Ok(sessions::set_cookie(headers, &id, self.pages.as_deref(), is_tls))
     }
 
     /// Ends the session of a request. Returns the value of the `Set-Cookie` header.
@@ -106,7 +105,7 @@ impl HttpAuth {
         if let Some(session) = self.session(headers) {
             self.logouts.lock().add(&session);
         }
-        cookie::clear(headers, self.pages.as_deref())
+        sessions::clear_cookie(headers, self.pages.as_deref())
     }
 
     /// The client that sent a request, its secret, and whether the secret comes from a session.
@@ -123,7 +122,7 @@ impl HttpAuth {
     }
 
     fn session(&self, headers: &HeaderMap) -> Option<Session> {
-        Session::open(&cookie::read(headers)?, |first| self.file.digests(first))
+        Session::open(&sessions::read_cookie(headers)?, |first| self.file.digests(first))
     }
 }
 

@@ -18,7 +18,6 @@
 mod disk_queue;
 mod error;
 mod files;
-mod finished;
 mod kept_ids;
 #[cfg(test)]
 #[path = "../../tests/it/support/nsqd_files.rs"]

@@ -1,5 +1,6 @@
 //! The steps of an import, and how a start after a crash continues.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -10,9 +11,8 @@ use tracing::{info, warn};
 
 use super::error::ImportError;
 use super::files::{self, Found, OldFile, scan};
-use super::finished::Finished;
 use super::plan::{Plan, plan};
-use super::topic::import_topic;
+use super::topic::{Imported, import_topic};
 use crate::node::{IDS_FILE, Startup};
 
 /// Settings of the node that the import needs.
@@ -258,3 +258,29 @@ const NOTE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Called between steps; an error ends the import there.
 pub(super) type Step<'a> = &'a mut dyn FnMut() -> Result<(), ImportError>;
+
+/// Progress of an import, saved for the next start.
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub(super) struct Finished {
+    /// The files of nsqd that are imported. If one has changed, the progress is of no use.
+    files: Vec<OldFile>,
+    /// Topics that are complete in the staging directory.
+    pub(super) topics: BTreeMap<String, Imported>,
+}
+
+impl Finished {
+    /// An import of `files` without a finished topic.
+    pub(super) fn of(files: &[OldFile]) -> Self {
+        Self { files: files.to_vec(), topics: BTreeMap::new() }
+    }
+
+    /// Decodes saved progress; `None` if it is damaged or of other files.
+    pub(super) fn read(note: &[u8], files: &[OldFile]) -> Option<Self> {
+        serde_json::from_slice(note).ok().filter(|noted: &Self| noted.files == files)
+    }
+
+    /// Encodes the progress.
+    pub(super) fn note(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("strings and numbers")
+    }
+}

@@ -4,7 +4,6 @@
 //! and gossip are additions: sites that only replace nsqd have not chosen them. An nsqlookupd or a
 //! second node may use them there. A default port of these never stops a node.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -12,7 +11,7 @@ use tracing::warn;
 
 use super::listener::Listener;
 use super::start::StartError;
-use crate::config::{Address, Options};
+use crate::config::{Address, Given, Options};
 
 /// The sockets for clients and tools.
 pub(super) struct Listeners {
@@ -36,10 +35,10 @@ impl Listeners {
             http: Listener::bind(&options.http_address).await.map_err(named("http-address"))?,
             https: Listener::bind(https).await.map_err(named("https-address"))?,
             lookup_http: taken
-                .bind(&options.given, "lookup-http-address", &options.lookup_http_address)
+                .bind(&options.basics.given, "lookup-http-address", &options.lookup_http_address)
                 .await?,
             lookup_tcp: taken
-                .bind(&options.given, "lookup-tcp-address", &options.lookup_tcp_address)
+                .bind(&options.basics.given, "lookup-tcp-address", &options.lookup_tcp_address)
                 .await?,
             taken,
         })
@@ -66,12 +65,12 @@ impl Taken {
     /// Another port would not help, because clients do not know it.
     pub(super) async fn bind(
         &mut self,
-        given: &BTreeSet<String>,
+        given: &Given,
         flag: &'static str,
         address: &Address,
     ) -> Result<Option<Listener>, StartError> {
         match Listener::bind(address).await {
-            Err(error) if !given.contains(flag) => {
+            Err(error) if !given.contains_key(flag) => {
                 self.reason.get_or_insert(error.kind());
                 self.lookup.push(format!("-{flag}={address}"));
                 Ok(None)
@@ -135,7 +134,7 @@ mod tests {
         let Ok(Invocation::Run(mut options, _)) = Options::parse_like_go(flags) else {
             panic!("bad flags {values:?}");
         };
-        options.given = given.iter().map(|&flag| flag.to_owned()).collect();
+        options.basics.given = given.iter().map(|&flag| (flag.to_owned(), Vec::new())).collect();
         *options
     }
 

@@ -1,12 +1,12 @@
 //! The node: sockets, clocks and tasks around the cores, with their start and their ordered stop.
 //!
-//! It has five rooms. `tcp` and `http` serve clients, `lookup` tells them where topics are, `copies`
-//! keeps messages on other nodes, and `upkeep` does the regular work. All reach the topics through
-//! the [`Registry`].
+//! It has five rooms. `tcp` and `http` serve clients, `lookup` tells them where topics are,
+//! `copies` keeps messages on other nodes, and `upkeep` does the regular work. All reach the topics
+//! through the [`Registry`].
 
 mod clock;
 mod copies;
-mod http;
+pub(crate) mod http;
 mod listener;
 mod listeners;
 pub(crate) mod lookup;

@@ -29,7 +29,7 @@ use super::upkeep::drain::Drain;
 use super::upkeep::handles::Handles;
 use super::upkeep::health::{Health, Task};
 use super::upkeep::policies::PolicyBook;
-use super::upkeep::side_by_side::for_each;
+use super::upkeep::storekeeper::for_each;
 use super::upkeep::timekeeper::Timekeeper;
 use crate::config::Durability;
 

@@ -138,7 +138,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     );
     let membership = gossip::Membership {
         options: &options.gossip,
-        is_port_named: options.given.contains("gossip-address"),
+        is_port_named: options.basics.given.contains_key("gossip-address"),
         state_dir: Some(&options.data_path),
         has_topics: !data_path.topics().map_err(StartError::Load)?.is_empty(),
         inactive_producer_timeout: options.inactive_producer_timeout,
@@ -180,7 +180,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     gossip.set_producer_info(known_as);
     serve(&node, listeners, tls.server, auth.clone(), &stopped, &mut serving);
     registry.startup.finish();
-    task::spawn(super::lookup::reach::check(Arc::clone(&options)));
+    task::spawn(super::lookup::gossip::check(Arc::clone(&options)));
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let keeping = keep(&registry, auth, policy_file, options.sync_timeout);
@@ -229,7 +229,6 @@ async fn load(
         import::take_over(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
-        loading.load_wishes().map_err(StartError::Load)?;
         loading.load_orders().map_err(StartError::Load)?;
         let highest_id = loading.load().map_err(StartError::Load)?;
         loading.load_chapters().map_err(StartError::Load)?;

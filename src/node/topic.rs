@@ -79,8 +79,7 @@ impl Topic {
         if !policies.is_empty() {
             core.lock().set_policies(&policies);
         }
-        let replicas =
-            if name.is_ephemeral() { 1 } else { registry.replication.replicas_of(&name).0 };
+        let (replicas, _) = registry.replicas_of(&name);
         Self {
             name,
             number: registry.next_number(),

@@ -3,21 +3,19 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-use clap::ArgAction;
 use serde::de::DeserializeOwned;
 
 use super::command_line::positive;
 use super::secret::SecretFlag;
 use super::servers::{Servers, Unanswered};
 use crate::config::is_host_port;
-use crate::config::values::boolean;
 
 /// Where to ask, and how to answer.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct AnyNode {
     /// HTTP address of any node, or of an nsqlookupd (may be given multiple times: the first that
     /// answers is asked)
-    #[arg(long = "nsqd-http-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "nsqd-http-address")]
     #[arg(default_value = "127.0.0.1:4151")]
     addresses: Vec<String>,
     /// timeout for HTTP connect
@@ -27,8 +25,7 @@ pub(super) struct AnyNode {
     #[arg(long, value_name = "duration", default_value = "5s", value_parser = positive)]
     http_client_request_timeout: Duration,
     /// print JSON
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub(super) json: bool,
     #[command(flatten)]
     secret: SecretFlag,

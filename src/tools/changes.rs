@@ -4,17 +4,16 @@
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_protocol::documents::{SeekDocument, StatsDocument};
-use grapevine_protocol::{ChannelName, TopicName, go_json};
+use grapevine_protocol::{ChannelName, TopicName};
 
 use super::any_node::{AnyNode, in_one_line};
-use super::command_line::{self, Checked};
-use super::peek::{ended, nodes_of};
+use super::command_line::{Checked, json_line, run};
+use super::peek::nodes_of;
 use super::replay::{self, Move};
 use super::servers::{Servers, escaped};
 use crate::cli::terminal;
-use crate::config::values::boolean;
 use crate::node::{place, wall_ns};
 
 const PLACES: &str = "oldest, newest, an age (90m), a time (2026-01-15T08:00:00Z), or a message id";
@@ -25,12 +24,10 @@ struct Queue {
     #[command(flatten)]
     node: AnyNode,
     /// only print the numbers, and change nothing
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     dry_run: bool,
     /// drop unfinished messages without a question
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     yes: bool,
     #[arg(skip)]
     topic: String,
@@ -45,8 +42,7 @@ pub(super) struct SeekFlags {
     queue: Queue,
     /// drop unfinished messages before PLACE, which is oldest, newest (always drops), an age (90m),
     /// a time (2026-01-15T08:00:00Z), or a message id
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     drop: bool,
     #[arg(skip)]
     place: String,
@@ -92,31 +88,24 @@ impl Checked for DeleteFlags {
 }
 
 /// Moves a channel. Exit code 1 if that fails on a node.
-pub(super) fn seek(args: Vec<String>) -> ExitCode {
-    let SeekFlags { queue, drop, place } = match command_line::read_own(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
-    let moved = async {
+pub(super) fn seek(SeekFlags { queue, drop, place }: SeekFlags) -> ExitCode {
+    run("seek", async {
         let servers = queue.node.servers();
         let nodes = nodes_of(&queue.node, &servers, &queue.topic).await?;
         let query = format!("{}&drop={drop}", queue.query());
         let moves = replay::plan(&servers, &nodes, &query, &place).await;
         queue.make(&servers, &moves, "moved").await
-    };
-    command_line::block_on(async { ended("seek", moved.await) })
+    })
 }
 
 /// Empties a topic or a channel. Exit code 1 if that fails on a node.
-pub(super) fn empty(args: Vec<String>) -> ExitCode {
-    command_line::read_own(args)
-        .map_or_else(|code| code, |it: EmptyFlags| it.queue.run("empty", "emptied"))
+pub(super) fn empty(EmptyFlags { queue }: EmptyFlags) -> ExitCode {
+    run("empty", queue.drop_all("empty", "emptied"))
 }
 
 /// Deletes a topic or a channel. Exit code 1 if that fails on a node.
-pub(super) fn delete(args: Vec<String>) -> ExitCode {
-    command_line::read_own(args)
-        .map_or_else(|code| code, |it: DeleteFlags| it.queue.run("delete", "deleted"))
+pub(super) fn delete(DeleteFlags { queue }: DeleteFlags) -> ExitCode {
+    run("delete", queue.drop_all("delete", "deleted"))
 }
 
 impl Queue {
@@ -135,10 +124,6 @@ impl Queue {
     fn query(&self) -> String {
         let channel = self.channel.as_ref().map(|name| format!("&channel={}", escaped(name)));
         format!("topic={}{}", escaped(&self.topic), channel.unwrap_or_default())
-    }
-
-    fn run(&self, action: &str, done: &str) -> ExitCode {
-        command_line::block_on(async { ended(action, self.drop_all(action, done).await) })
     }
 
     async fn drop_all(&self, action: &str, done: &str) -> Result<(), String> {
@@ -194,7 +179,7 @@ impl Queue {
             }
         }
         if self.node.json {
-            terminal::out(&(String::from_utf8_lossy(&go_json(&changed)).into_owned() + "\n"));
+            terminal::out(&json_line(&changed));
         }
         if refused.is_empty() { Ok(()) } else { Err(in_one_line(&refused)) }
     }
@@ -221,7 +206,7 @@ mod tests {
     fn a_channel_and_a_place_are_words_after_the_command() {
         let flags = |words: &[&str]| {
             let words = words.iter().map(|word| (*word).to_owned()).collect();
-            command_line::read_own::<SeekFlags>(words)
+            crate::tools::command_line::read_own::<SeekFlags>(words)
         };
         let seek = flags(&["orders", "billing", "90m"]).unwrap();
         assert_eq!((&*seek.queue.query(), &*seek.place), ("topic=orders&channel=billing", "90m"));

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOwner};
 use grapevine_protocol::TopicName;
 use grapevine_storage::{
@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 
 use super::command_line::{self, Checked};
 use crate::cli::{EXIT_FAILURE, logging, terminal};
-use crate::config::values::boolean;
 use crate::node::{Clock, stored_policies};
 
 mod format;
@@ -30,10 +29,9 @@ const CACHE_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine check [flags] PATH")]
-pub(super) struct Flags {
+pub(super) struct CheckFlags {
     /// take damaged parts out, and write damaged journals anew; copy the data path first
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     repair: bool,
     /// write the data path in format 1, for builds that do not know the journal
     #[arg(long, value_name = "int")]
@@ -42,7 +40,7 @@ pub(super) struct Flags {
     path: String,
 }
 
-impl Checked for Flags {
+impl Checked for CheckFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         let [path] = <[String; 1]>::try_from(rest).map_err(|_| "name one data path")?;
         self.path = path;
@@ -54,11 +52,7 @@ impl Checked for Flags {
 }
 
 /// Checks a data path whose node is stopped. Exit code 1 if something is damaged or unreadable.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags: Flags = match command_line::read_own(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+pub(super) fn main(flags: CheckFlags) -> ExitCode {
     logging::install("", Arc::default());
     match check(&flags) {
         Ok(0) if flags.write_format.is_some() => {
@@ -82,15 +76,12 @@ pub(super) fn main(args: Vec<String>) -> ExitCode {
             terminal::out(&format!("{count} found: {ending}.\n"));
             ExitCode::from(EXIT_FAILURE)
         }
-        Err(why) => {
-            terminal::err(&format!("grapevine check: {why}\n"));
-            ExitCode::from(EXIT_FAILURE)
-        }
+        Err(why) => command_line::ended("check", Err(why)),
     }
 }
 
 /// Checks all topics and copies. Returns the number of findings.
-fn check(flags: &Flags) -> Result<usize, String> {
+fn check(flags: &CheckFlags) -> Result<usize, String> {
     let data_path = DataPath::open(&flags.path).map_err(|error| error.to_string())?;
     let failed = |error: io::Error| error.to_string();
     if ["topics", "chapters", "node.id"].iter().all(|name| !data_path.dir().join(name).exists()) {
@@ -261,7 +252,7 @@ mod tests {
             .rewrite(&Frame { topic, ..Frame::default() }, false)
             .unwrap();
         drop((log, files));
-        let flags = |repair| Flags {
+        let flags = |repair| CheckFlags {
             repair,
             write_format: None,
             path: folder.path().display().to_string(),
@@ -286,7 +277,7 @@ mod tests {
         assert!(topic.join("00000000000000000004.seg").exists(), "the good rest");
         assert_eq!(check(&flags(false)), Ok(0));
         for path in ["/no/such".into(), topic.display().to_string()] {
-            assert!(check(&Flags { path, ..flags(false) }).is_err(), "no data path");
+            assert!(check(&CheckFlags { path, ..flags(false) }).is_err(), "no data path");
         }
     }
 }

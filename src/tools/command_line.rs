@@ -133,13 +133,13 @@ pub(super) fn print(bytes: &[u8]) -> Result<(), ExitCode> {
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct Sources {
     /// nsqd TCP address (may be given multiple times)
-    #[arg(long = "nsqd-tcp-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "nsqd-tcp-address")]
     pub(super) nsqd_tcp_addresses: Vec<String>,
     /// lookupd HTTP address (may be given multiple times)
-    #[arg(long = "lookupd-http-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "lookupd-http-address")]
     pub(super) lookupd_http_addresses: Vec<String>,
     /// option to passthrough to nsq.Consumer (may be given multiple times)
-    #[arg(long = "consumer-opt", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "consumer-opt")]
     #[arg(value_parser = client_option)]
     consumer_options: Vec<String>,
     /// max number of messages to allow in flight
@@ -252,6 +252,23 @@ pub(super) fn stopped() -> impl Future<Output = ()> {
             _ = interrupted.recv() => {}
         }
     }
+}
+
+/// Prints the error of a command, if there is one. Returns its exit code.
+pub(crate) fn ended(command: &str, result: Result<(), String>) -> ExitCode {
+    let Err(why) = result else { return ExitCode::SUCCESS };
+    terminal::err(&format!("grapevine {command}: {why}\n"));
+    ExitCode::from(EXIT_FAILURE)
+}
+
+/// Runs the `work` of a command of Grapevine's own to its [end](ended).
+pub(super) fn run(command: &str, work: impl Future<Output = Result<(), String>>) -> ExitCode {
+    block_on(async { ended(command, work.await) })
+}
+
+/// The output of `-json`.
+pub(super) fn json_line(document: &impl serde::Serialize) -> String {
+    String::from_utf8_lossy(&grapevine_protocol::go_json(document)).into_owned() + "\n"
 }
 
 /// Runs a tool. Its libraries log to stderr, unless the tool has set up its own log.

@@ -3,35 +3,33 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_protocol::documents::{Member, MembersDocument};
-use grapevine_protocol::go_json;
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{self, Checked};
 use super::table::table;
-use crate::cli::{EXIT_FAILURE, terminal};
+use crate::cli::terminal;
 use crate::config::key_entry;
-use crate::config::values::{boolean, count};
+use crate::config::values::count;
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine key new|status")]
-pub(super) struct Flags {
+pub(super) struct KeyFlags {
     #[command(flatten)]
     node: AnyNode,
     /// new: number of the key, 1 to 255; another one than those of the keys in use
     #[arg(long, value_name = "int", default_value = "1", value_parser = count)]
     id: u64,
     /// new: whether nodes seal with this key; false: they only accept it, as a rotation begins
-    #[arg(long = "use", value_name = "bool", default_value = "true", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long = "use", default_value = "true")]
     is_used: bool,
     #[arg(skip)]
     is_new: bool,
 }
 
-impl Checked for Flags {
+impl Checked for KeyFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         self.node.check()?;
         self.is_new = match rest.iter().map(String::as_str).collect::<Vec<_>>()[..] {
@@ -47,32 +45,20 @@ impl Checked for Flags {
 }
 
 /// Prints a new key, or the keys of all nodes. The exit code is 1 if no node answers.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags: Flags = match command_line::read_own(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+pub(super) fn main(flags: KeyFlags) -> ExitCode {
     if flags.is_new {
         let id = u8::try_from(flags.id).expect("at most 255");
         terminal::out(&key_entry(id, &rand::random(), flags.is_used));
         return ExitCode::SUCCESS;
     }
-    command_line::block_on(async {
-        let servers = flags.node.servers();
-        match flags.node.ask::<MembersDocument>(&servers, "/members").await {
-            Ok((_, view)) => {
-                let keys = keys(&view.members);
-                terminal::out(&match flags.node.json {
-                    true => String::from_utf8_lossy(&go_json(&keys)).into_owned() + "\n",
-                    false => text(&view.members, &keys),
-                });
-                ExitCode::SUCCESS
-            }
-            Err(refused) => {
-                terminal::err(&format!("grapevine key: {}\n", in_one_line(&refused)));
-                ExitCode::from(EXIT_FAILURE)
-            }
-        }
+    command_line::run("key", async {
+        let view = flags.node.ask::<MembersDocument>(&flags.node.servers(), "/members").await;
+        let (_, MembersDocument { members, .. }) = view.map_err(|refused| in_one_line(&refused))?;
+        terminal::out(&match flags.node.json {
+            true => command_line::json_line(&keys(&members)),
+            false => text(&members, &keys(&members)),
+        });
+        Ok(())
     })
 }
 

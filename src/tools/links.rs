@@ -8,17 +8,17 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use super::command_line::{self, Checked};
-use crate::cli::{self, EXIT_FAILURE, terminal};
+use super::command_line::{Checked, ended};
+use crate::cli::{self, terminal};
 
 #[derive(Debug, Parser)]
 #[command(name = "grapevine links FOLDER")]
-pub(super) struct Flags {
+pub(super) struct LinksFlags {
     #[arg(skip)]
     folder: PathBuf,
 }
 
-impl Checked for Flags {
+impl Checked for LinksFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         match <[String; 1]>::try_from(rest) {
             Ok([folder]) if !folder.is_empty() => {
@@ -41,15 +41,8 @@ enum Outcome {
 }
 
 /// Makes the links that are not there yet. Exit code 1 if one of the names leads elsewhere.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let folder = match command_line::read_own::<Flags>(args) {
-        Ok(flags) => flags.folder,
-        Err(code) => return code,
-    };
-    let failed = |what: &dyn std::fmt::Display| {
-        terminal::err(&format!("grapevine links: {what}\n"));
-        ExitCode::from(EXIT_FAILURE)
-    };
+pub(super) fn main(LinksFlags { folder }: LinksFlags) -> ExitCode {
+    let failed = |what: &dyn std::fmt::Display| ended("links", Err(what.to_string()));
     let program = match std::env::current_exe() {
         Ok(program) => program,
         Err(error) => return failed(&format!("cannot tell where this program is: {error}")),

@@ -3,15 +3,15 @@
 use std::process::ExitCode;
 
 use clap::Parser;
+use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
-use grapevine_protocol::{TopicName, go_json};
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{self, Checked};
 use super::servers::escaped;
 use super::table::table;
-use crate::cli::{EXIT_FAILURE, terminal};
+use crate::cli::terminal;
 
 /// Maximum number of similar names that are shown for an unknown topic.
 const SIMILAR_MAX: usize = 5;
@@ -21,14 +21,14 @@ const LIKENESS_MIN: f64 = 0.8;
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine lookup [flags] TOPIC")]
-pub(super) struct Flags {
+pub(super) struct LookupFlags {
     #[command(flatten)]
     node: AnyNode,
     #[arg(skip)]
     topic: String,
 }
 
-impl Checked for Flags {
+impl Checked for LookupFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         self.node.check()?;
         let [topic] =
@@ -48,23 +48,11 @@ struct Found<'a> {
 }
 
 /// Prints the nodes. Exit code 1 if no node has the topic.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags: Flags = match command_line::read_own(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
-    command_line::block_on(async {
-        match look_up(&flags).await {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(why) => {
-                terminal::err(&format!("grapevine lookup: {why}\n"));
-                ExitCode::from(EXIT_FAILURE)
-            }
-        }
-    })
+pub(super) fn main(flags: LookupFlags) -> ExitCode {
+    command_line::run("lookup", look_up(&flags))
 }
 
-async fn look_up(flags: &Flags) -> Result<(), String> {
+async fn look_up(flags: &LookupFlags) -> Result<(), String> {
     let (servers, topic) = (flags.node.servers(), &flags.topic);
     let path = format!("/lookup?topic={}", escaped(topic));
     let found = flags.node.ask::<LookupDocument>(&servers, &path).await;
@@ -77,9 +65,7 @@ async fn look_up(flags: &Flags) -> Result<(), String> {
     };
     let is_nowhere = found.producers.is_empty();
     if flags.node.json {
-        let mut json = go_json(&Found { topic, found });
-        json.push(b'\n');
-        terminal::out(&String::from_utf8_lossy(&json));
+        terminal::out(&command_line::json_line(&Found { topic, found }));
     } else if !is_nowhere {
         terminal::out(&text(topic, &found));
     }

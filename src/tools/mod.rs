@@ -25,9 +25,9 @@ mod to_nsq;
 
 use std::process::ExitCode;
 
-use clap::{Command, CommandFactory as _};
+use clap::{Command, CommandFactory};
 
-use command_line::command_of_nsq;
+use command_line::{command_of_nsq, read, read_own};
 
 /// A command of this program.
 pub(crate) struct Tool {
@@ -41,112 +41,66 @@ pub(crate) struct Tool {
     pub(crate) main: fn(Vec<String>) -> ExitCode,
 }
 
+/// A list of commands. `$read` reads the flags of each, and `$command` describes them.
+macro_rules! tools {
+    ($read:ident, $command:ident: $($name:literal $flags:ty, $main:path, $about:literal;)*) => {
+        &[$(Tool {
+            name: $name,
+            about: $about,
+            flags: $command::<$flags>,
+            main: |args| $read::<$flags>(args).map_or_else(|code| code, $main),
+        }),*]
+    };
+}
+
 /// The tools of NSQ.
-pub(crate) const OF_NSQ: &[Tool] = &[
-    Tool {
-        name: "nsq_stat",
-        about: "print a table of one channel over all nodes",
-        flags: command_of_nsq::<nsq_stat::Flags>,
-        main: nsq_stat::main,
-    },
-    Tool {
-        name: "nsq_tail",
-        about: "print messages as they come",
-        flags: command_of_nsq::<nsq_tail::Flags>,
-        main: nsq_tail::main,
-    },
-    Tool {
-        name: "nsq_to_file",
-        about: "write messages to files",
-        flags: command_of_nsq::<nsq_to_file::Flags>,
-        main: nsq_to_file::main,
-    },
-    Tool {
-        name: "nsq_to_http",
-        about: "send each message of a topic as an HTTP request",
-        flags: command_of_nsq::<nsq_to_http::Flags>,
-        main: nsq_to_http::main,
-    },
-    Tool {
-        name: "nsq_to_nsq",
-        about: "copy topics to other nodes",
-        flags: command_of_nsq::<nsq_to_nsq::Flags>,
-        main: nsq_to_nsq::main,
-    },
+pub(crate) const OF_NSQ: &[Tool] = tools! { read, command_of_nsq:
+    "nsq_stat" nsq_stat::StatFlags, nsq_stat::main, "print a table of one channel over all nodes";
+    "nsq_tail" nsq_tail::TailFlags, nsq_tail::main, "print messages as they come";
+    "nsq_to_file" nsq_to_file::ToFileFlags, nsq_to_file::main, "write messages to files";
+    "nsq_to_http" nsq_to_http::ToHttpFlags, nsq_to_http::main,
+        "send each message of a topic as an HTTP request";
+    "nsq_to_nsq" nsq_to_nsq::CopyFlags, nsq_to_nsq::main, "copy topics to other nodes";
+};
+
+/// The tools of NSQ that read their flags in another way.
+pub(crate) const MORE_OF_NSQ: &[Tool] = &[
     Tool {
         name: "to_nsq",
         about: "publish the lines of standard input",
-        flags: command_of_nsq::<to_nsq::Flags>,
+        flags: command_of_nsq::<to_nsq::ToNsqFlags>,
         main: to_nsq::main,
     },
     Tool {
         name: "nsqadmin",
         about: "show topics, channels and nodes in a browser, and change them",
-        flags: nsqadmin::NsqadminOptions::command,
+        flags: command::<nsqadmin::NsqadminOptions>,
         main: nsqadmin::main,
     },
 ];
 
 /// The tools that only Grapevine has.
-pub(crate) const OWN: &[Tool] = &[
-    Tool {
-        name: "status",
-        about: "show the cluster: nodes, their health, the deepest channels",
-        flags: status::Flags::command,
-        main: status::main,
-    },
-    Tool {
-        name: "lookup",
-        about: "show which nodes have a topic",
-        flags: lookup::Flags::command,
-        main: lookup::main,
-    },
-    Tool {
-        name: "peek",
-        about: "show messages of a channel on all nodes, and leave them there",
-        flags: peek::PeekFlags::command,
-        main: peek::peek,
-    },
-    Tool {
-        name: "seek",
-        about: "move a channel on all nodes, to get old messages again or skip some",
-        flags: changes::SeekFlags::command,
-        main: changes::seek,
-    },
-    Tool {
-        name: "empty",
-        about: "drop the messages of a topic or channel on all nodes, after counting them",
-        flags: changes::EmptyFlags::command,
-        main: changes::empty,
-    },
-    Tool {
-        name: "delete",
-        about: "delete a topic or channel on all nodes, after counting its messages",
-        flags: changes::DeleteFlags::command,
-        main: changes::delete,
-    },
-    Tool {
-        name: "check",
-        about: "say what is damaged in the data path of a stopped node, and mend it",
-        flags: check::Flags::command,
-        main: check::main,
-    },
-    Tool {
-        name: "bench",
-        about: "measure any nsqd, or two side by side",
-        flags: bench::Flags::command,
-        main: bench::main,
-    },
-    Tool {
-        name: "key",
-        about: "make a key for gossip, or show which nodes have which (key new, key status)",
-        flags: key::Flags::command,
-        main: key::main,
-    },
-    Tool {
-        name: "links",
-        about: "make links named like NSQ's programs, in a folder of your PATH",
-        flags: links::Flags::command,
-        main: links::main,
-    },
-];
+pub(crate) const OWN: &[Tool] = tools! { read_own, command:
+    "status" status::StatusFlags, status::main,
+        "show the cluster: nodes, their health, the deepest channels";
+    "lookup" lookup::LookupFlags, lookup::main, "show which nodes have a topic";
+    "peek" peek::PeekFlags, peek::main,
+        "show messages of a channel on all nodes, and leave them there";
+    "seek" changes::SeekFlags, changes::seek,
+        "move a channel on all nodes, to get old messages again or skip some";
+    "empty" changes::EmptyFlags, changes::empty,
+        "drop the messages of a topic or channel on all nodes, after counting them";
+    "delete" changes::DeleteFlags, changes::delete,
+        "delete a topic or channel on all nodes, after counting its messages";
+    "check" check::CheckFlags, check::main,
+        "say what is damaged in the data path of a stopped node, and mend it";
+    "bench" bench::BenchFlags, bench::main, "measure any nsqd, or two side by side";
+    "key" key::KeyFlags, key::main,
+        "make a key for gossip, or show which nodes have which (key new, key status)";
+    "links" links::LinksFlags, links::main,
+        "make links named like NSQ's programs, in a folder of your PATH";
+};
+
+fn command<T: CommandFactory>() -> Command {
+    T::command()
+}

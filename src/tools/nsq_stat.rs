@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_protocol::documents::{ChannelStats, LookupDocument, StatsDocument};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
@@ -22,7 +22,7 @@ ingress  egress |   total     mem    disk inflt   def |     req     t-o         
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "nsq_stat")]
-pub(super) struct Flags {
+pub(super) struct StatFlags {
     /// NSQ topic
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,
@@ -42,16 +42,16 @@ pub(super) struct Flags {
     #[arg(long, value_name = "value")]
     count: Option<i32>,
     /// nsqd HTTP address (may be given multiple times)
-    #[arg(long = "nsqd-http-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "nsqd-http-address")]
     nsqds: Vec<String>,
     /// lookupd HTTP address (may be given multiple times)
-    #[arg(long = "lookupd-http-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "lookupd-http-address")]
     lookupds: Vec<String>,
     #[command(flatten)]
     secret: SecretFlag,
 }
 
-impl Checked for Flags {
+impl Checked for StatFlags {
     /// Checks in the order of the official tool.
     fn check(&mut self, _rest: Vec<String>) -> Result<(), String> {
         if self.topic.is_empty() || self.channel.is_empty() {
@@ -129,11 +129,7 @@ impl Sums {
 }
 
 /// Prints rows until `-count` of them or a signal.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags: Flags = match command_line::read(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+pub(super) fn main(flags: StatFlags) -> ExitCode {
     command_line::block_on(async {
         let stopped = command_line::stopped();
         let mut hung_up = signal(SignalKind::hangup()).expect("the runtime listens for signals");
@@ -145,7 +141,7 @@ pub(super) fn main(args: Vec<String>) -> ExitCode {
     })
 }
 
-async fn print_rows(flags: &Flags) -> Result<(), ExitCode> {
+async fn print_rows(flags: &StatFlags) -> Result<(), ExitCode> {
     let timeouts = (flags.http_client_connect_timeout, flags.http_client_request_timeout);
     let servers = flags.secret.given_to(Servers::new(timeouts.0, timeouts.1));
     // Rates are for this interval, so the time of a poll must not be added to it.
@@ -169,8 +165,8 @@ async fn print_rows(flags: &Flags) -> Result<(), ExitCode> {
 }
 
 /// Sums the channel over all nodes.
-async fn ask(servers: &Servers, flags: &Flags) -> Result<Sums, String> {
-    let Flags { topic, channel, nsqds, lookupds, .. } = flags;
+async fn ask(servers: &Servers, flags: &StatFlags) -> Result<Sums, String> {
+    let StatFlags { topic, channel, nsqds, lookupds, .. } = flags;
     let nodes = match lookupds.is_empty() {
         true => nsqds.clone(),
         false => producers(servers, topic, lookupds).await?,
@@ -260,7 +256,7 @@ mod tests {
             ),
         ];
         for (line, message) in mistakes {
-            let mut flags = Flags::try_parse_from(
+            let mut flags = StatFlags::try_parse_from(
                 std::iter::once("nsq_stat".to_owned())
                     .chain(line.split_whitespace().map(|word| format!("-{word}"))),
             )

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_client::{Consumer, Delivery, Stopper};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::{ChannelName, TopicName};
@@ -14,8 +14,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
 
-use super::command_line::{Checked, EXIT_PIPE, Sources, block_on, fail, print, read, stopped};
-use crate::config::values::{boolean, integer};
+use super::command_line::{Checked, EXIT_PIPE, Sources, block_on, fail, print, stopped};
+use crate::config::values::integer;
 
 /// Maximum number of messages that are printed with one write.
 const BATCH_MAX: usize = 1000;
@@ -26,9 +26,9 @@ const END_WAIT: Duration = Duration::from_secs(5);
 /// Source: apps/nsq_tail/nsq_tail.go (nsq v1.3.0).
 #[derive(Debug, Parser)]
 #[command(name = "nsq_tail")]
-pub(super) struct Flags {
+pub(super) struct TailFlags {
     /// NSQ topic (may be given multiple times)
-    #[arg(long = "topic", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "topic")]
     topics: Vec<String>,
     /// NSQ channel
     #[arg(long, value_name = "string", default_value = "")]
@@ -37,14 +37,13 @@ pub(super) struct Flags {
     #[arg(long = "n", value_name = "int", default_value = "0", value_parser = integer)]
     total: i64,
     /// print topic name where message was received
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     print_topic: bool,
     #[command(flatten)]
     sources: Sources,
 }
 
-impl Checked for Flags {
+impl Checked for TailFlags {
     fn check(&mut self, _: Vec<String>) -> Result<(), String> {
         self.sources.check()?;
         if self.topics.is_empty() {
@@ -62,14 +61,11 @@ impl Checked for Flags {
 
 /// Prints until a signal, until one topic has shown `-n` messages, or until the reader of the
 /// output ends.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    match read::<Flags>(args) {
-        Ok(flags) => block_on(async { run(flags).await.err().unwrap_or(ExitCode::SUCCESS) }),
-        Err(code) => code,
-    }
+pub(super) fn main(flags: TailFlags) -> ExitCode {
+    block_on(async { run(flags).await.err().unwrap_or(ExitCode::SUCCESS) })
 }
 
-async fn run(flags: Flags) -> Result<(), ExitCode> {
+async fn run(flags: TailFlags) -> Result<(), ExitCode> {
     let stopped = stopped();
     let invalid = |kind: &str, name: &str, error| fail(&format!("--{kind}={name}: {error}"));
     let channel = ChannelName::new(&flags.channel)

@@ -4,15 +4,15 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use grapevine_protocol::documents::{LookupDocument, MessageView, MessagesDocument, Producer};
-use grapevine_protocol::{ChannelName, TopicName, go_json};
+use grapevine_protocol::{ChannelName, TopicName};
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};
-use super::command_line::{self, Checked};
+use super::command_line::{Checked, json_line, run};
 use super::servers::{Servers, escaped};
 use super::table::table;
-use crate::cli::{EXIT_FAILURE, terminal};
+use crate::cli::terminal;
 use crate::config::values::count;
 
 /// Characters of a body in the table.
@@ -30,26 +30,9 @@ pub(super) struct PeekFlags {
     #[arg(long, value_name = "int", default_value = "10", value_parser = count)]
     count: u64,
     #[arg(skip)]
-    names: Names,
-}
-
-/// A channel, as the command line names it.
-#[derive(Clone, Debug, Default)]
-struct Names {
     topic: String,
+    #[arg(skip)]
     channel: String,
-}
-
-impl Names {
-    fn new(topic: String, channel: String) -> Result<Self, String> {
-        TopicName::new(&topic).map_err(|error| format!("{topic:?}: {error}"))?;
-        ChannelName::new(&channel).map_err(|error| format!("{channel:?}: {error}"))?;
-        Ok(Self { topic, channel })
-    }
-
-    fn query(&self) -> String {
-        format!("topic={}&channel={}", escaped(&self.topic), escaped(&self.channel))
-    }
 }
 
 impl Checked for PeekFlags {
@@ -57,7 +40,9 @@ impl Checked for PeekFlags {
         self.node.check()?;
         let [topic, channel] =
             <[String; 2]>::try_from(rest).map_err(|_| "name a topic and its channel")?;
-        self.names = Names::new(topic, channel)?;
+        TopicName::new(&topic).map_err(|error| format!("{topic:?}: {error}"))?;
+        ChannelName::new(&channel).map_err(|error| format!("{channel:?}: {error}"))?;
+        (self.topic, self.channel) = (topic, channel);
         Ok(())
     }
 }
@@ -70,22 +55,8 @@ struct OfNode {
 }
 
 /// Prints messages of a channel. Exit code 1 if a node does not answer.
-pub(super) fn peek(args: Vec<String>) -> ExitCode {
-    match command_line::read_own::<PeekFlags>(args) {
-        Ok(flags) => command_line::block_on(async { ended("peek", look(&flags).await) }),
-        Err(code) => code,
-    }
-}
-
-/// Prints the error of a command, if there is one. Returns its exit code.
-pub(super) fn ended(command: &str, result: Result<(), String>) -> ExitCode {
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            terminal::err(&format!("grapevine {command}: {why}\n"));
-            ExitCode::from(EXIT_FAILURE)
-        }
-    }
+pub(super) fn main(flags: PeekFlags) -> ExitCode {
+    run("peek", look(&flags))
 }
 
 /// The nodes that have a topic, by their HTTP addresses.
@@ -103,8 +74,9 @@ pub(super) async fn nodes_of(
 
 async fn look(flags: &PeekFlags) -> Result<(), String> {
     let servers = flags.node.servers();
-    let nodes = nodes_of(&flags.node, &servers, &flags.names.topic).await?;
-    let mut path = format!("/channel/peek?{}&count={}", flags.names.query(), flags.count);
+    let nodes = nodes_of(&flags.node, &servers, &flags.topic).await?;
+    let (topic, channel, count) = (escaped(&flags.topic), escaped(&flags.channel), flags.count);
+    let mut path = format!("/channel/peek?topic={topic}&channel={channel}&count={count}");
     if !flags.state.is_empty() {
         path += &format!("&state={}", escaped(&flags.state));
     }
@@ -118,7 +90,7 @@ async fn look(flags: &PeekFlags) -> Result<(), String> {
     }
     if !shown.is_empty() || refused.is_empty() {
         terminal::out(&match flags.node.json {
-            true => String::from_utf8_lossy(&go_json(&shown)).into_owned() + "\n",
+            true => json_line(&shown),
             false => text(&shown),
         });
     }

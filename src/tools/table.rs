@@ -1,5 +1,7 @@
 //! Tables of text.
 
+pub(super) use grapevine_admin::pages::count as grouped;
+
 /// Formats a table whose first row is the head. `right` says which columns are aligned to the
 /// right. Control characters become blanks, so that a server's text cannot break a line.
 pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> String {
@@ -26,19 +28,6 @@ pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> Stri
 
 fn plain(text: &str) -> String {
     text.replace(char::is_control, " ")
-}
-
-/// `1234567` as `1,234,567`.
-pub(super) fn grouped(number: i64) -> String {
-    let digits = number.unsigned_abs().to_string();
-    let mut text = if number < 0 { "-".to_owned() } else { String::new() };
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_client::{ClientError, Producer};
 use grapevine_net::task::Tasks;
 use grapevine_protocol::TopicName;
@@ -31,7 +31,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(super) struct Flags {
+pub(super) struct ToNsqFlags {
     /// NSQ topic to publish to
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,
@@ -42,24 +42,24 @@ pub(super) struct Flags {
     #[arg(long, value_name = "int", default_value = "0", value_parser = integer)]
     rate: i64,
     /// destination nsqd TCP address (may be given multiple times)
-    #[arg(long = "nsqd-tcp-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "nsqd-tcp-address")]
     nsqd_tcp_addresses: Vec<String>,
     /// option to passthrough to nsq.Producer (may be given multiple times)
-    #[arg(long = "producer-opt", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "producer-opt")]
     #[arg(value_parser = client_option)]
     producer_options: Vec<String>,
     #[command(flatten)]
     secret: SecretFlag,
 }
 
-impl Checked for Flags {
+impl Checked for ToNsqFlags {
     /// Errors are found by [`destination`](Self::destination), to end the tool with 1, not with 2.
     fn check(&mut self, _rest: Vec<String>) -> Result<(), String> {
         Ok(())
     }
 }
 
-impl Flags {
+impl ToNsqFlags {
     /// The topic, and the nodes that get the records.
     fn destination(&mut self) -> Result<(TopicName, Vec<Producer>), String> {
         if self.topic.is_empty() {
@@ -85,7 +85,7 @@ impl Flags {
 
 /// Runs `to_nsq` with the words after its name.
 pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let mut flags: Flags = match command_line::read_own(args) {
+    let mut flags: ToNsqFlags = match command_line::read_own(args) {
         Ok(flags) => flags,
         Err(code) => return code,
     };
@@ -117,7 +117,7 @@ enum ToNsqError {
 
 /// Publishes standard input until its end or a signal.
 async fn publish_input(
-    flags: &Flags,
+    flags: &ToNsqFlags,
     topic: &TopicName,
     nodes: &[Producer],
 ) -> Result<(), ToNsqError> {

@@ -1,9 +1,10 @@
 """What holds for every page, whatever it shows."""
 
-from selenium.webdriver.common.keys import Keys
-from selenium_axe_python import Axe
+from itertools import pairwise
 
 from chromium import PHONE
+from selenium.webdriver.common.keys import Keys
+from selenium_axe_python import Axe
 
 # Where the keyboard goes from the top of the page, and whether that can be seen. `order` is the place in the document.
 WATCH_FOCUS = """
@@ -65,7 +66,7 @@ def goes_by_keyboard(browser):
     names = [one["name"] for one in visited]
     assert len(visited) == count, f"{count} controls, but Tab went to {names}"
     assert all(one["shows"] for one in visited), f"no outline: {[one['name'] for one in visited if not one['shows']]}"
-    for before, after in zip(visited, visited[1:]):
+    for before, after in pairwise(visited):
         is_back = after["bottom"] <= before["top"] and after["left"] < before["right"]
         assert after["order"] > before["order"] and not is_back, f"{after['name']!r} after {before['name']!r}"
 

@@ -5,11 +5,10 @@ import os
 import shutil
 from urllib.parse import urlsplit
 
+from cluster import ANSWER_SECONDS, wait
 from selenium import webdriver
 from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.keys import Keys
-
-from cluster import ANSWER_SECONDS, wait
 
 DESKTOP = (1280, 900)
 PHONE = (360, 740)

@@ -9,7 +9,6 @@ They need `chromium` and `chromedriver`. GRAPEVINE names another program than ta
 """
 
 import pytest
-
 from chromium import Browser
 from cluster import Cluster
 

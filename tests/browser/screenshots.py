@@ -126,7 +126,7 @@ def main():
         browser.look(size, scheme)
         browser.open(nodes[0], path)
     time.sleep(BUSY_SECONDS)
-    for window, picture in zip(windows, PICTURES):
+    for window, picture in zip(windows, PICTURES, strict=False):
         browser.driver.switch_to.window(window)
         take(browser, *picture)
     browser.close()
@@ -143,7 +143,7 @@ def in_own_network():
         script = 'ip link set lo up && mount --bind "$0" /etc/hosts && exec "$@"'
         command = ["unshare", "--map-root-user", "--net", "--mount", "--uts", "sh", "-c", script, hosts.name,
                    sys.executable, __file__, "here"]
-        return subprocess.run(command).returncode
+        return subprocess.run(command, check=False).returncode
 
 
 if __name__ == "__main__":

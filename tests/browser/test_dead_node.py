@@ -1,8 +1,7 @@
 """One of three nodes is killed while its cluster is looked at."""
 
-import pytest
-
 import checks
+import pytest
 from cluster import Consumer
 
 SECONDS_TO_NOTICE = 20

@@ -1,10 +1,9 @@
 """What people see where `-http-auth` asks who they are."""
 
-import pytest
-from selenium.webdriver.common.keys import Keys
-
 import checks
+import pytest
 from cluster import Cluster
+from selenium.webdriver.common.keys import Keys
 
 CLIENTS = """
 [everyone]

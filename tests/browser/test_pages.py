@@ -1,8 +1,7 @@
 """Every page, with something on it."""
 
-import pytest
-
 import checks
+import pytest
 from cluster import Consumer
 
 ODD = "<script>document.title = 'run'</script><img src=x onerror=alert(1)> \"' &amp; \u202e"

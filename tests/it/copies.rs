@@ -379,6 +379,30 @@ fn a_topic_gets_copies_when_an_operator_asks_any_node() {
 }
 
 #[test]
+fn a_policy_gives_topics_copies_and_a_request_wins_over_it() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(3, &["-takeover-after=1s"]);
+    let text = b"[[policy]]\ntopic = \"t*\"\nreplicas = 2\n";
+    let put = crate::support::request(&cluster.nodes[2].http(), "PUT", "/config/policy", &[], text);
+    assert_eq!(put.expect("an answer").status, 200);
+    cluster.nodes[2].post_ok("/topic/replicas?topic=three&n=3", b"");
+    cluster.nodes[0].restart();
+    for (topic, replicas, by) in [("t", 2, "policy"), ("three", 3, "request"), ("u", 1, "flag")] {
+        eventually(TAKEOVER_MAX, "the first node has heard of it", || {
+            let found = cluster.nodes[0].get(&format!("/topic/replicas?topic={topic}")).json();
+            found["replicas"] == replicas && found["by"] == by
+        });
+    }
+    cluster.nodes.iter().for_each(|node| node.create_channel("t", "c"));
+    wait_for_copies(&cluster.nodes[0], "t");
+    cluster.nodes[0].post_ok("/mpub?topic=t", b"1\n2\n3");
+    cluster.nodes[0].kill();
+    take_all(&[&cluster.nodes[1], &cluster.nodes[2]], ["1", "2", "3"].map(str::to_owned).into());
+}
+
+#[test]
 fn copies_are_kept_in_a_cluster_with_a_key_too() {
     if is_reference() {
         return;

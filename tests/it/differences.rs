@@ -47,9 +47,10 @@ fn a_deferral_starts_when_it_is_published_even_if_no_channel_is_there() {
     }
     let node = Nsqd::start(&[]);
     let mut producer = node.client();
+    // The delay begins before the node answers.
+    let published = Instant::now();
     producer.command("DPUB t 1500", Some(b"later"));
     producer.expect_ok();
-    let published = Instant::now();
     // The first channel is created when most of the delay is over.
     while published.elapsed() < Duration::from_millis(1_200) {
         std::thread::sleep(Duration::from_millis(20));

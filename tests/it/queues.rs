@@ -249,6 +249,8 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
             body => Err(body.to_string()),
         }
     });
+    // The channel keeps the message until the letter has its copy.
+    node.wait_for_stat("t", "c", "in_flight_count", 0);
     for body in ["one", "two", "three", "four"] {
         node.client().publish("t", body.as_bytes());
     }

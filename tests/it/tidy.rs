@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+/// Cores have no such limit: a state machine stays in one file, with private fields.
 const FILE_LINES_MAX: usize = 500;
 const FUNCTION_LINES_MAX: usize = 70;
 const LINE_CHARS_MAX: usize = 100;
@@ -36,7 +37,7 @@ struct Source {
 impl Source {
     /// Lines before the tests at the bottom of the file.
     fn lines_before_tests(&self) -> Vec<&str> {
-        self.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or("").lines().collect()
+        self.text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or("").lines().collect()
     }
 
     /// The same, without comments.
@@ -44,9 +45,14 @@ impl Source {
         self.lines_before_tests().into_iter().map(|line| line.split("//").next().unwrap_or(""))
     }
 
+    fn is_core(&self) -> bool {
+        let is_in = |folder: &&str| self.path.starts_with(folder);
+        CORES.iter().any(is_in) && !SHELLS.iter().any(is_in)
+    }
+
     /// Whether this is code of the library or the program, not of their tests.
     fn is_product(&self) -> bool {
-        !["tests/", "benches/", "examples/"].iter().any(|part| self.path.contains(part))
+        !["tests/", "fuzz/", "examples/"].iter().any(|part| self.path.contains(part))
             && !self.path.ends_with("tests.rs")
     }
 }
@@ -55,7 +61,7 @@ impl Source {
 fn sources() -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
-    for folder in ["protocol", "gossip", "admin", "simulations", "src", "tests", "benches"] {
+    for folder in ["protocol", "gossip", "admin", "simulations", "src", "tests", "fuzz"] {
         collect(&root.join(folder), &mut files);
     }
     files.sort();
@@ -92,6 +98,7 @@ fn files_are_short_enough_to_read() {
     let long: Vec<String> = sources()
         .iter()
         .filter(|source| source.is_product() || source.path.starts_with("tests/it"))
+        .filter(|source| !source.is_core())
         .map(|source| (source.lines_before_tests().len(), &source.path))
         .filter(|(lines, _)| *lines > FILE_LINES_MAX)
         .map(|(lines, path)| format!("{path}: {lines} lines"))
@@ -141,9 +148,7 @@ fn functions_are_short_enough_to_read() {
 fn cores_read_no_clock_start_no_task_and_draw_no_randomness_of_their_own() {
     let mut broken = Vec::new();
     for source in sources() {
-        let is_core = CORES.iter().any(|core| source.path.starts_with(core));
-        let is_shell = SHELLS.iter().any(|shell| source.path.starts_with(shell));
-        if !is_core || is_shell || !source.is_product() {
+        if !source.is_core() || !source.is_product() {
             continue;
         }
         for (index, line) in source.code().enumerate() {

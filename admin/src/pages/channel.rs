@@ -3,10 +3,10 @@
 use maud::{Markup, html};
 
 use super::form::{Question, button, paused};
-use super::frame::{Frame, Tab, legend};
+use super::frame::{Frame, Tab};
 use super::graphs::{Kind, graphs};
 use super::list::Wanted;
-use super::numbers::{cells, columns, head, meanings, numbers};
+use super::numbers::{cells, columns, head, number, numbers, row_head, table, text};
 use super::topic::latencies;
 use super::words::{count, counted, lasted};
 use crate::nsqadmin::{ChannelSums, ClientRow, Figure, Key, row};
@@ -48,10 +48,7 @@ pub(super) fn channel(
 ) -> String {
     let to = frame.link(&["topics", topic, name]);
     let body = html! {
-        p class="eyebrow" {
-            a href=(frame.home()) { "Topics" }
-            a href=(frame.link(&["topics", topic])) { (topic) }
-        }
+        (frame.trail(&[topic]))
         @match sums {
             Some(sums) => (found(frame, &to, sums, wanted)),
             None => {
@@ -92,98 +89,60 @@ fn found(frame: &Frame, to: &str, sums: &ChannelSums, wanted: &Wanted) -> Markup
 }
 
 fn client_table(frame: &Frame, clients: &[ClientRow]) -> Markup {
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" { "Consumer" }
-                th scope="col" { "Node" }
-                @for column in ["In flight", "Ready", "Finished", "Requeued", "Messages"] {
-                    th scope="col" class="n" { (column) }
-                }
-                th scope="col" { "Connected" }
-                th scope="col" { "Connection" }
-            } }
-            tbody {
-                @for client in clients {
-                    @let stats = &client.stats;
-                    tr data-row=(format!("{} {}", client.node, stats.remote_address)) {
-                        th scope="row" {
-                            (stats.client_id)
-                            div class="small" { (stats.hostname) " " (stats.remote_address) }
-                            div class="small" { (stats.user_agent) }
-                        }
-                        td { a href=(frame.link(&["nodes", &client.node])) { (client.node) } }
-                        (numbers([
-                            count(stats.in_flight_count),
-                            count(stats.ready_count),
-                            count(stats.finish_count),
-                            count(stats.requeue_count),
-                            count(stats.message_count),
-                        ]))
-                        td { (lasted(client.connected)) }
-                        td { (settings(client)) }
-                    }
-                }
+    let columns = [
+        text("Consumer"),
+        text("Node"),
+        number("In flight").means("messages that it has and has not answered"),
+        number("Ready").means("messages that it takes at the same time: its RDY"),
+        number("Finished").means("messages that it is done with"),
+        number("Requeued"),
+        number("Messages").means("messages that were delivered to it"),
+        text("Connected"),
+        text("Connection"),
+    ];
+    let row = |client @ ClientRow { stats, node, .. }: &ClientRow| {
+        html! { tr data-row=(format!("{node} {}", stats.remote_address)) {
+            th scope="row" {
+                (stats.client_id)
+                div class="small" { (stats.hostname) " " (stats.remote_address) }
+                div class="small" { (stats.user_agent) }
             }
+            td { a href=(frame.link(&["nodes", node])) { (node) } }
+            (numbers([stats.in_flight_count, stats.ready_count].map(count)))
+            (numbers([stats.finish_count, stats.requeue_count, stats.message_count].map(count)))
+            td { (lasted(client.connected)) }
+            td { (settings(client)) }
         } }
-        (legend(&[
-            ("In flight", "messages that it has and has not answered"),
-            ("Ready", "messages that it takes at the same time: its RDY"),
-            ("Finished", "messages that it is done with"),
-            ("Messages", "messages that were delivered to it"),
-        ]))
-    }
+    };
+    table(&columns, clients.iter().map(row))
 }
 
 /// Tags for the TLS, compression, sampling, identity and place of a connection.
 fn settings(client: &ClientRow) -> Markup {
     let stats = &client.stats;
-    let mut words: Vec<String> = Vec::new();
-    if stats.tls {
-        words
-            .push(if stats.tls_version.is_empty() { "TLS" } else { &stats.tls_version }.to_owned());
-    }
-    if stats.snappy {
-        words.push("snappy".to_owned());
-    }
-    if stats.deflate {
-        words.push("deflate".to_owned());
-    }
-    if stats.sample_rate > 0 {
-        words.push(format!("{} % sample", stats.sample_rate));
-    }
-    if client.authed {
-        let who = &client.auth_identity;
-        words.push(if who.is_empty() { "authorized".to_owned() } else { format!("as {who}") });
-    }
-    let place = [&stats.topology_region, &stats.topology_zone];
-    words.extend(place.into_iter().filter(|place| !place.is_empty()).cloned());
-    html! { @for word in &words { span class="tag" { (word) } " " } }
+    let tls = if stats.tls_version.is_empty() { "TLS" } else { &stats.tls_version };
+    let who = &client.auth_identity;
+    let words = [
+        (stats.tls, tls.to_owned()),
+        (stats.snappy, "snappy".to_owned()),
+        (stats.deflate, "deflate".to_owned()),
+        (stats.sample_rate > 0, format!("{} % sample", stats.sample_rate)),
+        (client.authed, if who.is_empty() { "authorized".to_owned() } else { format!("as {who}") }),
+        (!stats.topology_region.is_empty(), stats.topology_region.clone()),
+        (!stats.topology_zone.is_empty(), stats.topology_zone.clone()),
+    ];
+    html! { @for (is_so, word) in words { @if is_so { span class="tag" { (word) } " " } } }
 }
 
 fn node_table(frame: &Frame, nodes: &[ChannelSums]) -> Markup {
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" { "Node" }
-                th scope="col" { "Host" }
-                (columns(&NODE))
-            } }
-            tbody {
-                @for node in nodes {
-                    tr data-row=(node.node) {
-                        th scope="row" {
-                            a href=(frame.link(&["nodes", &node.node])) { (node.node) }
-                            (paused(node.paused))
-                        }
-                        td { (node.hostname) }
-                        (cells(frame, &node.node, &NODE, node))
-                    }
-                }
-            }
+    let row = |node: &ChannelSums| {
+        html! { tr data-row=(node.node) {
+            (row_head(frame, &["nodes", &node.node], node.paused))
+            td { (node.hostname) }
+            (cells(frame, &node.node, &NODE, node))
         } }
-        (meanings(&NODE))
-    }
+    };
+    table(&columns(&[text("Node"), text("Host")], &NODE, None), nodes.iter().map(row))
 }
 
 fn actions(to: &str, sums: &ChannelSums) -> Markup {

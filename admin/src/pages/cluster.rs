@@ -2,10 +2,10 @@
 
 use maud::{Markup, html};
 
-use super::frame::{Frame, Tab, legend};
+use super::frame::{Frame, Tab};
 use super::list::Wanted;
-use super::numbers::numbers;
-use super::words::{count, counted, lasted};
+use super::numbers::{number, numbers, table, text};
+use super::words::{count, counted, lasted, listed};
 use crate::nsqadmin::{Cluster, Disagreement, MemberRow, Sight};
 
 /// Largest side of the picture, in pixels.
@@ -38,7 +38,7 @@ pub(super) fn cluster(frame: &Frame, found: &Cluster, wanted: &Wanted) -> String
                 }
                 section {
                     h2 { (counted(members.len(), "member")) }
-                    (table(frame, members, wanted))
+                    (member_table(frame, members, wanted))
                     (wanted.pager(members.len()))
                 }
             }
@@ -158,7 +158,7 @@ fn key() -> Markup {
     }
 }
 
-fn table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup {
+fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup {
     let views = members.iter().filter(|member| !member.sights.is_empty()).count();
     let numbered: Vec<(usize, &MemberRow)> = members.iter().enumerate().collect();
     let seen_by = |column: usize| {
@@ -168,59 +168,42 @@ fn table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup {
         };
         members.iter().filter(sees).count()
     };
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" class="n" { "No." }
-                th scope="col" { "Member" }
-                th scope="col" { "Host" }
-                th scope="col" class="n" { "Seen by" }
-                th scope="col" class="n" { "Last compared" }
-                th scope="col" { "Version" }
-            } }
-            tbody {
-                @for (index, member) in wanted.part(&numbered) {
-                    @let seen = seen_by(*index);
-                    tr {
-                        td class="n" { (index + 1) }
-                        th scope="row" {
-                            @if is_gone(members, *index) {
-                                (member.name) " " span class="tag down" { "down" }
-                            } @else if member.is_node {
-                                a href=(frame.link(&["nodes", &member.name])) { (member.name) }
-                            } @else { (member.name) " " span class="tag" { "no messages" } }
-                            @if member.is_open { " " span class="tag down" { "no key" } }
-                            @if member.is_draining {
-                                " " span class="tag paused" {
-                                    "draining"
-                                    @if let Some(left) = member.left { ", " (count(left)) " left" }
-                                }
-                            }
-                        }
-                        td { (member.hostname) }
-                        td class=(if seen < views { "n bad" } else { "n" }) {
-                            (seen) " of " (views)
-                        }
-                        td class="n" {
-                            @match member.age {
-                                Some(age) => {
-                                    (lasted(i64::try_from(age.as_nanos()).unwrap_or(i64::MAX)))
-                                    " ago"
-                                }
-                                None => "\u{2013}",
-                            }
-                        }
-                        td { (member.version) }
+    let columns = [
+        number("No."),
+        text("Member"),
+        text("Host"),
+        number("Seen by").means("members that list it, itself included, of those that answered"),
+        number("Last compared").means(
+            "when it last compared all it knows with another member; a few seconds are usual, and \
+             if it keeps growing, the member is cut off",
+        ),
+        text("Version"),
+    ];
+    let row = |&(index, member): &(usize, &MemberRow)| {
+        let seen = seen_by(index);
+        let age = member.age.map(|age| lasted(i64::try_from(age.as_nanos()).unwrap_or(i64::MAX)));
+        html! { tr {
+            td class="n" { (index + 1) }
+            th scope="row" {
+                @if is_gone(members, index) {
+                    (member.name) " " span class="tag down" { "down" }
+                } @else if member.is_node {
+                    a href=(frame.link(&["nodes", &member.name])) { (member.name) }
+                } @else { (member.name) " " span class="tag" { "no messages" } }
+                @if member.is_open { " " span class="tag down" { "no key" } }
+                @if member.is_draining {
+                    " " span class="tag paused" {
+                        "draining" @if let Some(left) = member.left { ", " (count(left)) " left" }
                     }
                 }
             }
+            td { (member.hostname) }
+            td class=(if seen < views { "n bad" } else { "n" }) { (seen) " of " (views) }
+            td class="n" { @if let Some(age) = age { (age) " ago" } @else { "\u{2013}" } }
+            td { (member.version) }
         } }
-        (legend(&[
-            ("Seen by", "members that list it, itself included, of those that answered"),
-            ("Last compared", "when it last compared all it knows with another member; a few \
-                seconds are usual, and if it keeps growing, the member is cut off"),
-        ]))
-    }
+    };
+    table(&columns, wanted.part(&numbered).iter().map(row))
 }
 
 /// Names the pairs that do not see each other.
@@ -243,11 +226,7 @@ fn pairs(members: &[MemberRow]) -> Markup {
 
 /// Lists the topics that members have wrong about each other.
 fn disagreements(found: &[Disagreement]) -> Markup {
-    let names = |topics: &[String]| {
-        let more = topics.len().saturating_sub(TOPICS_MAX);
-        let named = topics[..topics.len() - more].join(", ");
-        if more == 0 { named } else { format!("{named} and {} more", count(more)) }
-    };
+    let names = |topics: &[String]| listed(topics, TOPICS_MAX);
     html! {
         @if !found.is_empty() {
             section {
@@ -278,35 +257,15 @@ fn moves(found: &Cluster) -> Markup {
         "left" => "left, with a goodbye",
         _ => "went down",
     };
-    html! {
-        @if !found.moves.is_empty() {
-            section {
-                h2 { "Lately" }
-                div class="scroll" { table {
-                    thead { tr {
-                        th scope="col" { "Member" }
-                        th scope="col" { "What happened" }
-                        th scope="col" class="n" { "When" }
-                        th scope="col" class="n" { "Noticed by" }
-                    } }
-                    tbody {
-                        @for one in &found.moves {
-                            tr data-row=(format!("{} {}", one.at, one.member)) {
-                                th scope="row" { (one.member) }
-                                td class=(if one.what == "down" { "bad" } else { "" }) {
-                                    (happened(&one.what))
-                                }
-                                (numbers([
-                                    format!("{} ago", lasted(found.at - one.at)),
-                                    count(one.noticed_by),
-                                ]))
-                            }
-                        }
-                    }
-                } }
-            }
-        }
-    }
+    let columns = [text("Member"), text("What happened"), number("When"), number("Noticed by")];
+    let rows = found.moves.iter().map(|one| {
+        html! { tr data-row=(format!("{} {}", one.at, one.member)) {
+            th scope="row" { (one.member) }
+            td class=(if one.what == "down" { "bad" } else { "" }) { (happened(&one.what)) }
+            (numbers([format!("{} ago", lasted(found.at - one.at)), count(one.noticed_by)]))
+        } }
+    });
+    html! { @if !found.moves.is_empty() { section { h2 { "Lately" } (table(&columns, rows)) } } }
 }
 
 #[cfg(test)]

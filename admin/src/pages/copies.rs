@@ -4,13 +4,23 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 
-use super::frame::{Frame, Tab, legend};
+use super::frame::{Frame, Tab};
 use super::list::Wanted;
-use super::words::{count, counted};
+use super::numbers::{Column, number, row_head, table, text};
+use super::words::{count, counted, listed};
 use crate::nsqadmin::{Copies, CopiesRow};
 
 /// Most nodes named in one cell. The others are only counted.
 const NODES_MAX: usize = 8;
+
+const COLUMNS: [Column; 6] = [
+    text("Topic"),
+    number("Messages").means("from the first that some channel has not finished"),
+    number("Nodes wanted").means("how many nodes should have each message"),
+    text("Delivered by"),
+    text("Also on").means("nodes that have some too, and deliver them if the others are gone"),
+    number("To be copied").means("messages on fewer nodes than wanted, until a node takes them"),
+];
 
 /// The page of copies.
 pub(super) fn copies(frame: &Frame, found: &Copies, wanted: &Wanted) -> String {
@@ -18,24 +28,7 @@ pub(super) fn copies(frame: &Frame, found: &Copies, wanted: &Wanted) -> String {
     let body = html! {
         (verdict(found))
         @if !rows.is_empty() {
-            div class="scroll" { table {
-                thead { tr {
-                    th scope="col" { "Topic" }
-                    th scope="col" class="n" { "Messages" }
-                    th scope="col" class="n" { "Nodes wanted" }
-                    th scope="col" { "Delivered by" }
-                    th scope="col" { "Also on" }
-                    th scope="col" class="n" { "To be copied" }
-                } }
-                tbody { @for row in wanted.part(rows) { (table_row(frame, row)) } }
-            } }
-            (legend(&[
-                ("Messages", "from the first that some channel has not finished"),
-                ("Nodes wanted", "how many nodes are to have each message"),
-                ("Also on", "nodes that have some too, and deliver them if the others are gone"),
-                ("To be copied", "messages that are on fewer nodes than wanted; they are copied \
-                    as soon as there is a node that takes them"),
-            ]))
+            (table(&COLUMNS, wanted.part(rows).iter().map(|row| table_row(frame, row))))
             (wanted.pager(rows.len()))
         }
     };
@@ -70,7 +63,7 @@ fn verdict(found: &Copies) -> Markup {
 fn table_row(frame: &Frame, row: &CopiesRow) -> Markup {
     html! {
         tr data-row=(row.topic) {
-            th scope="row" { a href=(frame.link(&["topics", &row.topic])) { (row.topic) } }
+            (row_head(frame, &["topics", &row.topic], false))
             td class="n" { (count(row.messages)) }
             td class="n" { (row.replicas) }
             td { (nodes(&row.servers)) }
@@ -81,13 +74,7 @@ fn table_row(frame: &Frame, row: &CopiesRow) -> Markup {
 }
 
 fn nodes(names: &BTreeSet<String>) -> String {
-    let more = names.len().saturating_sub(NODES_MAX);
-    let named: Vec<&str> = names.iter().take(NODES_MAX).map(String::as_str).collect();
-    match (named.is_empty(), more) {
-        (true, _) => "\u{2013}".to_owned(),
-        (false, 0) => named.join(", "),
-        (false, more) => format!("{} and {} more", named.join(", "), count(more)),
-    }
+    if names.is_empty() { "\u{2013}".to_owned() } else { listed(names, NODES_MAX) }
 }
 
 #[cfg(test)]

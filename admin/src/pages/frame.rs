@@ -28,7 +28,7 @@ pub struct Frame {
     /// Servers that did not answer, one line each.
     pub missing: Vec<String>,
     /// The action that the visitor has just done.
-    pub done: Option<Done>,
+    pub done: Option<Action>,
     /// What that action has done to messages.
     pub counts: SeekDocument,
     /// Graphite's pictures of the last day, if there are any.
@@ -41,52 +41,57 @@ pub struct Frame {
     pub user: Option<User>,
 }
 
-/// An action that every server has carried out.
+/// A change that a page offers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Done {
-    /// A topic or channel was created.
+pub enum Action {
+    /// Creates a topic or channel.
     Create,
-    /// A topic or channel was deleted.
+    /// Deletes a topic or channel.
     Delete,
-    /// Deliveries were paused.
+    /// Pauses deliveries.
     Pause,
-    /// The pause was ended.
+    /// Ends a pause.
     Unpause,
-    /// A channel was moved to another place.
+    /// Moves a channel to another place.
     Seek,
-    /// Dead letters were given back to their channel.
+    /// Gives dead letters back to their channel.
     Return,
-    /// The messages were deleted.
+    /// Deletes the messages.
     Empty,
-    /// A topic was taken from a node.
+    /// Takes a topic from a node.
     Tombstone,
 }
 
-impl Done {
-    const ALL: [(Self, &'static str, &'static str); 8] = [
-        (Self::Create, "create", "Created."),
-        (Self::Delete, "delete", "Deleted on every node that had it."),
-        (Self::Pause, "pause", "Paused on every node."),
-        (Self::Unpause, "unpause", "Delivers again on every node."),
-        (Self::Empty, "empty", "Emptied on every node."),
-        (Self::Seek, "seek", "Moved on every node."),
-        (Self::Return, "return", "Given back on every node."),
-        (Self::Tombstone, "tombstone", "Taken from the node."),
+impl Action {
+    /// Each action: its name, its title, and the notice after it.
+    const ALL: [(Self, [&'static str; 3]); 8] = [
+        (Self::Create, ["create", "Create", "Created."]),
+        (Self::Delete, ["delete", "Delete", "Deleted on every node that had it."]),
+        (Self::Pause, ["pause", "Pause", "Paused on every node."]),
+        (Self::Unpause, ["unpause", "End the pause of", "Delivers again on every node."]),
+        (Self::Empty, ["empty", "Empty", "Emptied on every node."]),
+        (Self::Seek, ["seek", "Move", "Moved on every node."]),
+        (Self::Return, ["return", "Give back the dead letters of", "Given back on every node."]),
+        (Self::Tombstone, ["tombstone", "Take off a node:", "Taken from the node."]),
     ];
 
     /// The action with this name in forms and addresses.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, word, _)| *word == name).map(|(done, ..)| *done)
+        Self::ALL.iter().find(|(_, texts)| texts[0] == name).map(|(action, _)| *action)
     }
 
     /// Its name.
     pub fn name(self) -> &'static str {
-        self.texts().0
+        self.texts()[0]
     }
 
-    fn texts(self) -> (&'static str, &'static str) {
-        let found = Self::ALL.iter().find(|(done, ..)| *done == self);
-        found.map_or(("", ""), |(_, word, text)| (word, text))
+    /// The words before a topic or channel in a heading.
+    pub fn title(self) -> &'static str {
+        self.texts()[1]
+    }
+
+    fn texts(self) -> [&'static str; 3] {
+        Self::ALL.iter().find(|(action, _)| *action == self).map_or([""; 3], |(_, texts)| *texts)
     }
 }
 
@@ -112,6 +117,18 @@ impl Frame {
     /// The address of the first page.
     pub(super) fn home(&self) -> &str {
         if self.base.is_empty() { "/" } else { &self.base }
+    }
+
+    /// Links to the list of topics, and to the topic and the channel in `path`.
+    pub(super) fn trail(&self, path: &[&str]) -> Markup {
+        html! {
+            p class="eyebrow" {
+                a href=(self.home()) { "Topics" }
+                @for (at, name) in path.iter().enumerate() {
+                    a href=(self.link(&[&["topics"], &path[..=at]].concat())) { (name) }
+                }
+            }
+        }
     }
 
     /// A page that the browser refreshes.
@@ -167,8 +184,8 @@ impl Frame {
                     main id="main" {
                         @if let Some(done) = self.done {
                             p class="notice good" role="status" {
-                                (done.texts().1)
-                                @if matches!(done, Done::Seek) || self.counts.dropped > 0 {
+                                (done.texts()[2])
+                                @if matches!(done, Action::Seek) || self.counts.dropped > 0 {
                                     " Messages: " (self.counts) "."
                                 }
                             }
@@ -218,16 +235,6 @@ pub(super) fn term(word: &str, meaning: &str) -> Markup {
     }
 }
 
-/// The meanings of a table's columns.
-pub(super) fn legend(terms: &[(&str, &str)]) -> Markup {
-    html! {
-        details class="legend" {
-            summary { "What the columns say" }
-            dl { @for (word, meaning) in terms { dt { (word) } dd { (meaning) } } }
-        }
-    }
-}
-
 /// A static file that pages need.
 #[derive(Clone, Copy, Debug)]
 pub struct Asset {
@@ -269,9 +276,9 @@ mod tests {
 
     #[test]
     fn every_action_can_be_named() {
-        for (done, name, _) in Done::ALL {
-            assert_eq!((Done::named(name), done.name()), (Some(done), name));
+        for (done, [name, ..]) in Action::ALL {
+            assert_eq!((Action::named(name), done.name()), (Some(done), name));
         }
-        assert_eq!(Done::named("explode"), None);
+        assert_eq!(Action::named("explode"), None);
     }
 }

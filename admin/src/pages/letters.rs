@@ -4,8 +4,17 @@ use grapevine_protocol::documents::{LetterView, LettersDocument};
 use maud::{Markup, html};
 
 use super::form::Question;
-use super::frame::{Frame, legend};
+use super::frame::Frame;
+use super::numbers::{Column, number, table, text};
 use super::words::{count, counted, lasted};
+
+const COLUMNS: [Column; 5] = [
+    text("Letter"),
+    text("Reason"),
+    number("Attempts").means("how often it was delivered"),
+    text("Published").means("when its producer sent it"),
+    text("Body").means("its beginning; in base64 if it is no text"),
+];
 
 /// The page with the dead letters of channel `name` of `topic`, by node. `now`: Unix nanoseconds.
 pub fn letters(
@@ -19,11 +28,7 @@ pub fn letters(
     let with_channels = nodes.iter().find(|(_, of)| !of.channels.is_empty());
     let shown = all().count();
     let body = html! {
-        p class="eyebrow" {
-            a href=(frame.home()) { "Topics" }
-            a href=(frame.link(&["topics", topic])) { (topic) }
-            a href=(to) { (name) }
-        }
+        (frame.trail(&[topic, name]))
         h1 { "Dead letters of " (name) }
         p { "Messages that were delivered as often as a policy allows, and never finished." }
         @if let Some((_, of)) = with_channels {
@@ -33,7 +38,7 @@ pub fn letters(
         section {
             h2 { (counted(shown, "letter")) }
             @if shown > 0 {
-                (table(all(), now))
+                (table(&COLUMNS, all().map(|(node, letter)| row(node, letter, now))))
                 @if frame.may_change {
                     div class="actions" { (Question {
                         to: &to,
@@ -51,36 +56,18 @@ pub fn letters(
     frame.still_page(&format!("Dead letters of {topic} / {name}"), &body)
 }
 
-fn table<'a>(all: impl Iterator<Item = (&'a String, &'a LetterView)>, now: i64) -> Markup {
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" { "Letter" }
-                th scope="col" { "Reason" }
-                th scope="col" class="n" { "Attempts" }
-                th scope="col" { "Published" }
-                th scope="col" { "Body" }
-            } }
-            tbody { @for (node, letter) in all {
-                tr {
-                    th scope="row" {
-                        (letter.id)
-                        @if !letter.was.is_empty() { div class="small" { "was " (letter.was) } }
-                        div class="small" { (node) }
-                    }
-                    td { (letter.reason.replace('_', " ")) }
-                    td class="n" { (count(letter.attempts)) }
-                    td { (lasted(now - letter.timestamp)) " ago" }
-                    td { code { (letter.body) } }
-                }
-            } }
-        } }
-        (legend(&[
-            ("Attempts", "how often it was delivered"),
-            ("Published", "when its producer sent it"),
-            ("Body", "its beginning; in base64 if it is no text"),
-        ]))
-    }
+fn row(node: &str, letter: &LetterView, now: i64) -> Markup {
+    html! { tr {
+        th scope="row" {
+            (letter.id)
+            @if !letter.was.is_empty() { div class="small" { "was " (letter.was) } }
+            div class="small" { (node) }
+        }
+        td { (letter.reason.replace('_', " ")) }
+        td class="n" { (count(letter.attempts)) }
+        td { (lasted(now - letter.timestamp)) " ago" }
+        td { code { (letter.body) } }
+    } }
 }
 
 #[cfg(test)]

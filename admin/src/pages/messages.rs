@@ -3,8 +3,17 @@
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
 use maud::{Markup, html};
 
-use super::frame::{Frame, legend};
+use super::frame::Frame;
+use super::numbers::{Column, number, table, text};
 use super::words::{count, counted};
+
+const COLUMNS: [Column; 5] = [
+    text("Message"),
+    text("State").means("waiting for a consumer, with one, or deferred"),
+    number("Attempts").means("how often it was delivered"),
+    number("Bytes"),
+    text("Body").means("its beginning; in base64 if it is no text"),
+];
 
 /// The page with messages of channel `name` of `topic`, by node.
 pub fn messages(
@@ -12,44 +21,18 @@ pub fn messages(
     (topic, name): (&str, &str),
     nodes: &[(String, MessagesDocument)],
 ) -> String {
-    let to = frame.link(&["topics", topic, name]);
+    let rows = nodes.iter().flat_map(|(node, of)| of.messages.iter().map(|it| row(node, it)));
     let shown: usize = nodes.iter().map(|(_, found)| found.messages.len()).sum();
     let body = html! {
-        p class="eyebrow" {
-            a href=(frame.home()) { "Topics" }
-            a href=(frame.link(&["topics", topic])) { (topic) }
-            a href=(to) { (name) }
-        }
+        (frame.trail(&[topic, name]))
         h1 { "Messages of " (name) }
         p { "The first of each state on each node. They stay where they are." }
         section {
             h2 { (counted(shown, "message")) }
-            @if shown > 0 { (table(nodes)) }
+            @if shown > 0 { (table(&COLUMNS, rows)) }
         }
     };
     frame.still_page(&format!("Messages of {topic} / {name}"), &body)
-}
-
-fn table(nodes: &[(String, MessagesDocument)]) -> Markup {
-    let all =
-        nodes.iter().flat_map(|(node, found)| found.messages.iter().map(move |it| (node, it)));
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" { "Message" }
-                th scope="col" { "State" }
-                th scope="col" class="n" { "Attempts" }
-                th scope="col" class="n" { "Bytes" }
-                th scope="col" { "Body" }
-            } }
-            tbody { @for (node, message) in all { (row(node, message)) } }
-        } }
-        (legend(&[
-            ("State", "waiting for a consumer, with one, or deferred"),
-            ("Attempts", "how often it was delivered"),
-            ("Body", "its beginning; in base64 if it is no text"),
-        ]))
-    }
 }
 
 fn row(node: &str, message: &MessageView) -> Markup {

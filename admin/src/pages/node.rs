@@ -7,7 +7,7 @@ use super::channel::NODE;
 use super::form::paused;
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
-use super::numbers::{cells, columns, head, meanings, numbers};
+use super::numbers::{ACTION, cells, columns, grouped_table, head, numbers, text};
 use super::topic::tombstone;
 use super::words::{count, counted};
 use crate::nsqadmin::{Figure, Key, NodeRow, TopicSums};
@@ -53,42 +53,36 @@ pub(super) fn node(
 }
 
 fn table(frame: &Frame, row: &NodeRow, topics: &[TopicSums]) -> Markup {
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" { "Topic, channel" }
-                (columns(&NODE))
-                @if frame.may_change { th scope="col" { span class="unseen" { "Action" } } }
-            } }
-            @for topic in topics {
-                @let name = &topic.topic_name;
-                tbody {
-                    tr class="group" data-row=(name) {
-                        th scope="rowgroup" {
-                            a href=(frame.link(&["topics", name])) { (name) }
-                            (paused(topic.paused))
-                        }
-                        (numbers([count(topic.depth), count(topic.backend_depth)]))
-                        td {} td {} td {} td {}
-                        (numbers([count(topic.message_count)]))
-                        td {}
-                        @if frame.may_change { td { (tombstone(frame, name, &row.address)) } }
+    let bodies = html! {
+        @for topic in topics {
+            @let name = &topic.topic_name;
+            tbody {
+                tr class="group" data-row=(name) {
+                    th scope="rowgroup" {
+                        a href=(frame.link(&["topics", name])) { (name) }
+                        (paused(topic.paused))
                     }
-                    @for channel in &topic.channels {
-                        tr data-row=(format!("{name} {}", channel.channel_name)) {
-                            th scope="row" class="inner" {
-                                a href=(frame.link(&["topics", name, &channel.channel_name])) {
-                                    (channel.channel_name)
-                                }
-                                (paused(channel.paused))
+                    (numbers([count(topic.depth), count(topic.backend_depth)]))
+                    td {} td {} td {} td {}
+                    (numbers([count(topic.message_count)]))
+                    td {}
+                    @if frame.may_change { td { (tombstone(frame, name, &row.address)) } }
+                }
+                @for channel in &topic.channels {
+                    tr data-row=(format!("{name} {}", channel.channel_name)) {
+                        th scope="row" class="inner" {
+                            a href=(frame.link(&["topics", name, &channel.channel_name])) {
+                                (channel.channel_name)
                             }
-                            (cells(frame, &channel.channel_name, &NODE, channel))
-                            @if frame.may_change { td {} }
+                            (paused(channel.paused))
                         }
+                        (cells(frame, &channel.channel_name, &NODE, channel))
+                        @if frame.may_change { td {} }
                     }
                 }
             }
-        } }
-        (meanings(&NODE))
-    }
+        }
+    };
+    let action = frame.may_change.then_some(ACTION);
+    grouped_table(&columns(&[text("Topic, channel")], &NODE, action), &bodies)
 }

@@ -2,14 +2,34 @@
 
 use maud::html;
 
-use super::frame::{Frame, Tab, legend};
+use super::frame::{Frame, Tab};
 use super::list::Wanted;
+use super::numbers::{number, row_head, table, text};
 use super::words::{count, counted};
 use crate::nsqadmin::NodeRow;
 
 /// The page of all nodes that lookups list; `lookups` is how many were asked.
 pub(super) fn nodes(frame: &Frame, rows: &[NodeRow], lookups: usize, wanted: &Wanted) -> String {
     let old = rows.iter().filter(|row| row.out_of_date).count();
+    let mut columns = vec![text("Node").means("where its HTTP is")];
+    columns.extend(["Host", "Clients connect to", "Version", "Place"].map(text));
+    let known = number("Lookups").means("how many of the lookups that were asked know it");
+    columns.extend((lookups > 0).then_some(known));
+    columns.push(number("Topics").means("topics that lookups name it for"));
+    let row = |row @ NodeRow { producer, .. }: &NodeRow| {
+        let known = row.remote_addresses.len();
+        html! { tr data-row=(row.address) {
+            (row_head(frame, &["nodes", &row.address], false))
+            td { (producer.hostname) }
+            td { (producer.tcp_address()) }
+            td { (producer.version) @if row.out_of_date { " " span class="tag old" { "old" } } }
+            td { (producer.topology_region) " " (producer.topology_zone) }
+            @if lookups > 0 {
+                td class=(if known < lookups { "n bad" } else { "n" }) { (known) " of " (lookups) }
+            }
+            td class="n" { (count(row.live_topics().count())) }
+        } }
+    };
     let body = html! {
         h1 {
             (counted(rows.len(), "node"))
@@ -18,46 +38,7 @@ pub(super) fn nodes(frame: &Frame, rows: &[NodeRow], lookups: usize, wanted: &Wa
         @if rows.is_empty() {
             p { "No nsqd is registered. Each node registers by itself when it starts." }
         } @else {
-            div class="scroll" { table {
-                thead { tr {
-                    th scope="col" { "Node" }
-                    th scope="col" { "Host" }
-                    th scope="col" { "Clients connect to" }
-                    th scope="col" { "Version" }
-                    th scope="col" { "Place" }
-                    @if lookups > 0 { th scope="col" class="n" { "Lookups" } }
-                    th scope="col" class="n" { "Topics" }
-                } }
-                tbody {
-                    @for row in wanted.part(rows) {
-                        @let known = row.remote_addresses.len();
-                        @let producer = &row.producer;
-                        tr data-row=(row.address) {
-                            th scope="row" {
-                                a href=(frame.link(&["nodes", &row.address])) { (row.address) }
-                            }
-                            td { (producer.hostname) }
-                            td { (producer.tcp_address()) }
-                            td {
-                                (producer.version)
-                                @if row.out_of_date { " " span class="tag old" { "old" } }
-                            }
-                            td { (producer.topology_region) " " (producer.topology_zone) }
-                            @if lookups > 0 {
-                                td class=(if known < lookups { "n bad" } else { "n" }) {
-                                    (known) " of " (lookups)
-                                }
-                            }
-                            td class="n" { (count(row.live_topics().count())) }
-                        }
-                    }
-                }
-            } }
-            (legend(&[
-                ("Node", "where its HTTP is"),
-                ("Lookups", "how many of the lookups that were asked know it"),
-                ("Topics", "topics that lookups name it for"),
-            ]))
+            (table(&columns, wanted.part(rows).iter().map(row)))
             (wanted.pager(rows.len()))
         }
     };

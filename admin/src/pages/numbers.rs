@@ -1,10 +1,11 @@
-//! Figures on pages: the large ones at the head, those in tables, their rates and small curves.
+//! Tables, and the figures in them and at the head of a page, with their rates and small curves.
 
 use std::fmt::Write as _;
 
 use maud::{Markup, html};
 
-use super::frame::{Frame, legend, term};
+use super::form::paused;
+use super::frame::{Frame, term};
 use super::words::{count, rate};
 use crate::nsqadmin::{Figure, Figured, LOOKS_MAX};
 
@@ -32,15 +33,65 @@ pub(super) fn head(frame: &Frame, figures: &[Figure], of: &impl Figured) -> Mark
     }
 }
 
-/// The column heads of figures.
-pub(super) fn columns(figures: &[Figure]) -> Markup {
-    html! { @for figure in figures { th scope="col" class="n" { (figure.label()) } } }
+/// A column of a table: its head, whether it has numbers, and its meaning if that needs words.
+#[derive(Clone, Copy)]
+pub(super) struct Column(&'static str, bool, &'static str);
+
+/// A column of text.
+pub(super) const fn text(head: &'static str) -> Column {
+    Column(head, false, "")
 }
 
-/// The meanings of the columns.
-pub(super) fn meanings(figures: &[Figure]) -> Markup {
-    let terms: Vec<_> = figures.iter().map(|figure| (figure.label(), figure.meaning())).collect();
-    legend(&terms)
+/// A column of numbers.
+pub(super) const fn number(head: &'static str) -> Column {
+    Column(head, true, "")
+}
+
+impl Column {
+    pub(super) const fn means(self, meaning: &'static str) -> Self {
+        Self(self.0, self.1, meaning)
+    }
+}
+
+/// The columns `before`, one for each figure, and those `after` them.
+pub(super) fn columns(before: &[Column], figures: &[Figure], after: Option<Column>) -> Vec<Column> {
+    let figures = figures.iter().map(|figure| number(figure.label()).means(figure.meaning()));
+    before.iter().copied().chain(figures).chain(after).collect()
+}
+
+/// The head of a column of buttons, which only screen readers get.
+pub(super) const ACTION: Column = text("Action");
+
+/// A table with these `rows`, and the meanings of its columns.
+pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Markup>) -> Markup {
+    grouped_table(columns, &html! { tbody { @for row in rows { (row) } } })
+}
+
+/// The same, for `bodies` that are `tbody` elements.
+pub(super) fn grouped_table(columns: &[Column], bodies: &Markup) -> Markup {
+    let explained = Vec::from_iter(columns.iter().filter(|column| !column.2.is_empty()));
+    html! {
+        div class="scroll" { table {
+            thead { tr { @for Column(head, is_number, _) in columns {
+                th scope="col" class=[is_number.then_some("n")] {
+                    @if *head == ACTION.0 { span class="unseen" { (head) } } @else { (head) }
+                }
+            } } }
+            (bodies)
+        } }
+        @if !explained.is_empty() {
+            details class="legend" {
+                summary { "What the columns say" }
+                dl { @for Column(head, _, meaning) in explained { dt { (head) } dd { (meaning) } } }
+            }
+        }
+    }
+}
+
+/// The head of a row: a link to the page at `path`, and whether its subject is paused.
+pub(super) fn row_head(frame: &Frame, path: &[&str], is_paused: bool) -> Markup {
+    let name = path.last().unwrap_or(&"");
+    html! { th scope="row" { a href=(frame.link(path)) { (name) } (paused(is_paused)) } }
 }
 
 /// The figures of one row, as cells. `row` is the row's name in `frame.past`.

@@ -4,6 +4,7 @@ use grapevine_protocol::documents::SeekDocument;
 use maud::html;
 
 use super::frame::Frame;
+use super::numbers::{table, text};
 use super::words::{count, counted};
 
 /// The page after an action that failed on some servers: `done`, and `failed` with reasons.
@@ -18,14 +19,9 @@ pub fn outcome(
         h1 { (what) ": not done everywhere" }
         section {
             h2 { "Not done by " (counted(failed.len(), "server")) }
-            div class="scroll" { table {
-                thead { tr { th scope="col" { "Server" } th scope="col" { "It says" } } }
-                tbody {
-                    @for (server, reason) in failed {
-                        tr { th scope="row" { (server) } td class="bad" { (reason) } }
-                    }
-                }
-            } }
+            (table(&[text("Server"), text("It says")], failed.iter().map(|(server, reason)| html! {
+                tr { th scope="row" { (server) } td class="bad" { (reason) } }
+            })))
         }
         section {
             h2 { "Done by " (counted(done.len(), "server")) }

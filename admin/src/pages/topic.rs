@@ -6,9 +6,9 @@ use super::form::{Question, button, paused};
 use super::frame::{Frame, Tab};
 use super::graphs::{Kind, graphs};
 use super::list::Wanted;
-use super::numbers::{cells, columns, head, meanings};
+use super::numbers::{ACTION, cells, columns, head, row_head, table, text};
 use super::words::{count, counted, latency};
-use crate::nsqadmin::{Figure, Key, LatencySums, TopicSums, row};
+use crate::nsqadmin::{ChannelSums, Figure, Key, LatencySums, TopicSums, row};
 
 /// Figures of the topic.
 const HEAD: [Figure; 3] = [Figure::Messages, Figure::Waiting, Figure::Held];
@@ -43,7 +43,7 @@ pub(super) fn topic(
 ) -> String {
     let to = frame.link(&["topics", name]);
     let body = html! {
-        p class="eyebrow" { a href=(frame.home()) { "Topics" } }
+        (frame.trail(&[]))
         @match sums {
             Some(sums) => (found(frame, name, &to, sums, wanted)),
             None => {
@@ -83,54 +83,26 @@ fn found(frame: &Frame, name: &str, to: &str, sums: &TopicSums, wanted: &Wanted)
 }
 
 fn channel_table(frame: &Frame, name: &str, sums: &TopicSums, wanted: &Wanted) -> Markup {
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" { "Channel" }
-                (columns(&CHANNEL))
-            } }
-            tbody {
-                @for channel in wanted.part(&sums.channels) {
-                    tr data-row=(channel.channel_name) {
-                        th scope="row" {
-                            a href=(frame.link(&["topics", name, &channel.channel_name])) {
-                                (channel.channel_name)
-                            }
-                            (paused(channel.paused))
-                        }
-                        (cells(frame, &channel.channel_name, &CHANNEL, channel))
-                    }
-                }
-            }
+    let row = |channel: &ChannelSums| {
+        html! { tr data-row=(channel.channel_name) {
+            (row_head(frame, &["topics", name, &channel.channel_name], channel.paused))
+            (cells(frame, &channel.channel_name, &CHANNEL, channel))
         } }
-        (meanings(&CHANNEL))
-    }
+    };
+    table(&columns(&[text("Channel")], &CHANNEL, None), wanted.part(&sums.channels).iter().map(row))
 }
 
 fn node_table(frame: &Frame, name: &str, sums: &TopicSums, wanted: &Wanted) -> Markup {
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" { "Node" }
-                th scope="col" { "Host" }
-                (columns(&NODE))
-                @if frame.may_change { th scope="col" { span class="unseen" { "Action" } } }
-            } }
-            tbody {
-                @for node in wanted.part(&sums.nodes) {
-                    tr data-row=(node.node) {
-                        th scope="row" {
-                            a href=(frame.link(&["nodes", &node.node])) { (node.node) }
-                            (paused(node.paused))
-                        }
-                        td { (node.hostname) }
-                        (cells(frame, &node.node, &NODE, node))
-                        @if frame.may_change { td { (tombstone(frame, name, &node.node)) } }
-                    }
-                }
-            }
+    let row = |node: &TopicSums| {
+        html! { tr data-row=(node.node) {
+            (row_head(frame, &["nodes", &node.node], node.paused))
+            td { (node.hostname) }
+            (cells(frame, &node.node, &NODE, node))
+            @if frame.may_change { td { (tombstone(frame, name, &node.node)) } }
         } }
-    }
+    };
+    let columns = columns(&[text("Node"), text("Host")], &NODE, frame.may_change.then_some(ACTION));
+    table(&columns, wanted.part(&sums.nodes).iter().map(row))
 }
 
 /// A question whose button takes the topic from one node.
@@ -186,12 +158,8 @@ fn actions(to: &str, name: &str, sums: &TopicSums) -> Markup {
 
 /// Messages in a topic and its channels.
 fn unfinished(sums: &TopicSums) -> i64 {
-    sums.depth
-        + sums
-            .channels
-            .iter()
-            .map(|it| it.depth + it.in_flight_count + it.deferred_count)
-            .sum::<i64>()
+    let channels = sums.channels.iter().map(|it| it.depth + it.in_flight_count + it.deferred_count);
+    sums.depth + channels.sum::<i64>()
 }
 
 fn delete(to: &str, name: &str, messages: i64) -> Markup {

@@ -6,9 +6,9 @@ use super::content::TopicList;
 use super::form::paused;
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
-use super::numbers::{cells, columns, head, meanings};
+use super::numbers::{cells, columns, head, number, table, text};
 use super::words::{count, counted};
-use crate::nsqadmin::{Figure, Key, row};
+use crate::nsqadmin::{Figure, Key, TopicRow, row};
 
 /// Figures over all topics.
 const HEAD: [Figure; 5] =
@@ -41,7 +41,7 @@ pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String
             p { "No topic has " b { (wanted.search) } " in its name. "
                 a href=(frame.home()) { "Show all" } }
         } @else {
-            (table(frame, list))
+            (topic_table(frame, list))
             (wanted.pager(list.found))
         }
         @if list.all > 0 && list.totals.is_none() {
@@ -63,37 +63,23 @@ pub(super) fn moving(list: &TopicList) -> Vec<(Key, i64)> {
     totals.chain(rows.flatten()).collect()
 }
 
-fn table(frame: &Frame, list: &TopicList) -> Markup {
-    let has_figures = list.rows.iter().any(|row| row.figures.is_some());
-    html! {
-        div class="scroll" { table {
-            thead { tr {
-                th scope="col" { "Topic" }
-                @if has_figures { (columns(&COLUMNS)) }
-                th scope="col" class="n" { "Nodes" }
-            } }
-            tbody {
-                @for row in &list.rows {
-                    tr data-row=(row.name) {
-                        th scope="row" {
-                            a href=(frame.link(&["topics", &row.name])) { (row.name) }
-                            @if let Some(figures) = &row.figures {
-                                (paused(figures.is_paused))
-                                @if figures.has_paused_channel {
-                                    " " span class="tag paused" { "channel paused" }
-                                }
-                            }
-                        }
-                        @if let Some(figures) = &row.figures {
-                            (cells(frame, &row.name, &COLUMNS, figures))
-                        }
-                        td class="n" { @if row.nodes == 0 { "none" } @else { (count(row.nodes)) } }
-                    }
+fn topic_table(frame: &Frame, list: &TopicList) -> Markup {
+    let figures =
+        if list.rows.iter().any(|row| row.figures.is_some()) { &COLUMNS[..] } else { &[] };
+    let row = |row @ TopicRow { name, figures, .. }: &TopicRow| {
+        html! { tr data-row=(name) {
+            th scope="row" {
+                a href=(frame.link(&["topics", name])) { (name) }
+                (paused(figures.is_some_and(|it| it.is_paused)))
+                @if figures.is_some_and(|it| it.has_paused_channel) {
+                    " " span class="tag paused" { "channel paused" }
                 }
             }
+            @if let Some(figures) = figures { (cells(frame, name, &COLUMNS, figures)) }
+            td class="n" { @if row.nodes == 0 { "none" } @else { (count(row.nodes)) } }
         } }
-        @if has_figures { (meanings(&COLUMNS)) }
-    }
+    };
+    table(&columns(&[text("Topic")], figures, Some(number("Nodes"))), list.rows.iter().map(row))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Numbers and times as people read them.
 
 /// A number with a comma between groups of three digits.
-pub(super) fn count(number: impl TryInto<i64>) -> String {
+pub fn count(number: impl TryInto<i64>) -> String {
     let number = number.try_into().unwrap_or(i64::MAX);
     let digits = number.unsigned_abs().to_string();
     let mut text = if number < 0 { "-".to_owned() } else { String::new() };
@@ -20,6 +20,15 @@ pub(super) fn counted(number: usize, what: &str) -> String {
         0 => format!("no {what}s"),
         1 => format!("1 {what}"),
         _ => format!("{} {what}s", count(number)),
+    }
+}
+
+/// `a, b and 3 more`, with at most `most` names.
+pub(super) fn listed<'a>(names: impl IntoIterator<Item = &'a String>, most: usize) -> String {
+    let names = Vec::from_iter(names.into_iter().map(String::as_str));
+    match names.len().saturating_sub(most) {
+        0 => names.join(", "),
+        more => format!("{} and {} more", names[..most].join(", "), count(more)),
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
-use super::state::State;
+use super::state::StateDir;
 use super::stream::{self, StreamEvent};
 use super::successors::Lives;
 use super::{Handle, Shared, names, now_since};
@@ -59,7 +59,7 @@ pub(super) struct Driver {
 
     /// Seeds whose names could not be resolved the last time.
     nameless: BTreeSet<usize>,
-    state: State,
+    state: StateDir,
     streams: HashMap<ConnId, mpsc::UnboundedSender<Vec<u8>>>,
     accepted: u64,
     slots: Arc<Semaphore>,
@@ -85,7 +85,7 @@ impl Driver {
         socket: Datagrams,
         listener: TcpListener,
 
-        state: State,
+        state: StateDir,
     ) -> Self {
         let (events, inbox) = mpsc::channel(EVENTS_MAX);
         Self {
@@ -368,9 +368,8 @@ impl Driver {
             self.state.write_later();
             if self.shared.is_open_to_others() {
                 tracing::warn!(
-                    "gossip is open beyond this machine: who can send packets to the gossip \
-                     address can join, and change what this cluster answers; -gossip-key-file with \
-                     a key, and without `unsealed = true`, closes it"
+                    "gossip is open beyond this machine: any sender that reaches its port can \
+                     join. Set -gossip-key-file, without `unsealed = true` in that file"
                 );
             }
         }

@@ -268,32 +268,6 @@ impl Handle {
                 .any(|(_, it)| *it == SeedTrouble::Refuses)
     }
 
-    /// Members and counters.
-    pub fn stats(&self) -> Stats {
-        let cluster = self.shared.cluster.lock();
-        let (membership, catalogue) = (cluster.membership(), cluster.catalogue());
-        let (me, down) = (membership.me(), membership.down());
-        let members = membership.states().into_iter().map(|member| MemberStats {
-            node: member.identity.node,
-            address: member.identity.addr,
-            state: match member.liveness {
-                Liveness::Alive => "alive",
-                Liveness::Suspect => "suspect",
-                Liveness::Down if !down.contains(&member.identity) => "left",
-                Liveness::Down => "down",
-            },
-            epoch: member.identity.epoch,
-            version: catalogue.section(member.identity.node).map_or(0, |section| section.ver),
-        });
-        Stats {
-            node: me.node,
-            epoch: me.epoch,
-            members: members.collect(),
-            watches: self.shared.watches.count(),
-            counters: cluster.counters().into_iter().collect(),
-        }
-    }
-
     /// Runs `write` on this node's own section. Updates the view before it returns.
     fn act<T>(&self, write: impl FnOnce(&mut Registrar<'_>) -> T) -> T {
         let mut cluster = self.shared.cluster.lock();
@@ -327,34 +301,4 @@ pub struct Member {
     pub version: u64,
     /// Its nsqd, if that is known.
     pub record: Option<Arc<ProducerRecord>>,
-}
-
-/// Members and counters, for pages and metrics.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Stats {
-    /// This node.
-    pub node: NodeId,
-    /// Its epoch: one for each start of its process.
-    pub epoch: u64,
-    /// Known members: this node first, then by address.
-    pub members: Vec<MemberStats>,
-    /// Number of waiters of [`Handle::watch`].
-    pub watches: usize,
-    /// Counters by name (`datagrams_in`, `dropped_other_cluster`, ...), sorted by name.
-    pub counters: Vec<(&'static str, u64)>,
-}
-
-/// One member.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct MemberStats {
-    /// The member.
-    pub node: NodeId,
-    /// Its gossip address.
-    pub address: SocketAddr,
-    /// `alive`, `suspect`, `down` or `left`.
-    pub state: &'static str,
-    /// Its epoch.
-    pub epoch: u64,
-    /// Version of its section here.
-    pub version: u64,
 }

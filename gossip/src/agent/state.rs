@@ -26,7 +26,7 @@ const EXCERPT_CHARS_MAX: usize = 32;
 
 /// The state directory. Without it, nothing is stored.
 #[derive(Clone, Debug)]
-pub(super) struct State {
+pub(super) struct StateDir {
     dir: Option<PathBuf>,
     /// The newest content of files that are not written yet.
     unwritten: Arc<Mutex<BTreeMap<&'static str, String>>>,
@@ -34,7 +34,7 @@ pub(super) struct State {
     writing: Arc<Mutex<()>>,
 }
 
-impl State {
+impl StateDir {
     pub(super) fn new(dir: Option<PathBuf>) -> Self {
         Self { dir, unwritten: Arc::default(), writing: Arc::default() }
     }

@@ -1,18 +1,23 @@
 //! Datagrams: rumours, digests, pulls, wishes and leaving.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use grapevine_protocol::Moment;
+use rand::seq::SliceRandom;
 
-use super::batch::{Batch, Part, deltas_bytes_max, ops_bytes_max};
-use super::{Cluster, ClusterEvent};
+use super::{Cluster, ClusterEvent, Output};
 use crate::NodeId;
 use crate::codec::{decode_datagram, encode};
 use crate::envelope::{HEADER_BYTES, Sender, TAG_BYTES, claimed_sender};
 use crate::identity::{Identity, is_epoch_jump};
-use crate::message::{DATAGRAM_BYTES_MAX, DELTA_OPS_MAX, Datagram, Head, Message, OwnedDelta};
+use crate::message::{
+    DATAGRAM_BYTES_MAX, DELTA_HEADER_BYTES, DELTA_OPS_MAX, Datagram, HEADS_MAX, Head, Message,
+    OwnedDelta,
+};
 use crate::section::{Applied, Snapshot};
-use crate::spread::{DATAGRAMS_PER_ROUND_MAX, FANOUT, Told};
+use crate::spread::{DATAGRAMS_PER_ROUND_MAX, DueRumour, FANOUT};
 
 /// Maximum number of writes to send by datagram: about four datagrams. More writes go by stream.
 const DATAGRAM_OPS_MAX: usize = 4 * DELTA_OPS_MAX;
@@ -323,7 +328,7 @@ impl Cluster {
         let parts = self.parts(now, self.spread.round(members));
         for (at, listener) in listeners.iter().enumerate() {
             // The last round may have fewer receivers. Skip the owner and the sender of a rumour.
-            let is_for = |told: &Told| told.listeners > at && !told.is_known_to(listener.node);
+            let is_for = |told: &DueRumour| told.listeners > at && !told.is_known_to(listener.node);
             let mut batch = Batch::default();
             for (_, part) in parts.iter().filter(|(told, _)| is_for(told)) {
                 part.clone().map(|part| batch.add(part));
@@ -343,13 +348,13 @@ impl Cluster {
                 sometimes!("budget_exhausted");
             }
         }
-        let told: Vec<Told> = parts.iter().map(|&(told, _)| told).collect();
+        let told: Vec<DueRumour> = parts.iter().map(|&(told, _)| told).collect();
         self.spread.sent(&told, members, now, self.boot.timings.spread_period);
     }
 
     /// Returns the writes or the head to send for each rumour that fits into this round. The other
     /// rumours wait for the next round. `None`: the section has no newer writes.
-    fn parts(&self, now: Moment, rumours: Vec<Told>) -> Vec<(Told, Option<Part>)> {
+    fn parts(&self, now: Moment, rumours: Vec<DueRumour>) -> Vec<(DueRumour, Option<Part>)> {
         let bytes_max = self.delta_bytes_max(now);
         let mut room = DATAGRAMS_PER_ROUND_MAX * deltas_bytes_max();
         let mut parts = Vec::new();
@@ -363,8 +368,8 @@ impl Cluster {
     }
 
     /// Returns the writes if they fit into a datagram, otherwise the head.
-    fn part(&self, told: Told, bytes_max: usize) -> Option<Part> {
-        let Told { owner, from, .. } = told;
+    fn part(&self, told: DueRumour, bytes_max: usize) -> Option<Part> {
+        let DueRumour { owner, from, .. } = told;
         let section = self.catalogue.section(owner)?;
         if section.ver <= from {
             return None;
@@ -378,5 +383,202 @@ impl Cluster {
             let (epoch, ver) = (section.epoch, section.ver);
             Part::Head(Head { owner, epoch, ver, by_stream })
         }))
+    }
+}
+
+impl Cluster {
+    /// Up to `count` different active members, at random.
+    pub(super) fn some_members(&mut self, count: usize) -> Vec<Identity> {
+        mutant!(X03, self.rng = crate::mutant::rng_of_the_process());
+        let mut members: Vec<Identity> = self.membership.active().values().copied().collect();
+        members.partial_shuffle(&mut self.rng, count).0.to_vec()
+    }
+}
+
+impl Cluster {
+    /// Sends a message.
+    pub(super) fn send(&mut self, to: SocketAddr, message: Message) {
+        self.send_body(to, &encode(&Datagram { swim: &[], message: Some(message) }));
+    }
+
+    /// Sends a packet of the failure detector.
+    pub(super) fn send_swim(&mut self, to: SocketAddr, packet: &[u8]) {
+        self.send_body(to, &encode(&Datagram { swim: packet, message: None }));
+    }
+
+    /// Sends a probe and a message, in one datagram if they fit.
+    pub(super) fn send_ping_with(&mut self, to: SocketAddr, ping: &[u8], message: Message) {
+        let both = Datagram { swim: ping, message: Some(message) };
+        let body = encode(&both);
+        let tag_bytes = if self.sealer.is_some() { TAG_BYTES } else { 0 };
+        if HEADER_BYTES + body.len() + tag_bytes <= DATAGRAM_BYTES_MAX {
+            return self.send_body(to, &body);
+        }
+        self.send_swim(to, ping);
+        self.send_body(to, &encode(&Datagram { swim: &[], ..both }));
+    }
+
+    /// Sends the encoding of a [`Datagram`].
+    pub(super) fn send_body(&mut self, to: SocketAddr, body: &[u8]) {
+        if !self.is_stopped {
+            let (sender, seals) = (self.next_sender(), self.seals());
+            let bytes = match &mut self.sealer {
+                Some(sealer) if seals => sealer.seal(self.seal.mark(), sender, to, body),
+                Some(_) | None => self.seal.seal(sender, body),
+            };
+            self.outputs.push_back(Output::Datagram { to, bytes });
+        }
+    }
+
+    /// This node, with the number of its next envelope.
+    pub(super) fn next_sender(&mut self) -> Sender {
+        let me = self.membership.me();
+        self.counter += 1;
+        Sender { node: me.node, epoch: me.epoch, counter: self.counter }
+    }
+}
+
+/// Datagrams accepted from one address in each [`PERIOD`] while its sender is not a member. A
+/// joining node sends two or three in a second.
+pub(super) const HEARD_MAX: u32 = 20;
+
+/// Addresses accepted in each [`PERIOD`].
+const SOURCES_MAX: usize = 4096;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Datagrams from non-members in the current period.
+#[derive(Debug, Default)]
+pub(super) struct Strangers {
+    since: Moment,
+    heard: BTreeMap<SocketAddr, u32>,
+}
+
+impl Strangers {
+    /// Whether to accept one more datagram from `from`.
+    pub(super) fn hears(&mut self, from: SocketAddr, now: Moment) -> bool {
+        if now.since(self.since) >= PERIOD {
+            self.since = now;
+            self.heard.clear();
+        }
+        if self.heard.len() >= SOURCES_MAX && !self.heard.contains_key(&from) {
+            return false;
+        }
+        let heard = self.heard.entry(from).or_default();
+        *heard += 1;
+        *heard <= HEARD_MAX
+    }
+}
+
+/// Bytes of writes in one datagram. The rest is room for headers.
+const OPS_BYTES_MAX: usize = 1000;
+
+/// Bytes of one head, at most: owner, epoch, version and a flag.
+const HEAD_BYTES: usize = 28;
+
+/// Bytes of writes in one datagram.
+pub(super) fn ops_bytes_max() -> usize {
+    mutant!(X02, return 2 * OPS_BYTES_MAX);
+    OPS_BYTES_MAX
+}
+
+/// Bytes of deltas in one datagram. One delta with the most writes fits.
+pub(super) fn deltas_bytes_max() -> usize {
+    ops_bytes_max() + DELTA_HEADER_BYTES
+}
+
+/// News of one section.
+#[derive(Clone, Debug)]
+pub(super) enum Part {
+    /// The writes.
+    Delta(OwnedDelta),
+    /// Only the section's version. The receiver asks for the writes.
+    Head(Head),
+}
+
+impl Part {
+    /// Upper bound of the encoded size.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Delta(delta) => delta.size(),
+            Self::Head(_) => HEAD_BYTES,
+        }
+    }
+}
+
+/// Deltas and heads for one member, split into datagrams.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    /// Deltas of each datagram, and an upper bound of their size.
+    datagrams: Vec<(Vec<OwnedDelta>, usize)>,
+    heads: Vec<Head>,
+}
+
+impl Batch {
+    /// Adds news of one section. Returns false if the datagrams have no room.
+    pub(super) fn add(&mut self, part: Part) -> bool {
+        let size = part.size();
+        let delta = match part {
+            Part::Delta(delta) => delta,
+            Part::Head(head) => {
+                self.heads.push(head);
+                return true;
+            }
+        };
+        if size > deltas_bytes_max() {
+            return false;
+        }
+        let count = self.datagrams.len();
+        match self.datagrams.last_mut() {
+            Some((deltas, bytes)) if *bytes + size <= deltas_bytes_max() => {
+                deltas.push(delta);
+                *bytes += size;
+            }
+            _ if count < DATAGRAMS_PER_ROUND_MAX => self.datagrams.push((vec![delta], size)),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Returns the messages, one for each datagram.
+    pub(super) fn messages(self) -> Vec<Message> {
+        let deltas = self.datagrams.into_iter().map(|(deltas, _)| Message::Deltas(deltas));
+        let heads = self.heads.chunks(HEADS_MAX).map(|heads| Message::Heads {
+            heads: heads.to_vec(),
+            bucket_count: 0,
+            asks: vec![],
+        });
+        deltas.chain(heads).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source(number: usize) -> SocketAddr {
+        let [.., high, low] = number.to_be_bytes();
+        SocketAddr::from(([10, 0, high, low], 4162))
+    }
+
+    #[test]
+    fn one_source_is_heard_twenty_times_a_second_and_others_all_the_same() {
+        let mut strangers = Strangers::default();
+        let hears = |strangers: &mut Strangers, from, ms: u64| {
+            (0..50).filter(|_| strangers.hears(source(from), Moment(ms * 1_000_000))).count()
+        };
+        assert_eq!(hears(&mut strangers, 1, 0), 20);
+        assert_eq!(hears(&mut strangers, 2, 500), 20);
+        assert_eq!(hears(&mut strangers, 1, 999), 0);
+        assert_eq!(hears(&mut strangers, 1, 1_000), 20);
+    }
+
+    #[test]
+    fn sources_beyond_the_maximum_are_not_heard_until_the_second_is_over() {
+        let mut strangers = Strangers::default();
+        let heard = (0..5_000).filter(|&n| strangers.hears(source(n), Moment(1))).count();
+        assert_eq!((heard, strangers.heard.len()), (SOURCES_MAX, SOURCES_MAX));
+        assert!(strangers.hears(source(0), Moment(2)), "one that was heard before");
+        assert!(strangers.hears(source(4_999), Moment(1_000_000_001)));
     }
 }

@@ -9,7 +9,7 @@ use grapevine_protocol::Moment;
 
 use super::{Cluster, ClusterTime};
 use crate::envelope::sealer::Sealer;
-use crate::envelope::{KEY_BYTES, Keyring, OpenError, Sender, claimed_sender, is_sealed};
+use crate::envelope::{KEY_BYTES, Keyring, OpenError, Seal, Sender, claimed_sender, is_sealed};
 use crate::producer::KeyIds;
 
 /// Time between two log lines with the same reason.
@@ -105,6 +105,34 @@ impl Cluster {
                 node = claimed_sender(bytes).map(|sender| tracing::field::display(sender.node)),
                 "gossip refused; do both nodes have this key, and the same cluster name?"
             );
+        }
+    }
+}
+
+/// Keys and envelopes for one stream that is not gossip.
+#[derive(Debug)]
+pub struct SideKeys {
+    /// Envelopes without a key.
+    pub seal: Seal,
+    /// The keys of this node, if it has any.
+    pub ring: Option<Keyring>,
+    /// Whether this node seals its frames.
+    pub seals: bool,
+    /// Whether this node accepts unsealed frames.
+    pub is_open: bool,
+    /// Random bytes for this stream alone.
+    pub nonce: [u8; KEY_BYTES],
+}
+
+impl Cluster {
+    /// Returns the keys for a new stream that is not gossip.
+    pub fn side_keys(&mut self) -> SideKeys {
+        SideKeys {
+            seal: self.seal.clone(),
+            ring: self.keys().cloned(),
+            seals: self.seals(),
+            is_open: self.is_open(),
+            nonce: self.sealer.as_mut().map_or([0; KEY_BYTES], |sealer| sealer.nonce()),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Decides whether a caller belongs to this cluster.
+//! Decides whether a caller belongs to this cluster, and which wire version to speak. A node also
+//! speaks the previous version, so nodes can be upgraded one by one.
 //!
 //! A node calls the addresses of members that are down. Such an address may now belong to another
 //! cluster, and one exchange would merge the two clusters. So this node must know the caller, or a
@@ -9,16 +10,18 @@ use grapevine_protocol::Moment;
 
 use super::{Cluster, ConnId};
 use crate::NodeId;
+use crate::envelope::{WIRE_VERSION, oldest_spoken};
 use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
 use crate::message::{Frame, Liveness, MemberState, Purpose};
+use crate::section::ProducerId;
 
 /// Maximum number of nodes of other clusters or versions in the log. Each is logged once.
 const TOLD_MAX: usize = 64;
 
 /// Members that the other end lists, and nodes that left, each with its epoch.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct Listed {
     members: Vec<MemberState>,
     left: Vec<(NodeId, u64)>,
 }
@@ -60,7 +63,7 @@ impl Cluster {
     }
 
     /// Handles members that the other end lists. Returns false if there are too many.
-    pub(super) fn take_members(&mut self, now: Moment, id: ConnId, told: Told) -> bool {
+    pub(super) fn take_members(&mut self, now: Moment, id: ConnId, told: Listed) -> bool {
         let Some(conn) = self.streams.conn(id) else { return false };
         let is_join = conn.is_join();
         let Some(mut before) = conn.unproven.take() else {
@@ -87,7 +90,7 @@ impl Cluster {
         true
     }
 
-    fn learn_members(&mut self, now: Moment, told: &Told, is_join: bool) {
+    fn learn_members(&mut self, now: Moment, told: &Listed, is_join: bool) {
         for &(node, epoch) in &told.left {
             self.learn_left(now, node, epoch);
         }
@@ -149,8 +152,53 @@ impl Cluster {
     }
 }
 
-impl Told {
+impl Listed {
     pub(super) fn new(members: Vec<MemberState>, left: Vec<(NodeId, u64)>) -> Self {
         Self { members, left }
+    }
+}
+
+impl Cluster {
+    /// Speaks versions up to `newest`. Tests use this for an upgrade to a version that does not
+    /// exist yet. The messages stay those of the current version.
+    pub fn pretend_version(&mut self, newest: u8) {
+        self.seal.set_newest(newest);
+        self.producers.wire = newest;
+    }
+
+    /// Sends in the oldest version until [`choose_version`](Self::choose_version), because a new
+    /// member may not speak a newer one.
+    pub(super) fn speak_oldest(&mut self) {
+        self.seal.speak(oldest_spoken(self.seal.newest()));
+    }
+
+    /// Sends in the newest version that all members speak.
+    pub(super) fn choose_version(&mut self) {
+        let newest = self.seal.newest();
+        let oldest = oldest_spoken(newest);
+        if oldest == newest {
+            return;
+        }
+        let speaks = |node| {
+            let section = self.catalogue.section(node)?;
+            Some(section.record(ProducerId::NSQD)?.wire)
+        };
+        let members = self.membership.active().keys();
+        let common = members.map(|&node| speaks(node).unwrap_or(0)).min().unwrap_or(0);
+        self.seal.speak(common.clamp(oldest, newest));
+    }
+
+    /// Logs a node of this cluster that speaks another version, once for each node. `bytes` is a
+    /// refused envelope.
+    #[cold]
+    pub(super) fn tell_version(&mut self, bytes: &[u8]) {
+        let Some((version, node)) = self.seal.other_version(bytes) else { return };
+        if self.is_news(node) {
+            tracing::warn!(
+                %node, version, own_version = WIRE_VERSION,
+                "a node speaks another version of gossip; it is not heard until both run builds \
+                 with the same version, or with one next to it"
+            );
+        }
     }
 }

@@ -1,16 +1,15 @@
 //! Streams: joins, comparisons, and sections too large for datagrams.
 
-mod calls;
-mod deadlines;
 mod sealed;
 mod sections;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
-use super::kin::Told;
+use super::kin::Listed;
 use super::{Cluster, ConnId, Output};
 use crate::NodeId;
 use crate::codec::{decode_frame, encode};
@@ -19,7 +18,6 @@ use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
 use crate::message::{Ask, FRAME_BYTES_MAX, Frame, Head, Purpose};
 use crate::section::Snapshot;
-
 use sealed::StreamSeal;
 
 /// Maximum number of streams that this node opens at once. Further calls fail and must be repeated.
@@ -90,7 +88,7 @@ pub(super) struct Conn {
     told: Option<Identity>,
     turns: u32,
     /// Members listed by a caller that is not accepted yet.
-    pub(super) unproven: Option<Told>,
+    pub(super) unproven: Option<Listed>,
 }
 
 #[derive(Debug)]
@@ -303,7 +301,7 @@ impl Cluster {
         match frame {
             Frame::Hello { .. } | Frame::EpochTaken { .. } => return false,
             Frame::Members { members, left } => {
-                return self.take_members(now, id, Told::new(members, left));
+                return self.take_members(now, id, Listed::new(members, left));
             }
             Frame::Heads(heads) => {
                 // One more than members: the other end's own head.
@@ -371,7 +369,7 @@ impl Cluster {
         conn.cluster = cluster;
         if conn.is_acceptor() && !has_met {
             conn.hello = Some((identity, purpose));
-            conn.unproven = Some(Told::default());
+            conn.unproven = Some(Listed::default());
             return true;
         }
         let is_turned_away = match conn.role {
@@ -489,6 +487,119 @@ impl Cluster {
         }
         for heads in heads.chunks(FRAME_ITEMS_MAX) {
             self.write(id, &Frame::Heads(heads.to_vec()));
+        }
+    }
+}
+
+impl Cluster {
+    /// Opens a stream to compare all members and sections with the node at `to`.
+    pub(in crate::cluster) fn open_exchange(
+        &mut self,
+        now: Moment,
+        to: SocketAddr,
+        purpose: Purpose,
+    ) {
+        let is_open = self.streams.conns.values().any(|conn| match conn.role {
+            Role::Opener { to: at, purpose } => at == to && purpose != Purpose::Pull,
+            Role::Probe { .. } | Role::Acceptor => false,
+        });
+        if is_open && purpose != Purpose::Join {
+            return;
+        }
+        let is_opened = self.open(now, to, Conn::new(Role::Opener { to, purpose }, now));
+        if !is_opened && purpose == Purpose::Join {
+            self.try_next_seed(now);
+        }
+    }
+
+    /// Sends the first turn on a stream that this node opened.
+    pub(super) fn begin(&mut self, id: ConnId) {
+        let Some(conn) = self.streams.conns.get_mut(&id) else { return };
+        let Role::Opener { to, purpose } = conn.role else { return };
+        conn.told = Some(self.membership.me());
+        if purpose == Purpose::Pull {
+            let asks = conn.asks.clone();
+            self.say_hello(id, purpose);
+            for asks in asks.chunks(FRAME_ITEMS_MAX) {
+                self.write(id, &Frame::Asks(asks.to_vec()));
+            }
+        } else {
+            // An address from the last run may now belong to another cluster, so do not join by it.
+            // A node without seeds has no other addresses.
+            let is_guess = self.boot.seeds > 0 && self.join.is_guess(to);
+            self.say_everything(id, if is_guess { Purpose::Sync } else { purpose });
+        }
+        self.write(id, &Frame::End);
+    }
+
+    /// Number of streams for a join that are open or being opened.
+    pub(in crate::cluster) fn joins_open(&self) -> usize {
+        let is_join =
+            |conn: &&Conn| matches!(conn.role, Role::Opener { purpose: Purpose::Join, .. });
+        self.streams.conns.values().filter(is_join).count()
+    }
+
+    /// Whether a stream to compare everything with a member is being opened.
+    pub(in crate::cluster) fn is_calling(&self) -> bool {
+        self.streams.conns.values().any(|conn| {
+            matches!(conn.role, Role::Opener { purpose: Purpose::Sync, .. }) && conn.told.is_none()
+        })
+    }
+}
+
+/// Maximum time until the other end's hello: the time to connect, and a little more.
+const HELLO_MAX: Duration = Duration::from_secs(4);
+
+/// After this time, a caller without a hello loses its place to a new caller. A hello is in one of
+/// the first two packets, so only silent streams are closed.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+impl Cluster {
+    pub(in crate::cluster) fn accepted(&mut self, now: Moment, id: ConnId) {
+        if self.is_stopped || self.membership.has_left() || !self.makes_room(now) {
+            self.count("streams_refused");
+            sometimes!("streams_full");
+            return self.outputs.push_back(Output::Close(id));
+        }
+        self.streams.conns.insert(id, Conn::new(Role::Acceptor, now));
+    }
+
+    /// Whether there is a place for one more caller. Closes the oldest silent stream if necessary.
+    fn makes_room(&mut self, now: Moment) -> bool {
+        let callers =
+            || self.streams.conns.iter().filter(|(_, c)| matches!(c.role, Role::Acceptor));
+        if callers().count() < INBOUND_MAX {
+            return true;
+        }
+        let silent = callers().filter(|(_, conn)| conn.hello.is_none());
+        let Some((&id, conn)) = silent.min_by_key(|(_, conn)| conn.started) else { return false };
+        if now.since(conn.started) < SILENCE_MAX {
+            return false;
+        }
+        self.count("streams_silent");
+        sometimes!("stream_silent");
+        self.outputs.push_back(Output::Close(id));
+        self.closed(now, id, false);
+        true
+    }
+
+    /// Closes streams that take too long. Streams without a hello have less time.
+    pub(in crate::cluster) fn close_overdue(&mut self, now: Moment) {
+        let deadline = self.boot.timings.stream_deadline;
+        let conns = self.streams.conns.iter();
+        let overdue: Vec<ConnId> = conns
+            .filter(|(_, conn)| {
+                let patience =
+                    if conn.hello.is_some() { deadline } else { HELLO_MAX.min(deadline) };
+                now.since(conn.started) > patience
+            })
+            .map(|(&id, _)| id)
+            .collect();
+        for id in overdue {
+            self.count("streams_overdue");
+            sometimes!("stream_overdue");
+            self.outputs.push_back(Output::Close(id));
+            self.closed(now, id, false);
         }
     }
 }

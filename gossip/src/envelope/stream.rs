@@ -10,8 +10,7 @@
 //! proves the same to the acceptor. The counter is the nonce, and must grow by one. So repeated and
 //! reordered frames are refused, and frames of other streams too.
 
-use super::cipher::Cipher;
-use super::keyring::{KEY_BYTES, Keyring};
+use super::keyring::{Cipher, KEY_BYTES, Keyring};
 use super::{HEADER_BYTES, Mark, OpenError, Sender, header_of, key_of, sealed_sender};
 use crate::NodeId;
 

@@ -190,7 +190,7 @@ impl Membership {
 ///
 /// foca searches all members for each update. Nearly all updates by stream are known already. In a
 /// large cluster these searches would be most of the work.
-pub(super) struct Known<'a>(Members<'a>);
+pub(super) struct KnownMembers<'a>(Members<'a>);
 
 enum Members<'a> {
     /// Only the members that the news is about.
@@ -198,7 +198,7 @@ enum Members<'a> {
     Many(FxHashMap<SocketAddr, &'a Member<Identity>>),
 }
 
-impl<'a> Known<'a> {
+impl<'a> KnownMembers<'a> {
     pub(super) fn new(
         members: impl ExactSizeIterator<Item = &'a Member<Identity>>,
         news: &[&MemberState],
@@ -309,14 +309,14 @@ mod tests {
             for (incarnation, preferred) in (0..).zip(preferred) {
                 let found = states.map(|state| {
                     let update = Member::new(*member.id(), incarnation, state);
-                    Known::new(known.iter(), &[&news]).is_news(&update)
+                    KnownMembers::new(known.iter(), &[&news]).is_news(&update)
                 });
                 assert_eq!(found, preferred, "{member:?} and incarnation {incarnation}");
             }
         }
         let renewed = Identity { renew: 1, ..identity(3) };
         let news = MemberState { identity: renewed, ..state(3, Liveness::Alive) };
-        assert!(Known::new(known.iter(), &[&news]).is_news(&Member::alive(renewed)));
+        assert!(KnownMembers::new(known.iter(), &[&news]).is_news(&Member::alive(renewed)));
     }
 
     #[test]

@@ -262,7 +262,7 @@ fn clusters_with_different_names_ignore_each_other() {
     let other = Node::start_with(2, &[one.handle.local_address()], named);
     within(3, "it tried", || {
         one.handle
-            .stats()
+            .figures()
             .counters
             .iter()
             .any(|(name, count)| *name == "dropped_frame" && *count > 0)

@@ -368,13 +368,13 @@ fn any_command() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         Just(b"NOP\r\n".to_vec()),
         Just(b"RDY\n".to_vec()),
-        (0..2_501_u64).prop_map(move |count| write(&|out| request::rdy(out, count))),
+        (0..2_501_usize).prop_map(move |count| write(&|out| request::rdy(out, count))),
         any::<u64>().prop_map(move |id| write(&|out| request::fin(out, MessageId::from_u64(id)))),
         (any::<u64>(), any::<u64>()).prop_map(move |(id, delay_ms)| {
-            write(&|out| request::req(out, MessageId::from_u64(id), delay_ms))
+            write(&|out| request::req(out, MessageId::from_u64(id), delay_ms.into()))
         }),
         body().prop_map(move |body| write(&|out| request::publish(out, "topic.name", &body))),
-        (0..3_600_001_u64, body()).prop_map(move |(delay_ms, body)| {
+        (0..3_600_001_u128, body()).prop_map(move |(delay_ms, body)| {
             write(&|out| request::publish_deferred(out, "t", delay_ms, &body))
         }),
         proptest::collection::vec(body(), 1..5)

@@ -26,7 +26,7 @@ impl Pairs {
     /// Replaces the set of active faults.
     pub(crate) fn set_faults<'a>(&mut self, faults: impl Iterator<Item = &'a Fault>) {
         self.in_force = faults.fold(0, |flags, fault| {
-            let place = Fault::CLASSES.iter().position(|class| *class == fault.class());
+            let place = Fault::NAMES.iter().position(|class| *class == fault.name());
             flags | place.map_or(0, |place| 1 << place)
         });
     }
@@ -46,7 +46,7 @@ impl Pairs {
     pub(crate) fn names(&self) -> impl Iterator<Item = String> + '_ {
         let met = TRANSITIONS.iter().zip(self.met);
         met.flat_map(|(transition, classes)| {
-            let faults = Fault::CLASSES.iter().enumerate();
+            let faults = Fault::NAMES.iter().enumerate();
             faults
                 .filter(move |(place, _)| classes >> place & 1 == 1)
                 .map(move |(_, class)| pair(class, transition))
@@ -60,7 +60,7 @@ fn pair(class: &str, transition: &str) -> String {
 
 /// All points that a run may reach, in order of name.
 pub fn points() -> BTreeSet<String> {
-    let pairs = Fault::CLASSES.iter().flat_map(|class| TRANSITIONS.map(|what| pair(class, what)));
+    let pairs = Fault::NAMES.iter().flat_map(|class| TRANSITIONS.map(|what| pair(class, what)));
     POINTS.iter().map(|point| (*point).to_owned()).chain(pairs).collect()
 }
 

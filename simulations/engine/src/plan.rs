@@ -6,6 +6,7 @@
 //! other choice.
 
 mod check;
+mod fault;
 mod link;
 pub mod renumber;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use fault::{Class, DiskFate, DiskTrouble, Fault, Partition, Severity, TimedFault};
 pub use link::{Burst, Delay, Link, LinkRule};
 
 pub use check::{NODES_MAX, Problem, check, problem};
@@ -95,198 +97,6 @@ impl Plan {
         let mut faults = self.faults.iter().map(|timed| &timed.fault);
         faults.any(|it| matches!(it, Fault::Crash { disk: DiskFate::CloneOf(_), .. }))
     }
-}
-
-/// A fault with its time.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct TimedFault {
-    /// Start time.
-    pub at: Duration,
-    /// Duration. `None`: until the healing, or a single event.
-    pub lasts: Option<Duration>,
-    /// The fault itself.
-    pub fault: Fault,
-    /// Faults with one cause (a flapping link, a rolling restart) share a number. They are shown
-    /// and removed together.
-    pub group: u32,
-    /// Name for display: `halves`, `swizzle`, `rolling restart`.
-    pub label: String,
-}
-
-/// A fault or an action of an operator. "Lasts" marks faults with a duration.
-#[allow(missing_docs, reason = "a field without a comment is what its name says")]
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Fault {
-    /// Some nodes cannot reach some others. Lasts.
-    Partition(Partition),
-    /// Links in one direction get another quality. Lasts.
-    Link {
-        /// Senders; empty: all.
-        from: Vec<usize>,
-        /// Receivers; empty: all.
-        to: Vec<usize>,
-        link: Link,
-    },
-    /// The process is killed. `None` for `restart`: it starts again at the healing.
-    Crash {
-        node: usize,
-        restart: Option<Duration>,
-        /// State of the disk at the restart.
-        disk: DiskFate,
-        /// Whether the node restarts at another address.
-        moves: bool,
-    },
-    /// The node starts, if it is not running.
-    Start { node: usize },
-    /// The node leaves the cluster and ends.
-    Leave { node: usize, restart: Option<Duration> },
-    /// The process is stopped: timers do not fire and the socket buffer fills. Lasts.
-    Pause { node: usize },
-    /// Each input takes this long to process. Lasts.
-    SlowCpu { node: usize, per_input: Duration },
-    /// The clocks of a node are wrong.
-    Clock {
-        node: usize,
-        /// The wall clock jumps by this many ms at once.
-        wall_jump_ms: i64,
-        /// Rate of the monotonic clock while the fault lasts; 1.0 is correct.
-        rate: f64,
-    },
-    /// The disk fails in some way. Lasts.
-    Disk { node: usize, trouble: DiskTrouble },
-    /// The node uses a wire format version that the others do not know. Lasts.
-    Wire { node: usize, version: u8 },
-    /// The node receives random bytes and connections. Lasts.
-    Junk {
-        node: usize,
-        /// Datagrams and connections per second.
-        per_second: f64,
-    },
-    /// The node creates many topics at once (`n000`, ...), each with channels.
-    Burst {
-        node: usize,
-        topics: usize,
-        /// Channels of each topic, all ephemeral.
-        channels: usize,
-        /// Time until the topics are deleted again.
-        delete_after: Option<Duration>,
-    },
-    /// Node `at` is asked to hide node `of` as a producer of a topic, like `/topic/tombstone`.
-    Tombstone { at: usize, of: usize, topic: usize },
-}
-
-impl Fault {
-    /// Names of all kinds of faults, as in [`class`](Self::class).
-    pub const CLASSES: [&'static str; 13] = [
-        "partition",
-        "link",
-        "crash",
-        "start",
-        "leave",
-        "pause",
-        "slow_cpu",
-        "clock",
-        "disk",
-        "wire",
-        "junk",
-        "burst",
-        "tombstone",
-    ];
-
-    /// The affected node, if there is exactly one.
-    pub const fn node(&self) -> Option<usize> {
-        match self {
-            Self::Partition(_) | Self::Link { .. } => None,
-            Self::Tombstone { of, .. } => Some(*of),
-            Self::Crash { node, .. }
-            | Self::Start { node }
-            | Self::Leave { node, .. }
-            | Self::Pause { node }
-            | Self::SlowCpu { node, .. }
-            | Self::Clock { node, .. }
-            | Self::Disk { node, .. }
-            | Self::Wire { node, .. }
-            | Self::Junk { node, .. }
-            | Self::Burst { node, .. } => Some(*node),
-        }
-    }
-
-    /// Name of this kind of fault, as in scenarios.
-    pub const fn class(&self) -> &'static str {
-        match self {
-            Self::Partition(_) => "partition",
-            Self::Link { .. } => "link",
-            Self::Crash { .. } => "crash",
-            Self::Start { .. } => "start",
-            Self::Leave { .. } => "leave",
-            Self::Pause { .. } => "pause",
-            Self::SlowCpu { .. } => "slow_cpu",
-            Self::Clock { .. } => "clock",
-            Self::Disk { .. } => "disk",
-            Self::Wire { .. } => "wire",
-            Self::Junk { .. } => "junk",
-            Self::Burst { .. } => "burst",
-            Self::Tombstone { .. } => "tombstone",
-        }
-    }
-}
-
-/// Which nodes cannot reach each other.
-#[allow(missing_docs, reason = "a field without a comment is what its name says")]
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Partition {
-    /// Groups that cannot reach each other. Nodes in no group form one more.
-    Split(Vec<Vec<usize>>),
-    /// Messages from the first nodes to the second are lost.
-    Oneway { from: Vec<usize>, to: Vec<usize> },
-    /// Two sides that cannot reach each other. Only the bridge reaches both.
-    Bridge {
-        bridge: usize,
-        /// One side; all other nodes are the other side.
-        side: Vec<usize>,
-    },
-    /// Each node reaches this many neighbours on each side, in a ring of all nodes.
-    Ring { reach: usize },
-    /// Each node reaches only its predecessor and its successor.
-    Chain,
-    /// All nodes reach only the hub.
-    Star { hub: usize },
-    /// These links are cut, in both directions.
-    Links(Vec<(usize, usize)>),
-}
-
-/// State of the disk when a process restarts.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DiskFate {
-    /// All written data, as after a crash of the process.
-    Keep,
-    /// Only synced data and some of the rest, as after a power failure.
-    PowerLoss,
-    /// Nothing. The process is a new node at the old address.
-    Lose,
-    /// The data of this long ago.
-    Old(Duration),
-    /// A copy of another node's disk.
-    CloneOf(usize),
-}
-
-/// How a disk fails.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DiskTrouble {
-    /// Each write takes this long to be durable.
-    Slow(Duration),
-    /// Writes fail.
-    Full,
-    /// Probability that a power failure leaves half of a write.
-    Torn(f64),
-    /// fsync succeeds, but nothing is durable.
-    FsyncLies,
-    /// Every second fsync fails. As on Linux, the next one succeeds without the lost data.
-    FsyncFails,
 }
 
 /// Protocol parameters; `None`: the default of [`grapevine_gossip::config::Timings`].

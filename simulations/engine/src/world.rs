@@ -54,7 +54,7 @@ pub(crate) use lives::timings;
 pub(crate) use node::index_of;
 pub use progress::Progress;
 use progress::summary;
-use record::Told;
+use record::Recorded;
 
 /// Time between checks of the rules about all nodes.
 pub const LOOK_PERIOD: Duration = Duration::from_millis(500);
@@ -75,7 +75,7 @@ pub struct World<'r> {
     index_of_id: FxHashMap<NodeId, u32>,
     oracle: Oracle,
     recorder: Option<&'r mut dyn Recorder>,
-    told: Told,
+    told: Recorded,
     stats: Stats,
     /// Bytes sent in the current second.
     second: (u64, u64),
@@ -110,7 +110,7 @@ impl<'r> World<'r> {
             index_of_id: FxHashMap::default(),
             oracle: Oracle::new(plan),
             recorder: None,
-            told: Told::default(),
+            told: Recorded::default(),
             stats: Stats::default(),
             second: (0, 0),
             messages: 0,
@@ -329,7 +329,7 @@ impl<'r> World<'r> {
         self.link(1, index, 0);
         self.record_timer(index);
         self.is_waking = true;
-        let settled = self.settle(index, Cause::Wake);
+        let settled = self.take_outputs(index, Cause::Wake);
         self.is_waking = false;
         self.note_progress(outside);
         settled
@@ -341,19 +341,19 @@ impl<'r> World<'r> {
         let (cause, payload) = self.hand_over(index, time, &arrival);
         self.link(arrival.kind(), index, payload);
         self.record_arrival(index, &arrival);
-        let settled = self.settle(index, cause);
+        let settled = self.take_outputs(index, cause);
         self.note_progress(outside);
         settled
     }
 
     /// Follows each call of a core: checks its state, carries out its outputs, and sets its next
     /// timer.
-    fn settle(&mut self, index: usize, cause: Cause) -> Result<(), Violation> {
+    fn take_outputs(&mut self, index: usize, cause: Cause) -> Result<(), Violation> {
         let now = self.moment();
         let Some(cluster) = self.nodes[index].cluster.as_mut() else { return Ok(()) };
         let touched = cluster.take_touched();
         self.oracle.handled(index, cluster, &touched, now, cause)?;
-        self.after_settle(index, &touched);
+        self.record_learned(index, &touched);
         while let Some(output) = self.nodes[index].cluster.as_mut().and_then(Cluster::poll) {
             self.perform(index, output)?;
         }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use comfy_table::Table;
-use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, Shelf, plant};
+use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, Set, plant};
 use serde_json::{Value, json};
 
 use super::answer::{self, Answer};
-use super::args::{MutantsArgs, ShelfName};
+use super::args::{MutantsArgs, SetName};
 use super::source::Source;
 use super::{Ending, Verdict, summary, swarm};
 use crate::bugs::{Bug, Search};
@@ -72,16 +72,16 @@ pub(super) fn run(args: &MutantsArgs, answer: &mut Answer) -> Ending {
 
 fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
     if args.only.is_empty() {
-        let shelves: &[Shelf] = match args.shelf {
-            ShelfName::First => &[Shelf::First, Shelf::Canary],
-            ShelfName::Second => &[Shelf::Second, Shelf::Canary],
-            ShelfName::Rules => &[Shelf::Rules, Shelf::Canary],
-            ShelfName::Brokers => &[Shelf::Brokers],
-            ShelfName::Copies => &[Shelf::Copies],
-            ShelfName::Policies => &[Shelf::Policies],
-            ShelfName::All => &[Shelf::First, Shelf::Second, Shelf::Rules, Shelf::Canary],
+        let sets: &[Set] = match args.shelf {
+            SetName::First => &[Set::First, Set::Canary],
+            SetName::Second => &[Set::Second, Set::Canary],
+            SetName::Rules => &[Set::Rules, Set::Canary],
+            SetName::Brokers => &[Set::Brokers],
+            SetName::Copies => &[Set::Copies],
+            SetName::Policies => &[Set::Policies],
+            SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };
-        return Ok(shelves.iter().flat_map(|&shelf| Mutant::on(shelf)).collect());
+        return Ok(sets.iter().flat_map(|&set| Mutant::on(set)).collect());
     }
     let by_id = |id: &String| {
         let ids: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.id()).collect();

@@ -6,8 +6,7 @@ use serde_json::json;
 
 use super::answer::{self, Answer};
 use super::args::{Format, RenderArgs};
-use super::recorders::Recorders;
-use super::run::again;
+use super::run::{Recorders, again};
 use super::source::{self, Source};
 use super::trace_file::{self, Head, LastHash};
 use super::{Ending, Verdict};

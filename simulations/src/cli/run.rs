@@ -7,19 +7,17 @@ use serde_json::json;
 use super::answer::{self, Answer};
 use super::args::RunArgs;
 use super::failure::Report;
-use super::live::Live;
-use super::recorders::Recorders;
 use super::source::Source;
-use super::summary;
 use super::trace_file::TraceFile;
-use super::{Ending, Verdict};
+use super::window::Live;
+use super::{Ending, Verdict, summary};
 use crate::case::Case;
 use crate::execute::execute;
-use crate::expect;
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, Violation};
 use crate::plan::Plan;
 use crate::render::Film;
-use crate::text;
+use crate::trace::{Record, Recorder, Sample};
+use crate::{expect, text};
 
 pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
     let source = Source::open(&args.chosen.scenario, &args.chosen.sets)?;
@@ -108,4 +106,36 @@ fn headline(plan: &Plan, outcome: &Outcome, took: Duration) -> String {
         text::time(took),
         text::count(speed as u64)
     )
+}
+
+/// Passes every event to all recorders.
+#[derive(Default)]
+pub(super) struct Recorders<'a>(Vec<&'a mut dyn Recorder>);
+
+impl<'a> Recorders<'a> {
+    /// Adds the recorder, if it is `Some`.
+    pub(super) fn add<R: Recorder>(&mut self, recorder: Option<&'a mut R>) {
+        if let Some(recorder) = recorder {
+            self.0.push(recorder);
+        }
+    }
+
+    /// `None` if the list is empty, since a run without a recorder is faster.
+    pub(super) fn as_option(&mut self) -> Option<&mut dyn Recorder> {
+        if self.0.is_empty() { None } else { Some(self) }
+    }
+}
+
+impl Recorder for Recorders<'_> {
+    fn record(&mut self, record: &Record) {
+        self.0.iter_mut().for_each(|recorder| recorder.record(record));
+    }
+
+    fn sample(&mut self, sample: &Sample) {
+        self.0.iter_mut().for_each(|recorder| recorder.sample(sample));
+    }
+
+    fn end(&mut self, at: Duration, violation: Option<&Violation>) {
+        self.0.iter_mut().for_each(|recorder| recorder.end(at, violation));
+    }
 }

@@ -87,7 +87,7 @@ pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
 pub(super) fn faults(plan: &Plan) -> String {
     let mut groups = BTreeMap::new();
     for fault in &plan.faults {
-        groups.entry(fault.group).or_insert_with(|| fault.fault.class());
+        groups.entry(fault.group).or_insert_with(|| fault.fault.name());
     }
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for class in groups.into_values() {

@@ -1,15 +1,17 @@
-//! Shows the events around a moment of a run.
+//! Shows events: those around a moment of a run, or all while they happen.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use super::answer::Answer;
 use super::args::Stop;
-use super::trace_file;
+use super::{trace_file, window};
 use crate::plan::Plan;
 use crate::text;
-use crate::trace::{Record, Recorder};
+use crate::trace::{Record, Recorder, Sample, What};
 
 /// One in this many of the shown lines comes after the moment.
 const AFTER_SHARE: usize = 4;
@@ -92,6 +94,54 @@ pub(super) fn line(record: &Record, plan: &Plan) -> String {
     let seconds = record.t as f64 / 1e9;
     let node = record.n.map_or_else(|| "      -".to_owned(), |node| format!("node {node:>2}"));
     format!("{:>8}  {seconds:>11.6}s  {node}  {}\n", record.i, text::event(&record.what, plan))
+}
+
+/// Prints members, faults and agreement, at `speed` times real time.
+pub(super) struct Live<'a> {
+    plan: &'a Plan,
+    speed: f64,
+    started: Instant,
+    /// The last printed percentage, which is printed only when it changes.
+    percent: Option<f64>,
+}
+
+impl<'a> Live<'a> {
+    pub(super) fn new(plan: &'a Plan, speed: f64) -> Self {
+        Self { plan, speed, started: Instant::now(), percent: None }
+    }
+
+    fn wait_until(&self, t: u64) {
+        let due = Duration::try_from_secs_f64(t as f64 / 1e9 / self.speed);
+        let due = due.unwrap_or(Duration::MAX);
+        if let Some(rest) = due.checked_sub(self.started.elapsed()) {
+            thread::sleep(rest);
+        }
+    }
+}
+
+impl Recorder for Live<'_> {
+    fn record(&mut self, record: &Record) {
+        use What::{Fault, Heal, Life, Member};
+        if matches!(record.what, Member { .. } | Life { .. } | Fault { .. } | Heal) {
+            self.wait_until(record.t);
+            Answer::default().say(&window::line(record, self.plan));
+        }
+    }
+
+    fn sample(&mut self, sample: &Sample) {
+        self.wait_until(sample.t);
+        let percent = (sample.agreement * 100.0).round();
+        if self.percent != Some(percent) {
+            self.percent = Some(percent);
+            let seconds = sample.t as f64 / 1e9;
+            let text = format!(
+                "{:>8}  {seconds:>11.6}s  {percent} % of what nodes believe of \
+                 each other is right\n",
+                ""
+            );
+            Answer::default().say(&text);
+        }
+    }
 }
 
 #[cfg(test)]

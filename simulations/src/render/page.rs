@@ -1,17 +1,18 @@
 //! The HTML page of a run.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use std::collections::BTreeSet;
+
+use maud::{Markup, PreEscaped, html};
 
 use crate::outcome::{Outcome, Violation};
-use crate::plan::Plan;
+use crate::plan::{Class, Plan};
 use crate::render::film::Film;
 use crate::render::scene::Scene;
 use crate::render::story;
-use crate::render::words::{self, Class, time};
+use crate::render::words::{self, time};
 use crate::rules;
 use crate::text;
 
-const STYLE: &str = include_str!("assets/page.css");
 const SCRIPTS: [&str; 5] = [
     include_str!("assets/data.js"),
     include_str!("assets/draw.js"),
@@ -19,10 +20,6 @@ const SCRIPTS: [&str; 5] = [
     include_str!("assets/now.js"),
     include_str!("assets/control.js"),
 ];
-/// Content security policy: nothing is loaded from outside. Scripts may make images.
-const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
-                      img-src data: blob:";
-
 /// Legend: term, CSS class of its colour, explanation.
 const TERMS: [(&str, &str, &str); 8] = [
     (
@@ -70,44 +67,25 @@ pub fn page(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
     let scene = Scene::new(film, plan, outcome);
     let headline = story::headline(film, plan, outcome);
     let script = format!("(() => {{\n'use strict';\n{}\n}})();", SCRIPTS.concat());
-    html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta http-equiv="Content-Security-Policy" content=(POLICY);
-                meta name="description" content=(headline);
-                title { (plan.name) " \u{b7} seed " (seed(plan)) " \u{b7} Grapevine simulation" }
-                style { (PreEscaped(STYLE)) }
-            }
-            body {
-                div class="page" {
-                    (head(film, plan, outcome, &headline))
-                    main {
-                        (stage(&scene))
-                        div class="below" {
-                            @if let Some(violation) = &outcome.violation {
-                                (broken(film, plan, violation))
-                            }
-                            (chapters(film, plan, outcome))
-                            (how())
-                            (traffic(film))
-                            (again(film, plan, outcome))
-                        }
-                    }
-                    footer {
-                        "Made by " code { "grapevine simulate" } ". This file needs nothing \
-                         else: no network, no server. Its colours can be told apart by \
-                         colour-blind people."
-                    }
-                }
-                script type="application/json" id="run" { (PreEscaped(scene.json())) }
-                script { (PreEscaped(script)) }
+    let body = html! {
+        (head(film, plan, outcome, &headline))
+        main {
+            (stage(&scene, story::causes(film, plan).iter().map(|it| it.class).collect()))
+            div class="below" {
+                @if let Some(violation) = &outcome.violation { (broken(film, plan, violation)) }
+                (chapters(film, plan, outcome))
+                (how())
+                (traffic(film))
+                (again(film, plan, outcome))
             }
         }
-    }
-    .into_string()
+    };
+    let scripts = html! {
+        script type="application/json" id="run" { (PreEscaped(scene.json())) }
+        script { (PreEscaped(script)) }
+    };
+    let title = format!("{} \u{b7} seed {}", plan.name, seed(plan));
+    crate::page::page((&title, &headline), "page", &body, &scripts)
 }
 
 fn seed(plan: &Plan) -> String {
@@ -146,10 +124,7 @@ fn term(word: &str, meaning: &str) -> Markup {
     html! { span class="term" tabindex="0" { (word) span role="tooltip" { (meaning) } } }
 }
 
-fn stage(scene: &Scene) -> Markup {
-    let mut classes: Vec<&str> = scene.faults.iter().map(|fault| fault.c).collect();
-    classes.sort_unstable();
-    classes.dedup();
+fn stage(scene: &Scene, classes: BTreeSet<Class>) -> Markup {
     html! {
         section aria-label="The run" {
             div class="bar-of-hands" {
@@ -196,11 +171,11 @@ fn stage(scene: &Scene) -> Markup {
     }
 }
 
-fn legend(scene: &Scene, classes: &[&str]) -> Markup {
+fn legend(scene: &Scene, classes: &BTreeSet<Class>) -> Markup {
     html! {
         ul class="legend" {
             @for (word, swatch, meaning) in TERMS {
-                @if swatch != "cut" || classes.contains(&"cut") {
+                @if swatch != "cut" || classes.contains(&Class::Cut) {
                     li { i class={ "swatch " (swatch) } {} (term(word, meaning)) }
                 }
                 @if swatch == "right" {
@@ -209,10 +184,8 @@ fn legend(scene: &Scene, classes: &[&str]) -> Markup {
                     }
                 }
             }
-            @for class in Class::ALL {
-                @if class != Class::Cut && classes.contains(&class.id()) {
-                    li { i class={ "swatch " (class.id()) } {} (class.name()) }
-                }
+            @for (id, name) in classes.range(Class::Link..).map(|class| class.words()) {
+                li { i class={ "swatch " (id) } {} (name) }
             }
         }
     }

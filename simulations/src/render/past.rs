@@ -1,34 +1,34 @@
 //! Describes faults in the past tense.
 
 use crate::outcome::Outcome;
-use crate::plan::{Fault, Partition, Plan};
+use crate::plan::{Class, Fault, Partition, Plan};
 use crate::render::film::Film;
-use crate::render::story::{Deed, noticed_after};
-use crate::render::words::{self, Class, sentence, the_nodes, time};
+use crate::render::story::{Cause, noticed_after};
+use crate::render::words::{self, sentence, the_nodes, time};
 
 /// Describes one cause and its effects in two or three sentences.
-pub(super) fn deed(film: &Film, plan: &Plan, outcome: &Outcome, deed: &Deed) -> String {
-    let first = &plan.faults[deed.faults[0]];
-    let lasted = time(deed.to - deed.from);
-    if deed.faults.len() > 1 {
-        let times = words::number(deed.faults.len());
-        let end = film.healed.unwrap_or(deed.to);
+pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) -> String {
+    let first = &plan.faults[cause.faults[0]];
+    let lasted = time(cause.to - cause.from);
+    if cause.faults.len() > 1 {
+        let times = words::number(cause.faults.len());
+        let end = film.healed.unwrap_or(cause.to);
         let ending = ending(film, plan, outcome, end, "it was over");
-        if let Some(nodes) = killed(plan, deed).filter(|_| deed.is_at_once(plan)) {
+        if let Some(nodes) = killed(plan, cause).filter(|_| cause.is_at_once(plan)) {
             let nodes = if nodes.len() == plan.nodes {
                 format!("All {}", some_nodes(&nodes))
             } else {
                 sentence(&some_nodes(&nodes))
             };
-            return format!("{nodes} were killed at {}. {ending}", time(deed.from));
+            return format!("{nodes} were killed at {}. {ending}", time(cause.from));
         }
         if let Fault::Partition(partition) = &first.fault
-            && deed.faults.iter().all(|&index| plan.faults[index].fault == first.fault)
+            && cause.faults.iter().all(|&index| plan.faults[index].fault == first.fault)
         {
             let cut = cut(partition, plan);
             return format!("{} times within {lasted} {cut}. {ending}", sentence(&times));
         }
-        return format!("{}, {times} times within {lasted}. {ending}", sentence(&deed.label));
+        return format!("{}, {times} times within {lasted}. {ending}", sentence(&cause.label));
     }
     match &first.fault {
         Fault::Partition(partition) => {
@@ -36,39 +36,39 @@ pub(super) fn deed(film: &Film, plan: &Plan, outcome: &Outcome, deed: &Deed) -> 
             let noticed = film
                 .noticed
                 .iter()
-                .find(|notice| notice.fault == deed.faults[0])
+                .find(|notice| notice.fault == cause.faults[0])
                 .and_then(|notice| noticed_after(film, notice));
             let noticed = noticed.map_or_else(String::new, |after| {
                 format!(" Each side noticed within {} and went on answering.", time(after))
             });
-            let ending = ending(film, plan, outcome, deed.to, "the links healed");
+            let ending = ending(film, plan, outcome, cause.to, "the links healed");
             format!("{cut}.{noticed} {ending}")
         }
         Fault::Crash { node, .. } => {
-            let gone = verdict(film, *node, deed.from, false).map_or_else(String::new, |after| {
+            let gone = verdict(film, *node, cause.from, false).map_or_else(String::new, |after| {
                 format!(" {} later nobody listed it any more.", sentence(&time(after)))
             });
-            let back = verdict(film, *node, deed.to, true).map_or_else(String::new, |after| {
+            let back = verdict(film, *node, cause.to, true).map_or_else(String::new, |after| {
                 format!(" It came back after {lasted} and {} later everyone knew it.", time(after))
             });
             format!("Node {node} was killed.{gone}{back}")
         }
         Fault::Pause { node } => {
-            let gone = verdict(film, *node, deed.from, false).map_or_else(
+            let gone = verdict(film, *node, cause.from, false).map_or_else(
                 || " That was too short for the others to give it up.".to_owned(),
                 |after| format!(" After {} the others had taken it off their lists.", time(after)),
             );
-            let ending = ending(film, plan, outcome, deed.to, "it went on");
+            let ending = ending(film, plan, outcome, cause.to, "it went on");
             format!("Node {node} stood still for {lasted}.{gone} {ending}")
         }
         Fault::Leave { node, .. } => {
-            let gone = verdict(film, *node, deed.from, false).map_or_else(String::new, |after| {
+            let gone = verdict(film, *node, cause.from, false).map_or_else(String::new, |after| {
                 format!(" {} later nobody listed it any more.", sentence(&time(after)))
             });
             format!("Node {node} said goodbye.{gone}")
         }
         Fault::Start { node } => {
-            let known = verdict(film, *node, deed.from, true).map_or_else(String::new, |after| {
+            let known = verdict(film, *node, cause.from, true).map_or_else(String::new, |after| {
                 format!(" {} later everyone knew it.", sentence(&time(after)))
             });
             format!("Node {node} joined.{known}")
@@ -84,8 +84,8 @@ pub(super) fn deed(film: &Film, plan: &Plan, outcome: &Outcome, deed: &Deed) -> 
                 }
                 _ => String::new(),
             };
-            let ending = ending(film, plan, outcome, deed.to, "it was over");
-            if deed.to > deed.from {
+            let ending = ending(film, plan, outcome, cause.to, "it was over");
+            if cause.to > cause.from {
                 format!("For {lasted}: {what}.{verdict} {ending}")
             } else {
                 format!("{}.{verdict} {ending}", sentence(&what))
@@ -130,25 +130,25 @@ pub(super) fn ending(
 }
 
 /// Describes a cause in a few words, for "Besides, ...".
-pub(super) fn short(plan: &Plan, deed: &Deed) -> String {
-    let first = &plan.faults[deed.faults[0]];
-    let at = time(deed.from);
-    if deed.faults.len() > 1 {
-        return match killed(plan, deed) {
-            Some(nodes) if deed.is_at_once(plan) => {
+pub(super) fn short(plan: &Plan, cause: &Cause) -> String {
+    let first = &plan.faults[cause.faults[0]];
+    let at = time(cause.from);
+    if cause.faults.len() > 1 {
+        return match killed(plan, cause) {
+            Some(nodes) if cause.is_at_once(plan) => {
                 format!("{} were killed at {at}", some_nodes(&nodes))
             }
             Some(nodes) => format!("{} were killed from {at} on", some_nodes(&nodes)),
-            None => format!("{} from {at} to {}", deed.label, time(deed.to)),
+            None => format!("{} from {at} to {}", cause.label, time(cause.to)),
         };
     }
     match &first.fault {
         Fault::Partition(partition) => {
-            format!("for {} {}", time(deed.to - deed.from), cut(partition, plan))
+            format!("for {} {}", time(cause.to - cause.from), cut(partition, plan))
         }
         Fault::Crash { node, .. } => format!("node {node} was killed at {at}"),
         Fault::Pause { node } => {
-            format!("node {node} stood still for {}", time(deed.to - deed.from))
+            format!("node {node} stood still for {}", time(cause.to - cause.from))
         }
         Fault::Leave { node, .. } => format!("node {node} left at {at}"),
         Fault::Start { node } => format!("node {node} joined at {at}"),
@@ -162,8 +162,8 @@ fn some_nodes(nodes: &[usize]) -> String {
 }
 
 /// Nodes that a cause kills. `None` if it does anything else.
-fn killed(plan: &Plan, deed: &Deed) -> Option<Vec<usize>> {
-    let nodes = deed.faults.iter().map(|&index| match plan.faults[index].fault {
+fn killed(plan: &Plan, cause: &Cause) -> Option<Vec<usize>> {
+    let nodes = cause.faults.iter().map(|&index| match plan.faults[index].fault {
         Fault::Crash { node, .. } => Some(node),
         _ => None,
     });
@@ -174,18 +174,22 @@ fn killed(plan: &Plan, deed: &Deed) -> Option<Vec<usize>> {
 }
 
 /// Describes the beginning of a cause, in the present tense.
-pub(super) fn begin(plan: &Plan, deed: &Deed) -> String {
-    let first = &plan.faults[deed.faults[0]];
-    if deed.faults.len() > 1 {
-        return match killed(plan, deed) {
-            Some(nodes) if deed.is_at_once(plan) => format!("{} are killed.", some_nodes(&nodes)),
+pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
+    let first = &plan.faults[cause.faults[0]];
+    if cause.faults.len() > 1 {
+        return match killed(plan, cause) {
+            Some(nodes) if cause.is_at_once(plan) => format!("{} are killed.", some_nodes(&nodes)),
             _ => {
-                format!("{} begins, {} times in all.", deed.label, words::number(deed.faults.len()))
+                format!(
+                    "{} begins, {} times in all.",
+                    cause.label,
+                    words::number(cause.faults.len())
+                )
             }
         };
     }
     let text = words::fault(first, plan);
-    if deed.class == Class::Cut {
+    if cause.class == Class::Cut {
         return format!("{text}. Nobody is told; every node has to find out.");
     }
     format!("{text}.")

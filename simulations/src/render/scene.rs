@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::outcome::Outcome;
 use crate::plan::{Fault, Plan};
 use crate::render::cuts::LANES_MAX;
-use crate::render::film::{Film, class_of};
+use crate::render::film::Film;
 use crate::render::story;
 use crate::render::traffic::{Fate, Traffic};
 use crate::render::views::Sight;
@@ -64,8 +64,12 @@ pub(super) struct FaultBand {
     pub label: String,
     /// Description.
     pub text: String,
-    /// Number of its cause. Faults with one cause share a row.
-    pub g: u32,
+    /// Row. Faults with one cause share a row, and no cause covers another.
+    pub row: usize,
+    /// Number of faults with its cause.
+    pub times: usize,
+    /// Whether the name of the cause is beside this fault.
+    pub names: bool,
     /// Start.
     pub a: u64,
     /// End.
@@ -272,10 +276,26 @@ fn coded(sights: &[(u64, Sight)], codes: &BTreeMap<u64, i64>) -> Vec<i64> {
     flat
 }
 
+/// By fault: its `row`, `times` and `names`.
+fn rows(film: &Film, plan: &Plan) -> BTreeMap<usize, (usize, usize, bool)> {
+    let (mut ends, mut rows) = (Vec::new(), BTreeMap::new());
+    for cause in story::causes(film, plan) {
+        let row = ends.iter().position(|end| *end <= cause.from).unwrap_or(ends.len());
+        ends.resize(ends.len().max(row + 1), 0);
+        // A short cause needs room for its name, which is behind its last fault.
+        ends[row] = cause.to.max(cause.from + film.end / 12);
+        let last = cause.faults.iter().max_by_key(|it| film.span(plan, **it).map(|span| span.1));
+        rows.extend(
+            cause.faults.iter().map(|it| (*it, (row, cause.faults.len(), Some(it) == last))),
+        );
+    }
+    rows
+}
+
 fn bands(film: &Film, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> {
     let mut bands = Vec::new();
-    for (index, timed) in plan.faults.iter().enumerate() {
-        let Some((from, to)) = film.span(plan, index) else { continue };
+    for (index, (row, times, names)) in rows(film, plan) {
+        let (timed, (from, to)) = (&plan.faults[index], film.span(plan, index).unwrap_or_default());
         let (mut gaps, mut blocked) = (Vec::new(), Vec::new());
         if let Fault::Partition(partition) = &timed.fault {
             let cuts = Cuts::of(partition, plan.nodes);
@@ -297,14 +317,16 @@ fn bands(film: &Film, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> {
             }
         }
         bands.push(FaultBand {
-            c: class_of(plan, index).id(),
+            c: timed.fault.class().words().0,
             label: if gaps.is_empty() || timed.label.contains("partition") {
                 timed.label.clone()
             } else {
                 format!("partition: {}", timed.label)
             },
             text: words::sentence(&words::fault(timed, plan)),
-            g: timed.group,
+            row,
+            times,
+            names,
             a: ms(from),
             b: ms(to),
             nodes: words::touched(&timed.fault),

@@ -1,10 +1,10 @@
 //! Describes a run in sentences: a headline, figures, and chapters.
 
 use crate::outcome::Outcome;
-use crate::plan::{Fault, Plan};
-use crate::render::film::{Film, Notice, class_of};
+use crate::plan::{Class, Fault, Plan};
+use crate::render::film::{Film, Notice};
 use crate::render::past;
-use crate::render::words::{self, Class, sentence, time};
+use crate::render::words::{self, sentence, time};
 
 /// Maximum number of chapters. Minor ones are removed first.
 const CHAPTERS_MAX: usize = 20;
@@ -24,7 +24,7 @@ pub(super) struct Chapter {
 
 /// Faults with one cause.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Deed {
+pub(super) struct Cause {
     /// Name for display.
     pub label: String,
     /// Class of its first fault.
@@ -37,7 +37,7 @@ pub(super) struct Deed {
     pub to: u64,
 }
 
-impl Deed {
+impl Cause {
     /// Whether all faults begin at the same instant.
     pub(super) fn is_at_once(&self, plan: &Plan) -> bool {
         self.faults.iter().all(|&index| plan.faults[index].at == plan.faults[self.faults[0]].at)
@@ -45,26 +45,27 @@ impl Deed {
 }
 
 /// Causes that took effect, with their faults, ordered by time.
-pub(super) fn deeds(film: &Film, plan: &Plan) -> Vec<Deed> {
-    let mut deeds: Vec<(u32, Deed)> = Vec::new();
+pub(super) fn causes(film: &Film, plan: &Plan) -> Vec<Cause> {
+    let mut causes: Vec<(u32, Cause)> = Vec::new();
     for (index, timed) in plan.faults.iter().enumerate() {
         let Some((from, to)) = film.span(plan, index) else { continue };
-        let class = class_of(plan, index);
-        match deeds.iter_mut().find(|(group, deed)| *group == timed.group && deed.class == class) {
-            Some((_, deed)) => {
-                deed.faults.push(index);
-                deed.from = deed.from.min(from);
-                deed.to = deed.to.max(to);
+        let class = timed.fault.class();
+        match causes.iter_mut().find(|(group, cause)| *group == timed.group && cause.class == class)
+        {
+            Some((_, cause)) => {
+                cause.faults.push(index);
+                cause.from = cause.from.min(from);
+                cause.to = cause.to.max(to);
             }
-            None => deeds.push((
+            None => causes.push((
                 timed.group,
-                Deed { label: timed.label.clone(), class, faults: vec![index], from, to },
+                Cause { label: timed.label.clone(), class, faults: vec![index], from, to },
             )),
         }
     }
-    let mut deeds: Vec<Deed> = deeds.into_iter().map(|(_, deed)| deed).collect();
-    deeds.sort_by_key(|deed| (deed.from, deed.faults[0]));
-    deeds
+    let mut causes: Vec<Cause> = causes.into_iter().map(|(_, cause)| cause).collect();
+    causes.sort_by_key(|cause| (cause.from, cause.faults[0]));
+    causes
 }
 
 /// Summary of the run in one or two sentences.
@@ -92,9 +93,9 @@ pub fn headline(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
             |node| format!("After {at} node {node} broke a rule: {name}."),
         );
     }
-    let deeds = deeds(film, plan);
+    let causes = causes(film, plan);
     let length = time(film.end);
-    match &deeds[..] {
+    match &causes[..] {
         [] => {
             let agreed = film.views.agreed_from(0, film.end).map_or_else(
                 || "They never agreed on who is there.".to_owned(),
@@ -102,32 +103,33 @@ pub fn headline(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
             );
             format!("{} nodes ran for {length} in peace. {agreed}", many(plan.nodes))
         }
-        [deed] => past::deed(film, plan, outcome, deed),
-        [..] if deeds.len() <= 3 => few(film, plan, outcome, &deeds),
+        [cause] => past::cause(film, plan, outcome, cause),
+        [..] if causes.len() <= 3 => few(film, plan, outcome, &causes),
         [..] => {
-            let mut classes: Vec<Class> = deeds.iter().map(|deed| deed.class).collect();
+            let mut classes: Vec<Class> = causes.iter().map(|cause| cause.class).collect();
             classes.sort_unstable();
             classes.dedup();
-            let names: Vec<String> = classes.iter().map(|class| class.name().to_owned()).collect();
+            let names: Vec<String> =
+                classes.iter().map(|class| class.words().1.to_owned()).collect();
             format!(
                 "{} faults hit {} nodes within {length}: {}. {}",
-                many(deeds.len()),
+                many(causes.len()),
                 words::number(plan.nodes),
                 words::join(&names),
-                past::ending(film, plan, outcome, last_end(film, &deeds), "the last one was over")
+                past::ending(film, plan, outcome, last_end(film, &causes), "the last one was over")
             )
         }
     }
 }
 
 /// Describes two or three causes. A partition comes first.
-fn few(film: &Film, plan: &Plan, outcome: &Outcome, deeds: &[Deed]) -> String {
-    let main = main_deed(deeds);
+fn few(film: &Film, plan: &Plan, outcome: &Outcome, causes: &[Cause]) -> String {
+    let main = main_cause(causes);
     let is_cut = main.class == Class::Cut;
-    let others = deeds.iter().filter(|deed| !is_cut || *deed != main);
-    let short: Vec<String> = others.map(|deed| past::short(plan, deed)).collect();
+    let others = causes.iter().filter(|cause| !is_cut || *cause != main);
+    let short: Vec<String> = others.map(|cause| past::short(plan, cause)).collect();
     if is_cut {
-        let main = past::deed(film, plan, outcome, main);
+        let main = past::cause(film, plan, outcome, main);
         return format!("{main} Besides, {}.", words::join(&short));
     }
     let gone = film
@@ -142,7 +144,7 @@ fn few(film: &Film, plan: &Plan, outcome: &Outcome, deeds: &[Deed]) -> String {
         });
     let since =
         if film.healed.is_some() { "everything was mended" } else { "the last of it was over" };
-    let ending = past::ending(film, plan, outcome, last_end(film, deeds), since);
+    let ending = past::ending(film, plan, outcome, last_end(film, causes), since);
     format!("{}.{gone} {ending}", sentence(&words::join(&short)))
 }
 
@@ -157,16 +159,16 @@ fn many(count: usize) -> String {
     sentence(&words::number(count))
 }
 
-fn last_end(film: &Film, deeds: &[Deed]) -> u64 {
-    film.healed.unwrap_or_else(|| deeds.iter().map(|deed| deed.to).max().unwrap_or(0))
+fn last_end(film: &Film, causes: &[Cause]) -> u64 {
+    film.healed.unwrap_or_else(|| causes.iter().map(|cause| cause.to).max().unwrap_or(0))
 }
 
 /// The longest cause. Partitions take precedence.
-fn main_deed(deeds: &[Deed]) -> &Deed {
-    deeds
+fn main_cause(causes: &[Cause]) -> &Cause {
+    causes
         .iter()
-        .max_by_key(|deed| (deed.class == Class::Cut, deed.to - deed.from))
-        .unwrap_or(&deeds[0])
+        .max_by_key(|cause| (cause.class == Class::Cut, cause.to - cause.from))
+        .unwrap_or(&causes[0])
 }
 
 /// Figures of the run: label, value, explanation.
@@ -186,9 +188,9 @@ pub(super) fn figures(
             "From the cut until the last node had given up the last node it could not reach.",
         ));
     }
-    let deeds = deeds(film, plan);
-    if !deeds.is_empty() && outcome.violation.is_none() {
-        let from = last_end(film, &deeds);
+    let causes = causes(film, plan);
+    if !causes.is_empty() && outcome.violation.is_none() {
+        let from = last_end(film, &causes);
         let after = past::agreed_after(film, plan, outcome, from);
         figures.push((
             "from repair to agreement",
@@ -250,9 +252,9 @@ pub(super) fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Vec<Chapt
     let mut add = |t: u64, class: &'static str, text: String, is_minor: bool| {
         chapters.push(Chapter { t, class, text: sentence(&text), is_minor });
     };
-    let deeds = deeds(film, plan);
+    let causes = causes(film, plan);
     if let Some(at) = film.views.agreed_from(0, film.end)
-        && deeds.first().is_none_or(|deed| at <= deed.from)
+        && causes.first().is_none_or(|cause| at <= cause.from)
     {
         add(
             at,
@@ -261,22 +263,23 @@ pub(super) fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Vec<Chapt
             false,
         );
     }
-    for deed in &deeds {
-        let class = deed.class.id();
-        let text = past::begin(plan, deed);
-        let lasts = deed.to > deed.from;
-        add(deed.from, class, text, deeds.len() > 8 && deed.class == Class::Other);
-        if lasts && deed.to < film.end && deed.class != Class::Crash && deed.class != Class::Move {
-            let text = if deed.class == Class::Cut {
+    for cause in &causes {
+        let class = cause.class.words().0;
+        let text = past::begin(plan, cause);
+        let lasts = cause.to > cause.from;
+        add(cause.from, class, text, causes.len() > 8 && cause.class == Class::Other);
+        if lasts && cause.to < film.end && cause.class != Class::Crash && cause.class != Class::Move
+        {
+            let text = if cause.class == Class::Cut {
                 "The links work again.".to_owned()
             } else {
-                format!("Over: {}.", deed.label)
+                format!("Over: {}.", cause.label)
             };
-            add(deed.to, class, text, deeds.len() > 5 || film.healed == Some(deed.to));
+            add(cause.to, class, text, causes.len() > 5 || film.healed == Some(cause.to));
         }
     }
     notices(film, &mut add);
-    let begun = deeds.first().map_or(0, |deed| deed.from);
+    let begun = causes.first().map_or(0, |cause| cause.from);
     verdicts(film, plan, begun, &mut add);
     if let Some(violation) = &outcome.violation {
         let t = violation.at.as_nanos() as u64;
@@ -287,7 +290,7 @@ pub(super) fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Vec<Chapt
             format!("Rule {} breaks{}.", violation.rule, node.unwrap_or_default())
         };
         add(t, "broken", text, false);
-    } else if let Some(last) = deeds.iter().map(|deed| deed.to).max() {
+    } else if let Some(last) = causes.iter().map(|cause| cause.to).max() {
         let from = film.healed.unwrap_or(last);
         if let Some(at) = film.views.agreed_from(from, film.end) {
             let again = match at - from {

@@ -7,7 +7,7 @@ use crate::plan::Plan;
 use crate::render::cuts::LANES_MAX;
 use crate::render::film::Film;
 use crate::render::heat::Column;
-use crate::render::scene::{FaultBand, Scene};
+use crate::render::scene::Scene;
 use crate::render::{story, words};
 
 /// Width of the picture in pixels.
@@ -114,34 +114,23 @@ impl Time {
         }
     }
 
-    /// A row for each cause. Its name is after the last fault, or before the first one.
+    /// The rows of faults. The name of a cause is after its last fault, or before it.
     fn faults(&self, scene: &Scene) -> Part {
-        let mut causes: Vec<Vec<&FaultBand>> = Vec::new();
-        for fault in &scene.faults {
-            match causes.iter_mut().find(|of| (of[0].g, of[0].c) == (fault.g, fault.c)) {
-                Some(cause) => cause.push(fault),
-                None => causes.push(vec![fault]),
-            }
-        }
-        let row = |(row, cause): (usize, &Vec<&FaultBand>)| {
-            let y = row as f64 * FAULT;
-            let (first, last) = (cause[0].a as f64, cause.iter().map(|it| it.b).max());
-            let (first, last) = (self.x(first), self.x(last.unwrap_or(0) as f64));
-            let name = match cause.len() {
-                1 => cause[0].label.clone(),
-                times => format!("{} \u{d7} {times}", cause[0].label),
-            };
-            let is_late = last > WIDTH * 0.8;
-            html! {
-                @for fault in cause {
-                    (self.bar(&format!("f {}", fault.c), (fault.a as f64, fault.b as f64), y, 16.0))
-                }
-                @if is_late { (label("s r", first - 5.0, y + 12.0, &name)) }
-                @else { (label("s", last + 5.0, y + 12.0, &name)) }
+        let markup = html! {
+            @for fault in &scene.faults {
+                @let (from, to, y) = (fault.a as f64, fault.b as f64, fault.row as f64 * FAULT);
+                (self.bar(&format!("f {}", fault.c), (from, to), y, 16.0))
+                @let name = match fault.times {
+                    1 => fault.label.clone(),
+                    times => format!("{} \u{d7} {times}", fault.label),
+                };
+                @if fault.names && self.x(to) > WIDTH * 0.8 {
+                    (label("s r", self.x(from) - 5.0, y + 12.0, &name))
+                } @else if fault.names { (label("s", self.x(to) + 5.0, y + 12.0, &name)) }
             }
         };
-        let rows = html! { @for cause in causes.iter().enumerate() { (row(cause)) } };
-        (causes.len() as f64 * FAULT + 6.0, rows)
+        let rows = scene.faults.iter().map(|fault| fault.row + 1).max().unwrap_or(0);
+        (rows as f64 * FAULT + 6.0, markup)
     }
 
     /// Labels of the time axis, at round times.

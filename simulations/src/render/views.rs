@@ -22,7 +22,7 @@ const VIEWS_MAX: usize = 4_096;
 
 /// True state of a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Truth {
+pub(super) enum Process {
     /// It runs.
     Up,
     /// It does not run.
@@ -73,13 +73,13 @@ pub(super) struct Verdict {
 pub(super) struct Views {
     nodes: usize,
     believes: Vec<bool>,
-    truth: Vec<Truth>,
+    truth: Vec<Process>,
     strangers: Vec<usize>,
     /// For each node: sum of the keys of its listed members.
     prints: Vec<u64>,
     /// Sum of the keys of all running nodes.
     running: u64,
-    /// Nodes in the state [`Truth::Either`].
+    /// Nodes in the state [`Process::Either`].
     either: Vec<usize>,
     /// Running nodes with a wrong view.
     wrong: BTreeSet<usize>,
@@ -106,7 +106,7 @@ impl Views {
         Self {
             nodes,
             believes: vec![false; nodes * nodes],
-            truth: vec![Truth::Down; nodes],
+            truth: vec![Process::Down; nodes],
             strangers: plan.strangers.clone(),
             prints: vec![0; nodes],
             running: 0,
@@ -129,7 +129,7 @@ impl Views {
 
     /// Whether a node runs.
     pub(super) fn runs(&self, node: usize) -> bool {
-        self.truth[node] == Truth::Up
+        self.truth[node] == Process::Up
     }
 
     /// Members that a node lists.
@@ -147,7 +147,7 @@ impl Views {
             _ => return,
         };
         let is_known = node < self.nodes && about < self.nodes && node != about;
-        if !is_known || self.truth[node] == Truth::Down {
+        if !is_known || self.truth[node] == Process::Down {
             return;
         }
         self.believe(node, about, code == 1);
@@ -163,13 +163,13 @@ impl Views {
             return;
         }
         self.truth[node] = match to {
-            _ if self.strangers.contains(&node) => Truth::Either,
-            "up" | "resumed" => Truth::Up,
-            "paused" => Truth::Either,
-            _ => Truth::Down,
+            _ if self.strangers.contains(&node) => Process::Either,
+            "up" | "resumed" => Process::Up,
+            "paused" => Process::Either,
+            _ => Process::Down,
         };
         if !["resumed", "paused"].contains(&to) {
-            let is_there = self.truth[node] != Truth::Down;
+            let is_there = self.truth[node] != Process::Down;
             for about in 0..self.nodes {
                 self.believe(node, about, about == node && is_there);
             }
@@ -179,8 +179,8 @@ impl Views {
         self.open[node] = true;
         let truths = &self.truth;
         let with = |truth| (0..truths.len()).filter(move |at| truths[*at] == truth);
-        self.running = with(Truth::Up).fold(0, |sum, at| sum.wrapping_add(key_of(at)));
-        self.either = with(Truth::Either).collect();
+        self.running = with(Process::Up).fold(0, |sum, at| sum.wrapping_add(key_of(at)));
+        self.either = with(Process::Either).collect();
         for at in 0..self.nodes {
             self.look(t, at);
             self.judge(t, at);
@@ -213,9 +213,9 @@ impl Views {
     /// Compares a node's view with the true state and notes changes.
     fn look(&mut self, t: u64, node: usize) {
         let sight = match self.truth[node] {
-            Truth::Down => Sight::Dark,
-            Truth::Up if !self.is_right(node) => Sight::Other(self.prints[node]),
-            Truth::Up | Truth::Either => Sight::Right,
+            Process::Down => Sight::Dark,
+            Process::Up if !self.is_right(node) => Sight::Other(self.prints[node]),
+            Process::Up | Process::Either => Sight::Right,
         };
         if matches!(sight, Sight::Other(_)) {
             self.wrong.insert(node);

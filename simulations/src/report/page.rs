@@ -1,16 +1,10 @@
 //! Reports as HTML pages that work offline.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, html};
 
 use super::convergence::{Cell, Report, Unit};
 use super::sweep::Sweep;
-use crate::case::COMMIT;
 use crate::figure::Figure;
-
-const STYLE: &str = include_str!("page.css");
-
-/// Content security policy: the page loads nothing from outside.
-const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 
 /// Width and height of a strip in pixels.
 const STRIP: (f64, f64) = (230.0, 22.0);
@@ -50,7 +44,7 @@ pub fn convergence(report: &Report) -> String {
             "median, the thin line ends at the longest, dashes are the target. Times go from "
             "5 ms to 20 s, each step to the right by the same factor."
         }
-        div class="wide" { table {
+        div class="scroll" { table {
             tr { th { } @for size in &sizes { th { (size) " nodes" } } }
             @for (line, cells) in &report.lines {
                 tr {
@@ -153,19 +147,19 @@ pub fn sweep(sweep: &Sweep) -> String {
             }
         }
         h2 { "Numbers" }
-        div class="wide" { table {
+        div class="scroll" { table {
             tr {
                 th { (sweep.x) }
-                @for figure in &sweep.y { th class="number" { (figure.name) } }
-                th class="number" { "runs" } th class="number" { "failed" }
+                @for figure in &sweep.y { th class="n" { (figure.name) } }
+                th class="n" { "runs" } th class="n" { "failed" }
             }
             @for point in &sweep.points {
                 tr {
                     td { (point.value) }
                     @for (figure, value) in sweep.y.iter().zip(&point.figures) {
-                        td class="number" { (figure_text(figure, *value)) }
+                        td class="n" { (figure_text(figure, *value)) }
                     }
-                    td class="number" { (point.runs) } td class="number" { (point.failed) }
+                    td class="n" { (point.runs) } td class="n" { (point.failed) }
                 }
             }
         } }
@@ -235,27 +229,7 @@ fn path(dots: &[(f64, f64)]) -> String {
 }
 
 fn page(title: &str, body: &Markup) -> String {
-    html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta http-equiv="Content-Security-Policy" content=(POLICY);
-                title { (title) " \u{b7} Grapevine simulation" }
-                style { (PreEscaped(STYLE)) }
-            }
-            body { div class="page" {
-                h1 { (title) }
-                (body)
-                footer {
-                    "Made by " code { "grapevine simulate report" } ", commit " code { (COMMIT) }
-                    ". This file needs nothing else: no network, no server."
-                }
-            } }
-        }
-    }
-    .into_string()
+    crate::page::page((title, title), "page report", &html! { h1 { (title) } (body) }, &html! {})
 }
 
 #[cfg(test)]

@@ -123,6 +123,6 @@ mod tests {
         assert!(Figure::parse("converge.p99").unwrap().is_time());
         assert!(!Figure::parse("bytes").unwrap().is_time());
         let refused = Figure::parse("convergence.p99").unwrap_err();
-        assert!(refused.contains("converge, members") && refused.contains("p50, p95"));
+        assert!(["converge,", "members,", "p50, p95"].iter().all(|it| refused.contains(it)));
     }
 }

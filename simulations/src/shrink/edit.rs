@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::plan::renumber::{Place, moved, with_places};
+use crate::plan::renumber::{Renumber, moved, renumber};
 use crate::plan::{BrokerPlan, Fault, Plan, TimedFault};
 
 /// Keeps only the first `count` nodes.
@@ -12,18 +12,18 @@ pub(super) fn with_nodes(plan: &Plan, count: usize) -> Plan {
 
 /// Removes a node. Higher numbers move down.
 pub(super) fn without_node(plan: &Plan, gone: usize) -> Plan {
-    let place = |node: usize| match node.cmp(&gone) {
+    let new = |node: usize| match node.cmp(&gone) {
         std::cmp::Ordering::Less => Some(node),
         std::cmp::Ordering::Equal => None,
         std::cmp::Ordering::Greater => Some(node - 1),
     };
-    renumbered(plan, &place, plan.nodes - 1)
+    renumbered(plan, &new, plan.nodes - 1)
 }
 
 /// Whether removing this node would remove a fault.
 pub(super) fn is_named(plan: &Plan, node: usize) -> bool {
     let everyone_else = |other: usize| (other != node).then_some(other);
-    plan.faults.iter().any(|fault| with_places(&fault.fault, &everyone_else).is_none())
+    plan.faults.iter().any(|fault| renumber(&fault.fault, &everyone_else).is_none())
 }
 
 /// Halves the durations of a fault, unless they would become too short.
@@ -81,30 +81,30 @@ fn restart_mut(fault: &mut Fault) -> Option<&mut Option<Duration>> {
     }
 }
 
-fn renumbered(plan: &Plan, place: Place<'_>, count: usize) -> Plan {
+fn renumbered(plan: &Plan, new: Renumber<'_>, count: usize) -> Plan {
     let mut next = plan.clone();
     next.nodes = count;
-    next.seeds = moved(&plan.seeds, place);
+    next.seeds = moved(&plan.seeds, new);
     if next.seeds.is_empty() {
         next.seeds.push(0);
     }
     next.starts = (0..plan.nodes)
-        .filter(|&node| place(node).is_some())
+        .filter(|&node| new(node).is_some())
         .map(|node| plan.starts.get(node).copied().flatten())
         .collect();
-    next.strangers = moved(&plan.strangers, place);
+    next.strangers = moved(&plan.strangers, new);
     for (_, nodes) in &mut next.regions {
-        *nodes = moved(nodes, place);
+        *nodes = moved(nodes, new);
     }
     next.regions.retain(|(_, nodes)| !nodes.is_empty());
     next.link_rules.retain_mut(|rule| {
         [&mut rule.from, &mut rule.to].into_iter().all(|side| {
             let means_all = side.is_empty();
-            *side = moved(side, place);
+            *side = moved(side, new);
             means_all || !side.is_empty()
         })
     });
-    next.core = plan.core.as_ref().map(|core| moved(core, place));
+    next.core = plan.core.as_ref().map(|core| moved(core, new));
     if next.core.as_ref().is_some_and(Vec::is_empty) {
         next.core = None;
     }
@@ -112,7 +112,7 @@ fn renumbered(plan: &Plan, place: Place<'_>, count: usize) -> Plan {
         .faults
         .iter()
         .filter_map(|fault| {
-            let moved = with_places(&fault.fault, place)?;
+            let moved = renumber(&fault.fault, new)?;
             Some(TimedFault { fault: moved, ..fault.clone() })
         })
         .collect();

@@ -126,7 +126,7 @@ impl Population {
             }
             *self.coverage.entry(point.clone()).or_default() += 1;
         }
-        let classes: BTreeSet<_> = plan.faults.iter().map(|fault| fault.fault.class()).collect();
+        let classes: BTreeSet<_> = plan.faults.iter().map(|fault| fault.fault.name()).collect();
         for class in classes {
             *self.faults.entry(class).or_default() += 1;
         }

@@ -102,14 +102,13 @@ fn planted_bugs_of_copies_are_found() {
 #[cfg(feature = "mutants")]
 #[test]
 fn each_planted_bug_breaks_its_rule() {
-    use grapevine_gossip::mutant::{Mutant, Shelf, plant};
+    use grapevine_gossip::mutant::{Mutant, Set, plant};
 
     let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1"];
     let of_policies = ["Q1", "Q2", "Q2", "Q3", "Q4"];
-    for (shelf, name, rules) in [
-        (Shelf::Brokers, "broker", &of_brokers[..]),
-        (Shelf::Policies, "policies", &of_policies[..]),
-    ] {
+    for (shelf, name, rules) in
+        [(Set::Brokers, "broker", &of_brokers[..]), (Set::Policies, "policies", &of_policies[..])]
+    {
         let scenario = builtin::find(name).expect("it is built in");
         assert_eq!(Mutant::on(shelf).count(), rules.len());
         for (mutant, rule) in Mutant::on(shelf).zip(rules) {

@@ -65,7 +65,7 @@ impl Recorder for Watch<'_> {
                 self.seen.count("write", if *live { "new" } else { "gone" })
             }
             What::Fault { index, begins: true } => {
-                let class = self.plan.faults[*index as usize].fault.class();
+                let class = self.plan.faults[*index as usize].fault.name();
                 *self.seen.faults.entry(class).or_default() += 1;
             }
             _ => {}

@@ -15,8 +15,7 @@ use tokio::sync::watch;
 
 use self::consumer::consume;
 use self::tally::{BATCH_LEN, Tally};
-use super::http;
-use super::local_node::LocalNode;
+use super::local_node::{self, LocalNode};
 use crate::cli::terminal;
 
 const TOPIC: &str = "demo";
@@ -234,7 +233,7 @@ impl Show<'_> {
     }
 
     async fn view(&self, node: &LocalNode) -> View {
-        let answer = http::get_json(node.http(), &format!("/lookup?topic={TOPIC}")).await;
+        let answer = local_node::get_json(node.http(), &format!("/lookup?topic={TOPIC}")).await;
         let answer = match answer {
             Ok(answer) => answer,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(Vec::new()),

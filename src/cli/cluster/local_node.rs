@@ -1,16 +1,18 @@
-//! One node process of a throw-away cluster.
+//! One node process of a throw-away cluster: its ports, its start, and requests to it.
 
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use grapevine_net::{HttpClient, Limits};
 use rustix::process::{Pid, Signal};
+use serde_json::Value;
 use tokio::process::{Child, Command};
 
-use super::ports;
 use crate::cli::{parent, terminal};
 use crate::config::key_entry;
 
@@ -51,7 +53,7 @@ impl LocalNode {
     ///
     /// Too few ports are free, or a folder cannot be created.
     pub(super) fn reserve(folder: &Path, count: usize) -> io::Result<Vec<Self>> {
-        let ports = ports::free(count * 5)?;
+        let ports = free_ports(count * 5)?;
         let key_file = folder.join("keys.toml");
         std::fs::write(&key_file, key_entry(1, &rand::random(), true))?;
         let mut nodes: Vec<Self> = Vec::with_capacity(count);
@@ -190,5 +192,69 @@ impl LocalNode {
         ];
         flags.extend(self.seed.map(|seed| format!("-gossip-seed-address=127.0.0.1:{seed}")));
         flags
+    }
+}
+
+/// Ports below those that systems give to outgoing connections. Otherwise a connection could take
+/// the port of a node that is not running.
+const PORTS: Range<u16> = 20_000..30_000;
+
+/// Ports that are free for TCP and UDP.
+///
+/// # Errors
+///
+/// Fewer than `count` are free.
+pub(super) fn free_ports(count: usize) -> io::Result<Vec<u16>> {
+    let total = u32::from(PORTS.end - PORTS.start);
+    // Programs that search at the same time start at different ports.
+    let offset = std::process::id().wrapping_mul(41) % total;
+    let mut found = Vec::with_capacity(count);
+    for step in 0..total {
+        if found.len() == count {
+            return Ok(found);
+        }
+        let port = u16::try_from((offset + step) % total).expect("less than the number of ports");
+        let port = PORTS.start + port;
+        let address = (Ipv4Addr::LOCALHOST, port);
+        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
+            found.push(port);
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no {count} free ports in {PORTS:?}")))
+}
+
+/// A healthy node on this machine answers within milliseconds. Answers above 4 MiB are not read.
+const LIMITS: Limits = Limits {
+    connect_timeout: Duration::from_secs(2),
+    request_timeout: Duration::from_secs(2),
+    body_bytes_max: 4 << 20,
+};
+
+/// The JSON document that `address` answers for `path`.
+///
+/// # Errors
+///
+/// No connection, no answer in time, no JSON, or a status other than 200; 404 is
+/// [`io::ErrorKind::NotFound`].
+pub(super) async fn get_json(address: SocketAddr, path: &str) -> io::Result<Value> {
+    let url = format!("http://{address}{path}");
+    let answer = HttpClient::new(LIMITS, None).get(&url, &[]).await.map_err(io::Error::other)?;
+    match answer.status {
+        200 => Ok(serde_json::from_slice(&answer.body)?),
+        404 => Err(io::Error::from(io::ErrorKind::NotFound)),
+        status => Err(io::Error::other(format!("HTTP status {status}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn free_ports_are_different_and_can_be_bound() {
+        let ports = free_ports(20).expect("free ports");
+        let different: std::collections::BTreeSet<_> = ports.iter().collect();
+        assert_eq!(different.len(), 20);
+        TcpListener::bind((Ipv4Addr::LOCALHOST, ports[0])).expect("the port is free");
     }
 }

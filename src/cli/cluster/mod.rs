@@ -1,21 +1,19 @@
 //! `grapevine cluster`: a throw-away cluster of real node processes on this machine.
 
 mod demo;
-mod http;
 mod local_node;
-mod ports;
 
 use std::io;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use clap::{ArgAction, CommandFactory, Parser};
+use clap::{CommandFactory, Parser};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::local_node::LocalNode;
 use super::{EXIT_FAILURE, EXIT_USAGE, terminal};
 use crate::config::go_flags::{self, Words};
-use crate::config::values::{boolean, count, duration};
+use crate::config::values::{count, duration};
 
 /// Maximum of `-nodes`. More nodes on one machine show nothing new.
 const NODES_MAX: u64 = 16;
@@ -26,20 +24,19 @@ const FORMING_MAX: Duration = Duration::from_secs(30);
 /// Flags of `grapevine cluster`.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine cluster")]
-pub(super) struct Flags {
+pub(super) struct ClusterFlags {
     /// number of nodes, 1 to 16
     #[arg(long, value_name = "int", default_value = "3", value_parser = count)]
     nodes: u64,
     /// publish and consume a stream while one node is killed and comes back, then end
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     demo: bool,
     /// how long the demo publishes with all nodes up
     #[arg(long, value_name = "duration", default_value = "9s", value_parser = duration)]
     duration: Duration,
 }
 
-impl Flags {
+impl ClusterFlags {
     /// Reads the flags. The error is the exit code, after help or a bad command line.
     fn read(args: impl IntoIterator<Item = String>) -> Result<Self, ExitCode> {
         let usage = || go_flags::usage(&Self::command());
@@ -69,7 +66,7 @@ impl Flags {
 /// Runs a cluster until Ctrl-C, or the demo until its end. Exit code: 0 after a clean stop, 1 after
 /// a failure or a lost message, 2 for bad flags.
 pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags = match Flags::read(args) {
+    let flags = match ClusterFlags::read(args) {
         Ok(flags) => flags,
         Err(code) => return code,
     };
@@ -86,7 +83,7 @@ pub(super) fn main(args: Vec<String>) -> ExitCode {
 }
 
 /// Returns whether everything worked and every node stopped cleanly.
-async fn run(flags: &Flags) -> io::Result<bool> {
+async fn run(flags: &ClusterFlags) -> io::Result<bool> {
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
     let folder = tempfile::Builder::new().prefix("grapevine-cluster-").tempdir()?;
@@ -140,7 +137,7 @@ async fn wait_until_formed(nodes: &mut [LocalNode]) -> io::Result<Duration> {
     let expected = nodes.len();
     for index in 0..expected {
         loop {
-            let known = http::get_json(nodes[index].http(), "/nodes").await;
+            let known = local_node::get_json(nodes[index].http(), "/nodes").await;
             let known = known.ok().and_then(|body| body["producers"].as_array().map(Vec::len));
             if known == Some(expected) {
                 break;
@@ -196,8 +193,8 @@ Ctrl-C stops the nodes and removes their files.
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<Flags, ExitCode> {
-        Flags::read(line.split_whitespace().map(ToOwned::to_owned))
+    fn read(line: &str) -> Result<ClusterFlags, ExitCode> {
+        ClusterFlags::read(line.split_whitespace().map(ToOwned::to_owned))
     }
 
     #[test]

@@ -14,12 +14,12 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// A bounded queue of lines for one writer.
 #[derive(Default)]
 pub(super) struct Queue {
-    state: Mutex<State>,
+    state: Mutex<Lines>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct Lines {
     lines: VecDeque<Line>,
     /// Bytes that wait or are being written.
     bytes: usize,

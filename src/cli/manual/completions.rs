@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use super::Place;
+use super::Subcommand;
 use crate::cli::{commands, linked, terminal};
 use crate::tools::command_line::{self, Checked};
 
@@ -68,7 +68,7 @@ fn script(template: &str, write: fn(&Words) -> String) -> String {
     let mut all =
         vec![Words { place: "grapevine".to_owned(), commands: told.collect(), flags: Vec::new() }];
     for tool in commands() {
-        let places = Place::all_of(tool);
+        let places = Subcommand::all_of(tool);
         let is_linked = linked().any(|link| link.name == tool.name);
         for place in &places {
             let inner = places.iter().filter(|inner| inner.words.len() == place.words.len() + 1);

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use roff::{Inline, Roff, bold, italic, roman};
 
-use super::{Flag, Place};
-use crate::cli::{EXIT_FAILURE, commands, terminal};
+use super::{Flag, Subcommand};
+use crate::cli::{commands, terminal};
 use crate::config::file::key;
 use crate::tools::Tool;
 use crate::tools::command_line::{self, Checked};
@@ -39,16 +39,10 @@ pub(in crate::cli) fn main(args: Vec<String>) -> ExitCode {
         Ok(words) => words.folder,
         Err(code) => return code,
     };
-    match write(&folder) {
-        Ok(pages) => {
-            terminal::out(&format!("{}: {pages} pages, from grapevine.1\n", folder.display()));
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            terminal::err(&format!("grapevine man: {}: {error}\n", folder.display()));
-            ExitCode::from(EXIT_FAILURE)
-        }
-    }
+    let (written, folder) = (write(&folder), folder.display());
+    let said =
+        written.map(|pages| terminal::out(&format!("{folder}: {pages} pages, from grapevine.1\n")));
+    command_line::ended("man", said.map_err(|error| format!("{folder}: {error}")))
 }
 
 fn write(folder: &Path) -> std::io::Result<usize> {
@@ -105,7 +99,7 @@ fn overview() -> Roff {
 fn page(tool: &Tool) -> Roff {
     let mut page = head(&format!("grapevine-{}", tool.name), tool.about);
     section(&mut page, "SYNOPSIS");
-    let places = Place::all_of(tool);
+    let places = Subcommand::all_of(tool);
     for place in &places {
         if places.len() > 1 && place.command.has_subcommands() {
             continue;
@@ -134,7 +128,7 @@ fn page(tool: &Tool) -> Roff {
 }
 
 /// The command line. A command that takes words has them in its clap name.
-fn synopsis(place: &Place) -> Vec<Inline> {
+fn synopsis(place: &Subcommand) -> Vec<Inline> {
     let name = place.command.get_name();
     let words = format!("grapevine {}", place.words.join(" "));
     let of_command = name.strip_prefix(&*words).map(str::to_owned).filter(|rest| !rest.is_empty());

@@ -41,7 +41,7 @@ impl Flag {
 }
 
 /// A command or subcommand, with the words that start it.
-struct Place {
+struct Subcommand {
     /// The words after `grapevine`.
     words: Vec<String>,
     about: String,
@@ -49,7 +49,7 @@ struct Place {
     is_go: bool,
 }
 
-impl Place {
+impl Subcommand {
     /// The command itself, then its subcommands.
     fn all_of(tool: &Tool) -> Vec<Self> {
         let command = (tool.flags)();

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, Cursor, Disk, Record};
 
-use crate::PublishError;
-use crate::clock::{ClockSteps, Now, Stamp};
+use crate::clock::{ClockSteps, Stamp};
 use crate::part::Part;
 use crate::policy::{Overflow, Policies, Rules};
-use crate::topic::Topic;
+use crate::{Now, PublishError, Topic};
 
 /// Most bytes of messages that one call drops. Bounds the time the topic's lock is held.
 const DROPPED_BYTES_MAX: usize = 4 << 20;

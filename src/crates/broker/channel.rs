@@ -17,9 +17,9 @@ use crate::bounds::Dropped;
 use crate::clock::{Due, Now};
 use crate::holdings::Holdings;
 use crate::in_flight::Held;
-use crate::latency::Latency;
 use crate::reading::Readings;
 use crate::roster::Roster;
+use crate::stats::Latency;
 use crate::take_over::Resting;
 use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswered, Wakes};
 

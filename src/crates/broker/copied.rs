@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{BACKLOG, Cursor, Disk, PartId, PartName, Ranges, SavedPart, Tries};
 
-use crate::news::PartNews;
+use crate::copies::PartNews;
 use crate::part::Part;
 use crate::reading::Reading;
 use crate::{Channel, Copier};
@@ -26,7 +26,7 @@ pub enum Role {
 
 /// What other nodes have told of a listed channel. Its reading takes that over.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct ListedChannel {
     pub(crate) finished: Ranges,
     pub(crate) tries: Tries,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Copied {
     /// The saved state of the part shows the records below this one as finished. Only their files
     /// may go: the next start takes any other gap for damage.
     pub(crate) free_below: u64,
-    listed: BTreeMap<ChannelName, Known>,
+    listed: BTreeMap<ChannelName, ListedChannel>,
     /// Listed channels that were deleted before the release, and the number of records then.
     deleted: BTreeMap<ChannelName, u64>,
     /// Channels that the copies do not know yet, and the first record of each.
@@ -61,14 +61,14 @@ pub(crate) struct Copied {
 impl Copied {
     /// A part that this process begins.
     pub(crate) fn begun(name: PartName, listed: BTreeSet<ChannelName>, is_early: bool) -> Self {
-        let listed = listed.into_iter().map(|name| (name, Known::default())).collect();
+        let listed = listed.into_iter().map(|name| (name, ListedChannel::default())).collect();
         Self { is_of_this_process: true, is_open: true, ..Self::found(name, listed, is_early) }
     }
 
     /// A part that another process wrote.
     pub(crate) fn found(
         name: PartName,
-        listed: BTreeMap<ChannelName, Known>,
+        listed: BTreeMap<ChannelName, ListedChannel>,
         is_early: bool,
     ) -> Self {
         Self {
@@ -117,7 +117,7 @@ impl Copied {
     pub(crate) fn list(&mut self, channel: &ChannelName, first: u64) {
         self.deleted.remove(channel);
         if !channel.is_ephemeral() && !self.is_listed(channel) {
-            self.listed.insert(channel.clone(), Known::default());
+            self.listed.insert(channel.clone(), ListedChannel::default());
             self.newly_listed.push((channel.clone(), Ranges::below(first)));
         }
     }
@@ -137,7 +137,7 @@ impl Copied {
             if self.is_listed(&channel) || !copier.list(self.name, &channel, first) {
                 return false;
             }
-            self.listed.insert(channel, Known::default());
+            self.listed.insert(channel, ListedChannel::default());
         }
         true
     }
@@ -148,14 +148,14 @@ impl Copied {
     }
 
     /// Takes what is known of a channel, for its new reading.
-    pub(crate) fn take_known(&mut self, channel: &str) -> Known {
+    pub(crate) fn take_known(&mut self, channel: &str) -> ListedChannel {
         self.listed.get_mut(channel).map(std::mem::take).unwrap_or_default()
     }
 
     /// Listed channels with an unfinished record before `end`. It means nothing for those that have
     /// a reading.
     pub(crate) fn with_something_left(&self, end: u64) -> impl Iterator<Item = &ChannelName> {
-        let is_left = move |(name, known): &(&ChannelName, &Known)| {
+        let is_left = move |(name, known): &(&ChannelName, &ListedChannel)| {
             known.finished.first_missing(self.deleted.get(*name).copied().unwrap_or(0)) < end
         };
         self.listed.iter().filter(is_left).map(|(name, _)| name)
@@ -244,7 +244,7 @@ impl<D: Disk> Part<D> {
             Some(end) if end >= from => {}
             Some(end) => channel.skip(id, end.seq, from),
             None => {
-                let Known { finished, tries } = copied.take_known(name);
+                let ListedChannel { finished, tries } = copied.take_known(name);
                 let mut reading = Reading::new(age, from);
                 (reading.elsewhere, reading.tries) = (finished, tries);
                 channel.set_reading(id, reading);

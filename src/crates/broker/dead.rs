@@ -55,7 +55,7 @@ pub fn dead_topic(topic: &TopicName, channel: &ChannelName) -> TopicName {
     {
         return name;
     }
-    // FNV-1a: short, and the same in every build.
+    // FNV-1a with 32 bits. Stored topics have it in their names, so it cannot change.
     let hash = format!("{topic}/{channel}")
         .bytes()
         .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));

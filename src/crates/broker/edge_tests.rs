@@ -12,7 +12,7 @@ use grapevine_storage::{
 
 use crate::{
     Checkpoint, ConsumerId, ConsumerSettings, Delivery, IdSource, Locality, Missing, Notice, Now,
-    PullLimits, Settings, Signal, Topic, TopicOwner, Wakes, missing,
+    PullLimits, Settings, Signal, Topic, TopicOwner, Wakes,
 };
 
 pub(crate) const NOW: Now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
@@ -532,7 +532,7 @@ fn messages_whose_file_is_gone_are_counted_for_who_still_wants_them() {
     let missing_for = |wanted: &str| {
         let mut found = found(&checkpoint);
         found.channels.retain(|name, _| name == wanted);
-        missing(&open(&disk), None, &found).expect("reads")
+        crate::recovery::missing(&open(&disk), None, &found).expect("reads")
     };
     assert_eq!(missing_for("read"), []);
     assert_eq!(missing_for("unread"), [Missing { file: names[1].clone(), messages }]);

@@ -13,13 +13,11 @@ macro_rules! mutant {
 }
 
 mod bounds;
-mod changes;
 mod channel;
 mod checkpoint;
 #[cfg(test)]
 mod choice_tests;
 mod clock;
-mod consumer;
 mod copied;
 mod copies;
 mod dead;
@@ -30,17 +28,10 @@ mod edge_tests;
 mod holdings;
 mod ids;
 mod in_flight;
-mod jumps;
 mod kept;
-mod latency;
-mod lingering;
-mod load;
-mod missing;
 #[cfg(test)]
 mod model_tests;
 mod moving;
-mod news;
-mod owner;
 mod part;
 mod peek;
 mod places;
@@ -48,7 +39,6 @@ mod policy;
 mod reading;
 mod recovery;
 mod release;
-mod requeued;
 mod retention;
 mod roster;
 mod seek;
@@ -60,15 +50,18 @@ mod take_over;
 mod topic;
 #[cfg(test)]
 mod twin_tests;
-mod waited;
 #[cfg(test)]
 mod work_tests;
 
+pub use self::copies::PartNews;
+pub use self::device::Waited;
+pub use self::recovery::{Missing, missing};
+pub use self::roster::{ConsumerId, ConsumerSettings, Locality, Signal};
+pub use self::stored::{FileTask, Loss, Notice, TopicOwner};
 pub use bounds::{BoundFigures, Dropped};
 pub use channel::Channel;
 pub use checkpoint::{Checkpoint, Forgotten};
 pub use clock::{ClockStep, ClockSteps, Now};
-pub use consumer::{ConsumerId, ConsumerSettings, Locality, Signal};
 pub use copied::Role;
 pub use copies::{Copier, NewPart, Stored};
 pub use dead::{DEAD_SUFFIX, DeadLetter, KeptEnd, Letter, dead_topic};
@@ -76,10 +69,7 @@ pub use deliver::{Delivery, PullLimits, Pulled};
 pub use ids::IdSource;
 pub use in_flight::Unanswered;
 pub use kept::KeptCopy;
-pub use missing::{Missing, missing};
 pub use moving::OpenSide;
-pub use news::PartNews;
-pub use owner::{FileTask, Loss, Notice, TopicOwner};
 pub use peek::{MessageState, PeekLimits, Seen};
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules};
 pub use seek::{Moved, Seek, Target};
@@ -88,4 +78,3 @@ pub use stored::{FileOptions, QUIET_ROUNDS_MAX, StoredTopic};
 pub use subscription::{SubscribeError, Unsubscribed};
 pub use take_over::{KnownPart, Searched};
 pub use topic::{Deleted, PublishError, Settings, Topic, Wakes};
-pub use waited::Waited;

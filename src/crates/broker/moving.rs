@@ -15,8 +15,8 @@ use crate::copies::{Copier, Stored};
 use crate::in_flight::Held;
 use crate::part::Part;
 use crate::reading::Reading;
-use crate::topic::{PublishError, Topic, Wakes};
-use crate::{Channel, Letter};
+use crate::topic::{PublishError, Wakes};
+use crate::{Channel, Letter, Topic};
 
 /// Messages moved in one call. Bounds the time the topic's lock is held.
 pub(crate) const MOVED_MESSAGES_MAX: usize = 1_024;
@@ -433,4 +433,34 @@ pub(crate) fn behind<D: Disk>(
     let kept = if is_forced || is_thorough && is_large { 0 } else { SEGMENTS_BEHIND_MAX };
     segments.truncate(segments.len().saturating_sub(kept));
     segments
+}
+
+/// Most parts that stay only for the unread messages of ephemeral channels. Those of older parts
+/// are read into memory.
+const LINGERING_MAX: usize = 16;
+
+impl<D: Disk> Topic<D> {
+    /// Reads the waiting messages of slow ephemeral channels into memory, so that they hold no
+    /// segments. A channel whose queue is full skips new messages, and may never read the old ones.
+    ///
+    /// A channel keeps at most `--mem-queue-size` messages, as in nsqd.
+    pub(crate) fn keep_in_memory(&mut self) -> io::Result<()> {
+        if !self.channels.keys().any(|name| name.is_ephemeral()) {
+            return Ok(());
+        }
+        let ids = self.parts.oldest_first(|id, _| !id.is_side());
+        let mut newer: usize = ids.iter().skip(1).map(|&id| self.segments(id).len()).sum();
+        for (index, &id) in ids.iter().enumerate() {
+            let Some(part) = self.parts.get_mut(id) else { continue };
+            newer -= if id.has_copies() { part.log.segments().len() } else { 0 };
+            let is_thorough = !part.is_open() && newer >= SEGMENTS_BEHIND_MAX;
+            let is_forced = !part.is_open() && ids.len() - index > LINGERING_MAX;
+            let old = behind(&part.log, part.released, is_thorough, is_forced);
+            let Some(oldest) = old.first() else { continue };
+            for (_, channel) in self.channels.iter_mut().filter(|(name, _)| name.is_ephemeral()) {
+                channel.keep((id, &mut part.log), oldest.end)?;
+            }
+        }
+        Ok(())
+    }
 }

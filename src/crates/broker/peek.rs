@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use grapevine_storage::{Disk, Log, Record};
 
 use crate::ConsumerId;
-use crate::changes::Slot;
+use crate::checkpoint::Slot;
 use crate::clock::Now;
 use crate::holdings::Holdings;
 use crate::in_flight::Held;

@@ -1,4 +1,4 @@
-//! Policies: bounds, expiry, retention and dead letters of topics and channels.
+//! Policies: bounds, expiry, retention, copies and dead letters of topics and channels.
 //!
 //! A policy has patterns for names, and some settings. A queue takes each setting from the first
 //! matching policy that has it. So exceptions come first, and a policy names only the settings that
@@ -35,6 +35,8 @@ pub struct Rules {
     pub retention: Option<Duration>,
     /// Deliveries after which a message is a dead letter; only for channels.
     pub max_attempts: Option<u16>,
+    /// Number of nodes that have each message; only for topics.
+    pub replicas: Option<u8>,
 }
 
 impl Rules {
@@ -47,6 +49,7 @@ impl Rules {
             message_ttl: self.message_ttl.or(other.message_ttl),
             retention: self.retention.or(other.retention),
             max_attempts: self.max_attempts.or(other.max_attempts),
+            replicas: self.replicas.or(other.replicas),
         }
     }
 
@@ -86,6 +89,16 @@ impl Policies {
     /// Whether any channel can have dead letters.
     pub fn has_dead_letters(&self) -> bool {
         self.0.iter().any(|policy| policy.rules.max_attempts.is_some())
+    }
+
+    /// Whether any topic can have copies.
+    pub fn has_copies(&self) -> bool {
+        self.0.iter().any(|policy| policy.rules.replicas > Some(1))
+    }
+
+    /// The number of copies of a topic. General policies count for dead letters too.
+    pub fn replicas(&self, topic: &str) -> Option<u8> {
+        self.0.iter().filter(|it| it.topic.fits(topic)).find_map(|policy| policy.rules.replicas)
     }
 
     /// The policies, in order.

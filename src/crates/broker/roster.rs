@@ -12,7 +12,7 @@ use crate::clock::Now;
 use crate::holdings::Holdings;
 use crate::in_flight::{InFlight, InFlightEntry};
 use crate::steps::step;
-use crate::{ConsumerId, ConsumerSettings, ConsumerStats, Locality, Signal, Wakes};
+use crate::{ConsumerStats, Wakes};
 
 /// All consumers of a channel. The line and the deadlines name only consumers that are here.
 #[derive(Default)]
@@ -582,3 +582,69 @@ impl Line {
 
 /// Largest room counted for one consumer. Keeps the sums within their type.
 const ROOM_MAX: u64 = u32::MAX as u64;
+
+/// Identifies a connection within its node. Never reused.
+#[derive(Clone, Copy, Debug, Eq)]
+pub struct ConsumerId(pub u64);
+
+impl std::hash::Hash for ConsumerId {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
+    }
+}
+
+impl PartialEq for ConsumerId {
+    fn eq(&self, other: &Self) -> bool {
+        step();
+        self.0 == other.0
+    }
+}
+
+impl Ord for ConsumerId {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        step();
+        self.0.cmp(&other.0)
+    }
+}
+
+impl PartialOrd for ConsumerId {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// Reaches a consumer's connection. Called after all locks are released.
+pub trait Signal: Send + Sync {
+    /// Wakes the connection: there may be messages to pull.
+    fn wake(&self);
+    /// Closes the connection: the channel is gone.
+    fn close(&self);
+}
+
+/// How near a consumer is, for topology-aware delivery. Nearer sorts first.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Locality {
+    /// Same zone as the node.
+    Zone,
+    /// Same region as the node.
+    Region,
+    /// Elsewhere, or topology-aware delivery is off.
+    #[default]
+    Global,
+}
+
+/// Settings of a connection that subscribes.
+pub struct ConsumerSettings {
+    /// The connection.
+    pub id: ConsumerId,
+    /// Wakes and closes it.
+    pub signal: Arc<dyn Signal>,
+    /// Time it has to answer a message.
+    pub msg_timeout: Duration,
+    /// Percentage of messages it wants; 0 means all.
+    pub sample_rate: u8,
+    /// How near it is.
+    pub locality: Locality,
+    /// Seed of the sampling draw.
+    pub seed: u64,
+}

@@ -9,13 +9,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    CHAPTER_STATE_FILE, Disk, Frame, Journal, Lock, Log, LogOptions, PartId, PartName, TopicFiles,
+    CHAPTER_STATE_FILE, Damage, Disk, Flaw, Frame, Journal, Lock, Log, LogOptions, PartId,
+    PartName, Recovery, TopicFiles,
 };
 use parking_lot::MutexGuard;
 
+use crate::recovery::missing;
 use crate::{
-    Copier, Deleted, FileTask, Forgotten, KnownPart, Letter, Notice, Now, PublishError, Searched,
-    Settings, Stored, Topic, TopicOwner, Wakes,
+    Copier, Deleted, Forgotten, KnownPart, Letter, Missing, Now, PublishError, Searched, Settings,
+    Stored, Topic, Wakes,
 };
 
 /// Number of quiet rounds after which a topic frees its buffers and file handles, and removes all
@@ -70,6 +72,48 @@ struct Files<D> {
 }
 
 impl<D: Disk> StoredTopic<D> {
+    /// Loads a topic. Also returns the highest message id found.
+    ///
+    /// Damaged parts are reported to `owner` and skipped. Their messages are lost, or come again.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read.
+    pub fn load(
+        name: TopicName,
+        files: TopicFiles<D>,
+        options: FileOptions,
+        settings: Arc<Settings>,
+        now: Now,
+        owner: &dyn TopicOwner,
+    ) -> io::Result<(Self, u64)> {
+        let (log, recovery) = Log::open(files.log, options.log.clone())?;
+        owner.tell(Notice::Opened(&recovery));
+        let side = match files.side.list()?.is_empty() {
+            true => None,
+            false => Some(Log::open(files.side.clone(), options.side.clone())?.0),
+        };
+        let (journal, found) = Journal::open(files.journal)?;
+        found.flaws.iter().for_each(|flaw| owner.tell(Notice::Lost(Loss::File(flaw))));
+        let logs = [Some(&log), side.as_ref()].into_iter().flatten();
+        let messages = logs.map(|log| log.end().seq - log.start().seq).sum();
+        for (channel, _) in found.channels.iter().filter(|(_, found)| found.state.is_none()) {
+            owner.tell(Notice::Lost(Loss::Channel { channel, messages }));
+        }
+        let is_lost = found.topic.is_none() && (!found.channels.is_empty() || log.end().seq > 0);
+        if is_lost {
+            owner.tell(Notice::Lost(Loss::Topic));
+        }
+        for lost in missing(&log, side.as_ref(), &found)? {
+            owner.tell(Notice::Lost(Loss::Messages(&lost)));
+        }
+        let core = Topic::recover(name, log, side, found, settings, now)?;
+        let highest_id = recovery.highest_id.max(core.highest_held_id());
+        let topic = Self::new(core, Some((journal, files.side)), options);
+        topic.lacks_channels.store(is_lost, std::sync::atomic::Ordering::Relaxed);
+        Ok((topic, highest_id))
+    }
+
     /// Creates a topic in an existing directory. An ephemeral topic uses no disk.
     ///
     /// # Errors
@@ -450,6 +494,76 @@ fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
     frame
 }
 
+/// The node that has a [`StoredTopic`](crate::StoredTopic).
+pub trait TopicOwner {
+    /// Reports an event of the topic's files. The topic has handled it already.
+    fn tell(&self, notice: Notice<'_>);
+
+    /// Keeps older builds out, which cannot read a journal.
+    ///
+    /// # Errors
+    ///
+    /// Older builds cannot be kept out. The topic then writes no journal.
+    fn before_journal(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A task on a topic's files that can fail.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum FileTask {
+    /// Syncing messages.
+    Sync,
+    /// Writing checkpoints.
+    Checkpoint,
+    /// Moving old messages to a side part.
+    Move,
+}
+
+/// An event of a topic's files.
+#[derive(Debug)]
+pub enum Notice<'a> {
+    /// The result of a task. The next round tries a failed task again.
+    Tried(FileTask, &'a io::Result<()>),
+    /// Old unfinished messages were moved to a side part.
+    Moved,
+    /// Policies have refused or dropped messages of this topic for the first time.
+    Bounded,
+    /// Damaged parts of the log were skipped.
+    Damaged(&'a [Damage]),
+    /// A finished segment could not be removed.
+    NotRemoved {
+        /// The segment's file name.
+        segment: &'a str,
+        /// The disk's error.
+        error: &'a io::Error,
+    },
+    /// The topic was deleted during a sync, so the reported result of that sync is void.
+    Deleted,
+    /// At a start: the log was opened.
+    Opened(&'a Recovery),
+    /// At a start: a file is damaged or gone.
+    Lost(Loss<'a>),
+}
+
+/// Data that a start did not find, or skipped because of damage.
+#[derive(Debug)]
+pub enum Loss<'a> {
+    /// A file of saved state is damaged. Messages that were finished may come again.
+    File(&'a Flaw),
+    /// The state of a channel: it gets all messages of the logs again.
+    Channel {
+        /// The channel.
+        channel: &'a str,
+        /// Number of messages in the logs.
+        messages: u64,
+    },
+    /// The state of the topic itself: it is not paused, and may lack channels.
+    Topic,
+    /// Messages of the log.
+    Messages(&'a Missing),
+}
+
 #[cfg(test)]
 mod tests {
     use parking_lot::Mutex;
@@ -459,6 +573,8 @@ mod tests {
     use grapevine_storage::{Batch, MemoryDisk, Mode};
 
     use super::*;
+    use crate::Notice;
+    use crate::TopicOwner;
     use crate::{IdSource, Loss};
 
     static IDS: IdSource = IdSource::new(1, 0);

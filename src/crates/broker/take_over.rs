@@ -14,7 +14,7 @@ use grapevine_storage::{
 };
 
 use crate::clock::Now;
-use crate::copied::{Copied, Known, Role};
+use crate::copied::{Copied, ListedChannel, Role};
 use crate::part::{DeferredPublish, Part};
 use crate::reading::Reading;
 use crate::topic::{Topic, Wakes};
@@ -191,7 +191,7 @@ impl<D: Disk> Topic<D> {
         for (name, channel) in &mut self.channels {
             let saved_end = channel.resting(id).map(|saved| saved.reading.known_end);
             if saved_end.is_some() || copied.is_listed(name) {
-                let Known { finished, tries } = copied.take_known(name);
+                let ListedChannel { finished, tries } = copied.take_known(name);
                 let first = place_of(finished.first_missing(0));
                 // After a search that began later, the first place is not known.
                 let first = if first <= from { start } else { first.min(released) };
@@ -224,7 +224,7 @@ fn copied(
     let real = channels.into_iter().filter(|(name, _)| !name.is_ephemeral());
     let listed = real.map(|(name, finished)| {
         let tries = tries.remove(&name).unwrap_or_default();
-        (name, Known { finished, tries })
+        (name, ListedChannel { finished, tries })
     });
     let mut copied = Copied::found(name, listed.collect(), released.is_some());
     let saved = saved.unwrap_or_default();

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use grapevine_net::{Deflate, Packed, Snappy, sockets};
 use grapevine_protocol::frame::{self, Frame, MAGIC_V2};
+use grapevine_protocol::request;
 use grapevine_protocol::{go_json, read_go_json};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -18,7 +19,7 @@ use tokio_rustls::TlsConnector;
 use tracing::{info, warn};
 
 use crate::wire::{Patience, Socket, Wire};
-use crate::{ClientError, Options, commands};
+use crate::{ClientError, Options};
 
 /// Limit for connecting when `dial_timeout` is zero.
 const NO_TIMEOUT: Duration = Duration::from_secs(60);
@@ -110,7 +111,7 @@ impl Dialer {
 
     async fn greet(&self, mut wire: Wire) -> Result<(Wire, usize), ClientError> {
         wire.output.extend_from_slice(MAGIC_V2);
-        commands::identify(&mut wire.output, &self.introduction());
+        request::identify(&mut wire.output, &self.introduction());
         let answer = answer(&mut wire).await?;
         if !answer.starts_with(b"{") {
             return Ok((wire, READY_MAX)); // a server that does not negotiate
@@ -184,7 +185,7 @@ impl Dialer {
             let what = "it wants to know who comes: the option auth_secret is missing";
             return Err(ClientError::unexpected(wire.address(), what));
         }
-        commands::authorize(&mut wire.output, secret);
+        request::auth(&mut wire.output, secret);
         answer(wire).await?;
         info!("({}) has accepted the auth_secret", wire.address());
         Ok(())
@@ -217,7 +218,7 @@ pub(crate) async fn next_frame(wire: &mut Wire) -> Result<Frame, ClientError> {
             while let Some(frame) = wire.frame()? {
                 match frame {
                     Frame::Response(data) if data == frame::HEARTBEAT => {
-                        wire.output.extend_from_slice(commands::NOP);
+                        request::nop(&mut wire.output);
                     }
                     frame => return Poll::Ready(Ok(frame)),
                 }

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_protocol::frame::{Frame, Message};
+use grapevine_protocol::request;
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
 
 use crate::connect::{Dialer, answer, next_frame};
 use crate::wire::Wire;
-use crate::{ClientError, Options, commands};
+use crate::{ClientError, Options};
 
 /// A connection that is ready for commands: IDENTIFY, TLS, compression and AUTH are done.
 /// Heartbeats are answered while a method waits.
@@ -50,7 +51,7 @@ impl Connection {
         topic: &TopicName,
         channel: &ChannelName,
     ) -> Result<(), ClientError> {
-        commands::subscribe(&mut self.wire.output, topic, channel);
+        request::sub(&mut self.wire.output, topic, channel);
         answer(&mut self.wire).await.map(drop)
     }
 
@@ -80,12 +81,12 @@ impl Connection {
 
     /// Buffers a publish. Call [`acknowledged`](Self::acknowledged) once for each.
     pub fn note_publish(&mut self, topic: &TopicName, body: &[u8]) {
-        commands::publish(&mut self.wire.output, topic, body);
+        request::publish(&mut self.wire.output, topic, body);
     }
 
     /// Buffers messages to publish together. There is one answer for all.
     pub fn note_publish_all(&mut self, topic: &TopicName, bodies: &[Bytes]) {
-        commands::publish_all(&mut self.wire.output, topic, bodies);
+        request::publish_many(&mut self.wire.output, topic, bodies);
     }
 
     /// Waits for the answer to the oldest unanswered publish. The future may be dropped.
@@ -99,17 +100,17 @@ impl Connection {
 
     /// Buffers RDY: how many messages may be unanswered.
     pub fn note_ready(&mut self, count: usize) {
-        commands::ready(&mut self.wire.output, count);
+        request::rdy(&mut self.wire.output, count);
     }
 
     /// Buffers FIN: the message is done.
     pub fn note_finish(&mut self, id: &MessageId) {
-        commands::finish(&mut self.wire.output, id);
+        request::fin(&mut self.wire.output, *id);
     }
 
     /// Buffers REQ: the message comes again after `delay`.
     pub fn note_requeue(&mut self, id: &MessageId, delay: Duration) {
-        commands::requeue(&mut self.wire.output, id, delay.as_millis());
+        request::req(&mut self.wire.output, *id, delay.as_millis());
     }
 
     /// Writes the buffered commands.
@@ -157,7 +158,7 @@ impl Connection {
                 Some(Frame::Message(message)) => return Ok(Some(message)),
                 Some(Frame::Response(data)) => {
                     if data == grapevine_protocol::frame::HEARTBEAT {
-                        self.wire.output.extend_from_slice(commands::NOP);
+                        request::nop(&mut self.wire.output);
                     }
                 }
                 Some(Frame::Error(data)) => {

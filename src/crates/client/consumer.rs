@@ -91,7 +91,7 @@ impl Consumer {
         let flow = Flow::new(&subscription.options);
         let inbox = Arc::new(Inbox::default());
         let nodes = Nodes::new(&subscription.nodes, subscription.options.lookupd_poll_interval);
-        let place = Place { subscription, dialer, flow, inbox, is_stopping };
+        let place = ConsumerShared { subscription, dialer, flow, inbox, is_stopping };
         let place = Arc::new(place);
         let (flow, inbox) = (Arc::clone(&place.flow), Arc::clone(&place.inbox));
         let mut keeper =
@@ -147,7 +147,7 @@ impl Consumer {
 
 /// State that all connections of a consumer share.
 #[derive(Debug)]
-struct Place {
+struct ConsumerShared {
     subscription: Subscription,
     dialer: Dialer,
     flow: Arc<Flow>,
@@ -155,7 +155,7 @@ struct Place {
     is_stopping: watch::Receiver<bool>,
 }
 
-impl Place {
+impl ConsumerShared {
     /// Returns when the consumer must stop.
     async fn stopped(&self) {
         let mut is_stopping = self.is_stopping.clone();
@@ -183,7 +183,7 @@ enum End {
 
 /// Keeps a connection to every node.
 struct Keeper {
-    place: Arc<Place>,
+    place: Arc<ConsumerShared>,
     nodes: Nodes,
     /// Running connections. Each returns its node's address.
     links: Tasks<(String, End)>,

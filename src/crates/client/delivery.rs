@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use grapevine_protocol::frame::Message;
+use grapevine_protocol::request;
 use grapevine_protocol::{MessageId, TopicName};
 use parking_lot::Mutex;
 
-use crate::commands;
 use crate::core::backoff::Outcome;
 
 /// A message, to be answered with [`finish`](Self::finish) or [`requeue`](Self::requeue).
@@ -67,12 +67,12 @@ impl Delivery {
 
     /// Finishes the message (FIN). It is not delivered again.
     pub fn finish(mut self) {
-        self.answer(Outcome::Handled, commands::finish);
+        self.answer(Outcome::Handled, request::fin);
     }
 
     /// Asks for more time (TOUCH): the node's timeout starts again.
     pub fn touch(&self) {
-        self.way_back.note(|answers| commands::touch(&mut answers.commands, &self.message.id));
+        self.way_back.note(|answers| request::touch(&mut answers.commands, self.message.id));
     }
 
     /// Requeues the message after a failure (REQ). The delay is `default_requeue_delay` times the
@@ -81,18 +81,18 @@ impl Delivery {
     pub fn requeue(mut self) {
         let (unit, max) = self.way_back.requeue_delay;
         let delay = unit.saturating_mul(self.attempts().into()).min(max);
-        self.answer(Outcome::Failed, |out, id| commands::requeue(out, id, delay.as_millis()));
+        self.answer(Outcome::Failed, |out, id| request::req(out, id, delay.as_millis()));
     }
 
     /// Requeues the message after `delay`. The consumer does not back off.
     pub fn requeue_after(mut self, delay: Duration) {
-        self.answer(Outcome::Postponed, |out, id| commands::requeue(out, id, delay.as_millis()));
+        self.answer(Outcome::Postponed, |out, id| request::req(out, id, delay.as_millis()));
     }
 
-    fn answer(&mut self, outcome: Outcome, write: impl FnOnce(&mut BytesMut, &MessageId)) {
+    fn answer(&mut self, outcome: Outcome, write: impl FnOnce(&mut BytesMut, MessageId)) {
         self.is_answered = true;
         self.way_back.note(|answers| {
-            write(&mut answers.commands, &self.message.id);
+            write(&mut answers.commands, self.message.id);
             answers.count += 1;
             answers.outcomes.note(outcome);
         });

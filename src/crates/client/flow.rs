@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use grapevine_protocol::Moment;
+use grapevine_protocol::request;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::warn;
@@ -25,13 +26,13 @@ const fn waiting_max(in_flight_max: usize) -> usize {
 pub(crate) struct Flow {
     begun: Instant,
     waiting_max: AtomicUsize,
-    state: Mutex<State>,
+    state: Mutex<FlowState>,
     /// Signals that something may be due earlier.
     has_changed: Notify,
 }
 
 #[derive(Debug)]
-struct State {
+struct FlowState {
     shares: Shares,
     links: BTreeMap<NodeId, Arc<WayBack>>,
     next_id: NodeId,
@@ -40,7 +41,7 @@ struct State {
 
 impl Flow {
     pub(crate) fn new(options: &Options) -> Arc<Self> {
-        let state = State {
+        let state = FlowState {
             shares: Shares::new(options),
             links: BTreeMap::new(),
             next_id: 0,
@@ -70,7 +71,7 @@ impl Flow {
         state.next_id += 1;
         state.links.insert(id, Arc::clone(link));
         if state.is_stopping {
-            link.note(|answers| answers.commands.extend_from_slice(crate::commands::CLOSE));
+            link.note(|answers| request::cls(&mut answers.commands));
         } else {
             state.shares.opened(id, ready_max, self.now());
             self.tell(state);
@@ -144,7 +145,7 @@ impl Flow {
         let state = &mut *self.state.lock();
         state.is_stopping = true;
         for link in state.links.values() {
-            link.note(|answers| answers.commands.extend_from_slice(crate::commands::CLOSE));
+            link.note(|answers| request::cls(&mut answers.commands));
         }
     }
 
@@ -160,7 +161,7 @@ impl Flow {
     }
 
     /// Sends new RDYs. This runs under the lock, so that the last one sent is the newest.
-    fn tell(&self, state: &mut State) {
+    fn tell(&self, state: &mut FlowState) {
         let orders = state.shares.take_orders();
         if orders.is_empty() || state.is_stopping {
             return;

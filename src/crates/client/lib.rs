@@ -13,7 +13,6 @@
 //! The decisions in `core/` need no I/O and take time as an argument. All errors name the address
 //! and the cause. Connections log their events with `tracing`.
 
-mod commands;
 mod connect;
 mod connection;
 mod consumer;

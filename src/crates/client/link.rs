@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_protocol::frame::{self, Frame};
+use grapevine_protocol::request;
 use tracing::{info, warn};
 
 use crate::connect::answer;
@@ -15,7 +16,7 @@ use crate::delivery::{Delivery, WayBack};
 use crate::flow::Flow;
 use crate::inbox::Inbox;
 use crate::wire::Wire;
-use crate::{ClientError, Subscription, commands};
+use crate::{ClientError, Subscription};
 
 /// How long a node may take to close its side after a stop.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
@@ -54,7 +55,7 @@ impl Link {
         flow: &Arc<Flow>,
         inbox: &Arc<Inbox>,
     ) -> Result<Self, ClientError> {
-        commands::subscribe(&mut wire.output, &subscription.topic, &subscription.channel);
+        request::sub(&mut wire.output, &subscription.topic, &subscription.channel);
         answer(&mut wire).await?;
         let options = &subscription.options;
         let requeue_delay = (options.default_requeue_delay, options.max_requeue_delay);
@@ -120,7 +121,7 @@ impl Link {
         // The RDY that follows from the answers goes before them.
         let ready = self.way_back.take_ready().or(answers.ready);
         if let Some(ready) = ready.filter(|_| !self.is_closing) {
-            commands::ready(&mut self.wire.output, ready);
+            request::rdy(&mut self.wire.output, ready);
         }
         if self.wire.output.is_empty() {
             self.room = std::mem::replace(&mut self.wire.output, answers.commands);
@@ -149,7 +150,7 @@ impl Link {
                     }
                 }
                 Frame::Response(data) if data == frame::HEARTBEAT => {
-                    self.wire.output.extend_from_slice(commands::NOP);
+                    request::nop(&mut self.wire.output);
                 }
                 Frame::Response(data) => self.is_closing |= data == frame::CLOSE_WAIT,
                 Frame::Error(data) if ABOUT_MESSAGES.iter().any(|code| data.starts_with(code)) => {

@@ -10,13 +10,14 @@ use bytes::{Bytes, BytesMut};
 use grapevine_net::task;
 use grapevine_protocol::TopicName;
 use grapevine_protocol::frame::{self, Frame};
+use grapevine_protocol::request;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tracing::{error, info};
 
 use crate::connect::Dialer;
 use crate::wire::Wire;
-use crate::{ClientError, Options, commands};
+use crate::{ClientError, Options};
 
 /// The most publishes under way on one connection.
 const SENT_MAX: usize = 10_000;
@@ -83,11 +84,11 @@ enum What {
 impl Publish {
     fn write(&self, out: &mut BytesMut) {
         match &self.what {
-            What::One(body) => commands::publish(out, &self.topic, body),
+            What::One(body) => request::publish(out, &self.topic, body),
             What::Deferred(delay, body) => {
-                commands::publish_deferred(out, &self.topic, delay.as_millis(), body);
+                request::publish_deferred(out, &self.topic, delay.as_millis(), body);
             }
-            What::All(bodies) => commands::publish_all(out, &self.topic, bodies),
+            What::All(bodies) => request::publish_many(out, &self.topic, bodies),
         }
     }
 
@@ -293,7 +294,7 @@ impl Link<'_> {
         while let Some(frame) = self.wire.frame()? {
             match frame {
                 Frame::Response(data) if data == frame::HEARTBEAT => {
-                    self.wire.output.extend_from_slice(commands::NOP);
+                    request::nop(&mut self.wire.output);
                 }
                 Frame::Response(_) => {
                     let Some(publish) = self.sent.pop_front() else {

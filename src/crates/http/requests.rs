@@ -86,7 +86,7 @@ impl<IO: AsyncRead + Unpin> Requests<IO> {
         while self.is_between() {
             let found = self.framing.next(&self.held);
             let is_unclear = found == Ok(Front::Unclear);
-            self.settle(found);
+            self.apply_framing(found);
             if is_unclear && ready!(self.poll_fill(context))? == 0 {
                 self.refusal = self.framing.end(&self.held);
                 break;
@@ -117,14 +117,14 @@ impl<IO: AsyncRead + Unpin> Requests<IO> {
             found => {
                 self.held.extend_from_slice(new);
                 buffer.set_filled(before);
-                self.settle(found);
+                self.apply_framing(found);
                 Poll::Ready(Ok(false))
             }
         }
     }
 
     /// Applies the result of `framing` to the held bytes.
-    fn settle(&mut self, found: Result<Front, Refusal>) {
+    fn apply_framing(&mut self, found: Result<Front, Refusal>) {
         match found {
             Ok(Front::Unclear) => {}
             Ok(Front::Settled(settled)) => self.settled = settled,

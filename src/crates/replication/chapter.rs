@@ -68,7 +68,7 @@ pub struct Claim {
 /// A state only grows, and states can be [joined](Self::join) in any order. So a late or duplicate
 /// state does no harm.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct State {
+pub struct ChapterState {
     /// The channels that get the chapter, each with its finished records. Empty until the topic has
     /// a channel. [`BACKLOG`](grapevine_storage::BACKLOG) may be among them.
     pub channels: BTreeMap<ChannelName, Ranges>,
@@ -85,7 +85,7 @@ pub struct State {
     pub is_deleted: bool,
 }
 
-impl State {
+impl ChapterState {
     /// Adds everything that is in `other`.
     pub fn join(&mut self, other: &Self) {
         for (channel, done) in &other.channels {

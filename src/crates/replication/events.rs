@@ -7,9 +7,8 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Cursor, Ranges, Span, Tries};
 
-use crate::chapter::{Chapter, State};
-use crate::replicator::order::{Order, Subject};
-use crate::replicator::wish::Wish;
+use crate::chapter::{Chapter, ChapterState};
+use crate::replicator::order::{Order, Subject, Wish};
 
 /// Periods and limits.
 #[derive(Clone, Copy, Debug)]
@@ -110,7 +109,7 @@ pub enum Input<'a> {
         /// The chapter.
         chapter: Chapter,
         /// Its saved state.
-        state: State,
+        state: ChapterState,
         /// Where its log ends.
         end: Cursor,
         /// Whether this node was away for longer than `-forget-after`. Then it serves the copy only
@@ -287,7 +286,7 @@ pub enum Output {
         chapter: Chapter,
         /// Its channels, each with its finished records.
         channels: BTreeMap<ChannelName, Ranges>,
-        /// See [`State::is_early`].
+        /// See [`ChapterState::is_early`].
         is_early: bool,
         /// Earlier deliveries of unfinished messages.
         tries: BTreeMap<ChannelName, Tries>,
@@ -314,7 +313,7 @@ pub enum Output {
     /// There is a new order. Store all [orders](crate::Replicator::orders) for the next start.
     Ordered,
     /// Answer the publishers of records below `through`.
-    Settled {
+    Acknowledge {
         /// The chapter.
         chapter: Chapter,
         /// The first record whose publisher still waits.

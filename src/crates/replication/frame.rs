@@ -6,7 +6,7 @@ use grapevine_gossip::message::FRAME_BYTES_MAX;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::Cursor;
 
-use crate::chapter::{Chapter, Claim, State};
+use crate::chapter::{Chapter, ChapterState, Claim};
 use crate::replicator::tried::SentTry;
 
 /// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
@@ -45,17 +45,17 @@ pub(crate) enum Word<'a> {
     /// A part of the sender's state. The next frame of another kind completes it.
     State(Part),
     /// The end of the sender's copy. Up to `clear - 1` it needs nothing, even after a crash.
-    Note { kind: Kind, end: Place, clear: u64 },
+    Note { kind: Kind, end: WireCursor, clear: u64 },
     /// The sender has no copy.
     Nothing,
     /// Consecutive records. `More` has the bytes that do not fit this frame.
-    Records { index_base: u64, first: Place, end: Place, bytes: &'a [u8] },
+    Records { index_base: u64, first: WireCursor, end: WireCursor, bytes: &'a [u8] },
     /// More bytes of the same records.
     More { bytes: &'a [u8] },
     /// The sender has written all records before `end`.
-    Stored { end: Place },
+    Stored { end: WireCursor },
     /// The sender cannot write. Records before `end` are written.
-    Full { end: Place },
+    Full { end: WireCursor },
     /// A [`Wish`](crate::Wish) for the topic.
     Wish { at: u64, node: NodeId, replicas: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
@@ -80,20 +80,20 @@ pub(crate) enum Kind {
 }
 
 /// A [`Cursor`] in a frame: number, then offset.
-pub(crate) type Place = (u64, u64);
+pub(crate) type WireCursor = (u64, u64);
 
-pub(crate) const fn place(cursor: Cursor) -> Place {
+pub(crate) const fn place(cursor: Cursor) -> WireCursor {
     (cursor.seq, cursor.offset)
 }
 
-pub(crate) const fn cursor((seq, offset): Place) -> Cursor {
+pub(crate) const fn cursor((seq, offset): WireCursor) -> Cursor {
     Cursor { seq, offset }
 }
 
 /// A state to send, or the changed part of one.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct News {
-    pub(crate) state: State,
+    pub(crate) state: ChapterState,
     /// Whether this is the whole state. A node without a copy needs it to begin one.
     pub(crate) is_whole: bool,
 }
@@ -172,7 +172,7 @@ impl Part {
         let claim = Claim { term, node, epoch };
         let holders = self.holders.into_iter().collect();
         let Self { is_early, is_deleted, replicas, .. } = self;
-        state.join(&State { channels, is_early, holders, claim, replicas, is_deleted });
+        state.join(&ChapterState { channels, is_early, holders, claim, replicas, is_deleted });
         let ranges: usize = state.channels.values().map(grapevine_storage::Ranges::len).sum();
         let is_bounded = state.holders.len() <= HOLDERS_MAX && ranges <= RANGES_MAX;
         if is_bounded { Ok(()) } else { Err(FrameError::TooLong) }
@@ -218,7 +218,7 @@ impl News {
     }
 }
 
-impl State {
+impl ChapterState {
     /// The bytes of a chapter's state file.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
@@ -262,11 +262,11 @@ mod tests {
 
     use super::*;
 
-    fn state(channels: usize, ranges: u64) -> State {
+    fn state(channels: usize, ranges: u64) -> ChapterState {
         let done: Ranges =
             (0..ranges).map(|i| (u64::MAX / 2 + 3 * i, u64::MAX / 2 + 3 * i + 1)).collect();
         let name = |i| ChannelName::new(format!("{i:0>64}")).unwrap();
-        State {
+        ChapterState {
             channels: (0..channels).map(|i| (name(i), done.clone())).collect(),
             is_early: true,
             holders: (0..HOLDERS_MAX as u64).map(|i| NodeId(u64::MAX - i)).collect(),
@@ -299,7 +299,7 @@ mod tests {
                 part.join_to(&mut joined).unwrap();
             }
             assert_eq!(joined, News { state: state.clone(), is_whole: true });
-            assert_eq!(State::decode(&state.encode()), Some(state));
+            assert_eq!(ChapterState::decode(&state.encode()), Some(state));
         }
         let bytes = [7; PIECE_BYTES_MAX];
         let (first, end) = ((u64::MAX, u64::MAX), (u64::MAX, u64::MAX));
@@ -313,8 +313,8 @@ mod tests {
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 0x20;
-            assert_eq!(State::decode(&changed), None, "byte {at}");
-            assert_eq!(State::decode(&bytes[..at]), None, "cut at {at}");
+            assert_eq!(ChapterState::decode(&changed), None, "byte {at}");
+            assert_eq!(ChapterState::decode(&bytes[..at]), None, "cut at {at}");
         }
         assert!(Frame::decode(&bytes).is_err());
         let part = Part { channels: vec![("no name".to_owned(), Vec::new())], ..Part::default() };

@@ -2,12 +2,12 @@
 //!
 //! A [`Chapter`] is a part of a topic that one node writes between two starts. It has its own log
 //! and a list of channels. Some nodes hold copies of it, byte for byte. All else about a
-//! chapter is its [`State`], which only grows. Nodes join the states that they receive. So a late
-//! or lost one does no harm, and there is no vote.
+//! chapter is its [`ChapterState`], which only grows. Nodes join the states that they receive. So a
+//! late or lost one does no harm, and there is no vote.
 //!
 //! ```text
 //!  publisher -> Input::Appended -> Output::Read -> Input::Read -> frames -> the keepers
-//!  Output::Settled <- "stored" <-------------------------------- Output::Write, Input::Written
+//!  Output::Acknowledge <- "stored" <-------------------------------- Output::Write, Input::Written
 //!  consumer's FIN -> Input::Finished -> "state" -> the holders, which free their disks
 //!  a server is gone -> a holder claims, asks all members, then Output::Serve
 //! ```
@@ -18,7 +18,7 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `chapter` | [`Chapter`], [`Claim`], [`State`] and how states are joined |
+//! | `chapter` | [`Chapter`], [`Claim`], [`ChapterState`] and how states are joined |
 //! | `frame` | the frames between nodes, and the state file |
 //! | `copy` | this node's copy of a chapter, and what is known about the others |
 //! | `replicator` | [`Replicator`] |
@@ -38,12 +38,12 @@ mod replicator;
 
 pub use self::replicator::copy::Role;
 pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
+pub use self::replicator::order::{REPLICAS_MAX, WISHES_MAX, Wish};
 pub use self::replicator::publish::{TooFew, Wanted};
 pub use self::replicator::report::{Figures, Holding, Report, Summary};
 pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use self::replicator::wave::WAVE_JOBS_MAX;
-pub use self::replicator::wish::{REPLICAS_MAX, WISHES_MAX, Wish};
-pub use chapter::{Chapter, Claim, State};
+pub use chapter::{Chapter, ChapterState, Claim};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use frame::{FrameError, HOLDERS_MAX, PIECE_BYTES_MAX, RANGES_MAX, answered_chapter};
 pub use replicator::Replicator;

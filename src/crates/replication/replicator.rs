@@ -17,7 +17,6 @@ pub(crate) mod stream;
 pub(crate) mod tend;
 pub(crate) mod tried;
 pub(crate) mod wave;
-pub(crate) mod wish;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -27,13 +26,12 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{BACKLOG, Cursor, Ranges};
 
 use self::copy::{Copy, Role};
-use self::order::Orders;
+use self::order::{Orders, Wish};
 use self::report::Figures;
 use self::saving::Saving;
 use self::ship::Allowance;
 use self::stream::Stream;
-use self::wish::Wish;
-use crate::chapter::{Chapter, State};
+use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
 
 /// Decides which copies a node keeps, sends and serves.
@@ -265,7 +263,7 @@ impl Replicator {
         }
     }
 
-    fn found(&mut self, now: Moment, chapter: Chapter, state: State, end: Cursor) {
+    fn found(&mut self, now: Moment, chapter: Chapter, state: ChapterState, end: Cursor) {
         let mut copy = Copy::new(state, end, now);
         copy.saving = Saving::found(copy.version);
         if mutant!(C03) && chapter.writer == self.me {
@@ -285,7 +283,7 @@ impl Replicator {
             }
         }
         let channels = BTreeMap::from([(channel.clone(), done.clone())]);
-        self.learn(now, chapter, &State { channels, ..State::default() }, None);
+        self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
     }
 
     fn deleted(&mut self, now: Moment, topic: &TopicName) {
@@ -304,12 +302,17 @@ impl Replicator {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         copy.is_given = false;
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch) {
-            self.learn(now, chapter, &State { is_deleted: true, ..State::default() }, None);
+            self.learn(
+                now,
+                chapter,
+                &ChapterState { is_deleted: true, ..ChapterState::default() },
+                None,
+            );
         } else {
             let backlog = ChannelName::new(BACKLOG).ok().filter(|_| copy.state.channels.is_empty());
             let names = copy.state.channels.keys().cloned().chain(backlog);
             let channels = names.map(|name| (name, Ranges::below(copy.end.seq))).collect();
-            self.learn(now, chapter, &State { channels, ..State::default() }, None);
+            self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
         }
         self.tend(now, chapter);
     }
@@ -320,7 +323,7 @@ impl Replicator {
     }
 
     /// Joins `news` into a chapter's state. Changes are sent to other nodes later.
-    fn learn(&mut self, now: Moment, chapter: &Chapter, news: &State, from: Option<NodeId>) {
+    fn learn(&mut self, now: Moment, chapter: &Chapter, news: &ChapterState, from: Option<NodeId>) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         let before = (copy.state.holders.len(), copy.state.channels.len());
         let Some(channels) = copy.learn(news, from) else { return };
@@ -355,7 +358,7 @@ impl Replicator {
         let version = copy.version;
         if mutant!(C17) && copy.role == Role::Serving && !copy.is_over() {
             let holders = std::iter::once(self.me).collect();
-            state = State { holders, ..copy.state.clone() }.encode();
+            state = ChapterState { holders, ..copy.state.clone() }.encode();
         }
         self.outputs.push_back(Output::Save {
             chapter: chapter.clone(),
@@ -386,13 +389,13 @@ impl Replicator {
                 _ => {}
             }
         }
-        self.settle(now, chapter);
+        self.acknowledge(now, chapter);
     }
 
     fn saved(&mut self, now: Moment, chapter: &Chapter, version: u64) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         if copy.saving.set_on_disk(true) {
-            self.settle(now, chapter);
+            self.acknowledge(now, chapter);
         }
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         let (is_clear, below) = copy.saving.done(version);

@@ -12,7 +12,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::data_path::{DataPath, is_valid_name, remove_dir};
+use grapevine_protocol::is_valid_name;
+
+use crate::data_path::{DataPath, remove_dir};
 use crate::disk::{Disk as _, of_file};
 use crate::files::{DirDisk, create_dir, sync_dir};
 use crate::open_files::OpenFiles;
@@ -80,8 +82,7 @@ impl DataPath {
     pub fn chapters(&self) -> io::Result<Vec<(String, String)>> {
         let mut found = Vec::new();
         for topic in names_in(&self.dir().join(CHAPTERS_DIR))? {
-            let Some(name) = topic.strip_suffix(TOPIC_SUFFIX).filter(|name| is_valid_name(name))
-            else {
+            let Some(name) = topic.strip_suffix(TOPIC_SUFFIX).filter(is_valid_name) else {
                 continue;
             };
             let folders = names_in(&self.dir().join(CHAPTERS_DIR).join(&topic))?;

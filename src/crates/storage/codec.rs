@@ -1,6 +1,7 @@
 //! Numbers, names and lists in files of saved state. Little-endian.
 
-use crate::data_path::is_valid_name;
+use grapevine_protocol::is_valid_name;
+
 use crate::record::Cursor;
 
 /// Why bytes are not a saved state.
@@ -133,7 +134,7 @@ impl<'a> Decoder<'a> {
         let [len] = self.array()?;
         let (name, rest) = self.0.split_at_checked(len.into()).ok_or(DecodeError::Malformed)?;
         self.0 = rest;
-        let name = str::from_utf8(name).ok().filter(|name| is_valid_name(name));
+        let name = str::from_utf8(name).ok().filter(is_valid_name);
         name.map(str::to_owned).ok_or(DecodeError::Malformed)
     }
 

@@ -19,6 +19,8 @@ use std::sync::Arc;
 use rustix::fs::{FlockOperation, flock, syncfs};
 use tracing::warn;
 
+use grapevine_protocol::is_valid_name;
+
 use crate::disk::{Disk as _, of_file};
 use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, read_file, remove_file, replace_file, sync_dir,
@@ -257,16 +259,6 @@ fn topics_in(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// NSQ's rule for topic and channel names (internal/protocol/names.go:7-20). Checked here too,
-/// because a name from the disk decides which directory is removed.
-pub(crate) fn is_valid_name(name: &str) -> bool {
-    let stem = name.strip_suffix("#ephemeral").unwrap_or(name);
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    (1..=NAME_BYTES_MAX).contains(&name.len()) && !stem.is_empty() && stem.bytes().all(allowed)
-}
-
-/// NSQ's bound on names, suffix included (internal/protocol/names.go:14).
-const NAME_BYTES_MAX: usize = 64;
 pub(crate) const TOPICS_DIR: &str = "topics";
 const TOPIC_SUFFIX: &str = ".topic";
 /// The folder of the side log.

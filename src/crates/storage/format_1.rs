@@ -14,8 +14,9 @@ use std::io;
 
 use tracing::warn;
 
+use grapevine_protocol::is_valid_name;
+
 use crate::codec::{DecodeError, Decoder, Encoder};
-use crate::data_path::is_valid_name;
 use crate::disk::{Disk, of_file};
 use crate::part::PartId;
 use crate::ranges::Ranges;

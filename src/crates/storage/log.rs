@@ -2,11 +2,12 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use crate::batch::Batch;
 use crate::blocks::{Blocks, Loaded, READ_BLOCK_BYTES, SMALL_BLOCK_BYTES};
+use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
-use crate::options::{LogOptions, Mode};
 use crate::record::{Cursor, Record};
 use crate::recovery::{DAMAGE_REPORTS_MAX, Damage, Recovered, Recovery, recover};
 use crate::resync::resync;
@@ -15,11 +16,10 @@ use crate::segment::{Segment, SegmentInfo};
 use crate::segment_files::SegmentFiles;
 use crate::tail::Tail;
 
-mod gaps;
 mod spans;
 mod sync;
 
-pub use gaps::Gap;
+pub use self::spans::Gap;
 pub(crate) use sync::Device;
 pub use sync::{Synced, Syncing};
 
@@ -466,3 +466,30 @@ impl<D: Disk> Log<D> {
 const DRAINED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// Damaged ranges kept, so that each channel need not search past them again.
 const SKIPS_MAX: usize = 1024;
+
+/// When appended messages reach the disk.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Mode {
+    /// Before `append` returns (durability `os` and `fsync`).
+    WriteThrough,
+    /// When more than `messages_max` are unwritten, or memory runs short: then everything unwritten
+    /// at once (durability `memory`). Messages released before that are never written.
+    WriteBehind {
+        /// Messages that may be unwritten (`--mem-queue-size`).
+        messages_max: u64,
+    },
+    /// Never (ephemeral topics): released data is freed, and the disk is not touched.
+    MemoryOnly,
+}
+
+/// Options of a [`Log`](crate::Log).
+#[derive(Clone, Debug)]
+pub struct LogOptions {
+    /// When appended messages reach the disk.
+    pub mode: Mode,
+    /// Bytes after which a new segment is started (`--max-bytes-per-file`). A batch is never split,
+    /// so one that is larger gets a segment of its own.
+    pub segment_bytes_max: u64,
+    /// The memory bound that all logs of the node share.
+    pub cache: Arc<CacheBudget>,
+}

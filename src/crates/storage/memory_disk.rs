@@ -15,11 +15,11 @@ use crate::disk::{Disk, SyncHandle};
 /// it again. After a *power loss* ([`crash`](Self::crash)) what was never synced may be gone.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskContent>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct DiskContent {
     files: BTreeMap<String, File>,
     /// Bytes that may still be written before the disk is full; `None` = no bound.
     room: Option<u64>,
@@ -118,7 +118,7 @@ impl MemoryDisk {
     /// A copy that shares nothing with this disk.
     pub fn snapshot(&self) -> Self {
         let state = self.state.lock();
-        let copy = State {
+        let copy = DiskContent {
             files: state.files.clone(),
             room: state.room,
             failure: state.failure,
@@ -131,7 +131,7 @@ impl MemoryDisk {
     }
 }
 
-impl State {
+impl DiskContent {
     /// How many of `wanted` bytes can be written, and the error to report if that is not all.
     fn allowance(&mut self, wanted: usize) -> (usize, Option<io::Error>) {
         if let Some(kind) = self.failure {

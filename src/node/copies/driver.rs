@@ -117,7 +117,6 @@ impl Driver {
         }
         if self.look_at <= now {
             self.look_at = now + members::PERIOD;
-            self.registry.save_wishes();
             self.registry.save_orders();
             if self.is_in_cluster {
                 members::look(&self.registry);
@@ -188,7 +187,7 @@ impl Driver {
 
     /// Ends the stream to a node. It may be a newer one than the core has given up, so the core is
     /// told.
-    fn close(&self, state: &mut super::State, node: NodeId) {
+    fn close(&self, state: &mut super::Locked, node: NodeId) {
         state.streams.close(node);
         state.core.handle(self.registry.clock.moment(), Input::Lost(node));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_broker::{KeptCopy, KnownPart};
 use grapevine_protocol::TopicName;
-use grapevine_replication::{Chapter, Input, State};
+use grapevine_replication::{Chapter, ChapterState, Input};
 use grapevine_storage::{ChapterDir, DirDisk, Disk as _, cut_at_hole, format_1};
 use tracing::{debug, warn};
 
@@ -46,7 +46,7 @@ impl Registry {
     ///
     /// When a file cannot be read.
     pub(crate) fn load_chapters(&self) -> io::Result<()> {
-        let mut has_copies = self.replication.is_on() || self.replication.has_wishes();
+        let mut has_copies = self.replication.has_wishes() || self.policies.policies().has_copies();
         let is_old = self.time_away()? >= self.replication.options.forget_after;
         for (topic, folder) in self.data_path().chapters()? {
             let Ok(topic) = TopicName::new(&topic) else { continue };
@@ -62,9 +62,9 @@ impl Registry {
                 self.load_alone(&chapter, &dir).map_err(in_dir)?;
                 continue;
             };
-            let mut state = State::decode(&bytes).unwrap_or_else(|| {
+            let mut state = ChapterState::decode(&bytes).unwrap_or_else(|| {
                 warn!(%chapter, "damaged state of a copy skipped; its messages may come again");
-                State::default()
+                ChapterState::default()
             });
             self.convert(&chapter, &dir, &mut state).map_err(in_dir)?;
             if state.holders.len() > 1 {
@@ -110,7 +110,12 @@ impl Registry {
 
     /// Takes over the files of format 1 in a chapter's folder. They go once the chapter's state and
     /// the topic's journal have all that they say.
-    fn convert(&self, chapter: &Chapter, dir: &ChapterDir, state: &mut State) -> io::Result<()> {
+    fn convert(
+        &self,
+        chapter: &Chapter,
+        dir: &ChapterDir,
+        state: &mut ChapterState,
+    ) -> io::Result<()> {
         let disk = dir.disk();
         let found = format_1::read(&disk, &disk.list()?)?;
         if found.topic.is_none() && found.channels.is_empty() {

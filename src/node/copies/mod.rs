@@ -16,7 +16,6 @@ mod outputs;
 mod places;
 mod serve;
 mod streams;
-mod wishes;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,7 +23,7 @@ use std::time::Duration;
 
 use grapevine_broker::{NewPart, PartNews};
 use grapevine_gossip::NodeId;
-use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_protocol::{ChannelName, Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
     Chapter, Config, Figures, Holding, Input, Leaving, Replicator, Report, Role, Summary, TooFew,
     Wanted,
@@ -86,7 +85,7 @@ pub(crate) struct Replication {
     options: ReplicationOptions,
     me: NodeId,
     epoch: u64,
-    state: Mutex<State>,
+    state: Mutex<Locked>,
     places: Places,
     /// Wakes the driver.
     has_work: Notify,
@@ -106,7 +105,7 @@ pub(crate) struct Replication {
 }
 
 /// The core and the streams, under one lock.
-struct State {
+struct Locked {
     core: Replicator,
     streams: Streams,
 }
@@ -128,7 +127,7 @@ impl Replication {
             options,
             me,
             epoch,
-            state: Mutex::new(State { core, streams: Streams::default() }),
+            state: Mutex::new(Locked { core, streams: Streams::default() }),
             places: Places::default(),
             has_work: Notify::new(),
             is_active: AtomicBool::new(is_on),
@@ -138,19 +137,6 @@ impl Replication {
             awake: Mutex::default(),
             outcomes: Default::default(),
         }
-    }
-
-    /// Whether `-replicas` asks for copies of any topic.
-    fn is_on(&self) -> bool {
-        ReplicasRule::most_replicas(&self.options.replicas) > 1
-    }
-
-    /// Number of nodes that should have the messages of a topic. `true`: an operator has set the
-    /// number. `false`: it comes from `-replicas`.
-    pub(crate) fn replicas_of(&self, topic: &str) -> (u8, bool) {
-        let wish = self.state.lock().core.wish(topic).filter(|wish| wish.replicas > 0);
-        let by_flag = || (ReplicasRule::replicas_of(&self.options.replicas, topic), false);
-        wish.map_or_else(by_flag, |wish| (wish.replicas, true))
     }
 
     /// Whether this node has anything to do with copies.
@@ -350,13 +336,26 @@ impl Replication {
 }
 
 impl Registry {
+    /// Number of nodes that should have the messages of a topic, and the source of the number.
+    pub(crate) fn replicas_of(&self, topic: &str) -> (u8, &'static str) {
+        let Replication { state, options, .. } = &self.replication;
+        let wish = state.lock().core.wish(topic).filter(|wish| wish.replicas > 0);
+        match (wish, self.policies.policies().replicas(topic)) {
+            _ if is_ephemeral(topic) => (1, "flag"),
+            (Some(wish), _) => (wish.replicas, "request"),
+            (None, Some(replicas)) => (replicas, "policy"),
+            (None, None) => (ReplicasRule::replicas_of(&options.replicas, topic), "flag"),
+        }
+    }
+
     /// Takes part in keeping copies from now on. Tells the core what it has missed.
-    fn keep_copies(&self) {
+    pub(super) fn keep_copies(&self) {
         if self.replication.is_active.swap(true, Ordering::AcqRel) {
             return;
         }
         if self.drain.is_on() {
             self.replication.set_leaving(self.clock.moment(), Leaving::Drains);
         }
+        self.replication.has_work.notify_one();
     }
 }

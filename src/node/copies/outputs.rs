@@ -97,9 +97,9 @@ impl Worker {
             }
             Output::Wished { topic, replicas: _ } => self.registry.follow_wish(&topic),
             Output::Ordered => self.replication().has_new_orders.store(true, Ordering::Relaxed),
-            Output::Settled { chapter, through, copies } => {
+            Output::Acknowledge { chapter, through, copies } => {
                 if let Some(awaited) = self.replication().places.awaited(&chapter) {
-                    awaited.settle(through, copies);
+                    awaited.acknowledge(through, copies);
                 }
             }
         }

@@ -104,7 +104,7 @@ impl Places {
 
 impl Awaited {
     /// Notes that records below `through` are on `copies` nodes.
-    pub(crate) fn settle(&self, through: u64, copies: usize) {
+    pub(crate) fn acknowledge(&self, through: u64, copies: usize) {
         self.settled.send_modify(|changes| match changes.last_mut() {
             Some(last) if last.1 == copies => last.0 = through,
             Some(_) | None => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
+use bytes::Bytes;
 use grapevine_http::{ApiError, BodyError, discard, json, read_body, text};
 
 use crate::config::{ConfigValue, SetError};
@@ -15,7 +16,7 @@ pub(super) async fn show(
     State(node): State<Arc<Node>>,
     Path(option): Path<String>,
 ) -> Result<Response, ApiError> {
-    value(&node, &option)
+    answer(node.options.config_value(&option))
 }
 
 /// `PUT`: changes `log_level` or `nsqlookupd_tcp_addresses`, and answers with the new value.
@@ -24,31 +25,32 @@ pub(super) async fn show(
 pub(super) async fn change(
     State(node): State<Arc<Node>>,
     Path(option): Path<String>,
-    mut body: Body,
+    body: Body,
 ) -> Result<Response, ApiError> {
     let bytes_max = usize::try_from(node.options.max_msg_size).unwrap_or(usize::MAX);
-    let new = match read_body(&mut body, bytes_max).await {
-        Ok(new) => new,
-        Err(BodyError::TooLong) => {
-            discard(&mut body).await;
-            return Err(ApiError::too_large("INVALID_VALUE"));
-        }
-        Err(BodyError::Broken) => return Err(ApiError::INTERNAL_ERROR),
-    };
-    if new.is_empty() {
-        return Err(ApiError::too_large("INVALID_VALUE"));
-    }
+    let new = new_value(body, bytes_max).await?;
     node.options.set(&option, &new).map_err(|error| {
         ApiError::bad_request(match error {
             SetError::InvalidOption => "INVALID_OPTION",
             SetError::InvalidValue => "INVALID_VALUE",
         })
     })?;
-    value(&node, &option)
+    answer(node.options.config_value(&option))
 }
 
-fn value(node: &Node, option: &str) -> Result<Response, ApiError> {
-    let value = node.options.config_value(option);
+/// Reads the body of a `PUT`.
+pub(crate) async fn new_value(mut body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    match read_body(&mut body, bytes_max).await {
+        Ok(new) if !new.is_empty() => return Ok(new),
+        Ok(_) => {}
+        Err(BodyError::TooLong) => _ = discard(&mut body).await,
+        Err(BodyError::Broken) => return Err(ApiError::INTERNAL_ERROR),
+    }
+    Err(ApiError::too_large("INVALID_VALUE"))
+}
+
+/// The answer with an option's value; `None`: there is no such option.
+pub(crate) fn answer(value: Option<ConfigValue>) -> Result<Response, ApiError> {
     Ok(match value.ok_or(ApiError::bad_request("INVALID_OPTION"))? {
         ConfigValue::Text(value) => text(value),
         ConfigValue::Number(value) => json(&value),

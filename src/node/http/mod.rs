@@ -3,7 +3,7 @@
 //! Handlers only translate requests: the registry and gossip make the changes. There is no Go
 //! profiler. On nsqd's port, everything under `/debug`, where nsqd serves pprof, answers 404.
 
-mod config;
+pub(crate) mod config;
 mod dead;
 mod drain;
 pub(super) mod figures;

@@ -76,7 +76,7 @@ struct WishDocument {
     topic: String,
     replicas: u8,
     min_replicas: u8,
-    /// Source of the number. `request`: `POST /topic/replicas`. `flag`: `-replicas` of this node.
+    /// Source of the number. `request` (`POST /topic/replicas`), `policy`, or `flag`.
     by: &'static str,
 }
 
@@ -89,7 +89,7 @@ pub(super) async fn of_topic(
     Ok(wish(&node, &topic))
 }
 
-/// `POST /topic/replicas?topic=T&n=2`: sets the number at every node. `n=0`: as the nodes' flags
+/// `POST /topic/replicas?topic=T&n=2`: sets the number at every node. `n=0`: as policies and flags
 /// say.
 pub(super) async fn wish_for_topic(
     State(node): State<Arc<Node>>,
@@ -110,15 +110,12 @@ pub(super) async fn wish_for_topic(
 
 fn wish(node: &Node, topic: &TopicName) -> Response {
     let replication = &node.registry.replication;
-    let (replicas, is_asked) = match topic.is_ephemeral() {
-        true => (1, false),
-        false => replication.replicas_of(topic),
-    };
+    let (replicas, by) = node.registry.replicas_of(topic);
     json(&WishDocument {
         topic: topic.to_string(),
         replicas,
         min_replicas: replication.wanted(replicas).min,
-        by: if is_asked { "request" } else { "flag" },
+        by,
     })
 }
 

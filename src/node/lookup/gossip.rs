@@ -2,8 +2,9 @@
 
 mod keys;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_gossip::{Handle, Producer, agent};
@@ -11,7 +12,7 @@ use grapevine_net::{sockets, task};
 use tracing::warn;
 
 use self::keys::KeyFile;
-use crate::config::{Address, GossipOptions};
+use crate::config::{Address, GossipOptions, Options};
 use crate::node::listeners::Taken;
 use crate::node::start::StartError;
 
@@ -100,4 +101,23 @@ async fn own_address(address: &Address) -> Result<SocketAddr, StartError> {
         return Err(refused("want host:port".to_owned()));
     };
     sockets::resolve_own(text).await.map_err(|error| refused(error.to_string()))
+}
+
+/// Looks up `-broadcast-address`. That may take seconds, so the start does not wait for it.
+pub(crate) async fn check(options: Arc<Options>) {
+    let address = &options.broadcast_address;
+    let Ok(found) = sockets::resolve(&super::lookupd::host_port(address, 0)).await else {
+        return warn!(
+            address,
+            "consumers are sent to a name that has no address here; set -broadcast-address"
+        );
+    };
+    let gossip = &options.gossip;
+    let is_own = found.iter().any(|address| UdpSocket::bind(address).is_ok());
+    if !is_own && !gossip.seed_addresses.is_empty() && gossip.advertise_address.0.is_none() {
+        warn!(
+            address,
+            "clients reach this node through NAT; other hosts need -gossip-advertise-address"
+        );
+    }
 }

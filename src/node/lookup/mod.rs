@@ -5,7 +5,6 @@ pub(super) mod cluster;
 pub(super) mod gossip;
 pub(super) mod lookupd;
 pub(super) mod nsqlookupd;
-pub(super) mod reach;
 pub(super) mod tcp;
 pub(super) mod watch;
 

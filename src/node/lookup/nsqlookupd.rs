@@ -40,11 +40,11 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let auth_file = options.http_auth.then(|| AuthFile::open(&options.auth_file).map(Arc::new));
     let auth_file = auth_file.transpose().map_err(StartError::Auth)?;
     let mut taken = Taken::new("this nsqlookupd listens there as soon as the port is free");
-    let http = taken.bind(&options.given, "http-address", &options.http_address).await?;
-    let tcp = taken.bind(&options.given, "tcp-address", &options.tcp_address).await?;
+    let http = taken.bind(&options.basics.given, "http-address", &options.http_address).await?;
+    let tcp = taken.bind(&options.basics.given, "tcp-address", &options.tcp_address).await?;
     let membership = Membership {
         options: &options.gossip,
-        is_port_named: options.given.contains("gossip-address"),
+        is_port_named: options.basics.given.contains_key("gossip-address"),
         state_dir: None,
         has_topics: false,
         inactive_producer_timeout: options.inactive_producer_timeout,

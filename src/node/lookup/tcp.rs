@@ -222,7 +222,7 @@ impl Peer {
             Standing::Member(producer) if self.handle.is_member(producer) => {}
             Standing::Member(_) => {
                 // The producer reconnects at once and registers everything that was ignored.
-                info!(producer = %self.remote, "producer is no member any more; it has to return");
+                info!(producer = %self.remote, "producer left the cluster; it must register again");
                 return Err(End::Closed);
             }
         }

@@ -136,10 +136,9 @@ pub(crate) fn aged(source: &dyn LookupSource, answer: impl IntoResponse) -> Resp
     response
 }
 
-/// FNV-1a with 64 bits, never 0. The hash is the same on all machines and in all versions.
+/// A hash that is never 0.
 fn hash(bytes: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, step).max(1)
+    grapevine_protocol::stable_hash(bytes).max(1)
 }
 
 #[cfg(test)]

@@ -242,7 +242,7 @@ impl Session {
                 }
                 Ok(Decoded::LineTooLong) => break Progress::Over,
                 Err(error) => {
-                    self.settle();
+                    self.answer_earlier();
                     self.fail(&error);
                     break Progress::Over;
                 }
@@ -262,7 +262,7 @@ impl Session {
         }
         if progress == Progress::NeedsInput && self.is_input_ended {
             if let Some(error) = self.decoder.at_end() {
-                self.settle();
+                self.answer_earlier();
                 self.fail(&error);
             }
             return Progress::Over;
@@ -284,7 +284,7 @@ impl Session {
     }
 
     /// Answers everything before a refused command first.
-    fn settle(&mut self) {
+    fn answer_earlier(&mut self) {
         if let Err(error) = self.store_batch() {
             self.fail(&error);
         }

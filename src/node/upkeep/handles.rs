@@ -71,14 +71,14 @@ pub(crate) struct Room {
 
 impl Room {
     /// Waits until there is a handle for one more connection.
-    pub(crate) async fn place(&self) -> Place {
+    pub(crate) async fn place(&self) -> OpenHandle {
         self.handles.place(self.caller).await
     }
 }
 
 /// The handle of a connection. Drop it when the connection ends.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct OpenHandle {
     handles: Arc<Handles>,
     permits: Option<(OwnedSemaphorePermit, Option<OwnedSemaphorePermit>)>,
 }
@@ -107,14 +107,14 @@ impl Handles {
     }
 
     /// Waits until there is a handle for one more connection. Logs once that connections wait.
-    async fn place(self: &Arc<Self>, caller: Caller) -> Place {
+    async fn place(self: &Arc<Self>, caller: Caller) -> OpenHandle {
         let first = match caller {
             Caller::Client => Some(self.permit(&self.clients).await),
             Caller::Http => None,
         };
         let permits = Some((self.permit(&self.connections).await, first));
         self.divide();
-        Place { handles: Arc::clone(self), permits }
+        OpenHandle { handles: Arc::clone(self), permits }
     }
 
     async fn permit(&self, of: &Arc<Semaphore>) -> OwnedSemaphorePermit {
@@ -149,7 +149,7 @@ impl Handles {
     }
 }
 
-impl Drop for Place {
+impl Drop for OpenHandle {
     fn drop(&mut self) {
         drop(self.permits.take());
         self.handles.divide();

@@ -1,4 +1,4 @@
-//! Storage problems of the node, shown by the log, `/ping` and `/stats`.
+//! What is wrong with the node, for the log, `/ping`, `/stats`, `/health` and the metrics.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,6 +8,8 @@ use grapevine_protocol::TopicName;
 use grapevine_storage::{lacks_handles, lacks_room};
 use parking_lot::Mutex;
 use tracing::{error, info};
+
+use crate::node::registry::Registry;
 
 /// A storage task of the node.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -213,6 +215,42 @@ impl Health {
 const TROUBLES_MAX: usize = 10_000;
 /// Maximum number of topics that the log names for the same error: a full disk affects all.
 const TOPICS_TOLD_MAX: usize = 10;
+
+const TOO_FEW_NODES: &str = "too few nodes are in reach for -min-replicas; publishes are refused";
+const BOUND_REACHED: &str = "-max-disk-bytes is reached; publishes are refused";
+
+impl Registry {
+    /// Why publishers should go to other nodes; `None` if this one is ready.
+    pub(crate) fn why_not_ready(&self) -> Option<String> {
+        let gossip = self.cluster.handle();
+        // The empty name matches only rules for all topics.
+        let all_have_copies = || self.replicas_of("").0 > 1;
+        Some(match self.startup.is_over() {
+            false => self.startup.text(),
+            true if self.drain.is_on() => "DRAINING".to_owned(),
+            true if !self.health.is_ok() => self.health.text(),
+            true if self.room.is_over() => format!("NOK - {BOUND_REACHED}"),
+            true if self.replication.lacks_nodes(self.clock.moment()) && all_have_copies() => {
+                format!("NOK - {TOO_FEW_NODES}")
+            }
+            // Consumers that ask the cluster would not find the messages.
+            true if gossip.is_shut_out() => format!("NOK - {}", gossip.troubles().join("; ")),
+            true => return None,
+        })
+    }
+
+    /// All that needs an operator, one sentence each. A start and a drain need none.
+    pub(crate) fn troubles(&self) -> Vec<String> {
+        let missing = self.replication.messages_short_of_copies();
+        let own = [
+            (!self.health.is_ok()).then(|| self.health.text()),
+            self.room.is_over().then(|| BOUND_REACHED.to_owned()),
+            self.replication.lacks_nodes(self.clock.moment()).then(|| TOO_FEW_NODES.to_owned()),
+            (missing > 0).then(|| format!("{missing} messages have fewer copies than asked for")),
+        ];
+        own.into_iter().flatten().chain(self.cluster.handle().troubles()).collect()
+    }
+}
 
 #[cfg(test)]
 mod tests {

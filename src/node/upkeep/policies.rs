@@ -169,8 +169,12 @@ impl Registry {
             // So a file that is named later is a change. Without this mark it only counts less.
             let _ = self.data_path().replace_file(LAST_TEXT_FILE, b"", false);
         }
-        if !is_same {
-            self.all_topics().iter().for_each(|topic| topic.set_policies(&policies));
+        if policies.has_copies() {
+            self.keep_copies();
+        }
+        for topic in self.all_topics().iter().filter(|_| !is_same) {
+            topic.set_policies(&policies);
+            topic.set_replicas(self.replicas_of(topic.name()).0);
         }
         drop(creation);
         self.policies.changed.notify_one();

@@ -1,14 +1,23 @@
-//! The regular work on disk: checkpoints, removal of finished segments, background syncs.
+//! The work on disk: checkpoints, removal of finished segments, syncs, and the save at a stop.
+//!
+//! Saves all topics when the node stops: first writes everything, then syncs everything.
+//! A supervisor kills a node that stops too slowly. Written data survives that, but data in the
+//! node's memory does not. So the slow part comes last.
+//!
+//! Runs work on the files of many topics in parallel.
+//! Such work mostly waits: for a freed block, or for a flush. A file system does this for several
+//! files in nearly the time of one.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use grapevine_net::task;
-use tracing::error;
+use tracing::{error, info, warn};
 
 use super::disk_space;
 use super::health::Task;
-use super::side_by_side::for_each;
 use crate::node::registry::Registry;
 
 /// Time between checkpoints. After a crash, messages finished since the last one come again.
@@ -109,5 +118,78 @@ pub(crate) async fn run_syncs(registry: Arc<Registry>, sync_timeout: Duration) {
             error!(%error, "background sync failed");
         }
         tokio::time::sleep(SYNC_PERIOD_MIN).await;
+    }
+}
+
+/// With more topics, one call syncs the whole file system.
+///
+/// Measured on a virtual disk with ext4: 3,000 topics take 1 s file by file and 0.15 s together.
+/// For a few topics that call may be slow, because it also waits for writes of other programs.
+const SINGLY_MAX: usize = 64;
+
+impl Registry {
+    /// Writes all messages that are only in memory.
+    pub(crate) fn write_logs(&self) {
+        for_each(&self.all_topics(), |topic| topic.write_log());
+    }
+
+    /// Writes and syncs all changes. The node ends after this.
+    pub(crate) fn save_all(&self) {
+        self.write_logs();
+        self.follow_clock();
+        let mut topics = self.all_topics();
+        for_each(&topics, |topic| topic.save_last());
+        if let Err(error) = self.save_ids() {
+            error!(%error, "cannot store the message id mark");
+        }
+        topics.retain(|topic| topic.is_unsynced());
+        info!(topics = topics.len(), "everything is written; syncing what changed");
+        if topics.len() > SINGLY_MAX {
+            match self.data_path().sync_file_system() {
+                Ok(()) => return,
+                Err(error) if error.kind() == ErrorKind::Unsupported => {}
+                Err(error) => warn!(%error, "cannot sync the file system; syncing each topic"),
+            }
+        }
+        for_each(&topics, |topic| topic.sync_all());
+    }
+}
+
+/// Maximum number of threads. More gain nothing (measured on ext4).
+const THREADS_MAX: usize = 8;
+
+/// Minimum number of items for a thread. Starting one costs as much as a few small files.
+const ITEMS_MIN: usize = 8;
+
+/// Runs `work` for every item, in any order, and returns when all are done.
+pub(crate) fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
+    let threads = (items.len() / ITEMS_MIN).clamp(1, THREADS_MAX);
+    let next = AtomicUsize::new(0);
+    let work = || {
+        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
+            work(item);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..threads {
+            scope.spawn(work);
+        }
+        work();
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_item_is_worked_on_once() {
+        for count in [0, 1, 9, 1_000] {
+            let items: Vec<AtomicUsize> = (0..count).map(|_| AtomicUsize::new(0)).collect();
+            for_each(&items, |item| {
+                item.fetch_add(1, Ordering::Relaxed);
+            });
+            assert!(items.iter().all(|item| item.load(Ordering::Relaxed) == 1), "{count}");
+        }
     }
 }

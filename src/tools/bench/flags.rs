@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_client::Options;
 
 use super::workloads::Workload;
 use crate::config::is_host_port;
-use crate::config::values::{boolean, count, duration};
+use crate::config::values::{count, duration};
 use crate::tools::command_line::{Checked, client_option, client_options, user_agent};
 use crate::tools::secret::SecretFlag;
 
@@ -23,7 +23,7 @@ const TRY: &str = "To try it, with a node for this alone:
 /// What is measured, and how.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine bench", after_help = TRY)]
-pub(in crate::tools) struct Flags {
+pub(in crate::tools) struct BenchFlags {
     /// HTTP address of the server, any nsqd
     #[arg(long, value_name = "string", default_value = "127.0.0.1:4151")]
     pub(super) nsqd_http_address: String,
@@ -74,14 +74,13 @@ pub(in crate::tools) struct Flags {
     #[arg(long, value_name = "int", default_value = "1000", value_parser = count)]
     pub(super) connections: u64,
     /// option of every connection, as tls_v1 (may be given multiple times)
-    #[arg(long = "client-opt", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "client-opt")]
     #[arg(value_parser = client_option)]
     client_options: Vec<String>,
     #[command(flatten)]
     pub(super) secret: SecretFlag,
     /// print JSON
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub(super) json: bool,
     /// What `only` says.
     #[arg(skip)]
@@ -91,7 +90,7 @@ pub(in crate::tools) struct Flags {
     pub(super) options: Options,
 }
 
-impl Checked for Flags {
+impl Checked for BenchFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         if let Some(word) = rest.first() {
             return Err(format!("there is nothing to do with {word:?}"));
@@ -135,7 +134,7 @@ impl Checked for Flags {
     }
 }
 
-impl Flags {
+impl BenchFlags {
     fn check_addresses(&self) -> Result<(), String> {
         let addresses = [
             ("nsqd-http-address", &self.nsqd_http_address, false),
@@ -175,8 +174,8 @@ fn workloads(names: &str) -> Result<Vec<Workload>, String> {
 mod tests {
     use super::*;
 
-    fn check(line: &str) -> Result<Flags, String> {
-        let mut flags = Flags::try_parse_from(format!("bench {line}").split_whitespace())
+    fn check(line: &str) -> Result<BenchFlags, String> {
+        let mut flags = BenchFlags::try_parse_from(format!("bench {line}").split_whitespace())
             .map_err(|error| error.to_string())?;
         flags.check(Vec::new()).map(|()| flags)
     }

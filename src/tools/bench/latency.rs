@@ -13,7 +13,7 @@ use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::flags::Flags;
+use super::flags::BenchFlags;
 use super::load::{self, Tally};
 use super::{Broken, Halt, Target};
 
@@ -72,7 +72,7 @@ struct Stream {
 
 /// The ages of all messages at their delivery, in nanoseconds.
 pub(super) async fn measure(
-    flags: &Flags,
+    flags: &BenchFlags,
     target: &Target,
     halt: &Halt,
     topic: TopicName,

@@ -24,7 +24,7 @@ use super::any_node::Progress;
 use super::command_line;
 use super::servers::Unanswered;
 use crate::cli::{EXIT_FAILURE, raise_file_limit, terminal};
-pub(super) use flags::Flags;
+pub(super) use flags::BenchFlags;
 use halt::Halt;
 use results::Results;
 use target::Target;
@@ -43,11 +43,7 @@ enum Broken {
 }
 
 /// Measures one server, or two in turn. Exit code 1 if one of them is down or refuses the load.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags: Flags = match command_line::read_own(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+pub(super) fn main(flags: BenchFlags) -> ExitCode {
     command_line::block_on(async {
         // Each connection is an open file.
         raise_file_limit();
@@ -70,7 +66,7 @@ pub(super) fn main(args: Vec<String>) -> ExitCode {
 }
 
 /// Runs all rounds, or those until a signal, then removes the topics.
-async fn bench(flags: &Flags) -> Result<Results, String> {
+async fn bench(flags: &BenchFlags) -> Result<Results, String> {
     let find = async |http, tcp| Target::find(http, tcp, flags).await;
     let first = find(&flags.nsqd_http_address, &flags.nsqd_tcp_address).await;
     let mut targets = vec![first.map_err(|error| error.to_string())?];
@@ -102,7 +98,7 @@ async fn bench(flags: &Flags) -> Result<Results, String> {
 
 /// Runs the workloads. Servers take turns, so that other work of the machine affects both.
 async fn rounds(
-    flags: &Flags,
+    flags: &BenchFlags,
     targets: &[Target],
     halt: &Halt,
     results: &mut Results,

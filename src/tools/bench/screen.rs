@@ -1,12 +1,12 @@
 //! The figures as a table.
 
-use super::flags::Flags;
+use super::flags::BenchFlags;
 use super::results::{BenchDocument, Figure, FigureDocument};
 use super::workloads::{PIPELINED, Workload};
 use crate::tools::table::{grouped, table};
 
 /// The whole output. With two servers, a column compares them.
-pub(super) fn text(document: &BenchDocument, flags: &Flags) -> String {
+pub(super) fn text(document: &BenchDocument, flags: &BenchFlags) -> String {
     let rounds = document.figures.iter().flat_map(|figure| &figure.rounds).map(Vec::len).max();
     let stopped = if document.complete { "" } else { "stopped early; " };
     let servers: Vec<Vec<String>> = document
@@ -59,7 +59,7 @@ fn row(figure: &FigureDocument) -> Vec<String> {
     row
 }
 
-fn title(workload: Workload, flags: &Flags) -> String {
+fn title(workload: Workload, flags: &BenchFlags) -> String {
     let shown = |count: u64| grouped(i64::try_from(count).unwrap_or(i64::MAX));
     match workload {
         Workload::Batches => format!("{} at once", shown(flags.batch)),
@@ -153,6 +153,6 @@ mod tests {
             "  memory: bytes/topic       90.0  0.000      -",
             "",
         ];
-        assert_eq!(text(&document, &Flags::parse_from(["bench"])), lines.join("\n"));
+        assert_eq!(text(&document, &BenchFlags::parse_from(["bench"])), lines.join("\n"));
     }
 }

@@ -10,7 +10,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
 
-use super::flags::Flags;
+use super::flags::BenchFlags;
 use super::process::{Process, Usage};
 use super::{Broken, Halt};
 use crate::tools::servers::{Servers, Unanswered, escaped};
@@ -52,7 +52,7 @@ impl Target {
     /// # Errors
     ///
     /// The server is down, or is not an nsqd.
-    pub(super) async fn find(http: &str, tcp: &str, flags: &Flags) -> Result<Self, Broken> {
+    pub(super) async fn find(http: &str, tcp: &str, flags: &BenchFlags) -> Result<Self, Broken> {
         let servers = flags.secret.given_to(Servers::new(CONNECT_MAX, ANSWER_MAX));
         let info: InfoDocument = servers.get(http, "/info").await?;
         let (host, _) = http.rsplit_once(':').unwrap_or((http, ""));
@@ -131,7 +131,7 @@ impl Target {
     /// Waits until every message is in the channels of its topic. nsqd moves messages there after
     /// it has acknowledged them, which is part of their cost. Returns the usage of the process
     /// before the last check.
-    pub(super) async fn settle(&self, halt: &Halt) -> Result<Option<Usage>, Broken> {
+    pub(super) async fn wait_until_quiet(&self, halt: &Halt) -> Result<Option<Usage>, Broken> {
         let topics = self.topics.lock().clone();
         let only = if let [topic] = &topics[..] { Some(topic) } else { None };
         let started = Instant::now();

@@ -9,7 +9,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::flags::Flags;
+use super::flags::BenchFlags;
 use super::latency;
 use super::load::{self, Load, Manner, Tally};
 use super::process::Usage;
@@ -70,7 +70,7 @@ impl Workload {
 /// Runs a workload once and removes its topics.
 pub(super) async fn run(
     workload: Workload,
-    flags: &Flags,
+    flags: &BenchFlags,
     target: &Target,
     halt: &Halt,
 ) -> Result<Vec<(Figure, f64)>, Broken> {
@@ -89,7 +89,7 @@ pub(super) async fn run(
 }
 
 struct Work<'a> {
-    flags: &'a Flags,
+    flags: &'a BenchFlags,
     target: &'a Target,
     halt: &'a Halt,
     figures: Vec<(Figure, f64)>,
@@ -237,7 +237,7 @@ impl Work<'_> {
         let (before, started) = (self.target.usage(), Instant::now());
         load::finish(start(tally), tally, time, self.target, self.halt).await?;
         let time = started.elapsed();
-        let after = self.target.settle(self.halt).await?;
+        let after = self.target.wait_until_quiet(self.halt).await?;
         let cpu = before.zip(after).map(|(before, after)| after.cpu_since(&before));
         Ok(Spent { messages: tally.count(), time, cpu })
     }

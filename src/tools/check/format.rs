@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_replication::State;
+use grapevine_replication::ChapterState;
 use grapevine_storage::{
     BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, PartId, SavedTopic,
     format_1,
@@ -91,7 +91,7 @@ fn write_topic(data_path: &DataPath, name: &str) -> io::Result<()> {
 
 /// Takes the backlog out of a chapter's state. Older builds would take it for a channel.
 fn write_state(dir: &ChapterDir) -> io::Result<()> {
-    let Some(mut state) = dir.read_state()?.and_then(|bytes| State::decode(&bytes)) else {
+    let Some(mut state) = dir.read_state()?.and_then(|bytes| ChapterState::decode(&bytes)) else {
         return Ok(());
     };
     let Some(released) = state.channels.remove(BACKLOG) else { return Ok(()) };

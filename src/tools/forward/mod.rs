@@ -48,13 +48,13 @@ pub(super) trait Outlet: Send + Sync {
 /// Sends messages to destinations that work, then finishes or requeues them.
 #[derive(Debug)]
 pub(super) struct Forwarder {
-    state: Mutex<State>,
+    state: Mutex<Forwarding>,
     requeue_delay: Duration,
     requeue_delay_max: Duration,
 }
 
 #[derive(Debug)]
-struct State {
+struct Forwarding {
     destinations: Destinations,
     report: Report,
 }
@@ -74,7 +74,7 @@ impl Forwarder {
         }
         let destinations = Destinations::new(names.len(), mode);
         Self {
-            state: Mutex::new(State { destinations, report }),
+            state: Mutex::new(Forwarding { destinations, report }),
             requeue_delay: options.default_requeue_delay,
             requeue_delay_max: options.max_requeue_delay,
         }
@@ -166,7 +166,7 @@ impl Forwarder {
         let began = Instant::now();
         let sent = outlet.send(index, body).await;
         let now = Instant::now();
-        let State { destinations, report } = &mut *self.state.lock();
+        let Forwarding { destinations, report } = &mut *self.state.lock();
         match sent {
             Ok(()) => {
                 destinations.worked(index, now, now - began);

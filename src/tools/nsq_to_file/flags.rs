@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_protocol::{ChannelName, TopicName};
 use regex::Regex;
 
@@ -13,16 +13,16 @@ use super::folders;
 use super::names::{FileNames, NameFlags};
 use super::rotation::Rotation;
 use crate::config::LogLevel;
-use crate::config::values::{boolean, duration, integer};
+use crate::config::values::{duration, integer};
 use crate::tools::command_line::{Checked, Sources, positive};
 
 /// Flags with the official names, defaults and descriptions.
 /// Source: apps/nsq_to_file/nsq_to_file.go (nsq v1.3.0).
 #[derive(Debug, Parser)]
 #[command(name = "nsq_to_file")]
-pub(in crate::tools) struct Flags {
+pub(in crate::tools) struct ToFileFlags {
     /// nsq topic (may be given multiple times)
-    #[arg(long = "topic", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "topic")]
     topics: Vec<String>,
     /// only log topics matching the following pattern
     #[arg(long, value_name = "string", default_value = "")]
@@ -59,15 +59,13 @@ pub(in crate::tools) struct Flags {
     #[arg(long, value_name = "string", default_value = "")]
     host_identifier: String,
     /// gzip output files.
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     gzip: bool,
     /// gzip compression level (1-9, 1=BestSpeed, 9=BestCompression)
     #[arg(long, value_name = "int", default_value = "6", value_parser = integer)]
     gzip_level: i64,
     /// skip writing empty files
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     skip_empty_files: bool,
     /// rotate the file when it grows bigger than this many bytes
     #[arg(long, value_name = "rotate-size", default_value = "0", value_parser = integer)]
@@ -102,7 +100,7 @@ pub(super) struct Settings {
     pub(super) log_level: LogLevel,
 }
 
-impl Checked for Flags {
+impl Checked for ToFileFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         match rest.is_empty() {
             true => Ok(()),
@@ -111,7 +109,7 @@ impl Checked for Flags {
     }
 }
 
-impl Flags {
+impl ToFileFlags {
     /// Checks the flags and creates the folders.
     ///
     /// # Errors
@@ -213,7 +211,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut words = vec![format!("-output-dir={}", folder.path().join("out").display())];
         words.extend(line.split_whitespace().map(str::to_owned));
-        read::<Flags>(words).expect("good flags").settings()
+        read::<ToFileFlags>(words).expect("good flags").settings()
     }
 
     #[test]

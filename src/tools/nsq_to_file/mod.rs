@@ -33,10 +33,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, timeout};
 
 use self::archive::{Archive, mend_leftovers};
-pub(super) use self::flags::Flags;
 use self::flags::Settings;
+pub(super) use self::flags::ToFileFlags;
 use self::topic::{Orders, Topic};
-use super::command_line::{block_on, fail, read, stopped};
+use super::command_line::{block_on, fail, stopped};
 use super::servers::Servers;
 use crate::cli::logging;
 use crate::config::Live;
@@ -52,11 +52,7 @@ const MSG_TIMEOUT: Duration = Duration::from_secs(60);
 const FOUND_MAX: usize = 64;
 
 /// Runs until a signal, or until a file cannot be written.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags = match read::<Flags>(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+pub(super) fn main(flags: ToFileFlags) -> ExitCode {
     let prefix = flags.log_prefix.clone();
     let settings = match flags.settings() {
         Ok(settings) => settings,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_net::url::REDIRECTIONS_MAX;
 use grapevine_net::{HttpPool, Limits, tls};
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
@@ -29,7 +29,7 @@ const AT_ONCE_MAX: i64 = 10_000;
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(super) struct Flags {
+pub(super) struct ToHttpFlags {
     /// nsq topic
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,
@@ -40,14 +40,14 @@ pub(super) struct Flags {
     sources: Sources,
     /// HTTP address to make a POST request to. data will be in the body (may be given multiple
     /// times)
-    #[arg(long, value_name = "value", action = ArgAction::Append)]
+    #[arg(long)]
     post: Vec<String>,
     /// HTTP address to make a GET request to. '%s' will be replaced with data (may be given
     /// multiple times)
-    #[arg(long, value_name = "value", action = ArgAction::Append)]
+    #[arg(long)]
     get: Vec<String>,
     /// Custom header for HTTP requests, 'Name: value' (may be given multiple times)
-    #[arg(long, value_name = "value", action = ArgAction::Append)]
+    #[arg(long)]
     header: Vec<String>,
     /// the Content-Type used for POST requests
     #[arg(long, value_name = "string", default_value = CONTENT_TYPE_DEFAULT)]
@@ -73,7 +73,7 @@ pub(super) struct Flags {
     http_client_request_timeout: Duration,
 }
 
-impl Checked for Flags {
+impl Checked for ToHttpFlags {
     fn check(&mut self, _rest: Vec<String>) -> Result<(), String> {
         if self.topic.is_empty() || self.channel.is_empty() {
             return Err("--topic and --channel are required".to_owned());
@@ -103,11 +103,7 @@ impl Checked for Flags {
 }
 
 /// Runs `nsq_to_http` with the words after its name.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags: Flags = match command_line::read(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+pub(super) fn main(flags: ToHttpFlags) -> ExitCode {
     command_line::block_on(async {
         match forward(flags).await {
             Ok(()) => ExitCode::SUCCESS,
@@ -117,7 +113,7 @@ pub(super) fn main(args: Vec<String>) -> ExitCode {
 }
 
 /// Forwards messages until a signal.
-async fn forward(flags: Flags) -> Result<(), String> {
+async fn forward(flags: ToHttpFlags) -> Result<(), String> {
     let topic = TopicName::new(&flags.topic).map_err(|_| "--topic is invalid")?;
     let channel = ChannelName::new(&flags.channel).map_err(|_| "--channel is invalid")?;
     let subscription = flags.sources.subscription(topic, channel, NAME);
@@ -150,7 +146,7 @@ struct Endpoints {
 }
 
 impl Endpoints {
-    fn new(flags: &Flags) -> Result<Self, String> {
+    fn new(flags: &ToHttpFlags) -> Result<Self, String> {
         let mut headers = HeaderMap::new();
         let agent = format!("{NAME} v{VERSION}");
         headers.insert(USER_AGENT, HeaderValue::try_from(agent).map_err(|it| it.to_string())?);

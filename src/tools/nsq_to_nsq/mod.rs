@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_client::{ClientError, Delivery, Producer};
 use grapevine_protocol::{ChannelName, TopicName};
 
@@ -28,9 +28,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(super) struct Flags {
+pub(super) struct CopyFlags {
     /// nsq topic (may be given multiple times)
-    #[arg(long = "topic", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "topic")]
     topics: Vec<String>,
     /// nsq channel
     #[arg(long, value_name = "string", default_value = NAME)]
@@ -38,13 +38,13 @@ pub(super) struct Flags {
     #[command(flatten)]
     sources: Sources,
     /// destination nsqd TCP address (may be given multiple times)
-    #[arg(long = "destination-nsqd-tcp-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "destination-nsqd-tcp-address")]
     destinations: Vec<String>,
     /// use this destination topic for all consumed topics (default is consumed topic name)
     #[arg(long, value_name = "string", default_value = "")]
     destination_topic: String,
     /// option to passthrough to nsq.Producer (may be given multiple times)
-    #[arg(long = "producer-opt", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "producer-opt")]
     #[arg(value_parser = client_option)]
     producer_options: Vec<String>,
     /// the upstream request mode options: round-robin, hostpool, epsilon-greedy
@@ -60,11 +60,11 @@ pub(super) struct Flags {
     #[arg(long, value_name = "string", default_value = "")]
     require_json_value: String,
     /// for JSON messages: pass this field (may be given multiple times)
-    #[arg(long = "whitelist-json-field", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "whitelist-json-field")]
     whitelist_json_fields: Vec<String>,
 }
 
-impl Checked for Flags {
+impl Checked for CopyFlags {
     fn check(&mut self, _rest: Vec<String>) -> Result<(), String> {
         if self.topics.is_empty() || self.channel.is_empty() {
             return Err("--topic and --channel are required".to_owned());
@@ -78,11 +78,7 @@ impl Checked for Flags {
 }
 
 /// Runs `nsq_to_nsq` with the words after its name.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags: Flags = match command_line::read(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+pub(super) fn main(flags: CopyFlags) -> ExitCode {
     command_line::block_on(async {
         match copy(flags).await {
             Ok(()) => ExitCode::SUCCESS,
@@ -101,7 +97,7 @@ struct Copier {
 }
 
 /// Copies messages until a signal.
-async fn copy(flags: Flags) -> Result<(), String> {
+async fn copy(flags: CopyFlags) -> Result<(), String> {
     let topics: Result<Vec<TopicName>, _> = flags.topics.iter().map(TopicName::new).collect();
     let topics = topics.map_err(|_| "--topic is invalid")?;
     let into = match flags.destination_topic.as_str() {

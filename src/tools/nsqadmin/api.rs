@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::response::Response;
-use grapevine_admin::nsqadmin::{self, Counted, TopicSums};
-use grapevine_admin::pages::Done;
+use grapevine_admin::nsqadmin::{self, TopicSums};
+use grapevine_admin::pages::Action;
 use grapevine_http::{ApiError, Query, json, read_body};
 use grapevine_protocol::read_go_json;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use super::caller::Caller;
 use super::changes::{Change, Report};
 use super::failure::{Failure, joined};
 use super::on_behalf::OnBehalf;
-use super::upstreams::{Heard, Host, Patience, hosts};
+use super::upstreams::{Answers, Host, Patience, hosts};
 use crate::node::wall_ns;
 use crate::tools::servers::Unanswered;
 
@@ -28,7 +28,7 @@ type Answer = Result<Response, Failure>;
 
 /// A document, with a message about servers that did not answer.
 #[derive(Serialize)]
-struct Told<T> {
+struct WithWarning<T> {
     #[serde(flatten)]
     document: T,
     message: String,
@@ -37,43 +37,35 @@ struct Told<T> {
 /// The body of a request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Wish {
+struct Request {
     topic: String,
     channel: String,
     action: String,
 }
 
-/// A document without fields, for answers with a message only.
-#[derive(Serialize)]
-struct Nothing {}
-
-fn told<T: Serialize>(document: T, missing: &[Unanswered]) -> Response {
+fn with_warning<T: Serialize>(document: T, missing: &[Unanswered]) -> Response {
     let message = match missing {
         [] => String::new(),
         missing => format!("WARNING: {}", joined(missing)),
     };
-    json(&Told { document, message })
+    json(&WithWarning { document, message })
 }
 
 /// `GET /api/topics`
 pub(super) async fn topics(OnBehalf(admin): OnBehalf, query: Query) -> Answer {
-    #[derive(Serialize)]
-    struct Topics<T> {
-        topics: T,
-    }
     if query.first("inactive") == Some("true") {
         let found = admin.inactive().await?;
-        return Ok(told(Topics { topics: found.value }, &found.missing));
+        return Ok(with_warning(BTreeMap::from([("topics", found.value)]), &found.missing));
     }
     let names = admin.upstreams.topics(Patience::Full).await?;
-    Ok(told(Topics { topics: names.value }, &names.missing))
+    Ok(with_warning(BTreeMap::from([("topics", names.value)]), &names.missing))
 }
 
 impl Admin {
     /// Topics that no node has, with the channels that lookups remember.
-    async fn inactive(&self) -> Result<Heard<BTreeMap<String, Vec<String>>>, Failure> {
+    async fn inactive(&self) -> Result<Answers<BTreeMap<String, Vec<String>>>, Failure> {
         let names = self.inactive_topics(Patience::Full).await?;
-        let mut found = Heard { value: BTreeMap::new(), missing: names.missing };
+        let mut found = Answers { value: BTreeMap::new(), missing: names.missing };
         for topic in names.value {
             let channels = self.upstreams.channels(&topic).await?.after(found.missing);
             found.missing = channels.missing;
@@ -86,15 +78,15 @@ impl Admin {
     pub(super) async fn inactive_topics(
         &self,
         patience: Patience,
-    ) -> Result<Heard<Vec<String>>, Failure> {
+    ) -> Result<Answers<Vec<String>>, Failure> {
         if self.upstreams.has_only_nodes() {
-            return Ok(Heard { value: Vec::new(), missing: Vec::new() });
+            return Ok(Answers { value: Vec::new(), missing: Vec::new() });
         }
         let (names, nodes) =
             tokio::join!(self.upstreams.topics(patience), self.upstreams.nodes(patience));
         let (names, nodes) = (names?, nodes?);
         let inactive = nsqadmin::inactive(names.value, &nodes.value);
-        Ok(Heard { value: inactive, missing: names.missing }.after(nodes.missing))
+        Ok(Answers { value: inactive, missing: names.missing }.after(nodes.missing))
     }
 
     /// Sums of a topic over all its nodes; `None` if no node has it.
@@ -102,7 +94,7 @@ impl Admin {
         &self,
         name: &str,
         patience: Patience,
-    ) -> Result<Heard<Option<TopicSums>>, Failure> {
+    ) -> Result<Answers<Option<TopicSums>>, Failure> {
         let hosts = self.upstreams.hosts_of(name, patience).await?;
         let which =
             format!("&include_clients=false&topic={}", crate::tools::servers::escaped(name));
@@ -117,7 +109,7 @@ impl Admin {
         topic: &str,
         name: &str,
         patience: Patience,
-    ) -> Result<Heard<Option<nsqadmin::ChannelSums>>, Failure> {
+    ) -> Result<Answers<Option<nsqadmin::ChannelSums>>, Failure> {
         let hosts = self.upstreams.hosts_of(topic, patience).await?;
         let escaped = crate::tools::servers::escaped;
         let which = format!("&topic={}&channel={}", escaped(topic), escaped(name));
@@ -147,7 +139,7 @@ impl Admin {
         // Despite the error, some nodes may have been emptied or paused.
         let is_told_anyway = matches!(
             change.action,
-            Done::Pause | Done::Unpause | Done::Empty | Done::Seek | Done::Return
+            Action::Pause | Action::Unpause | Action::Empty | Action::Seek | Action::Return
         );
         if report.is_ok() || is_told_anyway {
             self.notifier.tell(caller, change, wall_ns() / 1_000_000_000);
@@ -169,7 +161,7 @@ fn outcome(report: &Result<Report, Failure>) -> String {
 pub(super) async fn topic(OnBehalf(admin): OnBehalf, Path(name): Path<String>) -> Answer {
     let found = admin.topic(&name, Patience::Full).await?;
     match found.value {
-        Some(sums) => Ok(told(sums, &found.missing)),
+        Some(sums) => Ok(with_warning(sums, &found.missing)),
         None => Err(ApiError::not_found("TOPIC_NOT_FOUND").into()),
     }
 }
@@ -181,19 +173,15 @@ pub(super) async fn channel(
 ) -> Answer {
     let found = admin.channel(&topic, &name, Patience::Full).await?;
     match found.value {
-        Some(sums) => Ok(told(sums, &found.missing)),
+        Some(sums) => Ok(with_warning(sums, &found.missing)),
         None => Err(ApiError::not_found("CHANNEL_NOT_FOUND").into()),
     }
 }
 
 /// `GET /api/nodes`
 pub(super) async fn nodes(OnBehalf(admin): OnBehalf) -> Answer {
-    #[derive(Serialize)]
-    struct Nodes {
-        nodes: Vec<nsqadmin::NodeRow>,
-    }
     let nodes = admin.upstreams.nodes(Patience::Full).await?;
-    Ok(told(Nodes { nodes: nodes.value }, &nodes.missing))
+    Ok(with_warning(BTreeMap::from([("nodes", nodes.value)]), &nodes.missing))
 }
 
 /// `GET /api/nodes/<host:port>`
@@ -220,30 +208,26 @@ pub(super) async fn node(OnBehalf(admin): OnBehalf, Path(address): Path<String>)
         total_clients: channels.map(|channel| channel.client_count).sum(),
         topics,
     };
-    Ok(told(document, &stats.after(nodes.missing).missing))
+    Ok(with_warning(document, &stats.after(nodes.missing).missing))
 }
 
 /// `GET /api/cluster`, which NSQ's nsqadmin does not have.
 pub(super) async fn cluster(OnBehalf(admin): OnBehalf) -> Answer {
     let cluster = admin.cluster().await?;
-    Ok(told(cluster.value, &cluster.missing))
+    Ok(with_warning(cluster.value, &cluster.missing))
 }
 
 /// `GET /api/counter`
 pub(super) async fn counter(OnBehalf(admin): OnBehalf) -> Answer {
-    #[derive(Serialize)]
-    struct Counter {
-        stats: BTreeMap<String, Counted>,
-    }
     let nodes = admin.upstreams.nodes(Patience::Full).await?;
     let hosts = hosts(&nodes.value);
     let stats = admin.upstreams.stats(&hosts, "&include_clients=false", Patience::Full).await?;
     let stats = stats.map(|stats| nsqadmin::counter(&stats)).after(nodes.missing);
-    Ok(told(Counter { stats: stats.value }, &stats.missing))
+    Ok(with_warning(BTreeMap::from([("stats", stats.value)]), &stats.missing))
 }
 
 /// Reads the request's JSON, if the caller may make changes.
-async fn wish(caller: &Caller, mut body: Body) -> Result<Wish, Failure> {
+async fn request(caller: &Caller, mut body: Body) -> Result<Request, Failure> {
     let body = read_body(&mut body, BODY_BYTES_MAX).await;
     caller.check_change()?;
     let body = body.map_err(|_| ApiError::too_large("INVALID_BODY"))?;
@@ -252,72 +236,47 @@ async fn wish(caller: &Caller, mut body: Body) -> Result<Wish, Failure> {
 
 async fn answer(admin: &Admin, caller: &Caller, change: &Change<'_>) -> Answer {
     let report = admin.change(caller, change).await?;
-    Ok(told(Nothing {}, &report.failed))
+    Ok(with_warning(BTreeMap::<&str, ()>::new(), &report.failed))
 }
 
 /// `POST /api/topics`
 pub(super) async fn create(OnBehalf(admin): OnBehalf, caller: Caller, body: Body) -> Answer {
-    let wish = wish(&caller, body).await?;
-    let channel = (!wish.channel.is_empty()).then_some(wish.channel.as_str());
-    let change = Change { action: Done::Create, topic: &wish.topic, channel, node: None, to: None };
+    let request = request(&caller, body).await?;
+    let channel = (!request.channel.is_empty()).then_some(request.channel.as_str());
+    let change = Change::of(Action::Create, &request.topic, channel);
     change.check()?;
     answer(&admin, &caller, &change).await
 }
 
-/// The action that `POST /api/topics/...` asks for.
-fn action(wish: &Wish) -> Result<Done, ApiError> {
-    match Done::named(&wish.action) {
-        Some(action @ (Done::Pause | Done::Unpause | Done::Empty)) => Ok(action),
-        Some(_) | None => Err(ApiError::bad_request("INVALID_ACTION")),
-    }
+/// The names in the path `/topics/<topic>[/<channel>]`.
+#[derive(Debug, Deserialize)]
+pub(super) struct Names {
+    pub(super) topic: String,
+    pub(super) channel: Option<String>,
 }
 
-/// `POST /api/topics/<topic>`
-pub(super) async fn act_on_topic(
+/// `POST /api/topics/<topic>[/<channel>]`
+pub(super) async fn act(
     OnBehalf(admin): OnBehalf,
-    Path(topic): Path<String>,
+    Path(Names { topic, channel }): Path<Names>,
     caller: Caller,
     body: Body,
 ) -> Answer {
-    let action = action(&wish(&caller, body).await?)?;
-    let change = Change { action, topic: &topic, channel: None, node: None, to: None };
-    answer(&admin, &caller, &change).await
+    let named = Action::named(&request(&caller, body).await?.action);
+    let Some(action @ (Action::Pause | Action::Unpause | Action::Empty)) = named else {
+        return Err(ApiError::bad_request("INVALID_ACTION").into());
+    };
+    answer(&admin, &caller, &Change::of(action, &topic, channel.as_deref())).await
 }
 
-/// `POST /api/topics/<topic>/<channel>`
-pub(super) async fn act_on_channel(
+/// `DELETE /api/topics/<topic>[/<channel>]`
+pub(super) async fn delete(
     OnBehalf(admin): OnBehalf,
-    Path((topic, channel)): Path<(String, String)>,
-    caller: Caller,
-    body: Body,
-) -> Answer {
-    let action = action(&wish(&caller, body).await?)?;
-    let change = Change { action, topic: &topic, channel: Some(&channel), node: None, to: None };
-    answer(&admin, &caller, &change).await
-}
-
-/// `DELETE /api/topics/<topic>`
-pub(super) async fn delete_topic(
-    OnBehalf(admin): OnBehalf,
-    Path(topic): Path<String>,
+    Path(Names { topic, channel }): Path<Names>,
     caller: Caller,
 ) -> Answer {
     caller.check_change()?;
-    let change =
-        Change { action: Done::Delete, topic: &topic, channel: None, node: None, to: None };
-    change.check()?;
-    answer(&admin, &caller, &change).await
-}
-
-/// `DELETE /api/topics/<topic>/<channel>`
-pub(super) async fn delete_channel(
-    OnBehalf(admin): OnBehalf,
-    Path((topic, channel)): Path<(String, String)>,
-    caller: Caller,
-) -> Answer {
-    caller.check_change()?;
-    let channel = Some(channel.as_str());
-    let change = Change { action: Done::Delete, topic: &topic, channel, node: None, to: None };
+    let change = Change::of(Action::Delete, &topic, channel.as_deref());
     change.check()?;
     answer(&admin, &caller, &change).await
 }
@@ -329,12 +288,12 @@ pub(super) async fn tombstone(
     caller: Caller,
     body: Body,
 ) -> Answer {
-    let wish = wish(&caller, body).await.map_err(|failure| match failure {
+    let request = request(&caller, body).await.map_err(|failure| match failure {
         Failure::NoJson(_) => ApiError::bad_request("INVALID_BODY").into(),
         other => other,
     })?;
-    let (topic, node) = (wish.topic.as_str(), Some(node.as_str()));
-    let change = Change { action: Done::Tombstone, topic, channel: None, node, to: None };
+    let (topic, node) = (request.topic.as_str(), Some(node.as_str()));
+    let change = Change { action: Action::Tombstone, topic, channel: None, node, to: None };
     change.check()?;
     answer(&admin, &caller, &change).await
 }

@@ -1,6 +1,6 @@
 //! Makes changes on several servers, and reports which of them succeeded.
 
-use grapevine_admin::pages::Done;
+use grapevine_admin::pages::Action;
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, TopicName};
@@ -15,7 +15,7 @@ use crate::tools::servers::{Unanswered, escaped};
 /// A change that a user asks for.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change<'a> {
-    pub(super) action: Done,
+    pub(super) action: Action,
     pub(super) topic: &'a str,
     pub(super) channel: Option<&'a str>,
     /// For a tombstone: the node that loses the topic.
@@ -61,7 +61,7 @@ impl Report {
     }
 
     /// Returns the report if any server has made the change, otherwise an error.
-    fn settled(self, kind: &'static str, nothing: &'static str) -> Result<Self, Failure> {
+    fn or_failure(self, kind: &'static str, nothing: &'static str) -> Result<Self, Failure> {
         match (self.done.is_empty(), self.failed.is_empty()) {
             (true, true) => Err(ApiError::not_found(nothing).into()),
             (true, false) => Err(Failure::Upstream { kind, errors: self.failed }),
@@ -70,7 +70,12 @@ impl Report {
     }
 }
 
-impl Change<'_> {
+impl<'a> Change<'a> {
+    /// A change of a topic, or of one of its channels.
+    pub(super) const fn of(action: Action, topic: &'a str, channel: Option<&'a str>) -> Self {
+        Self { action, topic, channel, node: None, to: None }
+    }
+
     /// Checks the names of the topic and the channel, and the new place of a channel.
     pub(super) fn check(&self) -> Result<(), ApiError> {
         TopicName::new(self.topic).map_err(|_| ApiError::bad_request("INVALID_TOPIC"))?;
@@ -78,7 +83,7 @@ impl Change<'_> {
             ChannelName::new(channel).map_err(|_| ApiError::bad_request("INVALID_CHANNEL"))?;
         }
         match (self.action, self.to) {
-            (Done::Seek, to) if to.and_then(|to| place(to, wall_ns())).is_none() => {
+            (Action::Seek, to) if to.and_then(|to| place(to, wall_ns())).is_none() => {
                 Err(ApiError::bad_request("INVALID_PLACE"))
             }
             _ => Ok(()),
@@ -89,7 +94,7 @@ impl Change<'_> {
     fn path(&self, action: &str) -> String {
         let topic = escaped(self.topic);
         match self.channel {
-            Some(channel) if self.action == Done::Return => {
+            Some(channel) if self.action == Action::Return => {
                 format!("/dead/return?topic={topic}&channel={}", escaped(channel))
             }
             Some(channel) => {
@@ -106,11 +111,13 @@ impl Change<'_> {
     /// No server has made it.
     pub(super) async fn make(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         match self.action {
-            Done::Create => self.create(upstreams).await,
-            Done::Delete => self.delete(upstreams).await,
-            Done::Seek => self.seek(upstreams, false).await,
-            Done::Pause | Done::Unpause | Done::Empty | Done::Return => self.act(upstreams).await,
-            Done::Tombstone => self.tombstone(upstreams).await,
+            Action::Create => self.create(upstreams).await,
+            Action::Delete => self.delete(upstreams).await,
+            Action::Seek => self.seek(upstreams, false).await,
+            Action::Pause | Action::Unpause | Action::Empty | Action::Return => {
+                self.act(upstreams).await
+            }
+            Action::Tombstone => self.tombstone(upstreams).await,
         }
     }
 
@@ -122,7 +129,7 @@ impl Change<'_> {
             if self.channel.is_some() {
                 report.add(upstreams.post(nodes, &self.path("create")).await, &[]);
             }
-            return report.settled("nsqd", "TOPIC_NOT_FOUND");
+            return report.or_failure("nsqd", "TOPIC_NOT_FOUND");
         }
         report.add(topic.tell_lookups(upstreams).await, &[]);
         if self.channel.is_some() {
@@ -130,7 +137,7 @@ impl Change<'_> {
             let nodes = self.nodes(upstreams, &mut report).await?;
             report.add(upstreams.post(&nodes, &self.path("create")).await, &[]);
         }
-        report.settled("nsqlookupd", "TOPIC_NOT_FOUND")
+        report.or_failure("nsqlookupd", "TOPIC_NOT_FOUND")
     }
 
     async fn delete(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
@@ -139,7 +146,7 @@ impl Change<'_> {
         let nodes = self.nodes(upstreams, &mut report).await?;
         report.add(self.tell_lookups(upstreams).await, GONE);
         report.add(upstreams.post(&nodes, &self.path("delete")).await, GONE);
-        report.settled("nsqd", self.not_found())
+        report.or_failure("nsqd", self.not_found())
     }
 
     async fn act(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
@@ -148,7 +155,7 @@ impl Change<'_> {
         // A node from the command line may not have the topic.
         let answers = upstreams.post(&nodes, &self.path(self.action.name())).await;
         report.add(answers, &["TOPIC_NOT_FOUND", "NO_DEAD_LETTERS"]);
-        report.settled("nsqd", self.not_found())
+        report.or_failure("nsqd", self.not_found())
     }
 
     /// Moves a channel on its nodes, or only counts what that would do.
@@ -173,7 +180,7 @@ impl Change<'_> {
         let is_said = |code: &&str| report.failed.iter().any(|error| error.reason == *code);
         match NO_PLACE.into_iter().find(is_said).filter(|_| report.done.is_empty()) {
             Some(code) => Err(ApiError::bad_request(code).into()),
-            None => report.settled("nsqd", self.not_found()),
+            None => report.or_failure("nsqd", self.not_found()),
         }
     }
 
@@ -189,7 +196,7 @@ impl Change<'_> {
         let known = ["TOPIC_NOT_FOUND", "NOT_FOUND"];
         report.add(self.tell_lookups(upstreams).await, &known);
         report.add(upstreams.post(&[node.to_owned()], &self.path("delete")).await, GONE);
-        report.settled("nsqd", "TOPIC_NOT_FOUND")
+        report.or_failure("nsqd", "TOPIC_NOT_FOUND")
     }
 
     /// Makes the change on all lookups or, within a node, in gossip, which tells all nodes.
@@ -215,14 +222,17 @@ impl Change<'_> {
         let Ok(topic) = TopicName::new(self.topic) else { return };
         let channel = self.channel.and_then(|channel| ChannelName::new(channel).ok());
         match (self.action, channel) {
-            (Done::Create, None) => gossip.create_topic(&topic),
-            (Done::Create, Some(channel)) => gossip.create_channel(&topic, &channel),
-            (Done::Delete, None) => gossip.delete_topic(&topic),
-            (Done::Delete, Some(channel)) => {
+            (Action::Create, None) => gossip.create_topic(&topic),
+            (Action::Create, Some(channel)) => gossip.create_channel(&topic, &channel),
+            (Action::Delete, None) => gossip.delete_topic(&topic),
+            (Action::Delete, Some(channel)) => {
                 gossip.delete_channel(&topic, &channel);
             }
-            (Done::Tombstone, _) => gossip.tombstone(&topic, self.node.unwrap_or_default()),
-            (Done::Pause | Done::Unpause | Done::Empty | Done::Seek | Done::Return, _) => {}
+            (Action::Tombstone, _) => gossip.tombstone(&topic, self.node.unwrap_or_default()),
+            (
+                Action::Pause | Action::Unpause | Action::Empty | Action::Seek | Action::Return,
+                _,
+            ) => {}
         }
     }
 
@@ -245,8 +255,10 @@ impl Change<'_> {
     pub(super) fn names(&self) -> Vec<String> {
         let action = self.action.name();
         match (self.action, self.channel) {
-            (Done::Tombstone, _) => vec!["tombstone_topic_producer".to_owned()],
-            (Done::Create, Some(_)) => vec!["create_topic".to_owned(), "create_channel".to_owned()],
+            (Action::Tombstone, _) => vec!["tombstone_topic_producer".to_owned()],
+            (Action::Create, Some(_)) => {
+                vec!["create_topic".to_owned(), "create_channel".to_owned()]
+            }
             (_, Some(_)) => vec![format!("{action}_channel")],
             (_, None) => vec![format!("{action}_topic")],
         }

@@ -1,19 +1,18 @@
 //! The options of nsqadmin.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::Parser;
 use grapevine_admin::nsqadmin::Network;
 use grapevine_net::tls::{self, Authorities, Believed, Identity, PemFile, Versions};
 use http::HeaderName;
 use rustls::ClientConfig;
 
-use crate::config::values::{boolean, duration};
+use crate::config::values::duration;
 use crate::config::{
-    Live, LogLevel, ServerOptions, auth_file_without_effect, go_flags, is_host_port,
+    Basics, Live, ServerOptions, auth_file_without_effect, go_flags, is_host_port,
     validate_http_auth,
 };
 use crate::tools::command_line::one_kind;
@@ -23,26 +22,11 @@ use crate::tools::secret::SecretFlag;
 ///
 /// Source: apps/nsqadmin/main.go and nsqadmin/options.go (nsq 1.3.0).
 #[derive(Clone, Debug, Parser)]
-#[command(name = "nsqadmin")]
+#[command(name = "nsqadmin", mut_arg("log_prefix", |arg| arg.default_value("[nsqadmin] ")))]
 pub(crate) struct NsqadminOptions {
-    /// print the version and end
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
-    version: bool,
-    /// path of a file with any of these options, in TOML; a flag wins over it
-    #[arg(long, value_name = "string", default_value = "")]
-    config: String,
-    /// [deprecated] has no effect; use -log-level
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
-    verbose: bool,
-    /// how much is logged: debug, info, warn, error, or fatal
-    #[arg(long, value_name = "string", default_value = "info")]
-    log_level: LogLevel,
-    /// what a line of the log begins with
-    #[arg(long, value_name = "string", default_value = "[nsqadmin] ")]
-    log_prefix: String,
-
+    /// The flags that all servers have.
+    #[command(flatten)]
+    pub(crate) basics: Basics,
     /// host:port of the pages and their JSON
     #[arg(long, value_name = "string", default_value = "0.0.0.0:4171")]
     pub(super) http_address: String,
@@ -53,17 +37,17 @@ pub(crate) struct NsqadminOptions {
     #[arg(long, value_name = "string", default_value = "")]
     pub(super) dev_static_dir: String,
     /// HTTP address of an nsqlookupd or of any node (may be given multiple times)
-    #[arg(long = "lookupd-http-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "lookupd-http-address")]
     pub(super) lookupds: Vec<String>,
     /// HTTP address of an nsqd or node that registers nowhere (may be given multiple times)
-    #[arg(long = "nsqd-http-address", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "nsqd-http-address")]
     pub(super) nsqds: Vec<String>,
 
     /// header in which a proxy in front names the user
     #[arg(long, value_name = "string", default_value = "X-Forwarded-User")]
     pub(super) acl_http_header: String,
     /// user who may change things; without any, everybody may (may be given multiple times)
-    #[arg(long = "admin-user", value_name = "value", action = ArgAction::Append)]
+    #[arg(long = "admin-user")]
     pub(super) admin_users: Vec<String>,
     /// network whose requests to /config are answered, as CIDR; empty: all
     #[arg(long, value_name = "string", default_value = "127.0.0.1/8")]
@@ -79,8 +63,7 @@ pub(crate) struct NsqadminOptions {
     #[arg(long, value_name = "duration", default_value = "5s", value_parser = duration)]
     pub(super) http_client_request_timeout: Duration,
     /// believe every certificate of servers
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub(super) http_client_tls_insecure_skip_verify: bool,
     /// PEM file with the authorities that are believed of servers
     #[arg(long, value_name = "string", default_value = "")]
@@ -96,8 +79,7 @@ pub(crate) struct NsqadminOptions {
     #[arg(long, value_name = "string", default_value = "")]
     pub(super) graphite_url: String,
     /// show graphite's pictures on the pages, instead of links to them
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub(super) proxy_graphite: bool,
     /// what the statsd in use makes of the name of a counter, %s; empty: nothing
     #[arg(long, value_name = "string", default_value = "stats.counters.%s.count")]
@@ -116,8 +98,7 @@ pub(crate) struct NsqadminOptions {
     #[arg(long, value_name = "string", default_value = "")]
     pub(super) auth_file: String,
     /// ask for a secret; http = [...] in -auth-file says who may do what
-    #[arg(long, value_name = "bool", default_value = "false", action = ArgAction::Set)]
-    #[arg(value_parser = boolean)]
+    #[arg(long)]
     pub(super) http_auth: bool,
     #[command(flatten)]
     pub(super) secret: SecretFlag,
@@ -137,16 +118,8 @@ pub(crate) struct NsqadminOptions {
 }
 
 impl ServerOptions for NsqadminOptions {
-    fn is_version(&self) -> bool {
-        self.version
-    }
-
-    fn config(&self) -> &str {
-        &self.config
-    }
-
-    fn log_prefix(&self) -> &str {
-        &self.log_prefix
+    fn basics(&mut self) -> &mut Basics {
+        &mut self.basics
     }
 
     fn live(&self) -> &Arc<Live> {
@@ -154,14 +127,11 @@ impl ServerOptions for NsqadminOptions {
     }
 
     fn warnings(&self) -> Vec<&'static str> {
-        let verbose = self.verbose.then_some("-verbose has no effect; use -log-level");
-        verbose
-            .into_iter()
-            .chain(auth_file_without_effect(&self.auth_file, self.http_auth))
-            .collect()
+        let auth = auth_file_without_effect(&self.auth_file, self.http_auth);
+        self.basics.warning().into_iter().chain(auth).collect()
     }
 
-    fn settle(&mut self, _given: BTreeSet<String>) -> Result<(), String> {
+    fn check(&mut self) -> Result<(), String> {
         one_kind("nsqd-http-address", &self.nsqds, &self.lookupds)?;
         let lists = [("nsqd-http-address", &self.nsqds), ("lookupd-http-address", &self.lookupds)];
         for (flag, addresses) in lists {
@@ -191,7 +161,6 @@ impl ServerOptions for NsqadminOptions {
             }
         }
         self.tls = self.read_tls()?;
-        self.live.set_log_level(self.log_level);
         Ok(())
     }
 }

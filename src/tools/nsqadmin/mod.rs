@@ -38,6 +38,7 @@ use self::live::Viewers;
 use self::looks::Looks;
 use self::notify::Notifier;
 use self::on_behalf::Callers;
+use self::subject::Subject;
 use self::upstreams::{Gossip, Upstreams};
 use super::command_line;
 use super::servers::Servers;
@@ -227,18 +228,18 @@ fn routes(admin: Arc<Admin>) -> Api {
         .get(at("/topics/{topic}/{channel}"), web::channel)
         .get(at("/topics/{topic}/{channel}/messages"), web::messages)
         .get(at("/topics/{topic}/{channel}/dead"), web::letters)
-        .get(at("/nodes"), web::nodes)
+        .get(at("/nodes"), |visit| web::show(visit, Subject::Nodes))
         .get(at("/nodes/{node}"), web::node)
-        .get(at("/cluster"), web::cluster)
-        .get(at("/copies"), web::copies)
-        .get(at("/counter"), web::counter)
-        .get(at("/lookup"), web::lookup)
+        .get(at("/cluster"), |visit| web::show(visit, Subject::Cluster))
+        .get(at("/copies"), |visit| web::show(visit, Subject::Copies))
+        .get(at("/counter"), |visit| web::show(visit, Subject::Counter))
+        .get(at("/lookup"), |visit| web::show(visit, Subject::Lookup))
         .get(at("/policies"), web::policies)
         .get(at("/static/{asset}"), web::asset)
         .open()
-        .post(at("/topics/{topic}"), web::change_topic)
+        .post(at("/topics/{topic}"), web::change)
         .with_body()
-        .post(at("/topics/{topic}/{channel}"), web::change_channel)
+        .post(at("/topics/{topic}/{channel}"), web::change)
         .with_body()
         .post(at("/nodes/{node}"), web::change_node)
         .with_body()
@@ -254,12 +255,12 @@ fn routes(admin: Arc<Admin>) -> Api {
         .get(at("/api/graphite"), graphite::rate)
         .post(at("/api/topics"), api::create)
         .with_body()
-        .post(at("/api/topics/{topic}"), api::act_on_topic)
+        .post(at("/api/topics/{topic}"), api::act)
         .with_body()
-        .post(at("/api/topics/{topic}/{channel}"), api::act_on_channel)
+        .post(at("/api/topics/{topic}/{channel}"), api::act)
         .with_body()
-        .delete(at("/api/topics/{topic}"), api::delete_topic)
-        .delete(at("/api/topics/{topic}/{channel}"), api::delete_channel)
+        .delete(at("/api/topics/{topic}"), api::delete)
+        .delete(at("/api/topics/{topic}/{channel}"), api::delete)
         .delete(at("/api/nodes/{node}"), api::tombstone)
         .with_body();
     // A node has its own `/config`.

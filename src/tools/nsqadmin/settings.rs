@@ -6,13 +6,15 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use grapevine_http::{ApiError, BodyError, discard, json, read_body, text};
+use clap::CommandFactory as _;
+use grapevine_http::ApiError;
 use grapevine_protocol::read_go_json;
 use http::StatusCode;
 
-use super::Admin;
 use super::caller::Caller;
-use crate::config::is_host_port;
+use super::{Admin, NsqadminOptions};
+use crate::config::{ConfigValue, is_host_port};
+use crate::node::http::config::{answer, new_value};
 
 /// Maximum size of a new value, as in nsqadmin.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -35,17 +37,9 @@ pub(super) async fn change(
     State(admin): State<Arc<Admin>>,
     Path(option): Path<String>,
     caller: Caller,
-    mut body: Body,
+    body: Body,
 ) -> Result<Response, ApiError> {
-    let new = match read_body(&mut body, BODY_BYTES_MAX).await {
-        Ok(new) if !new.is_empty() => new,
-        Ok(_) => return Err(ApiError::too_large("INVALID_VALUE")),
-        Err(BodyError::TooLong) => {
-            discard(&mut body).await;
-            return Err(ApiError::too_large("INVALID_VALUE"));
-        }
-        Err(BodyError::Broken) => return Err(ApiError::INTERNAL_ERROR),
-    };
+    let new = new_value(body, BODY_BYTES_MAX).await?;
     check(&admin, &caller)?;
     caller.check_change()?;
     let invalid = ApiError::bad_request("INVALID_VALUE");
@@ -81,37 +75,11 @@ fn check(admin: &Admin, caller: &Caller) -> Result<(), ApiError> {
 
 fn value(admin: &Admin, option: &str) -> Result<Response, ApiError> {
     let options = &admin.options;
-    let nanos = |duration: std::time::Duration| json(&(duration.as_nanos() as u64));
-    let words = match option {
-        "http_address" => &options.http_address,
-        "base_path" if options.base_path.is_empty() => "/",
-        "base_path" => &options.base_path,
-        "dev_static_dir" => &options.dev_static_dir,
-        "acl_http_header" => &options.acl_http_header,
-        "allow_config_from_cidr" => &options.allow_config_from_cidr,
-        "notification_http_endpoint" => &options.notification_http_endpoint,
-        "http_client_tls_root_ca_file" => &options.http_client_tls_root_ca_file,
-        "http_client_tls_cert" => &options.http_client_tls_cert,
-        "http_client_tls_key" => &options.http_client_tls_key,
-        "graphite_url" => &options.graphite_url,
-        "statsd_counter_format" => &options.statsd_counter_format,
-        "statsd_gauge_format" => &options.statsd_gauge_format,
-        "statsd_prefix" => &options.statsd_prefix,
-        "statsd_interval" => return Ok(nanos(options.statsd_interval)),
-        "http_client_connect_timeout" => return Ok(nanos(options.http_client_connect_timeout)),
-        "http_client_request_timeout" => return Ok(nanos(options.http_client_request_timeout)),
-        "log_level" => return Ok(json(&(options.live.log_level() as u64))),
-        "auth_file" => &options.auth_file,
-        "secret_file" => &options.secret.secret_file,
-        "http_auth" => return Ok(json(&options.http_auth)),
-        "proxy_graphite" => return Ok(json(&options.proxy_graphite)),
-        "http_client_tls_insecure_skip_verify" => {
-            return Ok(json(&options.http_client_tls_insecure_skip_verify));
-        }
-        "nsqlookupd_http_addresses" => return Ok(json(&*admin.upstreams.lookups())),
-        "nsqd_http_addresses" => return Ok(json(&options.nsqds)),
-        "admin_users" => return Ok(json(&options.admin_users)),
-        _ => return Err(ApiError::bad_request("INVALID_OPTION")),
-    };
-    Ok(text(words.to_owned()))
+    answer(match option {
+        "base_path" if options.base_path.is_empty() => Some(ConfigValue::Text("/".to_owned())),
+        "base_path" => Some(ConfigValue::Text(options.base_path.clone())),
+        "log_level" => Some(ConfigValue::Number(options.live.log_level() as i64)),
+        "nsqlookupd_http_addresses" => Some(ConfigValue::Texts(admin.upstreams.lookups().to_vec())),
+        _ => ConfigValue::of_flag(&NsqadminOptions::command(), &options.basics.given, option),
+    })
 }

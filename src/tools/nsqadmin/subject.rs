@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use super::Admin;
 use super::failure::Failure;
-use super::upstreams::{Heard, Host, Patience, hosts};
+use super::upstreams::{Answers, Host, Patience, hosts};
 use crate::node::wall_ns;
 use crate::tools::servers::{Unanswered, escaped};
 
@@ -50,17 +50,17 @@ pub(super) struct Found {
 }
 
 impl Found {
-    fn new(content: Heard<Content>, nodes: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+    fn new(content: Answers<Content>, nodes: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let mut hasher = DefaultHasher::new();
         for node in nodes {
             node.as_ref().hash(&mut hasher);
         }
-        let Heard { value, missing } = content;
+        let Answers { value, missing } = content;
         Self { content: value, missing, answered: hasher.finish() }
     }
 
     /// An answer without sums.
-    fn plain(content: Heard<Content>) -> Self {
+    fn plain(content: Answers<Content>) -> Self {
         Self::new(content, [""; 0])
     }
 }
@@ -111,10 +111,10 @@ impl Subject {
 }
 
 /// Replaces a 404 by `None`, because the page can say that the name does not exist.
-fn or_none<T>(found: Result<Heard<Option<T>>, Failure>) -> Result<Heard<Option<T>>, Failure> {
+fn or_none<T>(found: Result<Answers<Option<T>>, Failure>) -> Result<Answers<Option<T>>, Failure> {
     match found {
         Err(Failure::Refused(error)) if error.status == StatusCode::NOT_FOUND => {
-            Ok(Heard { value: None, missing: Vec::new() })
+            Ok(Answers { value: None, missing: Vec::new() })
         }
         found => found,
     }
@@ -151,7 +151,7 @@ impl Admin {
         if !is_sorted {
             found = wanted.part(&found).to_vec();
         }
-        let mut heard = Heard { value: Vec::new(), missing: Vec::new() };
+        let mut heard = Answers { value: Vec::new(), missing: Vec::new() };
         let mut stats = None;
         if !nodes.value.is_empty() && on_other_nodes(&nodes.value) <= ASKED_MAX {
             let which = match is_sorted {
@@ -168,7 +168,7 @@ impl Admin {
             list.rows = wanted.part(&list.rows).to_vec();
         }
         let answered: Vec<String> = heard.value.iter().map(|host| host.node.clone()).collect();
-        let content = Heard { value: Content::Topics(list), missing: heard.missing };
+        let content = Answers { value: Content::Topics(list), missing: heard.missing };
         Ok(Found::new(content.after(nodes.missing).after(names.missing), answered))
     }
 
@@ -189,11 +189,11 @@ impl Admin {
             }
             Err(other) => return Err(other),
         };
-        Ok(Found::plain(Heard { value: Content::Node { row, own }, missing }))
+        Ok(Found::plain(Answers { value: Content::Node { row, own }, missing }))
     }
 
     /// The cluster, as the page and the API show it.
-    pub(super) async fn cluster(&self) -> Result<Heard<Cluster>, Failure> {
+    pub(super) async fn cluster(&self) -> Result<Answers<Cluster>, Failure> {
         let nodes = self.upstreams.nodes(Patience::Page).await?;
         let heard = self.upstreams.views(&nodes.value).await.after(nodes.missing);
         let views: Vec<_> = heard.value.into_iter().map(|(_, view)| view).collect();
@@ -209,7 +209,7 @@ impl Admin {
             member.left = left;
         }
         cluster.disagreements = nsqadmin::disagreements(behind, &known);
-        Ok(Heard { value: cluster, missing: heard.missing })
+        Ok(Answers { value: cluster, missing: heard.missing })
     }
 
     async fn counter(&self) -> Result<Found, Failure> {

@@ -48,15 +48,15 @@ pub(super) enum Patience {
 
 /// A value made from answers, and the servers that did not answer.
 #[derive(Clone, Debug)]
-pub(super) struct Heard<T> {
+pub(super) struct Answers<T> {
     pub(super) value: T,
     pub(super) missing: Vec<Unanswered>,
 }
 
-impl<T> Heard<T> {
+impl<T> Answers<T> {
     /// Converts the value.
-    pub(super) fn map<U>(self, make: impl FnOnce(T) -> U) -> Heard<U> {
-        Heard { value: make(self.value), missing: self.missing }
+    pub(super) fn map<U>(self, make: impl FnOnce(T) -> U) -> Answers<U> {
+        Answers { value: make(self.value), missing: self.missing }
     }
 
     /// Adds the servers that did not answer an earlier request, each once.
@@ -149,7 +149,7 @@ impl Upstreams {
     }
 
     /// Every node, with its topics.
-    pub(super) async fn nodes(&self, patience: Patience) -> Result<Heard<Vec<NodeRow>>, Failure> {
+    pub(super) async fn nodes(&self, patience: Patience) -> Result<Answers<Vec<NodeRow>>, Failure> {
         if let Some(gossip) = self.gossip() {
             let document = NodesDocument { producers: gossip.nodes() };
             return Ok(certain(nsqadmin::nodes(vec![(GOSSIP.to_owned(), document)])));
@@ -174,7 +174,7 @@ impl Upstreams {
     }
 
     /// How each server sees the cluster. NSQ's own servers have no such view and are left out.
-    pub(super) async fn views(&self, nodes: &[NodeRow]) -> Heard<Vec<(String, View)>> {
+    pub(super) async fn views(&self, nodes: &[NodeRow]) -> Answers<Vec<(String, View)>> {
         let mut addresses: Vec<String> = nodes.iter().map(|row| row.address.clone()).collect();
         addresses.extend(self.lookups().iter().cloned());
         addresses.sort_unstable();
@@ -190,7 +190,10 @@ impl Upstreams {
     }
 
     /// The copies that each node has. NSQ's own nsqds have none and are left out.
-    pub(super) async fn copies(&self, nodes: &[NodeRow]) -> Heard<Vec<(String, ReplicasDocument)>> {
+    pub(super) async fn copies(
+        &self,
+        nodes: &[NodeRow],
+    ) -> Answers<Vec<(String, ReplicasDocument)>> {
         let addresses: Vec<String> = nodes.iter().map(|row| row.address.clone()).collect();
         of_grapevine(self.documents(&addresses, "/replicas", Patience::Page).await)
     }
@@ -218,12 +221,12 @@ impl Upstreams {
     }
 
     /// Names of all topics, in order.
-    pub(super) async fn topics(&self, patience: Patience) -> Result<Heard<Vec<String>>, Failure> {
+    pub(super) async fn topics(&self, patience: Patience) -> Result<Answers<Vec<String>>, Failure> {
         if let Some(gossip) = self.gossip() {
             return Ok(certain(gossip.topics()));
         }
         let lookups = self.lookups();
-        let mut names: Heard<Vec<String>> = if lookups.is_empty() {
+        let mut names: Answers<Vec<String>> = if lookups.is_empty() {
             self.nodes(patience).await?.map(|nodes| {
                 let topics = nodes.iter().flat_map(NodeRow::live_topics);
                 topics.map(ToOwned::to_owned).collect()
@@ -239,7 +242,7 @@ impl Upstreams {
     }
 
     /// Channels of a topic that lookups remember.
-    pub(super) async fn channels(&self, topic: &str) -> Result<Heard<Vec<String>>, Failure> {
+    pub(super) async fn channels(&self, topic: &str) -> Result<Answers<Vec<String>>, Failure> {
         if let Some(gossip) = self.gossip() {
             return Ok(certain(gossip.channels(topic)));
         }
@@ -263,7 +266,7 @@ impl Upstreams {
         &self,
         topic: &str,
         patience: Patience,
-    ) -> Result<Heard<Vec<Host>>, Failure> {
+    ) -> Result<Answers<Vec<Host>>, Failure> {
         if let Some(gossip) = self.gossip() {
             let found = gossip.lookup(topic).ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
             return Ok(certain(producers_of([found])));
@@ -296,7 +299,7 @@ impl Upstreams {
         hosts: &[Host],
         which: &str,
         patience: Patience,
-    ) -> Result<Heard<Vec<HostStats>>, Failure> {
+    ) -> Result<Answers<Vec<HostStats>>, Failure> {
         let path = format!("/stats?format=json&include_mem=false{which}");
         let nodes: Vec<String> = hosts.iter().map(|host| host.node.clone()).collect();
         let answers = self.documents::<StatsDocument>(&nodes, &path, patience).await;
@@ -317,7 +320,7 @@ impl Upstreams {
         nodes: &[String],
         topic: &str,
         channel: &str,
-    ) -> Result<Heard<Vec<(String, MessagesDocument)>>, Failure> {
+    ) -> Result<Answers<Vec<(String, MessagesDocument)>>, Failure> {
         let (topic, channel) = (escaped(topic), escaped(channel));
         let path = format!("/channel/peek?topic={topic}&channel={channel}");
         heard("nsqd", self.documents(nodes, &path, Patience::Page).await)
@@ -329,14 +332,14 @@ impl Upstreams {
         nodes: &[String],
         topic: &str,
         channel: &str,
-    ) -> Heard<Vec<(String, LettersDocument)>> {
+    ) -> Answers<Vec<(String, LettersDocument)>> {
         let path = format!("/dead?topic={}&channel={}", escaped(topic), escaped(channel));
         let mut answers = self.documents(nodes, &path, Patience::Page).await;
         answers.retain(|(_, answer)| {
             !answer.as_ref().is_err_and(|error: &Unanswered| error.reason == "NO_DEAD_LETTERS")
         });
         heard("nsqd", answers).unwrap_or_else(|failure| match failure {
-            Failure::Upstream { errors, .. } => Heard { value: Vec::new(), missing: errors },
+            Failure::Upstream { errors, .. } => Answers { value: Vec::new(), missing: errors },
             Failure::Refused(_) | Failure::NoJson(_) => certain(Vec::new()),
         })
     }
@@ -345,7 +348,7 @@ impl Upstreams {
     pub(super) async fn policies(
         &self,
         nodes: &[String],
-    ) -> Result<Heard<Vec<(String, PolicyDocument)>>, Failure> {
+    ) -> Result<Answers<Vec<(String, PolicyDocument)>>, Failure> {
         heard("nsqd", self.documents(nodes, "/config/policy?format=json", Patience::Page).await)
     }
 
@@ -364,8 +367,8 @@ impl Upstreams {
 }
 
 /// A value that needs no other server.
-const fn certain<T>(value: T) -> Heard<T> {
-    Heard { value, missing: Vec::new() }
+const fn certain<T>(value: T) -> Answers<T> {
+    Answers { value, missing: Vec::new() }
 }
 
 /// The nodes that lookups name, each once.
@@ -408,7 +411,7 @@ fn producer(info: InfoDocument) -> Producer {
 fn heard<T>(
     kind: &'static str,
     answers: Vec<(String, Result<T, Unanswered>)>,
-) -> Result<Heard<Vec<(String, T)>>, Failure> {
+) -> Result<Answers<Vec<(String, T)>>, Failure> {
     let (mut value, mut missing) = (Vec::new(), Vec::new());
     for (address, answer) in answers {
         match answer {
@@ -418,13 +421,13 @@ fn heard<T>(
     }
     match value.is_empty() && !missing.is_empty() {
         true => Err(Failure::Upstream { kind, errors: missing }),
-        false => Ok(Heard { value, missing }),
+        false => Ok(Answers { value, missing }),
     }
 }
 
 /// Separates the answers from the errors. Servers of NSQ do not have the path and are left out.
-fn of_grapevine<T>(answers: Vec<(String, Result<T, Unanswered>)>) -> Heard<Vec<(String, T)>> {
-    let mut heard = Heard { value: Vec::new(), missing: Vec::new() };
+fn of_grapevine<T>(answers: Vec<(String, Result<T, Unanswered>)>) -> Answers<Vec<(String, T)>> {
+    let mut heard = Answers { value: Vec::new(), missing: Vec::new() };
     for (address, answer) in answers {
         match answer {
             Ok(answer) => heard.value.push((address, answer)),

@@ -1,18 +1,18 @@
 //! The pages, and the forms on them.
 
-use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use grapevine_admin::pages::{self, Done, Frame, Wanted};
+use grapevine_admin::pages::{self, Action, Frame, Wanted};
 use grapevine_http::{ApiError, EVENT_STREAM, Presence, Query, plain, read_body};
 use grapevine_protocol::documents::SeekDocument;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderName, HeaderValue, StatusCode};
 
+use super::api::Names;
 use super::caller::Caller;
 use super::changes::Change;
 use super::failure::Failure;
@@ -70,7 +70,7 @@ impl Visit {
             base: self.admin.options.base_path.clone(),
             may_change: self.caller.may_change,
             missing: missing.iter().map(ToString::to_string).collect(),
-            done: self.query.first("done").and_then(Done::named),
+            done: self.query.first("done").and_then(Action::named),
             counts: SeekDocument {
                 again: number("again"),
                 dropped: number("dropped"),
@@ -112,6 +112,8 @@ impl Visit {
 
 /// The meaning of an error code for a person, and advice.
 fn advice_on(code: &'static str) -> (&'static str, &'static str) {
+    const NAMES: &str = "A name has 1 to 64 letters, digits, dots, dashes and underscores, and may \
+                         end in #ephemeral.";
     match code {
         "FORBIDDEN" => (
             "You may not change anything",
@@ -123,16 +125,8 @@ fn advice_on(code: &'static str) -> (&'static str, &'static str) {
             "Nothing was changed. If you have pressed a button of these pages, the proxy in front \
              of them must pass on the header Host, or send X-Forwarded-Host.",
         ),
-        "INVALID_TOPIC" => (
-            "That is no name of a topic",
-            "A name has 1 to 64 letters, digits, dots, dashes and underscores, and may end in \
-             #ephemeral.",
-        ),
-        "INVALID_CHANNEL" => (
-            "That is no name of a channel",
-            "A name has 1 to 64 letters, digits, dots, dashes and underscores, and may end in \
-             #ephemeral.",
-        ),
+        "INVALID_TOPIC" => ("That is no name of a topic", NAMES),
+        "INVALID_CHANNEL" => ("That is no name of a channel", NAMES),
         "INVALID_PLACE" => (
             "That is no place in a topic",
             "Write oldest, newest, how long ago (90m), a time like 2026-01-15T08:00:00Z, or the id \
@@ -171,7 +165,7 @@ pub(super) fn html(status: StatusCode, page: String) -> Response {
 }
 
 /// The page about `subject`, or its updates.
-async fn show(mut visit: Visit, subject: Subject) -> Response {
+pub(super) async fn show(mut visit: Visit, subject: Subject) -> Response {
     if let Some(client) = visit.client.take() {
         return live::stream(visit, subject, client);
     }
@@ -219,34 +213,9 @@ pub(super) async fn messages(
     shown.await.unwrap_or_else(|failure| visit.problem(&failure))
 }
 
-/// `GET /nodes`
-pub(super) async fn nodes(visit: Visit) -> Response {
-    show(visit, Subject::Nodes).await
-}
-
 /// `GET /nodes/<host:port>`
 pub(super) async fn node(Path(address): Path<String>, visit: Visit) -> Response {
     show(visit, Subject::Node(address)).await
-}
-
-/// `GET /cluster`
-pub(super) async fn cluster(visit: Visit) -> Response {
-    show(visit, Subject::Cluster).await
-}
-
-/// `GET /copies`
-pub(super) async fn copies(visit: Visit) -> Response {
-    show(visit, Subject::Copies).await
-}
-
-/// `GET /counter`
-pub(super) async fn counter(visit: Visit) -> Response {
-    show(visit, Subject::Counter).await
-}
-
-/// `GET /lookup`
-pub(super) async fn lookup(visit: Visit) -> Response {
-    show(visit, Subject::Lookup).await
 }
 
 /// `GET /topics/<topic>/<channel>/dead`, for those who may change things.
@@ -286,7 +255,9 @@ pub(super) async fn asset(State(admin): State<Arc<Admin>>, Path(name): Path<Stri
     // `name` is one of the known assets, so the path stays in the folder.
     let own = admin.options.static_dir().map(|folder| folder.join(&name));
     let text = match own {
-        Some(file) => read_file(&file).await.unwrap_or_else(|| asset.text.to_owned()),
+        Some(file) => {
+            tokio::fs::read_to_string(file).await.unwrap_or_else(|_| asset.text.to_owned())
+        }
         None => asset.text.to_owned(),
     };
     let mut response = plain(StatusCode::OK, text);
@@ -294,10 +265,6 @@ pub(super) async fn asset(State(admin): State<Arc<Admin>>, Path(name): Path<Stri
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(asset.content_type));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("max-age=60"));
     response
-}
-
-async fn read_file(file: &FilePath) -> Option<String> {
-    tokio::fs::read_to_string(file).await.ok()
 }
 
 /// Reads the fields of a form, if the caller may make changes.
@@ -329,75 +296,46 @@ async fn make(visit: &Visit, change: Change<'_>, back: &str) -> Result<Response,
     let failed: Vec<_> =
         report.failed.into_iter().map(|error| (error.address, error.reason)).collect();
     let what = match change.channel {
-        Some(channel) => format!("{} {} / {channel}", title(change.action), change.topic),
-        None => format!("{} {}", title(change.action), change.topic),
+        Some(channel) => format!("{} {} / {channel}", change.action.title(), change.topic),
+        None => format!("{} {}", change.action.title(), change.topic),
     };
     let page =
         pages::outcome(&visit.frame(&[]), &what, &report.done, &failed, &format!("{base}{back}"));
     Ok(html(StatusCode::OK, page))
 }
 
-const fn title(action: Done) -> &'static str {
-    match action {
-        Done::Create => "Create",
-        Done::Delete => "Delete",
-        Done::Pause => "Pause",
-        Done::Unpause => "End the pause of",
-        Done::Empty => "Empty",
-        Done::Tombstone => "Take off a node:",
-        Done::Seek => "Move",
-        Done::Return => "Give back the dead letters of",
-    }
-}
-
 /// The action that a form names, if the page has it.
-fn action(fields: &Query, allowed: &[Done]) -> Result<Done, ApiError> {
-    let action = fields.first("action").and_then(Done::named);
+fn action(fields: &Query, allowed: &[Action]) -> Result<Action, ApiError> {
+    let action = fields.first("action").and_then(Action::named);
     let action = action.filter(|action| allowed.contains(action));
     action.ok_or(ApiError::bad_request("INVALID_ACTION"))
 }
 
-/// `POST /topics/<topic>`
-pub(super) async fn change_topic(Path(topic): Path<String>, visit: Visit, body: Body) -> Response {
+/// `POST /topics/<topic>[/<channel>]`
+pub(super) async fn change(Path(names): Path<Names>, visit: Visit, body: Body) -> Response {
+    use Action::{Create, Delete, Empty, Pause, Return, Seek, Unpause};
+    let (topic, of_path) = (&*names.topic, names.channel.as_deref());
     let changed = async {
         let fields = form(&visit, body).await?;
-        let all = [Done::Create, Done::Delete, Done::Pause, Done::Unpause, Done::Empty];
-        let action = action(&fields, &all)?;
-        let channel = fields.first("channel").filter(|_| action == Done::Create);
-        let change = Change { action, topic: &topic, channel, node: None, to: None };
-        change.check()?;
-        let back = match action {
-            Done::Delete => "/".to_owned(),
-            _ => format!("/topics/{}", escaped(&topic)),
+        let action = match of_path {
+            None => action(&fields, &[Create, Delete, Pause, Unpause, Empty])?,
+            Some(_) => action(&fields, &[Delete, Pause, Unpause, Empty, Seek, Return])?,
         };
-        make(&visit, change, &back).await
-    };
-    changed.await.unwrap_or_else(|failure| visit.problem(&failure))
-}
-
-/// `POST /topics/<topic>/<channel>`
-pub(super) async fn change_channel(
-    Path((topic, channel)): Path<(String, String)>,
-    visit: Visit,
-    body: Body,
-) -> Response {
-    let changed = async {
-        let fields = form(&visit, body).await?;
-        let all = [Done::Delete, Done::Pause, Done::Unpause, Done::Empty, Done::Seek, Done::Return];
-        let action = action(&fields, &all)?;
-        let to = fields.first("to").filter(|_| action == Done::Seek);
-        let change = Change { action, topic: &topic, channel: Some(&channel), node: None, to };
+        let channel = of_path.or(fields.first("channel").filter(|_| action == Create));
+        let to = fields.first("to").filter(|_| action == Seek);
+        let change = Change { to, ..Change::of(action, topic, channel) };
         change.check()?;
-        let mut back = format!("/topics/{}", escaped(&topic));
-        if action != Done::Delete {
-            back = format!("{back}/{}", escaped(&channel));
-        }
-        if let Some(to) = to.filter(|_| fields.first("preview").is_some()) {
+        if let Some((to, channel)) = to.zip(channel).filter(|_| fields.first("preview").is_some()) {
             let found = change.seek(&visit.admin.upstreams, true).await?;
-            let page =
-                pages::replay(&visit.frame(&found.failed), (&topic, &channel), to, &found.counts);
+            let frame = visit.frame(&found.failed);
+            let page = pages::replay(&frame, (topic, channel), to, &found.counts);
             return Ok(html(StatusCode::OK, page));
         }
+        let back = match (of_path, action) {
+            (None, Delete) => "/".to_owned(),
+            (None, _) | (_, Delete) => format!("/topics/{}", escaped(topic)),
+            (Some(channel), _) => format!("/topics/{}/{}", escaped(topic), escaped(channel)),
+        };
         make(&visit, change, &back).await
     };
     changed.await.unwrap_or_else(|failure| visit.problem(&failure))
@@ -407,7 +345,7 @@ pub(super) async fn change_channel(
 pub(super) async fn change_node(Path(node): Path<String>, visit: Visit, body: Body) -> Response {
     let changed = async {
         let fields = form(&visit, body).await?;
-        let action = action(&fields, &[Done::Tombstone])?;
+        let action = action(&fields, &[Action::Tombstone])?;
         let topic = fields.require("topic", "INVALID_TOPIC")?;
         let change = Change { action, topic, channel: None, node: Some(&node), to: None };
         change.check()?;
@@ -420,10 +358,10 @@ pub(super) async fn change_node(Path(node): Path<String>, visit: Visit, body: Bo
 pub(super) async fn create(visit: Visit, body: Body) -> Response {
     let changed = async {
         let fields = form(&visit, body).await?;
-        let action = action(&fields, &[Done::Create])?;
+        let action = action(&fields, &[Action::Create])?;
         let topic = fields.require("topic", "INVALID_TOPIC")?;
         let channel = fields.first("channel").filter(|channel| !channel.is_empty());
-        let change = Change { action, topic, channel, node: None, to: None };
+        let change = Change::of(action, topic, channel);
         change.check()?;
         make(&visit, change, &format!("/topics/{}", escaped(topic))).await
     };

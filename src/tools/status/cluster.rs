@@ -26,7 +26,7 @@ pub(super) struct ClusterDocument {
 /// The state of a node.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum State {
+pub(super) enum NodeState {
     /// The node reports a problem.
     Unwell,
     /// The other nodes regard it as down.
@@ -43,7 +43,7 @@ pub(super) enum State {
     Lookup,
 }
 
-impl State {
+impl NodeState {
     pub(super) const fn is_well(self) -> bool {
         match self {
             Self::Unwell | Self::Down | Self::NoAnswer => false,
@@ -56,7 +56,7 @@ impl State {
 pub(super) struct NodeStatus {
     /// The HTTP address, or the gossip address if there is none or the node is long gone.
     pub(super) node: String,
-    pub(super) state: State,
+    pub(super) state: NodeState,
     /// Why the state is not `ok`, in the node's words if there are any.
     pub(super) reason: String,
     pub(super) version: String,
@@ -107,7 +107,7 @@ pub(super) enum Mistake {
 
 /// Everything known about a node, from itself and from others.
 #[derive(Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct NodeAnswers {
     /// The node as members see it; `None` for an nsqd that only registers here.
     pub(super) member: Option<Member>,
     pub(super) producer: Producer,
@@ -119,7 +119,7 @@ pub(super) struct Heard {
     pub(super) troubles: Vec<String>,
 }
 
-impl Heard {
+impl NodeAnswers {
     pub(super) fn name(&self) -> String {
         match &self.member {
             Some(member) if self.producer.http_port == 0 => member.gossip_address.clone(),
@@ -155,22 +155,24 @@ impl Heard {
         own.is_some_and(|member| member.draining)
     }
 
-    fn state(&self) -> (State, String) {
+    fn state(&self) -> (NodeState, String) {
         let is_down = self.member.as_ref().is_some_and(|member| member.state == "down");
         match &self.stats {
-            Some(Ok(_)) if !self.troubles.is_empty() => (State::Unwell, self.troubles.join("; ")),
-            Some(Ok(stats)) if stats.health != "OK" => (State::Unwell, stats.health.clone()),
+            Some(Ok(_)) if !self.troubles.is_empty() => {
+                (NodeState::Unwell, self.troubles.join("; "))
+            }
+            Some(Ok(stats)) if stats.health != "OK" => (NodeState::Unwell, stats.health.clone()),
             Some(Ok(_)) if self.is_draining() => {
-                (State::Draining, "takes no new messages".to_owned())
+                (NodeState::Draining, "takes no new messages".to_owned())
             }
-            Some(Ok(_)) => (State::Ok, String::new()),
+            Some(Ok(_)) => (NodeState::Ok, String::new()),
             Some(Err(error)) if error.reason.starts_with("STARTING") => {
-                (State::Starting, error.reason.clone())
+                (NodeState::Starting, error.reason.clone())
             }
-            Some(Err(error)) if is_down => (State::Down, error.reason.clone()),
-            Some(Err(error)) => (State::NoAnswer, error.reason.clone()),
-            None if is_down => (State::Down, String::new()),
-            None => (State::Lookup, "has no messages".to_owned()),
+            Some(Err(error)) if is_down => (NodeState::Down, error.reason.clone()),
+            Some(Err(error)) => (NodeState::NoAnswer, error.reason.clone()),
+            None if is_down => (NodeState::Down, String::new()),
+            None => (NodeState::Lookup, "has no messages".to_owned()),
         }
     }
 }
@@ -178,16 +180,16 @@ impl Heard {
 /// Makes the document from all answers.
 pub(super) fn document(
     asked: String,
-    heard: &[Heard],
+    heard: &[NodeAnswers],
     disagreements: Vec<Disagreement>,
 ) -> ClusterDocument {
-    let mut nodes: Vec<NodeStatus> = heard.iter().map(Heard::status).collect();
+    let mut nodes: Vec<NodeStatus> = heard.iter().map(NodeAnswers::status).collect();
     nodes.sort_by(|a, b| a.node.cmp(&b.node));
     let is_well = disagreements.is_empty() && nodes.iter().all(|node| node.state.is_well());
     ClusterDocument { asked, is_well, nodes, channels: channels(heard), disagreements }
 }
 
-fn channels(heard: &[Heard]) -> Vec<ChannelStatus> {
+fn channels(heard: &[NodeAnswers]) -> Vec<ChannelStatus> {
     let mut found: BTreeMap<(&str, Option<&str>), ChannelStatus> = BTreeMap::new();
     let stats = heard.iter().filter_map(|node| node.stats.as_ref()?.as_ref().ok());
     for topic in stats.flat_map(|stats| stats.topics.iter().flatten()) {
@@ -301,7 +303,7 @@ mod tests {
         assert_eq!(disagreements(&cut, &cut), [missing("a", "b"), missing("b", "a")]);
     }
 
-    fn node(name: &str, health: &str, depth: i64) -> Heard {
+    fn node(name: &str, health: &str, depth: i64) -> NodeAnswers {
         let channel = ChannelStats { channel_name: "c".into(), depth, ..ChannelStats::default() };
         let topic = TopicStats {
             topic_name: "t".into(),
@@ -316,7 +318,7 @@ mod tests {
         };
         let producer =
             Producer { broadcast_address: name.to_owned(), http_port: 4151, ..Producer::default() };
-        Heard { producer, stats: Some(Ok(stats)), ..Heard::default() }
+        NodeAnswers { producer, stats: Some(Ok(stats)), ..NodeAnswers::default() }
     }
 
     #[test]
@@ -326,7 +328,7 @@ mod tests {
         assert!(!cluster.is_well);
         let nodes: Vec<_> =
             cluster.nodes.iter().map(|node| (node.node.as_str(), node.state, node.depth)).collect();
-        assert_eq!(nodes, [("a:4151", State::Ok, 6), ("b:4151", State::Unwell, 11)]);
+        assert_eq!(nodes, [("a:4151", NodeState::Ok, 6), ("b:4151", NodeState::Unwell, 11)]);
         let channels: Vec<_> =
             cluster.channels.iter().map(|c| (c.channel.as_deref(), c.depth, c.nodes)).collect();
         assert_eq!(channels, [(Some("c"), 15, 2), (None, 2, 2)]);

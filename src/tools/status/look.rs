@@ -6,7 +6,7 @@ use grapevine_protocol::documents::{
     MembersDocument, NodesDocument, StatsDocument, TroublesDocument,
 };
 
-use super::cluster::{ClusterDocument, Disagreement, Heard, disagreements, document};
+use super::cluster::{ClusterDocument, Disagreement, NodeAnswers, disagreements, document};
 use crate::tools::any_node::{AnyNode, Progress, in_one_line};
 use crate::tools::servers::Servers;
 
@@ -32,7 +32,7 @@ pub(super) async fn look(
     let mut search = Search { servers, asked, heard: Vec::new() };
     search.add(&view);
     for node in nodes.producers {
-        let heard = Heard { producer: node.producer, ..Heard::default() };
+        let heard = NodeAnswers { producer: node.producer, ..NodeAnswers::default() };
         if search.heard.iter().all(|known| known.name() != heard.name()) {
             search.heard.push(heard);
         }
@@ -52,26 +52,26 @@ struct Search {
     servers: Servers,
     /// The address that was asked first.
     asked: String,
-    heard: Vec<Heard>,
+    heard: Vec<NodeAnswers>,
 }
 
 impl Search {
     /// Adds the members that a node sees, unless they are known.
     fn add(&mut self, view: &MembersDocument) {
         for member in &view.members {
-            let is_known = |heard: &Heard| {
+            let is_known = |heard: &NodeAnswers| {
                 heard.member.as_ref().is_some_and(|known| known.node == member.node)
             };
             if !self.heard.iter().any(is_known) {
                 let (producer, member) = (member.producer.clone(), Some(member.clone()));
-                self.heard.push(Heard { member, producer, ..Heard::default() });
+                self.heard.push(NodeAnswers { member, producer, ..NodeAnswers::default() });
             }
         }
     }
 
     /// The address for requests to a node. The first node is asked at the address that was given,
     /// which may differ from the one that it announces.
-    fn address(&self, heard: &Heard) -> String {
+    fn address(&self, heard: &NodeAnswers) -> String {
         let asked_port = self.asked.rsplit_once(':').map(|(_, port)| port);
         let is_first = self.heard.first().is_some_and(|first| std::ptr::eq(first, heard));
         let is_member = heard.member.is_some();

@@ -7,7 +7,6 @@ mod screen;
 use std::process::ExitCode;
 
 use clap::Parser;
-use grapevine_protocol::go_json;
 
 use super::any_node::{AnyNode, Progress};
 use super::command_line::{self, Checked};
@@ -16,7 +15,7 @@ use crate::config::values::count;
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine status")]
-pub(super) struct Flags {
+pub(super) struct StatusFlags {
     #[command(flatten)]
     node: AnyNode,
     /// number of channels shown, the deepest first; 0: all
@@ -24,7 +23,7 @@ pub(super) struct Flags {
     channels: u64,
 }
 
-impl Checked for Flags {
+impl Checked for StatusFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         match rest.first() {
             Some(word) => Err(format!("there is nothing to do with {word:?}")),
@@ -34,24 +33,17 @@ impl Checked for Flags {
 }
 
 /// Shows the cluster. Exit code 1 if it cannot be seen, or something is wrong with it.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let flags: Flags = match command_line::read_own(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+pub(super) fn main(flags: StatusFlags) -> ExitCode {
     command_line::block_on(async {
         let mut cluster = match look::look(&flags.node, &mut Progress::new()).await {
             Ok(cluster) => cluster,
-            Err(why) => {
-                terminal::err(&format!("grapevine status: {why}\n"));
-                return ExitCode::from(EXIT_FAILURE);
-            }
+            Err(why) => return command_line::ended("status", Err(why)),
         };
         if flags.channels > 0 {
             cluster.channels.truncate(usize::try_from(flags.channels).unwrap_or(usize::MAX));
         }
         let text = match flags.node.json {
-            true => String::from_utf8_lossy(&go_json(&cluster)).into_owned() + "\n",
+            true => command_line::json_line(&cluster),
             false => screen::text(&cluster, crate::node::wall_ns() / 1_000_000_000),
         };
         terminal::out(&text);

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus, State};
+use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeState, NodeStatus};
 use crate::tools::table::{grouped, table};
 
 /// Maximum number of nodes in the table. Those that need attention come first.
@@ -59,7 +59,8 @@ fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
         ["node", "state", "up", "topics", "channels", "depth", "in flight", "deferred", "clients"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for node in sorted.iter().take(NODES_MAX) {
-        let is_known = matches!(node.state, State::Ok | State::Draining | State::Unwell);
+        let is_known =
+            matches!(node.state, NodeState::Ok | NodeState::Draining | NodeState::Unwell);
         let figure = |value: i64| if is_known { grouped(value) } else { "-".to_owned() };
         let count = |value: usize| figure(i64::try_from(value).unwrap_or(i64::MAX));
         let mut row = vec![node.node.clone(), state(node.state).to_owned()];
@@ -97,15 +98,15 @@ fn channels(channels: &[ChannelStatus]) -> String {
     table(&rows, |column| (1..6).contains(&column))
 }
 
-const fn state(state: State) -> &'static str {
+const fn state(state: NodeState) -> &'static str {
     match state {
-        State::Unwell => "not well",
-        State::Down => "down",
-        State::NoAnswer => "no answer",
-        State::Starting => "starting",
-        State::Draining => "draining",
-        State::Ok => "ok",
-        State::Lookup => "lookup",
+        NodeState::Unwell => "not well",
+        NodeState::Down => "down",
+        NodeState::NoAnswer => "no answer",
+        NodeState::Starting => "starting",
+        NodeState::Draining => "draining",
+        NodeState::Ok => "ok",
+        NodeState::Lookup => "lookup",
     }
 }
 
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
     use crate::tools::status::cluster::Disagreement;
 
-    fn node(name: &str, state: State, reason: &str) -> NodeStatus {
+    fn node(name: &str, state: NodeState, reason: &str) -> NodeStatus {
         NodeStatus {
             node: name.to_owned(),
             state,
@@ -158,7 +159,7 @@ mod tests {
         let cluster = ClusterDocument {
             asked: "a:1".to_owned(),
             is_well: false,
-            nodes: vec![node("a:1", State::Ok, ""), node("b:1", State::Down, "refused")],
+            nodes: vec![node("a:1", NodeState::Ok, ""), node("b:1", NodeState::Down, "refused")],
             channels: vec![ChannelStatus {
                 topic: "t".to_owned(),
                 channel: Some("c".to_owned()),
@@ -192,8 +193,8 @@ mod tests {
 
     #[test]
     fn of_many_nodes_those_that_need_attention_are_shown() {
-        let mut many: Vec<_> = (0..99).map(|n| node(&format!("n{n}"), State::Ok, "")).collect();
-        many.push(node("sick", State::Unwell, "NOK"));
+        let mut many: Vec<_> = (0..99).map(|n| node(&format!("n{n}"), NodeState::Ok, "")).collect();
+        many.push(node("sick", NodeState::Unwell, "NOK"));
         let text = nodes(&many, false, 0);
         assert!(text.lines().nth(1).is_some_and(|line| line.starts_with("sick")), "{text}");
         assert!(text.ends_with("... and 80 more nodes\n"), "{text}");

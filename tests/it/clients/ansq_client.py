@@ -50,7 +50,7 @@ writers = {}
 async def main():
     consuming = asyncio.create_task(consume())
     for index in range(count):
-        body = "m%d" % index
+        body = f"m{index}"
         await publish(body)
         published.add(body)
         say("published", body)

@@ -37,7 +37,7 @@ reader = nsq.Reader(topic, "clients", message_handler=handler, max_in_flight=20,
 
 
 def publish(index, attempt=0):
-    body = "m%d" % index
+    body = f"m{index}"
     writer = writers[(index + attempt) % len(writers)]
     if not any(connection.connected() for connection in writer.conns.values()):
         return loop.call_later(0.02, publish, index, attempt + 1)

@@ -22,7 +22,7 @@ pub(crate) enum Link {
     /// The attempts that failed so far. The next one follows.
     Trying(u32),
     /// The subscription waits, because the node has not heard from the cluster yet.
-    Held,
+    WaitingRequest,
     /// The number of the connection at the node.
     Open(u64),
 }
@@ -39,7 +39,7 @@ pub(crate) struct Conn {
 
 /// An answer on its way from a consumer to its node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Letter {
+pub(crate) struct Reply {
     pub(crate) node: usize,
     pub(crate) life: u32,
     pub(crate) conn: u64,

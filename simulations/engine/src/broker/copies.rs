@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_replication::{Chapter, Report, Role, State};
+use grapevine_replication::{Chapter, ChapterState, Report, Role};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Log, LogOptions, Mode, cut_at_hole};
 
 use super::ledger::Handed;
@@ -236,7 +236,7 @@ pub(crate) fn records_in(store: &Store, chapters: impl IntoIterator<Item = Chapt
             cache: std::sync::Arc::default(),
         };
         let state = dir.main.read(CHAPTER_STATE_FILE).ok().flatten();
-        let state = state.and_then(|bytes| State::decode(&bytes)).unwrap_or_default();
+        let state = state.and_then(|bytes| ChapterState::decode(&bytes)).unwrap_or_default();
         // The next start cuts the log in the same way.
         let disk = dir.main.snapshot();
         cut_at_hole(&disk, |from, to| state.needs_any(from, to)).ok();

@@ -25,7 +25,7 @@ pub(crate) use settle::Left;
 
 /// The state of a message in one channel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Place {
+pub(super) enum Whereabouts {
     /// Ready for a delivery, or deferred until the moment.
     Waiting(Option<Moment>),
     /// A consumer has the message until the deadline.
@@ -46,7 +46,7 @@ pub(super) struct Saved {
 /// One message for one channel.
 #[derive(Clone, Debug)]
 pub(super) struct Copy {
-    pub(super) place: Place,
+    pub(super) place: Whereabouts,
     /// Fewest and most deliveries so far.
     pub(super) attempts: (u16, u16),
     /// The copy must still be there.
@@ -251,9 +251,9 @@ impl Ledger {
         for number in &owner.open {
             let Some(message) = owner.messages.get_mut(number) else { continue };
             if let Some(copy) = message.copies.get_mut(&channel)
-                && matches!(copy.place, Place::InFlight { conn: holder, .. } if holder == conn)
+                && matches!(copy.place, Whereabouts::InFlight { conn: its, .. } if its == conn)
             {
-                copy.place = Place::Waiting(None);
+                copy.place = Whereabouts::Waiting(None);
             }
         }
     }
@@ -269,7 +269,7 @@ impl Ledger {
             let mut is_open = message.copies.is_empty();
             for copy in message.copies.values_mut() {
                 copy.save(now);
-                is_open |= copy.place != Place::Finished;
+                is_open |= copy.place != Whereabouts::Finished;
             }
             is_open
         });
@@ -323,7 +323,7 @@ impl Copy {
     /// A copy of a message that was just stored.
     fn new(deliver_at: i64, due: Option<Moment>) -> Self {
         Self {
-            place: Place::Waiting(due),
+            place: Whereabouts::Waiting(due),
             attempts: (0, 0),
             is_owed: true,
             // A deferred message from before the first channel has no exact moment here.
@@ -337,7 +337,7 @@ impl Copy {
     /// A copy that a consumer just received.
     const fn taken(attempts: u16, conn: u64, deadline: Moment) -> Self {
         Self {
-            place: Place::InFlight { conn, deadline },
+            place: Whereabouts::InFlight { conn, deadline },
             attempts: (attempts, attempts),
             is_owed: true,
             is_exact: true,
@@ -355,7 +355,7 @@ impl Copy {
         (answer, is_taken): (Answer, bool),
         (now, msg_timeout): (Now, Duration),
     ) -> Result<(), Violation> {
-        let Place::InFlight { conn: holder, deadline } = self.place else { return Ok(()) };
+        let Whereabouts::InFlight { conn: holder, deadline } = self.place else { return Ok(()) };
         let is_wrong =
             if is_taken { holder != conn } else { holder == conn && deadline > now.mono };
         if is_wrong {
@@ -368,10 +368,10 @@ impl Copy {
             return Ok(());
         }
         self.place = match answer {
-            Answer::Finish => Place::Finished,
-            Answer::Requeue(delay) if delay.is_zero() => Place::Waiting(None),
-            Answer::Requeue(delay) => Place::Waiting(Some(now.mono + delay)),
-            Answer::Touch => Place::InFlight { conn, deadline: now.mono + msg_timeout },
+            Answer::Finish => Whereabouts::Finished,
+            Answer::Requeue(delay) if delay.is_zero() => Whereabouts::Waiting(None),
+            Answer::Requeue(delay) => Whereabouts::Waiting(Some(now.mono + delay)),
+            Answer::Touch => Whereabouts::InFlight { conn, deadline: now.mono + msg_timeout },
         };
         Ok(())
     }
@@ -379,19 +379,19 @@ impl Copy {
     /// The rule that a delivery at this moment breaks, if any.
     fn refusal(&self, attempts: u16, now: Moment) -> Option<(&'static str, &'static str, String)> {
         match self.place {
-            Place::Finished if self.is_exact => {
+            Whereabouts::Finished if self.is_exact => {
                 return Some(("M7", "finished-once", format!("finished attempts={attempts}")));
             }
-            Place::InFlight { deadline, .. } if deadline > now && self.is_exact => {
+            Whereabouts::InFlight { deadline, .. } if deadline > now && self.is_exact => {
                 let left = deadline.since(now);
                 let what = format!("in-flight-for={}ms", left.as_millis());
                 return Some(("M2", "one-place", what));
             }
-            Place::Waiting(Some(due)) if due > now => {
+            Whereabouts::Waiting(Some(due)) if due > now => {
                 let early = due.since(now);
                 return Some(("M5", "not-early", format!("early={}ms", early.as_millis())));
             }
-            Place::Finished | Place::InFlight { .. } | Place::Waiting(_) => {}
+            Whereabouts::Finished | Whereabouts::InFlight { .. } | Whereabouts::Waiting(_) => {}
         }
         let (least, most) = self.attempts;
         let is_right = (least.saturating_add(1)..=most.saturating_add(1)).contains(&attempts);
@@ -404,15 +404,15 @@ impl Copy {
     /// Notes the state that a checkpoint at this moment stores.
     fn save(&mut self, now: Now) {
         let due_wall = match self.place {
-            Place::Waiting(Some(due)) if due > now.mono => {
+            Whereabouts::Waiting(Some(due)) if due > now.mono => {
                 let ahead = due.since(now.mono).as_nanos();
                 Some(now.wall.saturating_add(i64::try_from(ahead).unwrap_or(i64::MAX)))
             }
-            Place::Waiting(_) | Place::InFlight { .. } | Place::Finished => None,
+            Whereabouts::Waiting(_) | Whereabouts::InFlight { .. } | Whereabouts::Finished => None,
         };
         self.saved = Some(Saved {
             attempts: self.attempts.0,
-            is_finished: self.place == Place::Finished && self.is_exact,
+            is_finished: self.place == Whereabouts::Finished && self.is_exact,
             due_wall,
         });
     }

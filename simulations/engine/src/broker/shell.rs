@@ -26,7 +26,7 @@ pub(crate) mod chapters;
 mod files;
 mod parts;
 
-/// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/session`.
+/// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/tcp/session`.
 const PULL: PullLimits = PullLimits { messages_max: 512, bytes_max: 64 * 1024 };
 
 /// `--max-msg-timeout`: nsqd's default.
@@ -99,7 +99,7 @@ pub(super) struct Hosted {
 
 /// A request that waits until the node knows the cluster's channels.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Held {
+pub(crate) enum WaitingRequest {
     /// A publish, by its number.
     Publish(u64),
     /// A subscription, by the consumer's number.
@@ -117,7 +117,7 @@ pub(crate) struct Shell {
     woken: Arc<Woken>,
     conns: u64,
     /// Requests that wait for the first answer from the cluster.
-    pub(crate) held: Vec<Held>,
+    pub(crate) held: Vec<WaitingRequest>,
     /// The cluster has answered.
     pub(crate) is_synced: bool,
     /// `--init-grace` is over.
@@ -199,8 +199,8 @@ impl Shell {
     /// Consumers whose subscription waits for the cluster.
     pub(crate) fn held_consumers(&self) -> impl Iterator<Item = u32> {
         self.held.iter().filter_map(|held| match held {
-            Held::Subscribe(consumer) => Some(*consumer),
-            Held::Publish(_) => None,
+            WaitingRequest::Subscribe(consumer) => Some(*consumer),
+            WaitingRequest::Publish(_) => None,
         })
     }
 

@@ -44,7 +44,7 @@ fn answer(ledger: &mut Ledger, answer: Answer, is_taken: bool, now: Now) -> Resu
 
 fn settle(ledger: &Ledger, left: &[u64], is_due: bool) -> Result<(), Violation> {
     let left = Left(left.iter().map(|number| (*number, 1)).collect());
-    ledger.settled(0, 1, 0, &left, is_due)
+    ledger.all_delivered(0, 1, 0, &left, is_due)
 }
 
 fn restart(ledger: &mut Ledger, survival: Survival, now: Now) -> Result<(), Violation> {

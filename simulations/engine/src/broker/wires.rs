@@ -12,7 +12,7 @@ pub(crate) type Done = BTreeMap<ChannelName, Ranges>;
 
 /// A frame on its way.
 #[derive(Debug)]
-pub(crate) struct Letter {
+pub(crate) struct SentFrame {
     pub(crate) bytes: Vec<u8>,
     /// For an answer about a chapter: the finished messages that its sender knew.
     pub(crate) known: Option<(Chapter, Done)>,
@@ -21,7 +21,7 @@ pub(crate) struct Letter {
 /// One direction of a stream.
 #[derive(Debug, Default)]
 pub(crate) struct Way {
-    letters: VecDeque<Letter>,
+    letters: VecDeque<SentFrame>,
     /// When the last frame arrives.
     last: u64,
     /// Since when a cut delays the first frame.
@@ -74,7 +74,7 @@ impl Wires {
     pub(crate) fn send(
         &mut self,
         (from, to): (usize, usize),
-        letter: Letter,
+        letter: SentFrame,
         now: u64,
         delay: u64,
     ) -> Option<(u32, u64)> {
@@ -94,7 +94,7 @@ impl Wires {
 
 impl Way {
     /// Takes the next frame.
-    pub(crate) fn take(&mut self) -> Option<Letter> {
+    pub(crate) fn take(&mut self) -> Option<SentFrame> {
         self.stalled_since = None;
         mutant!(C15, return self.letters.pop_back());
         self.letters.pop_front()

@@ -25,14 +25,14 @@ use crate::world::{Cause, Deed, NodeView};
 use copies::Copied;
 use life::Life;
 use rules::{AHEAD, Broken, EPOCH, OUTSIDER, UNDEAD};
-use truth::{LogId, Owner, Truth};
+use truth::{LogId, Owner, OwnerLogs};
 
 /// Every section as its owner wrote it, and the state of each node's copies.
 ///
 /// Of a copy, only epoch and version are kept. The owner's log says what the copy must hold.
 #[derive(Debug)]
 pub(crate) struct Sections {
-    truth: Truth,
+    truth: OwnerLogs,
     /// Running processes, by node.
     lives: Vec<Option<Box<Life>>>,
     /// Nodes whose disk may have shown them an older epoch than they had used.
@@ -59,7 +59,7 @@ impl Sections {
             Some((index, nodes))
         });
         Self {
-            truth: Truth::default(),
+            truth: OwnerLogs::default(),
             lives: (0..plan.nodes).map(|_| None).collect(),
             doubted: vec![false; plan.nodes],
             doubts: doubts.collect(),

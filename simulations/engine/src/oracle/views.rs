@@ -49,7 +49,7 @@ pub(crate) struct Views {
     figures: Figures,
     traffic: Traffic,
     /// What the oracle has seen of each node, beyond its cells in `table`.
-    nodes: Vec<Known>,
+    nodes: Vec<SeenNode>,
     healed_at: Option<Moment>,
     /// The last start or end of a process.
     lives_changed_at: Moment,
@@ -68,7 +68,7 @@ pub(crate) struct Views {
 
 /// What the oracle has seen of one node.
 #[derive(Debug, Default)]
-struct Known {
+struct SeenNode {
     /// Owners that are down but whose sections the node keeps, and since when.
     detached: Vec<(usize, Moment)>,
     /// Owners that left, as far as the node knows, and in which epoch.
@@ -92,7 +92,7 @@ impl Views {
             table: Table::new(plan.nodes),
             figures: Figures::default(),
             traffic: Traffic::new(plan),
-            nodes: (0..plan.nodes).map(|_| Known::default()).collect(),
+            nodes: (0..plan.nodes).map(|_| SeenNode::default()).collect(),
             healed_at: None,
             lives_changed_at: Moment(0),
             members_agreed: None,
@@ -113,7 +113,7 @@ impl Views {
 
     pub(super) fn started(&mut self, node: usize, cluster: &Cluster, now: Moment) {
         let me = cluster.membership().me();
-        self.nodes[node] = Known::default();
+        self.nodes[node] = SeenNode::default();
         self.traffic.started(node);
         let owner = self.table.owner(me.node, now);
         self.figures.lives_changed();

@@ -97,7 +97,7 @@ pub fn check(plan: &Plan) -> Result<(), String> {
 
 /// The key of a fault's table in the scenario.
 fn key_of(timed: &super::TimedFault) -> String {
-    format!("fault.{}.{}", timed.group, timed.fault.class())
+    format!("fault.{}.{}", timed.group, timed.fault.name())
 }
 
 /// The first node number that does not exist.

@@ -11,8 +11,8 @@ use grapevine_storage::Batch;
 
 use super::queue::Event;
 use super::{Deed, World, nanos};
-use crate::broker::clients::Letter;
-use crate::broker::shell::Held;
+use crate::broker::clients::Reply;
+use crate::broker::shell::WaitingRequest;
 use crate::broker::{Brokers, KNOWN_AFTER, PUBLISH, names};
 use crate::outcome::Violation;
 use crate::trace::What;
@@ -48,7 +48,7 @@ pub(super) enum BrokerEvent {
     /// A connection pulls messages.
     Turn { node: u32, life: u32, conn: u32 },
     /// An answer to a message arrives.
-    Answer { letter: Letter },
+    Answer { letter: Reply },
     /// A round of checkpoints.
     Round { node: u32, life: u32 },
     /// A background sync.
@@ -241,7 +241,7 @@ impl World<'_> {
         }
         if !shell.has_topic(topic) {
             if !shell.may_create() {
-                shell.held.push(Held::Publish(number));
+                shell.held.push(WaitingRequest::Publish(number));
                 return Ok(());
             }
             if !self.create_topic(b, index, topic)? {
@@ -378,8 +378,8 @@ impl World<'_> {
         shell.is_grace_over |= !is_heard;
         for held in std::mem::take(&mut shell.held) {
             match held {
-                Held::Publish(number) => self.publish_at(b, index, number)?,
-                Held::Subscribe(consumer) => self.subscribe(b, consumer, index)?,
+                WaitingRequest::Publish(number) => self.publish_at(b, index, number)?,
+                WaitingRequest::Subscribe(consumer) => self.subscribe(b, consumer, index)?,
             }
         }
         Ok(())

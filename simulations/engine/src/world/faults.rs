@@ -199,7 +199,7 @@ impl World<'_> {
         if let Some(cluster) = node.cluster.as_mut() {
             cluster.leave(time);
         }
-        self.settle(index, Cause::Leave)
+        self.take_outputs(index, Cause::Leave)
     }
 
     fn update_network(&mut self) {

@@ -102,7 +102,7 @@ impl World<'_> {
         self.make_initial(index);
         self.describe_node(index);
         self.start_broker(index)?;
-        self.settle(index, Cause::Start)
+        self.take_outputs(index, Cause::Start)
     }
 
     fn boot(&self, index: usize) -> Boot {

@@ -24,7 +24,7 @@ pub(super) enum Arrival {
     Datagram(Rc<Parcel>),
     Accepted(ConnId),
     Connected(ConnId),
-    Frame { conn: ConnId, bytes: Vec<u8>, letter: Letter },
+    Frame { conn: ConnId, bytes: Vec<u8>, letter: FrameMark },
     Closed { conn: ConnId, is_refused: bool },
     Resolved(usize),
     Persisted(u64),
@@ -32,7 +32,7 @@ pub(super) enum Arrival {
 
 /// Data about a frame for the recorder.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Letter {
+pub(super) struct FrameMark {
     pub(super) id: u64,
     pub(super) from: u32,
     pub(super) lamport: u64,

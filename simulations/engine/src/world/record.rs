@@ -13,14 +13,14 @@ use crate::trace::{Record, What};
 
 /// Epochs and versions that the recorder got last.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct Recorded {
     /// Of a node's own section.
     writes: FxHashMap<usize, (u64, u64)>,
     /// Of a node's copy of an owner's section.
     copies: FxHashMap<(usize, NodeId), (u64, u64)>,
 }
 
-impl Told {
+impl Recorded {
     /// Forgets the copies of a node whose process ended.
     pub(super) fn forget(&mut self, index: usize) {
         self.copies.retain(|(node, _), _| *node != index);
@@ -116,7 +116,7 @@ impl World<'_> {
     }
 
     /// Records what a node learned from an input.
-    pub(super) fn after_settle(&mut self, index: usize, touched: &[Touched]) {
+    pub(super) fn record_learned(&mut self, index: usize, touched: &[Touched]) {
         if self.recorder.is_none() {
             return;
         }

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use grapevine_gossip::cluster::ConnId;
 use rustc_hash::FxHashMap;
 
-use super::node::{Arrival, Letter, Node};
+use super::node::{Arrival, FrameMark, Node};
 use super::outputs::OUTSIDE;
 use super::queue::Event;
 use super::{End, World, accepted_conn};
@@ -35,7 +35,7 @@ enum Item {
     /// The attempt to open the stream.
     Knock,
     Connected,
-    Frame(Vec<u8>, Letter),
+    Frame(Vec<u8>, FrameMark),
     Closed {
         is_refused: bool,
     },
@@ -113,7 +113,7 @@ impl World<'_> {
         self.push(pipe, 1, delay, Item::Knock);
         for frame in frames {
             self.messages += 1;
-            let letter = Letter { id: self.messages, from: OUTSIDE, lamport: 0 };
+            let letter = FrameMark { id: self.messages, from: OUTSIDE, lamport: 0 };
             self.push(pipe, 1, delay, Item::Frame(frame, letter));
         }
         if closes {
@@ -156,7 +156,7 @@ impl World<'_> {
         self.record_send(from, target, id, &bytes, true);
         let node = &self.nodes[from];
         node.wire.translate(&mut bytes);
-        let letter = Letter { id, from: from as u32, lamport: node.lamport };
+        let letter = FrameMark { id, from: from as u32, lamport: node.lamport };
         let delay = match target {
             Some(to) => {
                 let now = self.now;

@@ -311,7 +311,7 @@ impl World<'_> {
         let own = cluster.catalogue().own();
         let (epoch, ver) = (own.epoch, own.ver);
         self.link(Event::Churn { number: 0 }.kind(), index, epoch ^ ver);
-        self.settle(index, Cause::Local)
+        self.take_outputs(index, Cause::Local)
     }
 
     /// A client asks one node for the producers of a topic.

@@ -10,25 +10,7 @@ const seen = (a, b) => b >= view.a && a <= view.b;
 const span = (a, b) => { const from = clamp(x(a), L.left, L.left + L.inner), to = clamp(x(b), L.left, L.left + L.inner); return [from, Math.max(to - from, 0)]; };
 const num = v => Math.round(v * 10) / 10;
 
-// Rows for causes, such that none covers another; the faults of one cause share a row.
-const faultRows = (() => {
-  const ends = [], causes = new Map();
-  D.faults.forEach(fault => {
-    const key = fault.g + ' ' + fault.c, cause = causes.get(key);
-    if (cause) { cause.faults.push(fault); cause.a = Math.min(cause.a, fault.a); cause.b = Math.max(cause.b, fault.b); }
-    else causes.set(key, { faults: [fault], a: fault.a, b: fault.b });
-  });
-  [...causes.values()].sort((one, other) => one.a - other.a).forEach(cause => {
-    const stop = Math.max(cause.b, cause.a + D.end / 12);
-    let row = ends.findIndex(end => end <= cause.a);
-    if (row < 0) { row = ends.length; ends.push(0); }
-    ends[row] = stop;
-    // The last is named for all: there is room behind it.
-    const last = cause.faults.reduce((one, other) => other.b > one.b ? other : one);
-    cause.faults.forEach(fault => { fault.row = row; fault.times = cause.faults.length; fault.names = fault === last; });
-  });
-  return ends.length;
-})();
+const faultRows = D.faults.reduce((rows, fault) => Math.max(rows, fault.row + 1), 0);
 
 function layout(width) {
   const narrow = width < 600, n = D.n;

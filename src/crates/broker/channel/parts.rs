@@ -10,9 +10,9 @@ use grapevine_storage::{Cursor, Disk, Log, PartId, Ranges, Record, Tries};
 use super::Channel;
 use crate::Wakes;
 use crate::clock::Now;
+use crate::copies::News;
 use crate::in_flight::Held;
 use crate::moving::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
-use crate::news::News;
 use crate::part::DeferredPublish;
 use crate::reading::Reading;
 

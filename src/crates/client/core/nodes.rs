@@ -31,20 +31,20 @@ struct Node {
     is_named: bool,
     /// The lookups whose last answer has it.
     lookups: BTreeSet<usize>,
-    state: State,
+    state: NodeState,
     /// Failed attempts in a row.
     failures: u32,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum State {
+enum NodeState {
     /// Connected, or connecting, since this time.
     Busy(Moment),
     /// Not connected. The next attempt is due at this time.
     Idle(Moment),
 }
 
-impl Default for State {
+impl Default for NodeState {
     fn default() -> Self {
         Self::Idle(Moment::default())
     }
@@ -69,15 +69,15 @@ impl Nodes {
                 self.nodes.entry(name.clone()).or_default().lookups.insert(lookup);
             }
         }
-        self.nodes.retain(|_, node| node.is_wanted() || matches!(node.state, State::Busy(_)));
+        self.nodes.retain(|_, node| node.is_wanted() || matches!(node.state, NodeState::Busy(_)));
     }
 
     /// Takes the nodes to connect to now. Report the end of each to [`ended`](Self::ended).
     pub(crate) fn take_due(&mut self, now: Moment) -> Vec<String> {
-        let is_due = |node: &Node| matches!(node.state, State::Idle(at) if at <= now);
+        let is_due = |node: &Node| matches!(node.state, NodeState::Idle(at) if at <= now);
         let due = self.nodes.iter_mut().filter(|(_, node)| is_due(node));
         due.map(|(name, node)| {
-            node.state = State::Busy(now);
+            node.state = NodeState::Busy(now);
             name.clone()
         })
         .collect()
@@ -86,8 +86,8 @@ impl Nodes {
     /// When the next attempt is due.
     pub(crate) fn next_due(&self) -> Option<Moment> {
         let due = self.nodes.values().filter_map(|node| match node.state {
-            State::Idle(at) => Some(at),
-            State::Busy(_) => None,
+            NodeState::Idle(at) => Some(at),
+            NodeState::Busy(_) => None,
         });
         due.min()
     }
@@ -100,12 +100,12 @@ impl Nodes {
             self.nodes.remove(name);
             return None;
         }
-        let is_stable = matches!(node.state, State::Busy(since) if now - since >= STABLE_MIN);
+        let is_stable = matches!(node.state, NodeState::Busy(since) if now - since >= STABLE_MIN);
         node.failures = if is_stable { 1 } else { node.failures + 1 };
         let pause = RETRY_MIN.saturating_mul(1 << (node.failures - 1).min(31)).min(self.retry_max);
         // Keeps the clients of a restarted node from connecting all at once.
         let pause = pause.mul_f64(1.0 - luck / 2.0);
-        node.state = State::Idle(now + pause);
+        node.state = NodeState::Idle(now + pause);
         Some(pause)
     }
 }

@@ -12,7 +12,7 @@ use grapevine_storage::{BACKLOG, Cursor, Ranges, Span, Tries, Try};
 use super::ship::Allowance;
 use crate::frame::{Frame, Kind, Word};
 use crate::{
-    Chapter, Config, Input, Member, Order, Output, Replicator, State, Subject, Wanted, Wish,
+    Chapter, ChapterState, Config, Input, Member, Order, Output, Replicator, Subject, Wanted, Wish,
 };
 
 const NOW: Moment = Moment(1_000_000_000);
@@ -166,7 +166,7 @@ fn a_publisher_without_any_copy_is_refused() {
     pair.writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::Lost(KEEPER));
     let settled = std::iter::from_fn(|| pair.writer.poll()).find_map(|output| match output {
-        Output::Settled { copies, .. } => Some(copies),
+        Output::Acknowledge { copies, .. } => Some(copies),
         _ => None,
     });
     assert_eq!(settled, Some(0));
@@ -230,7 +230,7 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
     let mut core = Replicator::new(KEEPER, 2, Config::default());
     let topic = TopicName::new("t").unwrap();
     let chapter = Chapter { topic, writer: KEEPER, epoch: 1, number: 1 };
-    let mut state = State { replicas: 2, ..State::default() };
+    let mut state = ChapterState { replicas: 2, ..ChapterState::default() };
     state.claim.node = KEEPER;
     state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
     let found = Input::Found { chapter, state, end: cursor(3), is_old: true };
@@ -327,10 +327,10 @@ fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
         let mut pair = Pair::with_records(3);
         finish(&mut pair.writer, &pair.chapter, 1..5);
         pair.append_without(5, 6);
-        let mut saved = State::default();
+        let mut saved = ChapterState::default();
         while let Some(output) = pair.keeper.poll() {
             match output {
-                Output::Save { state, .. } => saved = State::decode(&state).unwrap(),
+                Output::Save { state, .. } => saved = ChapterState::decode(&state).unwrap(),
                 Output::Write { span, .. } => {
                     assert_eq!((span.first.seq, span.end.seq), (5, 6));
                     return !saved.channels.is_empty() && saved.first_needed(3, 5) == 5;
@@ -388,7 +388,7 @@ fn publishers_do_not_wait_for_a_keeper_that_goes_after_the_chapter_has_ended() {
                 Output::End(chapter) => {
                     writer.handle(now, Input::Ended { chapter: &chapter, end: cursor(1) });
                 }
-                Output::Settled { through, .. } => settled.push((now, through)),
+                Output::Acknowledge { through, .. } => settled.push((now, through)),
                 _ => {}
             }
         }
@@ -443,7 +443,7 @@ fn a_keeper_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
                         Some((Span { index_base: 0, first: from, end: cursor(1) }, &b"x"[..]));
                     writer.handle(now, Input::Read { chapter: &chapter, to, from, records });
                 }
-                Output::Settled { .. } => counts.0 += 1,
+                Output::Acknowledge { .. } => counts.0 += 1,
                 Output::End(_) => counts.1 += 1,
                 _ => {}
             }
@@ -465,7 +465,7 @@ fn a_keeper_syncs_a_new_channel_before_it_writes_later_records() {
     let Some(Output::Save { state, is_durable: true, .. }) = pair.keeper.poll() else {
         panic!("the state comes first");
     };
-    assert_eq!(State::decode(&state).unwrap().channels[&new], Ranges::below(2));
+    assert_eq!(ChapterState::decode(&state).unwrap().channels[&new], Ranges::below(2));
     assert_eq!(pair.writes_of_keeper(), [(2, 2, 3)]);
 }
 

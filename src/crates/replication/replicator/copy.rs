@@ -8,7 +8,7 @@ use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Cursor, Ranges, Tries};
 
 use super::saving::Saving;
-use crate::chapter::{Claim, State};
+use crate::chapter::{ChapterState, Claim};
 use crate::frame::News;
 
 /// What a node does with its copy.
@@ -26,7 +26,7 @@ pub enum Role {
 /// This node's copy of a chapter. An entry of `peers` lives as long as the stream to that node.
 #[derive(Clone, Debug)]
 pub(super) struct Copy {
-    pub(super) state: State,
+    pub(super) state: ChapterState,
     /// Grows with each change of `state`.
     pub(super) version: u64,
     /// Records finished after version `recent_from`, which most other nodes know.
@@ -101,7 +101,7 @@ pub(super) struct Peer {
 }
 
 impl Copy {
-    pub(super) fn new(state: State, end: Cursor, now: Moment) -> Self {
+    pub(super) fn new(state: ChapterState, end: Cursor, now: Moment) -> Self {
         Self {
             state,
             version: 1,
@@ -141,7 +141,7 @@ impl Copy {
     /// nothing has changed.
     pub(super) fn learn(
         &mut self,
-        news: &State,
+        news: &ChapterState,
         from: Option<NodeId>,
     ) -> Option<BTreeMap<ChannelName, Ranges>> {
         let mut fresh = BTreeMap::new();
@@ -170,7 +170,7 @@ impl Copy {
         if is_known {
             return None;
         }
-        self.state.join(&State { channels: fresh.clone(), ..news.without_channels() });
+        self.state.join(&ChapterState { channels: fresh.clone(), ..news.without_channels() });
         for (channel, done) in &fresh {
             self.recent.entry(channel.clone()).or_default().union(done);
         }
@@ -186,9 +186,9 @@ impl Copy {
     }
 
     /// For the planted bug C05: replaces the state with `news`.
-    fn replace(&mut self, news: &State) -> Option<BTreeMap<ChannelName, Ranges>> {
+    fn replace(&mut self, news: &ChapterState) -> Option<BTreeMap<ChannelName, Ranges>> {
         let holders = self.state.holders.union(&news.holders).copied().collect();
-        self.state = State { holders, ..news.clone() };
+        self.state = ChapterState { holders, ..news.clone() };
         self.version += 1;
         Some(news.channels.clone())
     }
@@ -200,7 +200,8 @@ impl Copy {
         if is_whole || told < recent_from {
             return Some(News { state: self.state.clone(), is_whole: true });
         }
-        let recent = || State { channels: self.recent.clone(), ..self.state.without_channels() };
+        let recent =
+            || ChapterState { channels: self.recent.clone(), ..self.state.without_channels() };
         (told < version).then(|| News { state: recent(), is_whole: false })
     }
 
@@ -301,7 +302,7 @@ impl Peer {
     }
 }
 
-impl State {
+impl ChapterState {
     /// This state without its channels.
     fn without_channels(&self) -> Self {
         Self {

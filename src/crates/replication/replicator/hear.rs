@@ -6,13 +6,12 @@ use grapevine_storage::{Cursor, ORIGIN_BYTES_MAX, Span};
 
 use super::Replicator;
 use super::copy::{Copy, Role};
-use super::order::{Order, Subject};
+use super::order::{Order, REPLICAS_MAX, Subject, Wish};
 use super::ship::SPAN_BYTES_MAX;
 use super::stream::Run;
-use super::wish::{REPLICAS_MAX, Wish};
-use crate::chapter::{Chapter, State};
+use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
-use crate::frame::{Frame, FrameError, Kind, News, Place, Word, cursor, place};
+use crate::frame::{Frame, FrameError, Kind, News, WireCursor, Word, cursor, place};
 
 /// Bytes of a record besides its body.
 const RECORD_HEAD_BYTES: u64 = 40;
@@ -22,7 +21,7 @@ const BESIDE_BYTES_MAX: usize = ORIGIN_BYTES_MAX + 22;
 
 /// The sender of a frame, and how far the sender has read.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct FrameSender {
     from: NodeId,
     /// Number of this node's frames that the sender had processed.
     seen: u64,
@@ -45,7 +44,7 @@ impl Replicator {
         let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
         stream.read += 1;
         stream.asked_since = None;
-        stream.settle();
+        stream.count_as_processed();
         stream.heard = stream.heard.max(seen);
         if stream.run.is_some() && !matches!(word, Word::More { .. }) {
             return Err(FrameError::Turn);
@@ -55,7 +54,7 @@ impl Replicator {
             Some(_) => return Err(FrameError::Turn),
             None => None,
         };
-        let heard = Heard { from, seen };
+        let heard = FrameSender { from, seen };
         match word {
             Word::State(part) => {
                 let mut news = news.unwrap_or_default();
@@ -113,7 +112,7 @@ impl Replicator {
     fn take_piece(
         &mut self,
         now: Moment,
-        heard: Heard,
+        heard: FrameSender,
         mut run: Run,
         bytes: &[u8],
     ) -> Result<(), FrameError> {
@@ -130,7 +129,7 @@ impl Replicator {
         Ok(())
     }
 
-    fn take_records(&mut self, now: Moment, heard: Heard, run: Run) {
+    fn take_records(&mut self, now: Moment, heard: FrameSender, run: Run) {
         let Run { chapter, news, span, bytes } = run;
         if self.copies.contains_key(&chapter) {
             self.join(now, heard.from, &chapter, news.map(|news| news.state));
@@ -197,12 +196,12 @@ impl Replicator {
     fn take_note(
         &mut self,
         now: Moment,
-        heard: Heard,
+        heard: FrameSender,
         chapter: &Chapter,
         news: Option<News>,
-        (kind, end, clear): (Kind, Place, u64),
+        (kind, end, clear): (Kind, WireCursor, u64),
     ) {
-        let Heard { from, seen } = heard;
+        let FrameSender { from, seen } = heard;
         if !self.copies.contains_key(chapter) {
             if kind != Kind::Drop {
                 self.send(from, chapter, Word::Nothing);
@@ -239,7 +238,7 @@ impl Replicator {
     }
 
     /// Joins the state of another node. A greater claim in it changes this node's role.
-    fn join(&mut self, now: Moment, from: NodeId, chapter: &Chapter, news: Option<State>) {
+    fn join(&mut self, now: Moment, from: NodeId, chapter: &Chapter, news: Option<ChapterState>) {
         let Some(before) = self.copies.get(chapter).map(|copy| copy.state.claim) else { return };
         let mut news = news.unwrap_or_default();
         news.holders.extend([from, self.me]);
@@ -258,7 +257,7 @@ impl Replicator {
     }
 
     /// Whether to drop this copy, as its server asks. The server must lack nothing that is here.
-    fn may_drop(&self, chapter: &Chapter, news: &State, end: Cursor) -> bool {
+    fn may_drop(&self, chapter: &Chapter, news: &ChapterState, end: Cursor) -> bool {
         let Some(copy) = self.copies.get(chapter) else { return false };
         let is_order = news.claim >= copy.state.claim || mutant!(C08);
         let has_more = copy.state.first_kept(end.seq, copy.end.seq) < copy.end.seq;
@@ -267,7 +266,7 @@ impl Replicator {
         is_order && is_at_rest && self.is_quiet(copy) && (is_known || mutant!(C09))
     }
 
-    fn has_nothing(&mut self, now: Moment, heard: Heard, chapter: &Chapter) {
+    fn has_nothing(&mut self, now: Moment, heard: FrameSender, chapter: &Chapter) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         copy.peer(heard.from).has_nothing(heard.seen, now);
         copy.answered.insert(heard.from);
@@ -281,7 +280,7 @@ impl Replicator {
         self.decide(now, chapter);
     }
 
-    fn has_stored(&mut self, now: Moment, heard: Heard, chapter: &Chapter, end: Place) {
+    fn has_stored(&mut self, now: Moment, heard: FrameSender, chapter: &Chapter, end: WireCursor) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         let own_end = copy.end.seq;
         let peer = copy.peer(heard.from);
@@ -292,7 +291,7 @@ impl Replicator {
         peer.ends_at(cursor(end), now);
         peer.late_since = (end.0 < own_end).then(|| peer.late_since.unwrap_or(now));
         copy.is_asked_again = false;
-        self.settle(now, chapter);
+        self.acknowledge(now, chapter);
         self.ship(now, chapter, heard.from);
         self.decide(now, chapter);
     }

@@ -9,7 +9,7 @@ use grapevine_storage::{Cursor, Ranges};
 
 use super::Replicator;
 use super::copy::{Copy, Role};
-use crate::chapter::{Chapter, Claim, State};
+use crate::chapter::{Chapter, ChapterState, Claim};
 use crate::events::{Leaving, Output};
 
 /// How many copies each message gets.
@@ -36,7 +36,7 @@ const LATE_TIMEOUTS_MAX: u32 = 5;
 
 impl Replicator {
     /// Begins a chapter of `topic`, to which this node writes from now on. `channels` get it,
-    /// without ephemeral ones. `is_early`: see [`State::is_early`].
+    /// without ephemeral ones. `is_early`: see [`ChapterState::is_early`].
     ///
     /// # Errors
     ///
@@ -60,7 +60,7 @@ impl Replicator {
         self.chapters_begun += 1;
         let (writer, epoch, number) = (self.me, self.epoch, self.chapters_begun);
         let chapter = Chapter { topic: topic.clone(), writer, epoch, number };
-        let state = State {
+        let state = ChapterState {
             channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
             is_early,
             holders: keepers.iter().copied().chain([self.me]).collect(),
@@ -92,7 +92,7 @@ impl Replicator {
         }
         copy.saving.set_on_disk(false); // this copy counts again when its file has the channel
         let channels = [(channel.clone(), Ranges::below(first))].into();
-        self.learn(now, of, &State { channels, ..State::default() }, None);
+        self.learn(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
         true
     }
 
@@ -128,7 +128,7 @@ impl Replicator {
             copy.end = copy.end.max(end);
             copy.next = copy.end;
             self.ship_to_all(now, chapter);
-            self.settle(now, chapter);
+            self.acknowledge(now, chapter);
         }
     }
 
@@ -161,7 +161,7 @@ impl Replicator {
                     now.since(since.max(stream.heard_at)) >= self.config.replication_timeout;
             }
         }
-        chapters.iter().for_each(|chapter| self.settle(now, chapter));
+        chapters.iter().for_each(|chapter| self.acknowledge(now, chapter));
     }
 
     fn is_silent(&self, node: NodeId) -> bool {
@@ -181,9 +181,10 @@ impl Replicator {
 
     /// Tells publishers how many copies there are, without waiting for lost or late keepers. Ends
     /// the chapter if other keepers would be better.
-    pub(super) fn settle(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get(chapter) else { return };
-        let is_beginning = !copy.saving.is_on_disk() && !copy.saving.is_refused(); // its state is being saved
+        // Its state is being saved.
+        let is_beginning = !copy.saving.is_on_disk() && !copy.saving.is_refused();
         if copy.settled >= copy.end.seq && !copy.is_written || is_beginning {
             return;
         }
@@ -226,7 +227,11 @@ impl Replicator {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         if through > copy.settled {
             copy.settled = through;
-            self.outputs.push_back(Output::Settled { chapter: chapter.clone(), through, copies });
+            self.outputs.push_back(Output::Acknowledge {
+                chapter: chapter.clone(),
+                through,
+                copies,
+            });
         }
         if ends {
             copy.is_ending = true;

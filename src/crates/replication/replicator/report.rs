@@ -8,7 +8,7 @@ use grapevine_storage::Ranges;
 
 use super::Replicator;
 use super::copy::{Copy, Role};
-use crate::chapter::{Chapter, Claim, State};
+use crate::chapter::{Chapter, ChapterState, Claim};
 
 /// A copy of this node.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -133,7 +133,7 @@ impl Replicator {
     }
 
     /// The state of a chapter, and what this node does with it; `None` without a copy.
-    pub fn state(&self, chapter: &Chapter) -> Option<(&State, Role)> {
+    pub fn state(&self, chapter: &Chapter) -> Option<(&ChapterState, Role)> {
         self.copies.get(chapter).map(|copy| (&copy.state, copy.role))
     }
 

@@ -8,7 +8,7 @@ use grapevine_protocol::Moment;
 use super::Replicator;
 use super::copy::{Copy, Role};
 use super::tend::{chapter_seed, rank};
-use crate::chapter::{Chapter, Claim, State};
+use crate::chapter::{Chapter, ChapterState, Claim};
 use crate::events::{Leaving, Output};
 use crate::frame::Kind;
 
@@ -39,7 +39,7 @@ impl Replicator {
         if !keepers.is_subset(&copy.state.holders) {
             let holders = keepers.clone();
             // Saves the new keepers before they get records.
-            self.learn(now, chapter, &State { holders, ..State::default() }, None);
+            self.learn(now, chapter, &ChapterState { holders, ..ChapterState::default() }, None);
         }
         let Some(copy) = self.copies.get(chapter) else { return };
         let others = copy.state.holders.iter().copied().filter(|&node| node != self.me).collect();
@@ -101,7 +101,11 @@ impl Replicator {
         if copy.settled < copy.end.seq {
             // All records are finished, so publishers need no copies.
             let (through, copies) = (copy.end.seq, usize::from(copy.state.replicas));
-            self.outputs.push_back(Output::Settled { chapter: chapter.clone(), through, copies });
+            self.outputs.push_back(Output::Acknowledge {
+                chapter: chapter.clone(),
+                through,
+                copies,
+            });
         }
         self.untold.remove(chapter);
         let is_history = copy.role == Role::Serving && !copy.state.is_deleted;
@@ -171,7 +175,7 @@ impl Replicator {
             return;
         };
         let claim = Claim { term: copy.state.claim.term + 1, node, epoch: stream.epoch };
-        self.learn(now, chapter, &State { claim, ..State::default() }, None);
+        self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
         self.yield_to(now, chapter, Role::Holder);
         self.say(now, node, chapter, Kind::Tell);
     }

@@ -143,11 +143,11 @@ impl Stream {
     /// Notes that a write has ended, successful or not.
     pub(super) fn has_written(&mut self) {
         self.writing = self.writing.saturating_sub(1);
-        self.settle();
+        self.count_as_processed();
     }
 
     /// Counts all frames read as processed, unless a write is unfinished.
-    pub(super) const fn settle(&mut self) {
+    pub(super) const fn count_as_processed(&mut self) {
         if self.writing == 0 {
             self.settled = self.read;
         }

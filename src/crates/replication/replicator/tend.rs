@@ -8,7 +8,7 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
 use super::copy::{Copy, Role};
-use crate::chapter::{Chapter, Claim, State};
+use crate::chapter::{Chapter, ChapterState, Claim};
 use crate::events::Output;
 use crate::frame::Kind;
 
@@ -91,7 +91,7 @@ impl Replicator {
         if let Some(copy) = self.copies.get_mut(chapter) {
             copy.is_old = false;
         }
-        self.learn(now, chapter, &State { claim, ..State::default() }, None);
+        self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
         self.yield_to(now, chapter, Role::Asking);
     }
 

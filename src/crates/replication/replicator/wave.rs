@@ -34,7 +34,7 @@ impl Output {
             | Self::Free { chapter, .. }
             | Self::Serve { chapter, .. }
             | Self::Learned { chapter, .. }
-            | Self::Settled { chapter, .. }
+            | Self::Acknowledge { chapter, .. }
             | Self::Remove(chapter)
             | Self::Forget(chapter)
             | Self::Cease(chapter)
@@ -80,7 +80,8 @@ impl Replicator {
             if may_join {
                 jobs.entry(chapter).or_default().push(output);
             } else {
-                let needs_no_state = matches!(output, Output::Read { .. } | Output::Settled { .. });
+                let needs_no_state =
+                    matches!(output, Output::Read { .. } | Output::Acknowledge { .. });
                 if needs_no_state { &mut saves_only } else { &mut closed }.insert(chapter);
                 self.outputs.push_back(output);
             }

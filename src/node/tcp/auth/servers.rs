@@ -188,7 +188,7 @@ impl Server {
                 return;
             }
             Some(error) => {
-                warn!(server, %error, "auth server fails; clients that need it are refused");
+                warn!(server, %error, "auth server fails; others are asked, if there are any");
                 return;
             }
             None => {}

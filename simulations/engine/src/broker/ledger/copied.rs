@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grapevine_broker::Now;
 
-use super::{Copy, Place};
+use super::{Copy, Whereabouts};
 use crate::broker::shell::{Answer, Delivered};
 use crate::oracle::violation;
 use crate::outcome::Violation;
@@ -51,8 +51,8 @@ impl Handed {
     /// Notes the end of a connection. Its messages in flight wait again.
     pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
         for (_, copy) in self.0.range_mut((node, 0, 0)..(node + 1, 0, 0)) {
-            if matches!(copy.place, Place::InFlight { conn: holder, .. } if holder == conn) {
-                copy.place = Place::Waiting(None);
+            if matches!(copy.place, Whereabouts::InFlight { conn: holder, .. } if holder == conn) {
+                copy.place = Whereabouts::Waiting(None);
             }
         }
     }

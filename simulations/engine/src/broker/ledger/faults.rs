@@ -3,7 +3,7 @@
 use grapevine_broker::Now;
 use grapevine_protocol::Moment;
 
-use super::{Copy, Ledger, Message, Owner, Place};
+use super::{Copy, Ledger, Message, Owner, Whereabouts};
 use crate::oracle::violation;
 use crate::outcome::Violation;
 
@@ -116,7 +116,7 @@ impl Owner {
                     copy.attempts.1 = u16::MAX;
                 }
                 was_lost += u64::from(was_owed && !copy.is_owed && !copy.is_done());
-                if copy.place != Place::Finished {
+                if copy.place != Whereabouts::Finished {
                     self.open.insert(*number);
                 }
             }
@@ -149,7 +149,7 @@ impl Copy {
     /// `is_sure`: the last checkpoint is intact. `is_kept`: the message is, too.
     fn crashed(&mut self, is_sure: bool, is_kept: bool, deliver_at: i64) {
         let saved = self.saved.filter(|_| is_sure);
-        let was_finished = self.place == Place::Finished;
+        let was_finished = self.place == Whereabouts::Finished;
         if was_finished && saved.is_some_and(|saved| saved.is_finished) {
             return;
         }
@@ -164,7 +164,7 @@ impl Copy {
         self.is_owed &= is_kept && !was_finished;
         self.attempts.0 = saved.map_or(0, |saved| saved.attempts.min(self.attempts.0));
         self.is_exact = is_sure && is_kept && !was_finished && self.is_exact;
-        self.place = Place::Waiting(None);
+        self.place = Whereabouts::Waiting(None);
         if !is_sure {
             self.saved = None;
         }
@@ -177,7 +177,8 @@ impl Copy {
         let ahead = u64::try_from(due.saturating_sub(now.wall.max(published))).unwrap_or(0);
         let ahead = ahead.saturating_sub(DRIFT_MAX_NS);
         if ahead > 0 && self.is_exact {
-            self.place = Place::Waiting(Some(Moment(now.mono.as_nanos().saturating_add(ahead))));
+            self.place =
+                Whereabouts::Waiting(Some(Moment(now.mono.as_nanos().saturating_add(ahead))));
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use grapevine_broker::{DeadLetter, Now, Overflow, Rules};
 
-use super::{Copy, Ledger, Message, Owner, Place};
+use super::{Copy, Ledger, Message, Owner, Whereabouts};
 use crate::broker::names;
 use crate::broker::policies::{Dropped, number};
 use crate::broker::shell::Delivered;
@@ -62,13 +62,13 @@ impl Ledger {
             if let Some(copy) = dropped.channel.and_then(|it| message.copies.get_mut(&it)) {
                 is_sure &= copy.is_exact;
                 why = match copy.place {
-                    Place::InFlight { .. } => "in-flight",
+                    Whereabouts::InFlight { .. } => "in-flight",
                     _ if copy.attempts.0 > 0 => "a-consumer-had-it",
                     _ if message.deliver_at != 0 => "deferred",
                     _ => "",
                 };
                 if !message.may_be_gone {
-                    (copy.place, copy.is_owed) = (Place::Finished, false);
+                    (copy.place, copy.is_owed) = (Whereabouts::Finished, false);
                 }
             }
             if why.is_empty() && !is_old && !is_beyond {
@@ -181,9 +181,9 @@ impl Ledger {
             let copy = self.copy((node, topic), letter);
             let had = copy.filter(|copy| copy.is_exact).map_or(max, |copy| copy.attempts.1);
             let is_held = copy.is_some_and(|copy| match copy.place {
-                Place::InFlight { deadline, .. } => copy.is_exact && deadline > now.mono,
-                Place::Finished => copy.is_exact,
-                Place::Waiting(_) => false,
+                Whereabouts::InFlight { deadline, .. } => copy.is_exact && deadline > now.mono,
+                Whereabouts::Finished => copy.is_exact,
+                Whereabouts::Waiting(_) => false,
             });
             if had < max || letter.attempts < max || is_held {
                 let DeadLetter { channel, attempts, .. } = letter;
@@ -206,7 +206,7 @@ impl Ledger {
             let channel = names::channel_number(&letter.channel);
             let copies = message.map(|message| &mut message.copies);
             if let Some(copy) = copies.zip(channel).and_then(|(all, it)| all.get_mut(&it)) {
-                (copy.place, copy.is_owed) = (Place::Finished, false);
+                (copy.place, copy.is_owed) = (Whereabouts::Finished, false);
             }
         }
     }
@@ -232,7 +232,7 @@ impl Owner {
             None => true,
             Some(channel) => {
                 let copy = self.messages.get(number).and_then(|it| it.copies.get(&channel));
-                copy.is_some_and(|copy| copy.place != Place::Finished)
+                copy.is_some_and(|copy| copy.place != Whereabouts::Finished)
             }
         };
         let all: Vec<&u64> = match dropped.channel {
@@ -252,7 +252,9 @@ impl Owner {
                 message.copies.get(&channel).is_some_and(|copy| {
                     let is_unread = copy.attempts.0 == 0 && message.counts();
                     let is_certain = copy.is_exact && copy.is_owed && !copy.is_delivered;
-                    is_unread && matches!(copy.place, Place::Waiting(_)) && (is_certain || !is_sure)
+                    is_unread
+                        && matches!(copy.place, Whereabouts::Waiting(_))
+                        && (is_certain || !is_sure)
                 })
             };
             (channel, all.filter(waits).count() as u64)

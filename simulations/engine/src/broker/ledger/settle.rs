@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grapevine_broker::{ChannelStats, Now};
 
-use super::{Copy, Ledger, Place};
+use super::{Copy, Ledger, Whereabouts};
 use crate::broker::names;
 use crate::oracle::violation;
 use crate::outcome::Violation;
@@ -47,7 +47,7 @@ impl Ledger {
             let copies = owner.open.iter().filter_map(|number| owner.messages.get(number));
             let copies = copies.filter_map(|message| message.copies.get(&channel));
             let (mut least, mut most) = (0, 0);
-            for copy in copies.filter(|copy| copy.place != Place::Finished) {
+            for copy in copies.filter(|copy| copy.place != Whereabouts::Finished) {
                 least += u64::from(copy.must_be_there());
                 most += 1;
             }
@@ -71,7 +71,7 @@ impl Ledger {
 
     /// Checks the messages that a channel still had at the end of the run. `is_due`: consumers had
     /// enough time to take all of them.
-    pub(crate) fn settled(
+    pub(crate) fn all_delivered(
         &self,
         node: usize,
         topic: u32,
@@ -116,6 +116,6 @@ impl Ledger {
 
 impl Copy {
     const fn must_be_there(&self) -> bool {
-        self.is_owed && !matches!(self.place, Place::Finished)
+        self.is_owed && !matches!(self.place, Whereabouts::Finished)
     }
 }

@@ -1,5 +1,5 @@
 //! The core of copies of a simulated process, and its outputs. A real node has them in
-//! `src/node/replication`.
+//! `src/node/copies`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +9,7 @@ use grapevine_broker::{Copier, KeptCopy, KnownPart, NewPart, Now, PublishError};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{
-    Chapter, Config, Input, Output, Replicator, SPAN_BYTES_MAX, State, Wanted,
+    Chapter, ChapterState, Config, Input, Output, Replicator, SPAN_BYTES_MAX, Wanted,
 };
 use grapevine_storage::{
     Batch, CHAPTER_STATE_FILE, Cursor, Disk as _, Log, LogOptions, MemoryDisk, PartName, Span,
@@ -103,7 +103,7 @@ impl Shell {
                 self.load_alone(store, &chapter, now)?;
                 continue;
             };
-            let state = State::decode(&bytes).unwrap_or_default();
+            let state = ChapterState::decode(&bytes).unwrap_or_default();
             if state.holders.len() > 1 {
                 cut_at_hole(&dir.main, |from, to| state.needs_any(from, to))?;
             }
@@ -185,7 +185,7 @@ impl Shell {
     }
 
     /// Ends the wait of publishers of records below `through`. Returns their messages.
-    pub(crate) fn settled(&mut self, chapter: &Chapter, through: u64) -> Vec<u64> {
+    pub(crate) fn acknowledged(&mut self, chapter: &Chapter, through: u64) -> Vec<u64> {
         let mut settled = Vec::new();
         if let Some(copies) = &mut self.copies {
             copies.waiting.retain_mut(|(of, end, numbers)| {
@@ -252,7 +252,7 @@ impl Shell {
             | Output::Wished { .. }
             | Output::Ordered
             | Output::Serve { .. }
-            | Output::Settled { .. } => {} // carried out by `World`
+            | Output::Acknowledge { .. } => {} // carried out by `World`
         }
     }
 

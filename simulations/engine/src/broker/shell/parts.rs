@@ -1,5 +1,5 @@
 //! Makes chapters parts of their topics, and takes them out again. A real node does that in
-//! `src/node/replication/serve.rs` and `src/node/topic/parts.rs`.
+//! `src/node/copies/serve.rs` and `src/node/topic/parts.rs`.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -8,11 +8,11 @@ use grapevine_gossip::audit::Touch;
 use grapevine_gossip::section::Section;
 
 use super::rules::{AHEAD, BACK, Broken, FOREIGN, LOST, OLDER, UNDEAD, UNLIKE};
-use super::truth::{Log, LogId, Owner, Truth, Write, name, state};
+use super::truth::{Log, LogId, Owner, OwnerLogs, Write, name, state};
 
 /// What a node held of an owner at the last check.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Held {
+pub(super) struct HeldSection {
     /// The log that the copy follows. Stays when the copy is dropped.
     log: Option<LogId>,
     /// Whether the node has the copy.
@@ -20,9 +20,9 @@ pub(super) struct Held {
     ver: u64,
 }
 
-impl Held {
+impl HeldSection {
     /// Marks the copy as dropped. Returns its epoch, if there was a copy.
-    pub(super) fn drop_it(&mut self, truth: &Truth) -> Option<u64> {
+    pub(super) fn drop_it(&mut self, truth: &OwnerLogs) -> Option<u64> {
         let log = self.log.filter(|_| self.is_held)?;
         self.is_held = false;
         Some(truth.log(log).epoch)
@@ -46,7 +46,7 @@ pub(super) struct Copied<'a> {
 
 impl Copied<'_> {
     /// Compares the copy with its last state and with the owner's log.
-    pub(super) fn check(&self, truth: &Truth, held: &mut Held) -> Result<(), Broken> {
+    pub(super) fn check(&self, truth: &OwnerLogs, held: &mut HeldSection) -> Result<(), Broken> {
         let Section { epoch, ver, .. } = *self.section;
         if (epoch, ver) == (0, 0) {
             // The owner is a member, but the node has nothing of its section yet.
@@ -72,12 +72,12 @@ impl Copied<'_> {
             self.check_passed(log, before.unwrap_or(0), &put)?;
             self.check_like_owner(log)?;
         }
-        *held = Held { log: Some(id), is_held: true, ver };
+        *held = HeldSection { log: Some(id), is_held: true, ver };
         Ok(())
     }
 
     /// Checks that the epoch does not go back. A disk fault excuses that for a new copy.
-    fn check_epoch(&self, truth: &Truth, held: &Held) -> Result<(), Broken> {
+    fn check_epoch(&self, truth: &OwnerLogs, held: &HeldSection) -> Result<(), Broken> {
         let Some(log) = held.log.map(|log| truth.log(log)) else { return Ok(()) };
         let excused = self.is_doubted && !held.is_held;
         if self.section.epoch >= log.epoch || excused {

@@ -6,7 +6,7 @@ use grapevine_gossip::envelope::Sender;
 use grapevine_gossip::section::{Section, Value};
 use rustc_hash::FxHashMap;
 
-use super::copies::Held;
+use super::copies::HeldSection;
 use super::rows::Rows;
 use super::rules::{Broken, EPOCH, FOREIGN, LOST, OUTSIDER};
 use super::truth::{Log, LogId, Owner, name, state};
@@ -27,7 +27,7 @@ pub(super) struct Life {
     pub(super) has_stopped: bool,
     pub(super) rows: Rows,
     /// What it holds of each owner.
-    pub(super) held: FxHashMap<Owner, Held>,
+    pub(super) held: FxHashMap<Owner, HeldSection>,
     /// Owners that left, and their epochs.
     pub(super) left: FxHashMap<Owner, u64>,
     /// Copies that the last event dropped, and their epochs.

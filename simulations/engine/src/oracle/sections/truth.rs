@@ -12,7 +12,7 @@ pub(super) type LogId = u32;
 
 /// All logs.
 #[derive(Debug, Default)]
-pub(super) struct Truth {
+pub(super) struct OwnerLogs {
     owners: FxHashMap<NodeId, Owner>,
     /// By owner: the nodes at which it ever ran. A copied disk makes them two.
     nodes: Vec<Vec<usize>>,
@@ -48,7 +48,7 @@ pub(super) struct Write {
     pub(super) value: Option<Value>,
 }
 
-impl Truth {
+impl OwnerLogs {
     /// The number of an owner that runs at `node`. A new owner gets the next one.
     pub(super) fn owner(&mut self, id: NodeId, node: usize) -> Owner {
         let next = self.owners.len() as Owner;

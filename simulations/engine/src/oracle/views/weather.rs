@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_protocol::Moment;
 
 use crate::network::NORMAL_P99;
-use crate::plan::{Delay, Fault, Link, Plan};
+use crate::plan::{Delay, Fault, Link, Plan, Severity};
 use crate::world::timings;
 
 /// Most loss that counts as mild, with all that acts like loss. A LAN does not lose more.
@@ -20,17 +20,6 @@ const MILD_DRIFT_MAX: f64 = 0.25;
 /// How long a node that fell behind still judges others more slowly than usual. The delay shrinks
 /// by a step each second; see `cluster::periodic::SLOWNESS_MAX`.
 const SLOW_AFTERWARDS: Duration = Duration::from_secs(8);
-
-/// How bad a fault or a link is.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum Severity {
-    /// No rule is affected.
-    None,
-    /// No member may be declared dead because of it.
-    Mild,
-    /// Rules about time are off.
-    Heavy,
-}
 
 /// The active faults, and since when none of them is heavy.
 #[derive(Debug)]
@@ -155,23 +144,10 @@ impl Weather {
 
 fn of_fault(fault: &Fault, late_after: Duration) -> Severity {
     match fault {
-        // Missing nodes and clients' requests do not disturb other nodes.
-        Fault::Crash { .. }
-        | Fault::Start { .. }
-        | Fault::Leave { .. }
-        | Fault::Burst { .. }
-        | Fault::Tombstone { .. } => Severity::None,
         Fault::Link { link, .. } => of_link(link, late_after),
         Fault::Clock { rate, .. } if (rate - 1.0).abs() < f64::EPSILON => Severity::None,
         Fault::Clock { rate, .. } if (rate - 1.0).abs() <= MILD_DRIFT_MAX => Severity::Mild,
-        Fault::Junk { .. } => Severity::Mild,
-        // A disk that refuses writes keeps a node out, since an epoch must be durable.
-        Fault::Clock { .. }
-        | Fault::Partition(_)
-        | Fault::Pause { .. }
-        | Fault::SlowCpu { .. }
-        | Fault::Disk { .. }
-        | Fault::Wire { .. } => Severity::Heavy,
+        other => other.severity(),
     }
 }
 

@@ -15,19 +15,19 @@ use grapevine_storage::Batch;
 use super::{BrokerEvent, Result};
 use crate::broker::copies::{self, Delivery};
 use crate::broker::shell::Delivered;
-use crate::broker::wires::Letter;
+use crate::broker::wires::SentFrame;
 use crate::broker::{Brokers, names};
 use crate::oracle::violation;
 use crate::world::queue::Event;
 use crate::world::{World, nanos};
 
-/// Time between two reports of what was finished; see `src/node/replication/driver.rs`.
+/// Time between two reports of what was finished; see `src/node/copies/driver.rs`.
 const TEND_PERIOD: Duration = Duration::from_millis(100);
 
 /// Number of these periods between two looks at the members.
 const LOOK_TURNS: u32 = 10;
 
-/// Longest time that a stream may make no progress, in ns; see `src/node/replication/streams.rs`.
+/// Longest time that a stream may make no progress, in ns; see `src/node/copies/streams.rs`.
 const STALL_NS_MAX: u64 = 10_000_000_000;
 
 /// Time between two attempts to bring a frame through a cut, in ns.
@@ -197,9 +197,9 @@ impl World<'_> {
                     self.tell_of_end(index, other);
                 }
             }
-            Output::Settled { chapter, through, copies } => {
+            Output::Acknowledge { chapter, through, copies } => {
                 let (min, replicas) = (b.plan.min_replicas, b.plan.replicas);
-                let numbers = shell.settled(&chapter, through);
+                let numbers = shell.acknowledged(&chapter, through);
                 if copies < min.max(1) {
                     b.figures.refused += numbers.len() as u64;
                 } else {
@@ -254,7 +254,7 @@ impl World<'_> {
             Some((chapter, done))
         });
         let delay = self.network.stream_delay(from, to);
-        let letter = Letter { bytes, known };
+        let letter = SentFrame { bytes, known };
         let Some((number, at)) = b.wires.send((from, to), letter, self.now, delay) else { return };
         let (node, life, from) = (to as u32, self.nodes[to].life, from as u32);
         self.queue.add(at, Event::Broker(BrokerEvent::Frame { node, life, from, number }));
@@ -283,7 +283,7 @@ impl World<'_> {
             }
             return Ok(());
         }
-        let Some(Letter { bytes, known }) = way.take() else { return Ok(()) };
+        let Some(SentFrame { bytes, known }) = way.take() else { return Ok(()) };
         if let Some((chapter, done)) = known {
             b.copies.answered(index, chapter, done);
         }

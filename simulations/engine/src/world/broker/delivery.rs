@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{BrokerEvent, Result};
-use crate::broker::clients::{Conn, Letter, Link};
-use crate::broker::shell::{Answer, Delivered, Held};
+use crate::broker::clients::{Conn, Link, Reply};
+use crate::broker::shell::{Answer, Delivered, WaitingRequest};
 use crate::broker::{ANSWER, Brokers, POLL, TURN, names};
 use crate::oracle::violation;
 use crate::world::World;
@@ -89,8 +89,8 @@ impl World<'_> {
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
         if !shell.has_topic(topic) {
             if !shell.may_create() {
-                consumer.links.insert(index, Link::Held);
-                shell.held.push(Held::Subscribe(number));
+                consumer.links.insert(index, Link::WaitingRequest);
+                shell.held.push(WaitingRequest::Subscribe(number));
                 return Ok(());
             }
             if !self.create_topic(b, index, topic)? {
@@ -201,14 +201,14 @@ impl World<'_> {
         let life = self.nodes[index].life;
         for (after, answer) in answers {
             let (id, number) = (message.id, message.number);
-            let letter = Letter { node: index, life, conn, id, number, answer };
+            let letter = Reply { node: index, life, conn, id, number, answer };
             self.broker_after(after, BrokerEvent::Answer { letter });
         }
     }
 
     /// Handles an answer at its node. Then the connection may take more messages.
-    pub(super) fn consumer_answers(&mut self, b: &mut Brokers, letter: Letter) -> Result {
-        let Letter { node: index, life, conn, id, number, answer } = letter;
+    pub(super) fn consumer_answers(&mut self, b: &mut Brokers, letter: Reply) -> Result {
+        let Reply { node: index, life, conn, id, number, answer } = letter;
         let node = &self.nodes[index];
         if node.life != life {
             return Ok(());

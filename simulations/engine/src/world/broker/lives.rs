@@ -16,7 +16,7 @@ use crate::oracle::violation;
 use crate::plan::{DiskFate, DiskTrouble};
 use crate::world::{Deed, World, nanos};
 
-/// Time between checkpoints; see `src/node/storekeeper.rs`.
+/// Time between checkpoints; see `src/node/upkeep/storekeeper.rs`.
 const ROUND: Duration = Duration::from_secs(1);
 
 /// `--sync-timeout`: nsqd's default.
@@ -268,7 +268,7 @@ impl World<'_> {
                         // Consumers that got many messages again may still be busy with them.
                         let is_busy = b.ledger.is_busy((index, topic, channel), now);
                         let is_due = is_due && !(is_busy && left.is_long());
-                        b.ledger.settled(index, topic, channel, &left, is_due)?;
+                        b.ledger.all_delivered(index, topic, channel, &left, is_due)?;
                     }
                 }
             }

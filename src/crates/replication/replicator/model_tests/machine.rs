@@ -6,7 +6,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Cursor, Ranges};
 
-use crate::{Chapter, Leaving, Output, Replicator, State};
+use crate::{Chapter, ChapterState, Leaving, Output, Replicator};
 
 /// The finished records of each channel.
 pub(super) type Done = BTreeMap<ChannelName, Ranges>;
@@ -36,9 +36,9 @@ pub(super) struct Machine {
 /// A chapter on the disk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct File {
-    pub(super) state: State,
+    pub(super) state: ChapterState,
     /// The state that survives lost power, if there is one.
-    pub(super) synced_state: Option<State>,
+    pub(super) synced_state: Option<ChapterState>,
     /// Messages; `None`: a finished one that was removed, or never copied.
     pub(super) log: Vec<Option<usize>>,
     pub(super) synced: usize,
@@ -68,9 +68,9 @@ impl Machine {
 
 impl File {
     /// The state that the machine has after a restart.
-    pub(super) fn remembered(&self) -> State {
+    pub(super) fn remembered(&self) -> ChapterState {
         let mut state = self.state.clone();
-        state.join(&State { channels: self.done.clone(), ..State::default() });
+        state.join(&ChapterState { channels: self.done.clone(), ..ChapterState::default() });
         state
     }
 

@@ -9,7 +9,7 @@ use grapevine_storage::Span;
 
 use super::machine::{Done, File, Machine, RECORD_BYTES, Served, cursor};
 use crate::frame::{Frame, Kind, News, Word};
-use crate::{Chapter, Config, Input, Leaving, Member, Output, Replicator, State, Wanted};
+use crate::{Chapter, ChapterState, Config, Input, Leaving, Member, Output, Replicator, Wanted};
 
 /// Number of machines. A machine that lost its disk returns as another node.
 pub(super) const SLOTS: usize = 4;
@@ -157,7 +157,7 @@ impl World {
             }
             Output::Read { chapter, to, from } => self.read(x, &chapter, to, from.seq),
             Output::Save { chapter, state, version, is_durable } => {
-                let state = State::decode(&state).ok_or("a state cannot be read")?;
+                let state = ChapterState::decode(&state).ok_or("a state cannot be read")?;
                 let file = self.machines[x].disk.entry(chapter.clone()).or_default();
                 file.state = state;
                 if is_durable {
@@ -201,7 +201,7 @@ impl World {
                 Ok(())
             }
             Output::End(chapter) => self.end_chapter(x, &chapter),
-            Output::Settled { chapter, through, copies } => {
+            Output::Acknowledge { chapter, through, copies } => {
                 self.answer(x, &chapter, through, copies);
                 Ok(())
             }
@@ -365,7 +365,7 @@ impl World {
         } else if matches!(word, Word::Note { kind: Kind::Drop, .. }) {
             let known = |node| self.told.get(&(chapter.clone(), node)).cloned().unwrap_or_default();
             let [sender, receiver] = [self.machines[x].id, receiver.1]
-                .map(|node| State { channels: known(node), ..State::default() });
+                .map(|node| ChapterState { channels: known(node), ..ChapterState::default() });
             check(sender.covers(&receiver), || {
                 format!("R3 finished-stays: {y} drops {chapter}, only it knew what is finished")
             })?;
