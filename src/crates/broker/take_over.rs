@@ -31,6 +31,13 @@ pub struct KnownPart {
 }
 
 impl KnownPart {
+    /// A part that `channels` have finished. Its backlog is released too, maybe by another node:
+    /// the first channel of this node must not get it again.
+    pub fn finished(mut channels: BTreeMap<ChannelName, Ranges>) -> Self {
+        channels.extend(ChannelName::new(BACKLOG).map(|backlog| (backlog, Ranges::all())));
+        Self { channels, ..Self::default() }
+    }
+
     /// The first record of an early part that its last server had not released.
     fn backlog_from(&self) -> u64 {
         match self.channels.get(BACKLOG) {
@@ -170,11 +177,11 @@ impl<D: Disk> Topic<D> {
             _ if seq >= end.seq => end,
             known => known.map_or(start, |(_, place)| *place),
         };
-        let told = known.is_early.then(|| place_of(known.backlog_from()));
+        let told = place_of(known.backlog_from());
         let backlog_from = match saved.as_ref().and_then(|saved| saved.backlog_from) {
-            Some(own) if known.channels.contains_key(BACKLOG) => told.max(Some(own)),
+            Some(own) if known.channels.contains_key(BACKLOG) => Some(told.max(own)),
             Some(own) => Some(own),
-            None => told,
+            None => known.is_early.then_some(told),
         };
         let released = backlog_from.map_or(end, |from| from.clamp(start, end));
         let copied = copied(name, known, saved, backlog_from.map(|_| released.seq), end.seq);

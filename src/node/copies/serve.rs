@@ -157,7 +157,7 @@ impl Worker {
             topic.channel_names().into_iter().map(|name| (name, Ranges::all())).collect();
         self.tell(Input::Served(chapter));
         let state = self.replication().state.lock().core.finished(chapter).cloned();
-        let known = KnownPart { channels: state.unwrap_or(channels), ..KnownPart::default() };
+        let known = KnownPart::finished(state.unwrap_or(channels));
         if let Err(error) = self.close(chapter).and_then(|()| self.add(chapter, &topic, known)) {
             warn!(%chapter, %error, "finished messages cannot be replayed");
             topic.drop_resting(chapter.name());

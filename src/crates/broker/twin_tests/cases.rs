@@ -92,6 +92,16 @@ fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
 }
 
 #[test]
+fn a_backlog_that_was_finished_elsewhere_does_not_wait_for_the_first_channel() {
+    let mut writer = after(&[Step::Publish { count: 3, delay_ms: 0 }]);
+    let parts = writer.server.copies.iter_mut().flat_map(|it| it.parts.values_mut());
+    parts.for_each(|part| part.known = crate::KnownPart::finished(BTreeMap::new()));
+    writer.take(Step::Restart);
+    writer.take(Step::Create("c"));
+    assert_eq!(writer.pull("c", 100), []);
+}
+
+#[test]
 pub(super) fn a_deletion_spares_records_that_this_node_never_had() {
     let mut writer = with_messages(2);
     let mut heir = heir_of(&mut writer);

@@ -159,8 +159,7 @@ impl Shell {
         }
         let all = topic.lock().channel_names().map(|name| (name.clone(), Ranges::all())).collect();
         self.tell(now, Input::Served(chapter));
-        let known =
-            KnownPart { channels: self.finished(chapter).unwrap_or(all), ..Default::default() };
+        let known = KnownPart::finished(self.finished(chapter).unwrap_or(all));
         if self.close(chapter, now).and_then(|()| self.add(store, chapter, known, now)).is_err() {
             self.topic_for(chapter)
                 .into_iter()
