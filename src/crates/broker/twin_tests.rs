@@ -323,7 +323,7 @@ fn replays_bring_the_same_messages() {
 #[cfg(feature = "mutants")]
 #[test]
 fn each_planted_bug_is_found() {
-    use grapevine_gossip::mutant::{Mutant, Shelf, plant};
+    use grapevine_gossip::mutant::{Mutant, Set, plant};
 
     let tests: [fn(); 5] = [
         cases::a_deletion_spares_records_that_this_node_never_had,
@@ -335,5 +335,5 @@ fn each_planted_bug_is_found() {
     let is_missed = |&mutant: &Mutant| {
         tests.iter().all(|test| std::panic::catch_unwind(|| plant(Some(mutant), test)).is_ok())
     };
-    assert_eq!(Vec::from_iter(Mutant::on(Shelf::Parts).filter(is_missed)), []);
+    assert_eq!(Vec::from_iter(Mutant::on(Set::Parts).filter(is_missed)), []);
 }

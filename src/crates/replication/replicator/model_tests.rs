@@ -80,7 +80,7 @@ fn the_runs_have_enough_of_everything() {
 #[cfg(feature = "mutants")]
 #[test]
 fn each_planted_bug_breaks_its_rule() {
-    use grapevine_gossip::mutant::Shelf;
+    use grapevine_gossip::mutant::Set;
 
     // A normal test may miss the bugs in `rare`. `case_tests` finds C09, C11 and C20. C07 and C08
     // break no rule while the others hold.
@@ -88,7 +88,7 @@ fn each_planted_bug_breaks_its_rule() {
     let mut missed = Vec::new();
     let one = setting("GRAPEVINE_COPIES_BUG");
     let is_wanted = |mutant: &Mutant| one.as_ref().is_none_or(|id| id == mutant.id());
-    for mutant in Mutant::on(Shelf::Copies).filter(is_wanted) {
+    for mutant in Mutant::on(Set::Copies).filter(is_wanted) {
         let found = first_broken(1..=runs, Some(mutant));
         println!("{mutant} {found:?}: {}", mutant.meaning());
         if found.is_none() {
