@@ -142,6 +142,14 @@ impl ClientError {
     }
 }
 
+impl ClientError {
+    /// Reads the text of another server's error frame. `None`: NSQ has no such code.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (code, detail) = text.split_once(' ').unwrap_or((text, ""));
+        Some(Self::new(Code::named(code)?, detail))
+    }
+}
+
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&String::from_utf8_lossy(&self.payload()))
@@ -166,6 +174,10 @@ macro_rules! codes {
             /// The code as it appears on the wire.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$code => $text,)* }
+            }
+
+            fn named(text: &str) -> Option<Self> {
+                match text { $($text => Some(Self::$code),)* _ => None }
             }
         }
     };

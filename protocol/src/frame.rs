@@ -17,6 +17,10 @@ pub const HEARTBEAT: &[u8] = b"_heartbeat_";
 /// Data of the response to `CLS`.
 pub const CLOSE_WAIT: &[u8] = b"CLOSE_WAIT";
 
+/// The bell: a message waits, and the connection has no room for it. Only for a client that asks
+/// for it in IDENTIFY. It comes once, until the next message or RDY.
+pub const READY: &[u8] = b"_ready_";
+
 /// The whole frame of [`OK`], the most frequent response.
 pub const OK_FRAME: &[u8; 10] = b"\0\0\0\x06\0\0\0\0OK";
 
@@ -79,6 +83,12 @@ pub fn message(out: &mut BytesMut, timestamp: i64, attempts: u16, id: u64, body:
     out.reserve(MESSAGE_HEADER_LEN + body.len());
     out.put_slice(&header);
     out.put_slice(body);
+}
+
+/// Appends a message that was read from another server.
+pub fn pass_on(out: &mut BytesMut, Message { timestamp, attempts, id, body }: &Message) {
+    let (timestamp, attempts) = (timestamp.to_be_bytes(), attempts.to_be_bytes());
+    frame(out, FrameType::Message, &[&timestamp, &attempts, id.as_bytes(), body]);
 }
 
 #[inline]

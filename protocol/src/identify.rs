@@ -46,6 +46,10 @@ pub struct Identify {
     pub snappy: bool,
     pub topology_region: String,
     pub topology_zone: String,
+    /// Asks for [`frame::READY`].
+    pub rings: bool,
+    /// From a gateway: the address of its client.
+    pub origin: String,
 }
 
 impl Identify {
@@ -77,6 +81,8 @@ impl GoStruct for Identify {
             "snappy" => set(&mut self.snappy, map),
             "topology_region" => set(&mut self.topology_region, map),
             "topology_zone" => set(&mut self.topology_zone, map),
+            "rings" => set(&mut self.rings, map),
+            "origin" => set(&mut self.origin, map),
             _ => skip(map),
         }
     }
@@ -162,6 +168,10 @@ pub struct ClientSettings {
     pub topology_region: String,
     /// The zone that the client gives.
     pub topology_zone: String,
+    /// Whether the client wants [`frame::READY`].
+    pub rings: bool,
+    /// The address of the client behind a gateway, as the gateway gives it. It decides nothing.
+    pub origin: String,
 }
 
 impl ClientSettings {
@@ -177,6 +187,8 @@ impl ClientSettings {
             output_buffer_timeout: server.output_buffer_timeout,
             msg_timeout: server.msg_timeout,
             sample_rate: 0,
+            rings: false,
+            origin: String::new(),
             topology_region: String::new(),
             topology_zone: String::new(),
         }
@@ -282,6 +294,8 @@ pub fn negotiate(
     next.user_agent.clone_from(&identify.user_agent);
     next.topology_region.clone_from(&identify.topology_region);
     next.topology_zone.clone_from(&identify.topology_zone);
+    next.origin.clone_from(&identify.origin);
+    next.rings = identify.rings && identify.feature_negotiation;
 
     let negotiated = if identify.feature_negotiation {
         features(identify, server, &next)?
@@ -331,6 +345,7 @@ fn features(
         output_buffer_timeout: millis(client.output_buffer_timeout),
         topology_region: &server.topology_region,
         topology_zone: &server.topology_zone,
+        rings: client.rings,
     });
     Ok(Negotiated { response, tls_v1, snappy, deflate, deflate_level })
 }
@@ -353,6 +368,8 @@ struct IdentifyResponse<'a> {
     output_buffer_timeout: i64,
     topology_region: &'a str,
     topology_zone: &'a str,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    rings: bool,
 }
 
 fn keep_or_set(name: &mut String, given: &str) {

@@ -212,6 +212,9 @@ pub struct ClientStats {
     pub version: String,
     /// Address and port; `@` for a unix socket.
     pub remote_address: String,
+    /// The address of the client, if it comes through a gateway.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub origin: String,
     /// [`ClientState::as_number`](crate::ClientState::as_number)
     pub state: i32,
     /// Its last RDY.

@@ -204,17 +204,17 @@ impl Channel {
         Ok(())
     }
 
-    /// TOUCH: the deadline becomes `now` + the consumer's timeout, at most `timeout_max` after
-    /// delivery.
+    /// TOUCH. `timeouts`: the one from `now` on, if not the consumer's, and the longest one after
+    /// the delivery.
     pub(crate) fn touch(
         &mut self,
         consumer: ConsumerId,
         id: u64,
         now: Now,
-        timeout_max: Duration,
+        timeouts: (Option<Duration>, Duration),
     ) -> Result<(), Unanswered> {
         let entry = self.held.owned(id, consumer)?;
-        let deadline = self.roster.touch(entry, now, timeout_max).ok_or(Unanswered::NotInFlight)?;
+        let deadline = self.roster.touch(entry, now, timeouts).ok_or(Unanswered::NotInFlight)?;
         self.next_due = self.next_due.min(deadline);
         Ok(())
     }
@@ -256,7 +256,19 @@ impl Channel {
     pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
         if !self.is_paused {
             self.roster.wake_for(count, wakes);
+            if self.roster.has_listeners() && self.roster.leaves_over(self.waiting()) {
+                self.roster.ring(wakes);
+            }
         }
+    }
+
+    /// See [`Topic::listen`](crate::Topic::listen).
+    pub(crate) fn listen(&mut self, consumer: ConsumerId) -> bool {
+        let has_message = !self.is_paused && self.roster.leaves_over(self.waiting());
+        if !has_message {
+            self.roster.listen(consumer);
+        }
+        has_message
     }
 
     pub(crate) fn add_consumer(&mut self, consumer: ConsumerSettings) {

@@ -94,6 +94,12 @@ impl<D: Disk> Topic<D> {
         channel.park(consumer)
     }
 
+    /// The bell. Returns whether a message waits that no woken consumer will take. If not, the next
+    /// such message wakes `consumer`, with or without room.
+    pub fn listen(&mut self, channel: &str, consumer: ConsumerId) -> bool {
+        self.channels.get_mut(channel).is_some_and(|channel| channel.listen(consumer))
+    }
+
     /// Wakes others in place of `consumer`, whose client does not read. The connection pulls again,
     /// or leaves, once its output is written.
     pub fn unpark(&mut self, channel: &str, consumer: ConsumerId, wakes: &mut Wakes) {

@@ -20,6 +20,8 @@ pub(crate) struct Roster {
     consumers: BTreeMap<ConsumerId, Consumer>,
     line: Line,
     deadlines: Deadlines,
+    /// Consumers without room that are woken once a message waits.
+    listeners: BTreeSet<ConsumerId>,
 }
 
 impl Roster {
@@ -34,6 +36,7 @@ impl Roster {
     /// Removes a consumer, whose messages are ready again. Returns how many others to wake.
     pub(crate) fn remove(&mut self, id: ConsumerId, held: &mut Holdings) -> Option<u64> {
         let mut consumer = self.consumers.remove(&id)?;
+        self.listeners.remove(&id);
         let returned = consumer.held_ids().filter(|&it| held.give_back(it, id).is_ok()).count();
         debug_assert_eq!(returned as u64, consumer.in_flight, "each message has a deadline");
         self.deadlines.forget(&mut consumer);
@@ -137,6 +140,26 @@ impl Roster {
         self.line.woken.iter().fold(self.line.room, |room, woken| room + woken.room)
     }
 
+    /// Whether some of the `waiting` messages are left over for consumers that were not woken.
+    pub(crate) fn leaves_over(&self, waiting: u64) -> bool {
+        waiting > self.line.woken.iter().map(|woken| woken.room).sum()
+    }
+
+    pub(crate) fn listen(&mut self, id: ConsumerId) {
+        self.listeners.extend(self.consumers.contains_key(&id).then_some(id));
+    }
+
+    pub(crate) fn has_listeners(&self) -> bool {
+        !self.listeners.is_empty()
+    }
+
+    /// Wakes all listeners: any of them may be too busy to come.
+    pub(crate) fn ring(&mut self, wakes: &mut Wakes) {
+        let listeners = std::mem::take(&mut self.listeners);
+        let found = listeners.iter().filter_map(|id| self.consumers.get(id));
+        found.for_each(|consumer| wakes.push(&consumer.signal));
+    }
+
     /// Wakes waiting consumers for `count` new messages: nearest first, then longest waiting.
     ///
     /// Near consumers are filled before farther ones are woken. Among equally near ones each new
@@ -198,12 +221,13 @@ impl Roster {
         &mut self,
         entry: &mut InFlightEntry,
         now: Now,
-        timeout_max: Duration,
+        (timeout, timeout_max): (Option<Duration>, Duration),
     ) -> Option<Moment> {
         let (owner, id) = (self.consumers.get_mut(&entry.consumer)?, entry.held.id);
         // Frequent TOUCHes must not pile up.
         owner.touched.remove(&(entry.deadline, id));
-        entry.deadline = (now.mono + owner.msg_timeout).min(entry.delivered_at + timeout_max);
+        let timeout = timeout.unwrap_or(owner.msg_timeout);
+        entry.deadline = (now.mono + timeout).min(entry.delivered_at + timeout_max);
         owner.touched.insert((entry.deadline, id));
         self.deadlines.note(owner, entry.deadline);
         Some(entry.deadline)

@@ -129,12 +129,32 @@ impl<D: Disk> Topic<D> {
         id: u64,
         now: Now,
     ) -> Result<(), Unanswered> {
-        let timeout_max = self.settings.msg_timeout_max;
+        self.touch_for(channel, consumer, (id, None), now)
+    }
+
+    /// The same, with another timeout than the consumer's if one is given.
+    ///
+    /// # Errors
+    ///
+    /// [`Unanswered`]; nothing changed.
+    pub fn touch_for(
+        &mut self,
+        channel: &str,
+        consumer: ConsumerId,
+        (id, timeout): (u64, Option<Duration>),
+        now: Now,
+    ) -> Result<(), Unanswered> {
+        let timeouts = (timeout, self.settings.msg_timeout_max);
         let channel = self.channel(channel)?;
-        let result = channel.touch(consumer, id, now, timeout_max);
+        let result = channel.touch(consumer, id, now, timeouts);
         let due = channel.next_due();
         self.next_due = self.next_due.min(due);
         result
+    }
+
+    /// The number of deliveries of a message that is in flight.
+    pub fn attempts(&self, channel: &str, id: u64) -> Option<u16> {
+        Some(self.channels.get(channel)?.held().in_flight().get(id)?.held.attempts)
     }
 
     fn channel(&mut self, channel: &str) -> Result<&mut Channel, Unanswered> {

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsConnector;
 use tracing::{info, warn};
 
+use crate::core::slots::Terms;
 use crate::wire::{Patience, Socket, Wire};
 use crate::{ClientError, Options};
 
@@ -32,12 +33,34 @@ const READY_MAX: usize = 2_500;
 
 /// Opens connections.
 #[derive(Clone, Debug)]
-pub(crate) struct Dialer {
+pub struct Dialer {
     pub(crate) options: Arc<Options>,
     tls: Option<Arc<ClientConfig>>,
+    /// Whether nodes are asked to ring.
+    rings: bool,
+    on_behalf: Option<Arc<OnBehalf>>,
 }
 
-/// The body of IDENTIFY, with go-nsq's keys.
+/// The client for which a gateway connects.
+#[derive(Clone, Default)]
+pub struct OnBehalf {
+    /// Its address.
+    pub origin: String,
+    /// The body of its AUTH.
+    pub secret: Vec<u8>,
+    /// The zone that it has given.
+    pub topology_zone: String,
+    /// The region that it has given.
+    pub topology_region: String,
+}
+
+impl std::fmt::Debug for OnBehalf {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OnBehalf").field("origin", &self.origin).finish_non_exhaustive()
+    }
+}
+
+/// The body of IDENTIFY, with go-nsq's keys. Others are left out unless they are set.
 #[derive(Serialize)]
 struct Introduction<'a> {
     client_id: &'a str,
@@ -55,6 +78,14 @@ struct Introduction<'a> {
     snappy: bool,
     tls_v1: bool,
     user_agent: &'a str,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    rings: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topology_zone: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topology_region: Option<&'a str>,
 }
 
 /// The part of a node's answer to IDENTIFY that this client needs.
@@ -66,6 +97,7 @@ struct Settled {
     deflate: bool,
     snappy: bool,
     auth_required: bool,
+    rings: bool,
 }
 
 impl Dialer {
@@ -77,25 +109,47 @@ impl Dialer {
     pub(crate) fn new(options: Options) -> Result<Self, ClientError> {
         options.check()?;
         let tls = options.tls_v1.then(|| options.tls_config()).transpose()?;
-        Ok(Self { options: Arc::new(options), tls })
+        Ok(Self { options: Arc::new(options), tls, rings: false, on_behalf: None })
     }
 
-    /// Connects to `host:port`. Also returns the largest RDY that the node accepts.
+    /// For a gateway. With `tls` it asks for TLS, and goes on without if a node has none.
+    pub fn on_behalf(options: Options, tls: Option<Arc<ClientConfig>>, of: OnBehalf) -> Self {
+        Self { options: Arc::new(options), tls, rings: false, on_behalf: Some(Arc::new(of)) }
+    }
+
+    /// Asks nodes to ring when a message waits and the connection has no room for it.
+    #[must_use]
+    pub fn ringing(self) -> Self {
+        Self { rings: true, ..self }
+    }
+
+    /// Connects to `host:port`. Also returns what the node offers.
     ///
     /// # Errors
     ///
     /// The address takes no connection, or the node refuses the client.
-    pub(crate) async fn connect(&self, address: &Arc<str>) -> Result<(Wire, usize), ClientError> {
+    pub async fn connect(&self, address: &Arc<str>) -> Result<(Wire, Terms), ClientError> {
         let limit = match self.options.dial_timeout {
             Duration::ZERO => NO_TIMEOUT,
             limit => limit,
         };
         let stream = sockets::connect_from(self.options.local_addr, address, limit).await;
         let stream = stream.map_err(|error| ClientError::io(address, error))?;
-        let greeting = tokio::time::timeout(
-            self.options.read_timeout,
-            self.greet(self.wire(address, Box::new(stream))),
-        );
+        self.connect_over(address, Box::new(stream)).await
+    }
+
+    /// The same over a stream that is open already.
+    ///
+    /// # Errors
+    ///
+    /// The node refuses the client, or does not answer.
+    pub async fn connect_over(
+        &self,
+        address: &Arc<str>,
+        socket: Box<dyn Socket>,
+    ) -> Result<(Wire, Terms), ClientError> {
+        let greeting = self.greet(self.wire(address, socket));
+        let greeting = tokio::time::timeout(self.options.read_timeout, greeting);
         greeting.await.unwrap_or_else(|_| {
             let error = io::Error::new(io::ErrorKind::TimedOut, "no answer to IDENTIFY");
             Err(ClientError::io(address, error))
@@ -109,12 +163,13 @@ impl Dialer {
         Wire::new(Arc::clone(address), socket, Patience { read, write })
     }
 
-    async fn greet(&self, mut wire: Wire) -> Result<(Wire, usize), ClientError> {
+    async fn greet(&self, mut wire: Wire) -> Result<(Wire, Terms), ClientError> {
         wire.output.extend_from_slice(MAGIC_V2);
         request::identify(&mut wire.output, &self.introduction());
         let answer = answer(&mut wire).await?;
         if !answer.starts_with(b"{") {
-            return Ok((wire, READY_MAX)); // a server that does not negotiate
+            // A server that does not negotiate.
+            return Ok((wire, Terms { ready_max: READY_MAX, rings: false }));
         }
         let settled: Settled = read_go_json(&answer)
             .map_err(|error| ClientError::unexpected(wire.address(), error.to_string()))?;
@@ -137,11 +192,11 @@ impl Dialer {
             self.authorize(&mut wire).await?;
         }
         let ready_max = if settled.max_rdy_count == 0 { READY_MAX } else { settled.max_rdy_count };
-        Ok((wire, ready_max))
+        Ok((wire, Terms { ready_max, rings: settled.rings }))
     }
 
     fn introduction(&self) -> Vec<u8> {
-        let options = &*self.options;
+        let (options, on_behalf) = (&*self.options, self.on_behalf.as_deref());
         let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         go_json(&Introduction {
             client_id: &options.client_id,
@@ -157,8 +212,12 @@ impl Dialer {
             sample_rate: options.sample_rate,
             short_id: &options.client_id,
             snappy: options.snappy,
-            tls_v1: options.tls_v1,
+            tls_v1: self.tls.is_some(),
             user_agent: &options.user_agent,
+            rings: self.rings,
+            origin: on_behalf.map(|of| &*of.origin),
+            topology_zone: on_behalf.map(|of| &*of.topology_zone),
+            topology_region: on_behalf.map(|of| &*of.topology_region),
         })
     }
 
@@ -180,14 +239,17 @@ impl Dialer {
     }
 
     async fn authorize(&self, wire: &mut Wire) -> Result<(), ClientError> {
-        let secret = self.options.auth_secret.as_bytes();
+        let own = self.options.auth_secret.as_bytes();
+        let secret = self.on_behalf.as_ref().map_or(own, |of| &of.secret);
         if secret.is_empty() {
             let what = "it wants to know who comes: the option auth_secret is missing";
             return Err(ClientError::unexpected(wire.address(), what));
         }
         request::auth(&mut wire.output, secret);
         answer(wire).await?;
-        info!("({}) has accepted the auth_secret", wire.address());
+        if self.on_behalf.is_none() {
+            info!("({}) has accepted the auth_secret", wire.address());
+        }
         Ok(())
     }
 }

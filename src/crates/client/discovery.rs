@@ -13,16 +13,16 @@ use crate::{Lookup, Options};
 
 /// Answer of a lookup.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub struct Found {
     /// Index of the lookup among those of the consumer.
-    pub(crate) lookup: usize,
+    pub lookup: usize,
     /// `host:port` of the topic's nodes.
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
 }
 
 /// Sends every answer of a lookup to `found`. Ends when the receiver is gone. `losses` signals the
 /// loss of a node, after which the lookup is asked soon.
-pub(crate) async fn watch_lookup(
+pub async fn watch_lookup(
     index: usize,
     lookup: Lookup,
     topic: TopicName,

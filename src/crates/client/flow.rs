@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::Options;
-use crate::core::shares::{NodeId, Order, Shares};
+use crate::core::shares::Shares;
+use crate::core::slots::{NodeId, Order, Terms};
 use crate::delivery::{Answers, WayBack};
 
 /// Messages that may wait to be handled, beyond twice the number that may be in flight.
@@ -37,6 +38,8 @@ struct FlowState {
     links: BTreeMap<NodeId, Arc<WayBack>>,
     next_id: NodeId,
     is_stopping: bool,
+    /// The time that [`Flow::keep_time`] waits for.
+    wakes_at: Option<Moment>,
 }
 
 impl Flow {
@@ -46,6 +49,7 @@ impl Flow {
             links: BTreeMap::new(),
             next_id: 0,
             is_stopping: false,
+            wakes_at: None,
         };
         Arc::new(Self {
             begun: Instant::now(),
@@ -65,7 +69,7 @@ impl Flow {
     }
 
     /// Adds a subscribed connection, and sends its RDY.
-    pub(crate) fn opened(&self, link: &Arc<WayBack>, ready_max: usize) -> NodeId {
+    pub(crate) fn opened(&self, link: &Arc<WayBack>, terms: Terms) -> NodeId {
         let state = &mut *self.state.lock();
         let id = state.next_id;
         state.next_id += 1;
@@ -73,9 +77,8 @@ impl Flow {
         if state.is_stopping {
             link.note(|answers| request::cls(&mut answers.commands));
         } else {
-            state.shares.opened(id, ready_max, self.now());
+            state.shares.slots.opened(id, terms);
             self.tell(state);
-            self.has_changed.notify_one();
         }
         id
     }
@@ -83,32 +86,39 @@ impl Flow {
     pub(crate) fn allow(&self, in_flight_max: usize) {
         let state = &mut *self.state.lock();
         self.waiting_max.fetch_max(waiting_max(in_flight_max), Ordering::Relaxed);
-        state.shares.allow(in_flight_max, self.now());
+        state.shares.in_flight_max = in_flight_max;
         self.tell(state);
-        self.has_changed.notify_one();
     }
 
     pub(crate) fn closed(&self, id: NodeId) {
         let state = &mut *self.state.lock();
         state.links.remove(&id);
-        state.shares.closed(id, self.now());
+        state.shares.slots.closed(id);
         self.tell(state);
-        self.has_changed.notify_one();
     }
 
-    pub(crate) fn received(&self, id: NodeId, count: usize) {
-        self.state.lock().shares.received(id, count);
+    /// Notes `count` messages of a node, and whether it has rung after them.
+    pub(crate) fn received(&self, id: NodeId, count: usize, has_rung: bool) {
+        let state = &mut *self.state.lock();
+        if count > 0 {
+            state.shares.slots.received(id, count, self.now());
+        }
+        if has_rung {
+            state.shares.slots.rang(id);
+        }
+        self.tell(state);
     }
 
     /// Applies answers to the shares.
     pub(crate) fn answered(&self, id: NodeId, answers: &Answers) {
         let state = &mut *self.state.lock();
-        let before = state.shares.backoff().appetite();
-        let (now, luck) = (self.now(), rand::random());
-        state.shares.answered(id, answers.count, answers.outcomes, now, luck);
-        let backoff = state.shares.backoff();
+        let Shares { slots, backoff, .. } = &mut state.shares;
+        let (before, now, luck) = (backoff.appetite(), self.now(), rand::random());
+        if answers.count > 0 {
+            slots.answered(id, answers.count, now);
+        }
+        answers.outcomes.into_iter().for_each(|outcome| backoff.note(outcome, now, luck));
         if backoff.appetite() != before {
-            self.has_changed.notify_one();
             match backoff.until() {
                 Some(until) => warn!("backing off for {:?}, setting all to RDY 0", until - now),
                 None => warn!("exiting backoff"),
@@ -122,9 +132,9 @@ impl Flow {
         loop {
             let due = {
                 let state = &mut *self.state.lock();
-                state.shares.tick(self.now());
                 self.tell(state);
-                state.shares.next_due()
+                state.wakes_at = state.shares.next_due();
+                state.wakes_at
             };
             let due = due.map(|due| self.begun + due.since(Moment::default()));
             let sleep = async {
@@ -157,16 +167,18 @@ impl Flow {
     }
 
     pub(crate) fn is_starved(&self) -> bool {
-        self.state.lock().shares.is_starved()
+        self.state.lock().shares.slots.is_starved()
     }
 
     /// Sends new RDYs. This runs under the lock, so that the last one sent is the newest.
     fn tell(&self, state: &mut FlowState) {
-        let orders = state.shares.take_orders();
-        if orders.is_empty() || state.is_stopping {
+        let orders = state.shares.take_orders(self.now());
+        if state.shares.next_due().is_some_and(|due| state.wakes_at.is_none_or(|at| due < at)) {
+            self.has_changed.notify_one();
+        }
+        if state.is_stopping {
             return;
         }
-        self.has_changed.notify_one(); // a turn may end earlier
         for Order { node, ready } in orders {
             if let Some(link) = state.links.get(&node) {
                 link.note(|answers| answers.ready = Some(ready));

@@ -4,11 +4,13 @@
 //! ```text
 //! Lookup --nodes--> Consumer --connects--> Link (a task for each node)
 //!                                           |  frames, many at once
-//!                   core::shares            v
+//!                   core::slots             v
 //!                   RDY for each Link <-- Inbox --> next, next_batch --> Delivery
 //!                                           ^                              |
 //!                                  FIN, REQ, many in one write <-----------+
 //! ```
+//!
+//! A gateway puts the same parts together by itself: [`Dialer`], [`Wire`], [`Nodes`], [`Slots`].
 //!
 //! The decisions in `core/` need no I/O and take time as an argument. All errors name the address
 //! and the cause. Connections log their events with `tracing`.
@@ -28,10 +30,16 @@ mod options;
 mod producer;
 mod wire;
 
+pub use core::nodes::Nodes;
+pub use core::slots::{NodeId, Order, Slots, Terms, VISIT};
+
+pub use connect::{Dialer, OnBehalf};
 pub use connection::Connection;
 pub use consumer::{Consumer, Stopper, Subscription};
 pub use delivery::Delivery;
+pub use discovery::{Found, watch_lookup};
 pub use error::ClientError;
 pub use lookup::{Lookup, TopicNodes};
 pub use options::{BackoffStrategy, OptionError, Options, TlsOptions};
 pub use producer::Producer;
+pub use wire::Wire;

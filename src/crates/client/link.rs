@@ -3,23 +3,18 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::BytesMut;
 use grapevine_protocol::frame::{self, Frame};
 use grapevine_protocol::request;
 use tracing::{info, warn};
 
-use crate::connect::answer;
-use crate::core::shares::NodeId;
+use crate::core::slots::{NodeId, Terms};
 use crate::delivery::{Delivery, WayBack};
 use crate::flow::Flow;
 use crate::inbox::Inbox;
 use crate::wire::Wire;
 use crate::{ClientError, Subscription};
-
-/// How long a node may take to close its side after a stop.
-const FAREWELL_MAX: Duration = Duration::from_secs(1);
 
 /// Errors that concern one message. The connection stays open.
 const ABOUT_MESSAGES: [&[u8]; 3] = [b"E_FIN_FAILED", b"E_REQ_FAILED", b"E_TOUCH_FAILED"];
@@ -50,19 +45,19 @@ impl Link {
     ///
     /// The node refuses, or is gone.
     pub(crate) async fn open(
-        (mut wire, ready_max): (Wire, usize),
+        (mut wire, terms): (Wire, Terms),
         subscription: &Subscription,
         flow: &Arc<Flow>,
         inbox: &Arc<Inbox>,
     ) -> Result<Self, ClientError> {
         request::sub(&mut wire.output, &subscription.topic, &subscription.channel);
-        answer(&mut wire).await?;
+        wire.answer().await?;
         let options = &subscription.options;
         let requeue_delay = (options.default_requeue_delay, options.max_requeue_delay);
         let topic = subscription.topic.clone();
         let way_back = WayBack::new(Arc::clone(wire.address()), topic, requeue_delay);
         Ok(Self {
-            id: flow.opened(&way_back, ready_max),
+            id: flow.opened(&way_back, terms),
             wire,
             way_back,
             flow: Arc::clone(flow),
@@ -82,16 +77,9 @@ impl Link {
     ///
     /// Why the node is gone.
     pub(crate) async fn run(mut self) -> Result<(), ClientError> {
+        self.hand_out()?; // a ring may have come with the answer to SUB
         poll_fn(|cx| self.poll(cx)).await?;
-        // The last answers could be lost until the node has closed its side too.
-        let farewell = poll_fn(|cx| {
-            ready!(self.wire.poll_shutdown(cx));
-            while ready!(self.wire.poll_read(cx)).is_ok() {
-                while let Ok(Some(_)) = self.wire.frame() {}
-            }
-            Poll::Ready(())
-        });
-        let _ = tokio::time::timeout(FAREWELL_MAX, farewell).await;
+        self.wire.farewell().await;
         Ok(())
     }
 
@@ -135,11 +123,11 @@ impl Link {
 
     /// Passes on all messages that have been read.
     fn hand_out(&mut self) -> Result<(), ClientError> {
-        let before = self.in_flight;
+        let (before, mut has_rung) = (self.in_flight, false);
         while let Some(frame) = self.wire.frame()? {
             match frame {
                 Frame::Message(message) => {
-                    self.in_flight += 1;
+                    (self.in_flight, has_rung) = (self.in_flight + 1, false);
                     let delivery = Delivery::new(message, &self.way_back);
                     if self.max_attempts > 0 && delivery.attempts() > self.max_attempts {
                         let (id, attempts) = (delivery.id(), delivery.attempts());
@@ -152,6 +140,7 @@ impl Link {
                 Frame::Response(data) if data == frame::HEARTBEAT => {
                     request::nop(&mut self.wire.output);
                 }
+                Frame::Response(data) if data == frame::READY => has_rung = true,
                 Frame::Response(data) => self.is_closing |= data == frame::CLOSE_WAIT,
                 Frame::Error(data) if ABOUT_MESSAGES.iter().any(|code| data.starts_with(code)) => {
                     info!("({}) {}", self.way_back.node, String::from_utf8_lossy(&data));
@@ -161,8 +150,10 @@ impl Link {
                 }
             }
         }
+        if self.in_flight > before || has_rung {
+            self.flow.received(self.id, self.in_flight - before, has_rung);
+        }
         if self.in_flight > before {
-            self.flow.received(self.id, self.in_flight - before);
             self.inbox.add(&mut self.batch, self.flow.waiting_max());
         }
         Ok(())

@@ -92,6 +92,11 @@ impl Lookup {
         })
     }
 
+    /// Scheme, host and port.
+    pub fn base(&self) -> &str {
+        &self.base
+    }
+
     /// The URL that gives the nodes of `topic`.
     pub fn url(&self, topic: &TopicName) -> String {
         // `#` is the only character of a name with a meaning in URLs.

@@ -1,6 +1,7 @@
 //! A connection that reads frames and writes commands, both in batches.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -9,25 +10,26 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use grapevine_protocol::frame::{Frame, decode_frame};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::ClientError;
 
-/// Room for one read, in bytes.
-const READ_BYTES: usize = 64 * 1024;
-
-/// With less room than this, a read gets a new buffer.
-const ROOM_BYTES_MIN: usize = 4 * 1024;
+/// Room for one read, in bytes. It grows with the traffic: a gateway has thousands of idle wires.
+const READ_BYTES_MIN: usize = 1024;
+const READ_BYTES_MAX: usize = 64 * 1024;
 
 /// Longest frame that is read: 1 GiB. Memory grows with received bytes, not with announced ones.
 const FRAME_BYTES_MAX: usize = 1 << 30;
+
+/// How long a node may take to close its side.
+const FAREWELL_MAX: Duration = Duration::from_secs(1);
 
 /// The first bytes of an HTTP answer, where a frame has its size.
 const HTTP: &[u8; 4] = b"HTTP";
 
 /// A socket, or one of the layers around it.
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 
@@ -38,11 +40,13 @@ pub(crate) struct Patience {
     pub(crate) write: Duration,
 }
 
-pub(crate) struct Wire {
+/// A connection to a node whose owner polls it.
+pub struct Wire {
     address: Arc<str>,
     socket: Box<dyn Socket>,
     patience: Patience,
     input: BytesMut,
+    read_bytes: usize,
     /// Commands to write.
     pub(crate) output: BytesMut,
     /// Whether written bytes may still wait inside the socket's layers.
@@ -69,7 +73,8 @@ impl Wire {
             address,
             socket,
             patience,
-            input: BytesMut::with_capacity(ROOM_BYTES_MIN),
+            input: BytesMut::new(),
+            read_bytes: READ_BYTES_MIN,
             output: BytesMut::new(),
             is_unflushed: false,
             last_read: now,
@@ -94,12 +99,22 @@ impl Wire {
         self.socket
     }
 
-    pub(crate) const fn address(&self) -> &Arc<str> {
+    /// The buffer of commands to write.
+    pub const fn commands(&mut self) -> &mut BytesMut {
+        &mut self.output
+    }
+
+    /// The node's `host:port`.
+    pub const fn address(&self) -> &Arc<str> {
         &self.address
     }
 
     /// The next frame that has been read already.
-    pub(crate) fn frame(&mut self) -> Result<Option<Frame>, ClientError> {
+    ///
+    /// # Errors
+    ///
+    /// The bytes are no frame.
+    pub fn frame(&mut self) -> Result<Option<Frame>, ClientError> {
         decode_frame(&mut self.input, FRAME_BYTES_MAX).map_err(|error| {
             let what = match self.input.starts_with(HTTP) {
                 true => "this is an HTTP server; want the node's TCP port".to_owned(),
@@ -110,12 +125,15 @@ impl Wire {
     }
 
     /// Reads the available bytes. The end of the stream is an error.
-    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
-        if self.input.capacity() - self.input.len() < ROOM_BYTES_MIN {
+    pub fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        if self.input.capacity() - self.input.len() < self.read_bytes / 8 {
             // A long frame doubles the room as it arrives. Its announced length does not matter.
-            self.input.reserve(READ_BYTES.max(self.input.len()));
+            self.input.reserve(self.read_bytes.max(self.input.len()));
         }
         let read = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(cx));
+        if self.input.len() == self.input.capacity() {
+            self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);
+        }
         let read = read.and_then(|count| match count {
             0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed it")),
             _ => Ok(()),
@@ -128,9 +146,8 @@ impl Wire {
         )
     }
 
-    /// Writes [`output`](Self::output). Ready: the socket has taken all of it. The next read
-    /// returns errors.
-    pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Writes the commands. Ready: the socket has taken all of them. The next read returns errors.
+    pub fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.broken.is_none() {
             match self.poll_socket_write(cx) {
                 Poll::Ready(Ok(())) => {
@@ -167,7 +184,7 @@ impl Wire {
     }
 
     /// Ready when the peer has been silent for too long.
-    pub(crate) fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<ClientError> {
+    pub fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<ClientError> {
         loop {
             ready!(self.timer.as_mut().poll(cx));
             let now = Instant::now();
@@ -185,8 +202,25 @@ impl Wire {
         }
     }
 
-    /// Closes the writing side.
-    pub(crate) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        Pin::new(&mut self.socket).poll_shutdown(cx).map(drop)
+    /// Sends the buffered commands and reads one response. Heartbeats are answered.
+    ///
+    /// # Errors
+    ///
+    /// The node refuses, or is gone.
+    pub async fn answer(&mut self) -> Result<bytes::Bytes, ClientError> {
+        crate::connect::answer(self).await
+    }
+
+    /// Writes the last commands, and ends the connection. They could be lost until the node has
+    /// closed its side too.
+    pub async fn farewell(&mut self) {
+        let farewell = async {
+            poll_fn(|cx| self.poll_write(cx)).await;
+            let _ = self.socket.shutdown().await;
+            while poll_fn(|cx| self.poll_read(cx)).await.is_ok() {
+                self.input.clear();
+            }
+        };
+        let _ = tokio::time::timeout(FAREWELL_MAX, farewell).await;
     }
 }

@@ -19,7 +19,7 @@ pub(crate) const NODES_MAX: usize = 10_000;
 
 /// Nodes by their addresses.
 #[derive(Debug)]
-pub(crate) struct Nodes {
+pub struct Nodes {
     nodes: BTreeMap<String, Node>,
     /// The longest pause between attempts.
     retry_max: Duration,
@@ -52,7 +52,7 @@ impl Default for NodeState {
 
 impl Nodes {
     /// `retry_max`: the longest pause between attempts.
-    pub(crate) fn new(named: &[String], retry_max: Duration) -> Self {
+    pub fn new(named: &[String], retry_max: Duration) -> Self {
         let node = |name: &String| (name.clone(), Node { is_named: true, ..Node::default() });
         let retry_max = retry_max.min(RETRY_MAX);
         Self { nodes: named.iter().map(node).collect(), retry_max }
@@ -60,7 +60,7 @@ impl Nodes {
 
     /// Applies the answer of a lookup. Nodes that nothing names any more are forgotten once their
     /// connection ends.
-    pub(crate) fn found(&mut self, lookup: usize, found: &[String]) {
+    pub fn found(&mut self, lookup: usize, found: &[String]) {
         for node in self.nodes.values_mut() {
             node.lookups.remove(&lookup);
         }
@@ -73,7 +73,7 @@ impl Nodes {
     }
 
     /// Takes the nodes to connect to now. Report the end of each to [`ended`](Self::ended).
-    pub(crate) fn take_due(&mut self, now: Moment) -> Vec<String> {
+    pub fn take_due(&mut self, now: Moment) -> Vec<String> {
         let is_due = |node: &Node| matches!(node.state, NodeState::Idle(at) if at <= now);
         let due = self.nodes.iter_mut().filter(|(_, node)| is_due(node));
         due.map(|(name, node)| {
@@ -84,7 +84,7 @@ impl Nodes {
     }
 
     /// When the next attempt is due.
-    pub(crate) fn next_due(&self) -> Option<Moment> {
+    pub fn next_due(&self) -> Option<Moment> {
         let due = self.nodes.values().filter_map(|node| match node.state {
             NodeState::Idle(at) => Some(at),
             NodeState::Busy(_) => None,
@@ -94,7 +94,7 @@ impl Nodes {
 
     /// Notes that a connection failed or ended. Returns the pause before the next attempt, if there
     /// will be one. `luck`: 0 to 1, for jitter.
-    pub(crate) fn ended(&mut self, name: &str, now: Moment, luck: f64) -> Option<Duration> {
+    pub fn ended(&mut self, name: &str, now: Moment, luck: f64) -> Option<Duration> {
         let node = self.nodes.get_mut(name)?;
         if !node.is_wanted() {
             self.nodes.remove(name);

@@ -1,0 +1,327 @@
+//! A consumer's limit of messages in flight, as slots that move to the nodes with messages.
+//!
+//! A slot is open at one node, or holds one of its messages. The RDY of a node is the number of its
+//! slots, so an answer needs no new RDY. A node *asks* if it has no open slot and may have a
+//! message. A node that rings says so itself; any other node has to be visited.
+//!
+//! Only a message that is under way while its slot is withdrawn can exceed the limit.
+
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+
+/// How long an open slot waits for a message while other nodes ask.
+pub const VISIT: Duration = Duration::from_millis(100);
+
+/// The same at a node that rings and has not said that it has more.
+const BELL_PATIENCE: Duration = Duration::from_millis(10);
+
+/// Length of a busy node's turn, in visits, while more nodes have messages than there are slots.
+const VISITS_PER_TURN: u32 = 3;
+
+/// Identifies a connection of a consumer. Later connections have greater ids.
+pub type NodeId = u64;
+
+/// A new RDY for a node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Order {
+    /// The connection.
+    pub node: NodeId,
+    /// Its RDY.
+    pub ready: usize,
+}
+
+/// What a node has said about itself in IDENTIFY.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Terms {
+    /// The largest RDY that it accepts.
+    pub ready_max: usize,
+    /// Whether it rings when a message waits and it has no open slot.
+    pub rings: bool,
+}
+
+/// The nodes that a consumer is connected to, and their slots.
+#[derive(Debug)]
+pub struct Slots {
+    count: usize,
+    visit: Duration,
+    /// Sorted by id.
+    nodes: Vec<Node>,
+    /// Number of visits so far.
+    visits: u64,
+    /// Whether the number of slots or of nodes has changed since the last orders.
+    must_share: bool,
+    has_news: bool,
+    due: Option<Moment>,
+}
+
+#[derive(Debug, Default)]
+struct Node {
+    id: NodeId,
+    terms: Terms,
+    ready: usize,
+    /// The RDY of its last order.
+    told: usize,
+    /// Unanswered messages from it.
+    in_flight: usize,
+    /// Whether it has rung since its last message and its last order.
+    has_rung: bool,
+    /// Whether it asked before any slot was moved in this round.
+    asks: bool,
+    /// Whether it still had messages when its last turn ended.
+    was_busy: bool,
+    /// The number of its last visit, or 0.
+    visit: u64,
+    /// When it last got a slot.
+    raised_at: Moment,
+    /// The time of its last message or answer.
+    active_at: Moment,
+    /// From then on its open slots count as unused.
+    idle_at: Moment,
+}
+
+impl Node {
+    /// The slots that it fills, or may fill at any time.
+    fn claims(&self) -> usize {
+        self.ready.max(self.in_flight)
+    }
+
+    const fn open(&self) -> usize {
+        self.ready.saturating_sub(self.in_flight)
+    }
+
+    const fn may_have_more(&self) -> bool {
+        self.has_rung || !self.terms.rings
+    }
+
+    fn would_ask(&self) -> bool {
+        self.open() == 0 && self.may_have_more() && self.claims() < self.terms.ready_max
+    }
+
+    fn is_active(&self, now: Moment) -> bool {
+        self.ready > 0 && self.idle_at > now
+    }
+
+    fn note_activity(&mut self, visit: Duration, now: Moment) {
+        self.active_at = now;
+        self.idle_at = now + if self.may_have_more() { visit } else { visit.min(BELL_PATIENCE) };
+    }
+}
+
+impl Slots {
+    /// No slots, and no nodes. `visit`: [`VISIT`], or less.
+    pub const fn new(visit: Duration) -> Self {
+        let (must_share, has_news) = (false, false);
+        Self { count: 0, visit, nodes: Vec::new(), visits: 0, must_share, has_news, due: None }
+    }
+
+    /// Sets how many messages may be in flight.
+    pub const fn allow(&mut self, count: usize) {
+        self.must_share |= self.count != count;
+        self.count = count;
+    }
+
+    /// Adds a connected node.
+    pub fn opened(&mut self, id: NodeId, terms: Terms) {
+        debug_assert!(self.nodes.last().is_none_or(|last| last.id < id));
+        self.nodes.push(Node { id, terms, ..Node::default() });
+        self.must_share = true;
+    }
+
+    /// Removes a node that is gone. Its messages no longer count.
+    pub fn closed(&mut self, id: NodeId) {
+        self.nodes.retain(|node| node.id != id);
+        self.must_share = true;
+    }
+
+    /// Notes `count` messages from a node.
+    pub fn received(&mut self, id: NodeId, count: usize, now: Moment) {
+        self.change(id, |node, visit| {
+            (node.in_flight, node.has_rung) = (node.in_flight + count, false);
+            node.note_activity(visit, now);
+        });
+    }
+
+    /// Notes that `count` messages of a node were answered or have timed out.
+    pub fn answered(&mut self, id: NodeId, count: usize, now: Moment) {
+        self.change(id, |node, visit| {
+            node.in_flight = node.in_flight.saturating_sub(count);
+            node.note_activity(visit, now);
+        });
+    }
+
+    /// Notes that a node has rung.
+    pub fn rang(&mut self, id: NodeId) {
+        self.change(id, |node, _| node.has_rung = true);
+    }
+
+    fn change(&mut self, id: NodeId, change: impl FnOnce(&mut Node, Duration)) {
+        if let Ok(index) = self.nodes.binary_search_by_key(&id, |node| node.id) {
+            change(&mut self.nodes[index], self.visit);
+            self.has_news = true;
+        }
+    }
+
+    /// Moves slots, and returns the new RDYs. Nodes that get less come first.
+    pub fn take_orders(&mut self, now: Moment) -> Vec<Order> {
+        if !self.must_share && !self.has_news && self.due.is_none_or(|due| due > now) {
+            return Vec::new();
+        }
+        if self.must_share {
+            self.share(now);
+        }
+        (self.must_share, self.has_news) = (false, false);
+        self.balance(now);
+        let mut orders = Vec::new();
+        for gets_less in [true, false] {
+            let is_next = |it: &&mut Node| it.ready != it.told && (it.ready < it.told) == gets_less;
+            for node in self.nodes.iter_mut().filter(is_next) {
+                // After a RDY, a node rings again.
+                (node.told, node.has_rung) = (node.ready, false);
+                orders.push(Order { node: node.id, ready: node.ready });
+            }
+        }
+        self.due = self.find_due(now);
+        orders
+    }
+
+    /// When [`take_orders`](Self::take_orders) may have orders although nothing has happened.
+    pub const fn next_due(&self) -> Option<Moment> {
+        self.due
+    }
+
+    /// Whether a node waits for answers before it sends more, or soon will.
+    ///
+    /// Source: `IsStarved`, consumer.go (go-nsq v1.1.0).
+    pub fn is_starved(&self) -> bool {
+        self.nodes.iter().any(|node| node.in_flight > 0 && node.in_flight >= node.ready * 85 / 100)
+    }
+
+    fn find_due(&self, now: Moment) -> Option<Moment> {
+        if self.count == 0 || self.nodes.len() < 2 || !self.nodes.iter().any(Node::would_ask) {
+            return None;
+        }
+        let times = self.nodes.iter().filter(|node| node.ready > 0).flat_map(|node| {
+            let turn_end = node.raised_at + self.visit * VISITS_PER_TURN;
+            [node.idle_at, node.active_at + self.visit, node.raised_at + self.visit, turn_end]
+        });
+        times.filter(|&time| time > now).min()
+    }
+
+    fn claimed(&self) -> usize {
+        self.nodes.iter().map(Node::claims).sum()
+    }
+
+    /// Gives all nodes equal shares, as far as messages in flight leave room.
+    fn share(&mut self, now: Moment) {
+        let (count, len) = (self.count, self.nodes.len());
+        let mut order = Vec::from_iter(0..len);
+        if count < len {
+            let key = |node: &Node| (node.ready == 0, !node.has_rung, node.visit);
+            order.sort_by_key(|&index| key(&self.nodes[index]));
+        }
+        let share = |place: usize| count / len + usize::from(place < count % len);
+        for (place, &index) in order.iter().enumerate() {
+            self.nodes[index].ready = self.nodes[index].ready.min(share(place));
+        }
+        let mut free = count.saturating_sub(self.claimed());
+        for (place, &index) in order.iter().enumerate() {
+            let more = share(place).saturating_sub(self.nodes[index].claims());
+            free -= self.raise(index, more.min(free), now);
+        }
+    }
+
+    fn balance(&mut self, now: Moment) {
+        let mut excess = self.claimed().saturating_sub(self.count);
+        for node in &mut self.nodes {
+            node.asks = node.would_ask();
+            let closed = node.open().min(excess);
+            (node.ready, excess) = (node.ready - closed, excess - closed);
+        }
+        let is_taker = |node: &&Node| node.asks || node.is_active(now);
+        let takers = self.nodes.iter().filter(is_taker).count();
+        let kept: usize = self.nodes.iter().filter(|it| !is_taker(it)).map(|it| it.in_flight).sum();
+        let resting = self.nodes.iter().filter(|it| !is_taker(it) && it.open() > 0).count();
+        let fair = (self.count.saturating_sub(kept + resting) / takers.max(1)).max(1);
+        let mut was_in_vain = false;
+        if self.nodes.iter().any(|node| node.asks) {
+            was_in_vain = self.take_from_idle(now);
+            if self.claimed() >= self.count {
+                self.take_from_busy(fair, takers > self.count, now);
+            }
+        }
+        self.give(fair, was_in_vain, now);
+    }
+
+    /// Withdraws unused slots. A node keeps its last one, unless another node would stand still.
+    /// Returns whether a node has lost its last one.
+    fn take_from_idle(&mut self, now: Moment) -> bool {
+        let is_idle = |node: &&mut Node| node.open() > 0 && node.idle_at <= now;
+        self.nodes.iter_mut().filter(is_idle).for_each(|node| node.ready = node.in_flight + 1);
+        let stands_still = |it: &Node| it.ready == 0 || now.since(it.active_at) >= self.visit;
+        if self.claimed() < self.count || !self.nodes.iter().any(|it| it.asks && stands_still(it)) {
+            return false;
+        }
+        let idle = self.nodes.iter_mut().filter(is_idle);
+        idle.map(|node| (node.ready, node.was_busy) = (node.in_flight, false)).count() > 0
+    }
+
+    /// Lowers the RDY of nodes with more than their part, if a node with less asks. Their slots
+    /// are free once their messages are answered.
+    fn take_from_busy(&mut self, fair: usize, has_turns: bool, now: Moment) {
+        let poorest = self.nodes.iter().filter(|node| node.asks).map(|node| node.ready).min();
+        let Some(poorest) = poorest.filter(|&ready| ready < fair) else { return };
+        for node in self.nodes.iter_mut().filter(|node| node.ready > 0) {
+            let held = now.since(node.raised_at);
+            if has_turns && poorest == 0 && held >= self.visit * VISITS_PER_TURN {
+                (node.ready, node.was_busy) = (0, true);
+            } else if held >= self.visit {
+                node.ready = node.ready.min(fair);
+            }
+        }
+    }
+
+    /// Gives the free slots away, first to the node that has waited longest. After a visit in vain
+    /// a busy node comes first, so that many idle nodes do not hold up a backlog.
+    fn give(&mut self, fair: usize, was_in_vain: bool, now: Moment) {
+        let mut free = self.count.saturating_sub(self.claimed());
+        if free == 0 {
+            return;
+        }
+        let mut order = Vec::from_iter(0..self.nodes.len());
+        let key = |node: &Node| (!(was_in_vain && node.was_busy), node.visit);
+        order.sort_by_key(|&index| key(&self.nodes[index]));
+        let rounds: [&dyn Fn(&Node) -> usize; 5] = [
+            &|node| usize::from(node.asks && !node.is_active(now)),
+            &|node| if node.is_active(now) { fair.saturating_sub(node.claims()) } else { 0 },
+            &|node| if node.asks { usize::MAX } else { 0 },
+            &|node| usize::from(node.open() == 0),
+            &|_| usize::MAX,
+        ];
+        for wanted in rounds {
+            let takers = order.iter().map(|&index| (index, wanted(&self.nodes[index])));
+            let takers = Vec::from_iter(takers.filter(|&(_, wanted)| wanted > 0));
+            for (done, &(index, wanted)) in takers.iter().enumerate() {
+                free -= self.raise(index, wanted.min(free.div_ceil(takers.len() - done)), now);
+            }
+        }
+    }
+
+    /// Opens up to `more` slots at a node. Returns how many it takes.
+    fn raise(&mut self, index: usize, more: usize, now: Moment) -> usize {
+        let node = &mut self.nodes[index];
+        let more = more.min(node.terms.ready_max.saturating_sub(node.claims()));
+        if more == 0 {
+            return 0;
+        }
+        if node.open() == 0 && node.may_have_more() {
+            self.visits += 1;
+            (node.visit, node.idle_at) = (self.visits, now + self.visit);
+        }
+        (node.ready, node.raised_at) = (node.claims() + more, now);
+        more
+    }
+}
+
+#[cfg(test)]
+mod tests;
