@@ -24,5 +24,5 @@ COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/tmp /tmp
 WORKDIR /data
 VOLUME /data
-EXPOSE 4150 4151 4160 4161 4162/tcp 4162/udp
+EXPOSE 4150 4151 4155 4156 4160 4161 4162/tcp 4162/udp
 CMD ["/nsqd", "-data-path=/data"]

@@ -5,6 +5,7 @@
 #   kubectl apply -f deploy/kubernetes.yaml
 #
 # Clients ask grapevine:4161 (as an nsqlookupd) or any node; publishers may use grapevine-publish.
+# Clients without a route to the pods ask grapevine-gateway:4156.
 
 # Names for the nodes, and the seed of their gossip.
 apiVersion: v1
@@ -36,6 +37,18 @@ spec:
   ports:
     - { name: tcp, port: 4150 }
     - { name: http, port: 4151 }
+---
+# The messages of all nodes at one address. With `type: LoadBalancer` it serves clients outside.
+apiVersion: v1
+kind: Service
+metadata:
+  name: grapevine-gateway
+  labels: { app.kubernetes.io/name: grapevine }
+spec:
+  selector: { app.kubernetes.io/name: grapevine }
+  ports:
+    - { name: gateway-tcp, port: 4155 }
+    - { name: gateway-http, port: 4156 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -71,6 +84,8 @@ spec:
             - -gossip-advertise-address=$(POD_IP)
             - -gossip-key-file=/keys/keys.toml
             - -broadcast-address=$(POD_NAME).grapevine.$(NAMESPACE).svc
+            - -gateway-tcp-address=:4155
+            - -gateway-http-address=:4156
             - -drain-on-stop=1m
             - -log-format=json
           env:
@@ -83,6 +98,8 @@ spec:
           ports:
             - { name: tcp, containerPort: 4150 }
             - { name: http, containerPort: 4151 }
+            - { name: gateway-tcp, containerPort: 4155 }
+            - { name: gateway-http, containerPort: 4156 }
             - { name: lookup-tcp, containerPort: 4160 }
             - { name: lookup-http, containerPort: 4161 }
             - { name: gossip, containerPort: 4162 }

@@ -6,7 +6,7 @@ use grapevine_protocol::Verb;
 use super::Permissions;
 
 /// All roles, for error messages.
-const ROLES: &str = "lookup, read, publish, admin";
+const ROLES: &str = "lookup, read, publish, consume, admin";
 
 /// The roles in one `http = [...]` of an auth file.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -17,6 +17,8 @@ pub(crate) struct Roles {
     can_read: bool,
     /// May publish to every topic.
     can_publish: bool,
+    /// May take the messages of every channel.
+    can_consume: bool,
     /// May do everything.
     is_admin: bool,
 }
@@ -34,6 +36,7 @@ impl Roles {
                 "lookup" => roles.can_look_up = true,
                 "read" => roles.can_read = true,
                 "publish" => roles.can_publish = true,
+                "consume" => roles.can_consume = true,
                 "admin" => roles.is_admin = true,
                 _ => return Err(format!("http has {word:?}, where one of {ROLES} belongs")),
             }
@@ -47,6 +50,7 @@ impl Roles {
             Need::Nothing => true,
             Need::Discovery => self.can_look_up || self.can_read || self.is_admin,
             Need::Publish => self.can_publish || self.is_admin,
+            Need::Consume => self.can_consume || self.is_admin,
             Need::Read => self.can_read || self.is_admin,
             Need::Admin => self.is_admin,
         }
@@ -101,6 +105,9 @@ mod tests {
             assert_eq!(NEEDS.map(|need| roles(words).allow(need)), allowed, "{words:?}");
         }
         let reason = Roles::parse(&["root".to_owned()]).unwrap_err();
-        assert_eq!(reason, "http has \"root\", where one of lookup, read, publish, admin belongs");
+        assert_eq!(
+            reason,
+            "http has \"root\", where one of lookup, read, publish, consume, admin belongs"
+        );
     }
 }

@@ -17,7 +17,7 @@ use clap::{Command, CommandFactory as _};
 use grapevine_protocol::VERSION;
 use grapevine_simulations::cli::SimulateArgs;
 
-use crate::config::{LookupdOptions, Options};
+use crate::config::{GatewayOptions, LookupdOptions, Options};
 use crate::tools::{self, Tool};
 
 /// Exit code for a bad command line, as in Go's `flag` package.
@@ -44,6 +44,12 @@ const COMMANDS: &[Tool] = &[
         about: "run a throw-away cluster on this machine (--nodes 3, --demo)",
         flags: cluster::ClusterFlags::command,
         main: cluster::main,
+    },
+    Tool {
+        name: "gateway",
+        about: "serve a whole cluster at one address, also one of stock nsqds",
+        flags: GatewayOptions::command,
+        main: server::gateway,
     },
     Tool {
         name: "simulate",

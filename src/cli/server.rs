@@ -1,4 +1,4 @@
-//! The servers among NSQ's programs: `grapevine nsqd` and `grapevine nsqlookupd`.
+//! The servers: `grapevine nsqd`, `grapevine nsqlookupd` and `grapevine gateway`.
 
 use std::fmt::Display;
 use std::process::ExitCode;
@@ -8,7 +8,9 @@ use grapevine_protocol::VERSION;
 use tracing::info;
 
 use super::{EXIT_FAILURE, EXIT_USAGE, logging, terminal};
-use crate::config::{Invocation, LookupdOptions, Options, OptionsError, ServerOptions};
+use crate::config::{
+    GatewayOptions, Invocation, LookupdOptions, Options, OptionsError, ServerOptions,
+};
 use crate::node;
 
 /// Runs a node until SIGINT or SIGTERM; `args` are the flags.
@@ -26,6 +28,14 @@ pub(super) fn nsqlookupd(args: Vec<String>) -> ExitCode {
         let cluster = &options.gossip.cluster_name;
         info!(version = VERSION, %cluster, "nsqlookupd starting");
         async move { node::run_lookupd(&options).await }
+    })
+}
+
+/// Runs a gateway without a node, until SIGINT or SIGTERM.
+pub(super) fn gateway(args: Vec<String>) -> ExitCode {
+    main(args, |options: GatewayOptions| {
+        info!(version = VERSION, "gateway starting");
+        node::run_gateway(options)
     })
 }
 

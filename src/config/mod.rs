@@ -6,6 +6,7 @@
 
 mod address;
 pub(crate) mod file;
+mod gateway;
 pub(crate) mod go_flags;
 mod gossip;
 mod key_file;
@@ -26,6 +27,7 @@ mod tests;
 
 pub use address::Address;
 pub(crate) use address::is_host_port;
+pub use gateway::GatewayOptions;
 pub use go_flags::FlagError;
 pub use gossip::{Advertised, GossipOptions};
 pub(crate) use key_file::{KEY_FILE_BYTES_MAX, key_entry, parse_keys};

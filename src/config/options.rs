@@ -222,6 +222,19 @@ pub struct Options {
     /// host:port where stock nsqds can register, as with nsqlookupd; empty turns it off
     #[arg(long, value_name = "string", default_value = "0.0.0.0:4160", value_parser = address)]
     pub lookup_tcp_address: Address,
+    /// host:port where NSQ clients get the messages of all nodes; empty turns it off
+    #[arg(long, value_name = "string", default_value = "", value_parser = address)]
+    pub gateway_tcp_address: Address,
+    /// host:port for clients outside: a /lookup that names the gateway, /pub, /mpub and /message/*;
+    /// empty turns it off
+    #[arg(long, value_name = "string", default_value = "", value_parser = address)]
+    pub gateway_http_address: Address,
+    /// host that this /lookup names; empty: the host of the request
+    #[arg(long, value_name = "string", default_value = "")]
+    pub gateway_broadcast_address: String,
+    /// TCP port that this /lookup names; 0: that of -gateway-tcp-address
+    #[arg(long, value_name = "int", default_value = "0", value_parser = port)]
+    pub gateway_broadcast_tcp_port: u16,
     /// how long a stock nsqd that registered here is listed after its last PING; it sends one each
     /// 15s
     #[arg(long, value_name = "duration", default_value = "45s", value_parser = duration)]
@@ -299,7 +312,7 @@ impl ServerOptions for Options {
 
     fn warnings(&self) -> Vec<&'static str> {
         let mut warnings = self.without_effect();
-        warnings.extend(self.basics.warning());
+        warnings.extend(self.basics.warning().into_iter().chain(self.open_gateway()));
         if self.has_no_broadcast_address {
             warnings.push("-broadcast-address is empty; clients are told this machine's hostname");
         }

@@ -102,6 +102,8 @@ impl Options {
         let network_only = [
             ("lookup-http-address", &self.lookup_http_address),
             ("lookup-tcp-address", &self.lookup_tcp_address),
+            ("gateway-tcp-address", &self.gateway_tcp_address),
+            ("gateway-http-address", &self.gateway_http_address),
         ];
         for (flag, address) in network_only {
             if let Address::Unix(path) = address {
@@ -165,6 +167,17 @@ const STATSD: [&str; 5] = [
 ];
 
 impl Options {
+    /// Whether NSQ clients need a secret.
+    pub(super) fn has_auth(&self) -> bool {
+        !self.auth_file.is_empty() || !self.auth_http_addresses.is_empty()
+    }
+
+    /// The warning about a port for clients outside that asks for no secret, while others do.
+    pub(super) fn open_gateway(&self) -> Option<&'static str> {
+        let is_open = self.has_auth() && !self.http_auth && !self.gateway_http_address.is_off();
+        is_open.then_some("without -http-auth, -gateway-http-address asks for no secret")
+    }
+
     /// Warnings for the log about flags that were given and have no effect.
     pub(super) fn without_effect(&self) -> Vec<&'static str> {
         let is_aware = self.enable_experiment.iter().any(|name| name == EXPERIMENT);
@@ -200,6 +213,11 @@ impl Options {
             (
                 given(&["auth-http-request-method"]) && self.auth_http_addresses.is_empty(),
                 "-auth-http-request-method has no effect without -auth-http-address",
+            ),
+            (
+                given(&["gateway-broadcast-address", "gateway-broadcast-tcp-port"])
+                    && self.gateway_http_address.is_off(),
+                "-gateway-broadcast-... have no effect without -gateway-http-address",
             ),
             (
                 given(&STATSD) && self.statsd_address.is_empty(),

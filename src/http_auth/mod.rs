@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use self::attempts::{Attempts, Source};
 use self::refusal::{Refusal, Sender};
 use self::sessions::{Logouts, Session};
-use crate::auth::{Client, Secret};
+use crate::auth::{Client, Permissions, Secret};
 use crate::node::AuthFile;
 
 /// State that all HTTP listeners of a program share.
@@ -42,6 +42,8 @@ pub(crate) struct Visitor {
     pub(crate) secret: Option<Secret>,
     /// Whether the visitor may change everything.
     pub(crate) may_change: bool,
+    /// The permits that limit the channels whose messages the visitor may take; `None`: all.
+    pub(crate) consumes_only: Option<Arc<Permissions>>,
     /// Whether the visitor has a login session, and so can log out.
     pub(crate) has_session: bool,
     /// Whether the request came over TLS, as far as this program or a proxy can tell.
@@ -155,7 +157,9 @@ impl Guard for Entrance {
             everyone.allow(need)
                 || client.is_some_and(|client| client.over_http().allow(need, topic.as_deref()))
         };
-        if !may(need) {
+        let limited = client.filter(|_| need == Need::Consume && !may(need));
+        let consumes_only = limited.map(|client| Arc::clone(&client.permissions));
+        if !may(need) && consumes_only.is_none() {
             let sender = match name {
                 Some(name) => Sender::Known(name),
                 None if Secret::of(&parts.headers).is_some() => Sender::Unknown,
@@ -168,7 +172,8 @@ impl Guard for Entrance {
         let secret = found.map(|(_, secret, _)| secret);
         let forwarded = parts.headers.get("x-forwarded-proto");
         let is_tls = self.is_tls || forwarded.is_some_and(|scheme| scheme == "https");
-        parts.extensions.insert(Visitor { name, secret, may_change, has_session, is_tls });
+        let visitor = Visitor { name, secret, may_change, consumes_only, has_session, is_tls };
+        parts.extensions.insert(visitor);
         None
     }
 }

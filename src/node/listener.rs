@@ -4,10 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
-use grapevine_broker::ConsumerId;
 use grapevine_net::sockets;
 use grapevine_net::task::Tasks;
 use grapevine_protocol::{ClientError, ClientSettings, frame};
@@ -16,12 +14,15 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
 use tracing::{debug, error, info};
 
+use super::clock::Clock;
+use super::gateway::Gateway;
 use super::registry::Registry;
 use super::tcp::client::Client;
 use super::tcp::connection::Connection;
 use super::tcp::session::{Session, SessionOptions};
 use super::tcp::transport::Transport;
-use super::upkeep::handles::{Caller, Room};
+use super::upkeep::handles::{Caller, Handles, Room};
+use crate::auth::Permissions;
 use crate::config::Address;
 
 /// First bytes from a V2 client.
@@ -149,31 +150,44 @@ fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     }
 }
 
+/// What stands behind a port for NSQ clients.
+#[derive(Clone)]
+pub(crate) struct Port {
+    pub(crate) clock: Clock,
+    pub(crate) options: Arc<SessionOptions>,
+    /// `None` in `grapevine gateway`.
+    pub(crate) registry: Option<Arc<Registry>>,
+    /// `None`: the port serves this node's messages alone.
+    pub(crate) gateway: Option<Arc<Gateway>>,
+    /// For `/stats`: what the own gateway has granted to the client of a leg.
+    pub(crate) granted: Option<Arc<Permissions>>,
+}
+
+impl Port {
+    pub(crate) fn of_node(registry: &Arc<Registry>, options: Arc<SessionOptions>) -> Self {
+        let (clock, registry) = (registry.clock(), Some(Arc::clone(registry)));
+        Self { clock, options, registry, gateway: None, granted: None }
+    }
+}
+
 /// Accepts clients until `stop`. Connected clients are served until their connections are closed.
 pub(crate) async fn serve(
     listener: Listener,
-    registry: Arc<Registry>,
-    options: Arc<SessionOptions>,
+    port: Port,
+    handles: Arc<Handles>,
     stop: watch::Receiver<bool>,
 ) {
-    let ids = AtomicU64::new(1);
     let stopped = stop.clone();
-    let welcome = |transport, remote| {
-        let id = ConsumerId(ids.fetch_add(1, Ordering::Relaxed));
-        let (registry, options) = (Arc::clone(&registry), Arc::clone(&options));
-        welcome(transport, remote, id, registry, options, stop.clone())
-    };
-    let room = registry.handles.room(Caller::Client, usize::MAX);
+    let welcome = |transport, remote| welcome(transport, remote, port.clone(), stop.clone());
+    let room = handles.room(Caller::Client, usize::MAX);
     listener.accept_until(room, stopped, welcome).await.detach_all();
 }
 
 /// Reads the magic, then serves the client.
-async fn welcome(
+pub(super) async fn welcome(
     mut transport: Transport,
     remote: String,
-    id: ConsumerId,
-    registry: Arc<Registry>,
-    options: Arc<SessionOptions>,
+    port: Port,
     mut stop: watch::Receiver<bool>,
 ) {
     let mut magic = [0; 4];
@@ -194,16 +208,17 @@ async fn welcome(
         let _ = transport.shutdown().await;
         return;
     }
-    let settings = ClientSettings::new(&host_of(&remote), &options.server);
-    let connect_ts = super::clock::wall_ns() / 1_000_000_000;
-    let client = Arc::new(Client::new(id, remote, connect_ts, settings));
-    registry.add_client(&client);
+    let settings = ClientSettings::new(&host_of(&remote), &port.options.server);
+    let client = Client::connected(remote, settings);
+    port.granted.iter().for_each(|granted| client.set_permissions(granted));
+    port.registry.iter().for_each(|registry| registry.add_client(&client));
     if *stop.borrow() {
-        registry.remove_client(id);
+        port.registry.iter().for_each(|registry| registry.remove_client(client.id));
         return;
     }
     debug!(client = %client.remote_address, "client connected");
-    Connection::new(transport, Session::new(registry, options, client)).run().await;
+    let _counted = port.gateway.as_ref().map(|gateway| gateway.figures().clients.part(1));
+    Connection::new(transport, Session::new(port, client)).run().await;
 }
 
 /// Default name of a client: its address without the port.
@@ -218,7 +233,6 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::node::upkeep::handles::Handles;
 
     /// Starts a listener for `max` clients at once. Returns its port and the accepted clients.
     async fn accepted(max: usize) -> (u16, mpsc::Receiver<(bool, String)>) {

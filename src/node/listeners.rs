@@ -6,12 +6,17 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
-use tracing::warn;
+use grapevine_net::task::Tasks;
+use tokio::sync::watch;
+use tracing::{info, warn};
 
+use super::http::{self, gateway::Outside};
 use super::listener::Listener;
 use super::start::StartError;
-use crate::config::{Address, Given, Options};
+use super::tcp::session::SessionOptions;
+use crate::config::{Address, Given, Options, TlsRequired};
 
 /// The sockets for clients and tools.
 pub(super) struct Listeners {
@@ -20,6 +25,7 @@ pub(super) struct Listeners {
     pub(super) https: Option<Listener>,
     pub(super) lookup_http: Option<Listener>,
     pub(super) lookup_tcp: Option<Listener>,
+    pub(super) gateway: GatewayListeners,
     /// Default addresses that could not be bound.
     pub(super) taken: Taken,
 }
@@ -40,8 +46,46 @@ impl Listeners {
             lookup_tcp: taken
                 .bind(&options.basics.given, "lookup-tcp-address", &options.lookup_tcp_address)
                 .await?,
+            gateway: GatewayListeners::open(options).await?,
             taken,
         })
+    }
+}
+
+/// The sockets of a gateway.
+pub(super) struct GatewayListeners {
+    tcp: Option<Listener>,
+    http: Option<Listener>,
+}
+
+impl GatewayListeners {
+    pub(super) async fn open(options: &Options) -> Result<Self, StartError> {
+        let bind = async |flag, address| {
+            Listener::bind(address).await.map_err(|error| StartError::Listen { flag, error })
+        };
+        let tcp = bind("gateway-tcp-address", &options.gateway_tcp_address).await?;
+        Ok(Self { tcp, http: bind("gateway-http-address", &options.gateway_http_address).await? })
+    }
+
+    /// Serves HTTP until `stop`, and TCP until the gateway stops.
+    pub(super) fn serve(
+        self,
+        outside: Outside,
+        session: Arc<SessionOptions>,
+        stop: &watch::Receiver<bool>,
+        tasks: &mut Tasks<()>,
+    ) {
+        let tcp_port = self.tcp.as_ref().and_then(Listener::port).unwrap_or(0);
+        let is_tls = outside.gateway.options().tls_required == TlsRequired::Yes;
+        let tls = session.tls.clone().filter(|_| is_tls);
+        if let Some(listener) = self.tcp {
+            outside.gateway.serve(listener, session, tasks);
+        }
+        if let Some(listener) = self.http {
+            info!(address = listener.address(), tls = is_tls, "gateway HTTP: listening");
+            let (handles, stop) = (outside.gateway.handles(), stop.clone());
+            tasks.spawn(http::serve_gateway(listener, (outside, tcp_port), handles, tls, stop));
+        }
     }
 }
 

@@ -1,11 +1,12 @@
 //! The node: sockets, clocks and tasks around the cores, with their start and their ordered stop.
 //!
-//! It has five rooms. `tcp` and `http` serve clients, `lookup` tells them where topics are,
-//! `copies` keeps messages on other nodes, and `upkeep` does the regular work. All reach the topics
-//! through the [`Registry`].
+//! It has six rooms. `tcp` and `http` serve clients, `lookup` tells them where topics are,
+//! `gateway` reaches the other nodes for them, `copies` keeps messages on other nodes, and `upkeep`
+//! does the regular work. All reach the topics through the [`Registry`].
 
 mod clock;
 mod copies;
+mod gateway;
 pub(crate) mod http;
 mod listener;
 mod listeners;
@@ -22,6 +23,7 @@ mod upkeep;
 pub(crate) use self::http::place;
 pub use clock::{Clock, wall_ns};
 pub use copies::ReplicationOptions;
+pub use gateway::program::run_gateway;
 pub use listener::Listener;
 pub use lookup::cluster::ClusterLink;
 pub use lookup::lookupd::Lookupds;

@@ -13,7 +13,9 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use super::clock::Clock;
-use super::listener::{self, Listener};
+use super::gateway::Gateway;
+use super::http::gateway::Outside;
+use super::listener::{self, Listener, Port};
 use super::listeners::Listeners;
 use super::lookup::cluster::ClusterLink;
 use super::lookup::lookupd::Lookupds;
@@ -64,6 +66,9 @@ pub enum StartError {
     /// The policies cannot be read; the text names the flag or the file.
     #[error("{0}")]
     Policies(String),
+    /// The flags of a gateway do not fit; the text names them.
+    #[error("{0}")]
+    Gateway(String),
     /// Gossip cannot start.
     #[error("gossip-address: {0}")]
     Gossip(String),
@@ -89,6 +94,8 @@ pub struct Node {
     pub lookup_http_port: Option<u16>,
     /// Checks HTTP requests; `None`: all requests are allowed.
     pub(crate) http_auth: Option<Arc<HttpAuth>>,
+    /// Reaches the other nodes for clients.
+    pub(crate) gateway: Arc<Gateway>,
 }
 
 impl Node {
@@ -132,10 +139,8 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let hostname = gethostname::gethostname().to_string_lossy().into_owned();
     let ids = message_ids(&data_path, &options).map_err(StartError::Load)?;
     let port = |listener: &Option<Listener>| listener.as_ref().and_then(Listener::port);
-    options.live.set_ports(
-        port(&listeners.tcp).unwrap_or_default(),
-        port(&listeners.http).unwrap_or_default(),
-    );
+    let (tcp_port, http_port) = (port(&listeners.tcp), port(&listeners.http));
+    options.live.set_ports(tcp_port.unwrap_or_default(), http_port.unwrap_or_default());
     let membership = gossip::Membership {
         options: &options.gossip,
         is_port_named: options.basics.given.contains_key("gossip-address"),
@@ -158,11 +163,12 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
         registry: Arc::clone(&registry),
         start_time: super::clock::wall_ns() / 1_000_000_000,
         hostname,
-        tcp_port: listeners.tcp.as_ref().and_then(Listener::port),
-        http_port: listeners.http.as_ref().and_then(Listener::port),
-        https_port: listeners.https.as_ref().and_then(Listener::port),
-        lookup_http_port: listeners.lookup_http.as_ref().and_then(Listener::port),
+        tcp_port,
+        http_port,
+        https_port: port(&listeners.https),
+        lookup_http_port: port(&listeners.lookup_http),
         http_auth: http_auth(&options, auth.as_deref()),
+        gateway: Gateway::of_node(&options, &tls.peer, &registry),
         options: Arc::clone(&options),
     });
     let known_as = producer(&options, &listeners, &node.hostname);
@@ -184,7 +190,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let keeping = keep(&registry, auth, policy_file, options.sync_timeout);
-    let reason = end(&registry, &mut stopping, options.drain_on_stop).await;
+    let reason = end(&node, &mut stopping).await;
     info!(reason, "stopping");
     stop.send_replace(true);
     shut_down(&registry, &gossip, &mut serving, keeping).await;
@@ -199,22 +205,24 @@ fn http_auth(options: &Options, auth: Option<&Authenticator>) -> Option<Arc<Http
 }
 
 /// Waits until the node may stop. Returns the reason.
-async fn end(
-    registry: &Arc<Registry>,
-    stopping: &mut Stopping,
-    drain_on_stop: Duration,
-) -> &'static str {
+async fn end(node: &Node, stopping: &mut Stopping) -> &'static str {
+    let (registry, drain_on_stop) = (&node.registry, node.options.drain_on_stop);
     let signal = tokio::select! {
-        signal = stopping.wait() => signal,
-        () = drain::emptied(Arc::clone(registry)) => return "drained",
+        signal = stopping.wait() => Some(signal),
+        () = drain::emptied(Arc::clone(registry)) => None,
     };
-    if !drain_on_stop.is_zero() {
-        tokio::select! {
-            () = drain::before_stop(registry, drain_on_stop) => {}
-            _ = stopping.wait() => {}
+    let drained = async {
+        if signal.is_some() && !drain_on_stop.is_zero() {
+            drain::before_stop(registry, drain_on_stop).await;
         }
+        // After the drain: the gateway's clients may be the only consumers.
+        node.gateway.stop().await;
+    };
+    tokio::select! {
+        () = drained => {}
+        _ = stopping.wait() => {}
     }
-    signal
+    signal.unwrap_or("drained")
 }
 
 /// Imports nsqd's files, then loads all topics. Returns `false` if a signal ended the start.
@@ -294,12 +302,15 @@ fn serve(
     tasks: &mut Tasks<()>,
 ) {
     let options = &node.options;
+    let (session, handles) = (session_options(options, tls, auth), &node.registry.handles);
     if let Some(listener) = listeners.tcp {
         info!(address = listener.address(), "TCP: listening");
-        let session = session_options(options, tls, auth);
-        let registry = Arc::clone(&node.registry);
-        tasks.spawn(listener::serve(listener, registry, session, stopped.clone()));
+        let port = Port::of_node(&node.registry, Arc::clone(&session));
+        tasks.spawn(listener::serve(listener, port, Arc::clone(handles), stopped.clone()));
     }
+    let (gateway, auth) = (Arc::clone(&node.gateway), node.http_auth.clone());
+    let outside = Outside { gateway, node: Some(Arc::clone(node)), auth };
+    listeners.gateway.serve(outside, session, stopped, tasks);
     if let Some(listener) = listeners.lookup_tcp {
         info!(address = listener.address(), "lookup TCP: listening");
         tasks.spawn(tcp::serve(listener, node.lookup_server(), stopped.clone()));

@@ -102,7 +102,7 @@ impl Topic {
         self.number
     }
 
-    fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         self.registry.now()
     }
 

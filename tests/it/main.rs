@@ -13,6 +13,7 @@ mod drain;
 mod flags;
 mod formats;
 mod forwarders;
+mod gateway;
 mod gossip_keys;
 mod handles;
 mod http;

@@ -104,7 +104,11 @@ fn client_table(frame: &Frame, clients: &[ClientRow]) -> Markup {
         html! { tr data-row=(format!("{node} {}", stats.remote_address)) {
             th scope="row" {
                 (stats.client_id)
-                div class="small" { (stats.hostname) " " (stats.remote_address) }
+                div class="small" {
+                    (stats.hostname) " "
+                    @if !stats.origin.is_empty() { (stats.origin) " through the gateway " }
+                    (stats.remote_address)
+                }
                 div class="small" { (stats.user_agent) }
             }
             td { a href=(frame.link(&["nodes", node])) { (node) } }

@@ -14,6 +14,8 @@ pub enum Need {
     Discovery,
     /// Publish to the topic of the query.
     Publish,
+    /// Take and answer messages. The handler checks the topic and the channel.
+    Consume,
     /// Read everything.
     Read,
     /// Change everything.

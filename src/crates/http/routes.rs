@@ -173,6 +173,12 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         })
     }
 
+    /// The same for requests that take or answer messages.
+    #[must_use]
+    pub fn consume<T: 'static>(self, path: &'static str, handler: impl Handler<T, S>) -> Self {
+        self.publish(path, handler).last(|route| route.need = Need::Consume)
+    }
+
     /// Gives the handlers their state.
     pub fn with_state(self, state: S) -> Api {
         Api {

@@ -7,7 +7,9 @@ pub(crate) mod config;
 mod dead;
 mod drain;
 pub(super) mod figures;
+pub(super) mod gateway;
 mod lookup;
+mod message;
 mod metrics;
 mod policy;
 mod publish;
@@ -32,7 +34,7 @@ use super::lookup::LookupServer;
 use super::start::Node;
 use super::tcp::transport::Transport;
 use super::tcp::upgrade;
-use super::upkeep::handles::{Caller, Room};
+use super::upkeep::handles::{Caller, Handles, Room};
 use crate::config::TlsRequired;
 use crate::tools::nsqadmin;
 
@@ -69,6 +71,18 @@ pub(crate) async fn serve_lookup(
 ) {
     let room = server.handles.room(Caller::Http, CONNECTIONS_MAX);
     accept_until(listener, room, lookup_api(server), None, stop).await;
+}
+
+/// Serves the gateway's HTTP port until `stop`. It names `tcp_port` to clients.
+pub(super) async fn serve_gateway(
+    listener: Listener,
+    (outside, tcp_port): (gateway::Outside, u16),
+    handles: Arc<Handles>,
+    tls: Option<Arc<ServerConfig>>,
+    stop: watch::Receiver<bool>,
+) {
+    let api = gateway::api(outside, (tcp_port, listener.port().unwrap_or(0)), tls.is_some());
+    accept_until(listener, handles.room(Caller::Http, CONNECTIONS_MAX), api, tls, stop).await;
 }
 
 fn lookup_api(server: LookupServer) -> Api {
@@ -146,7 +160,12 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     let view = super::lookup::api::view(cluster);
     let scraped = self::metrics::OfNode::new(Arc::clone(&node));
     let metrics = metrics::api(move |format, may_wait| scraped.page(format, may_wait));
-    let api = routes.with_state(node).merge(view).merge(metrics).merge(pages);
+    let api = routes
+        .with_state(Arc::clone(&node))
+        .merge(message::api(node))
+        .merge(view)
+        .merge(metrics)
+        .merge(pages);
     api.with_home(nsqadmin::PATH_OF_NODE).behind(startup).guarded_by(guard)
 }
 
@@ -162,7 +181,9 @@ async fn accept_until(
     let stopped = stop.clone();
     let converse = |transport: Transport, remote: String| {
         transport.limit_unread();
-        converse(transport, Remote(remote.into()), Arc::clone(&api), tls.clone(), stop.clone())
+        let (reached, remote) = (transport.reached(), Remote(remote.into()));
+        let served = converse(transport, remote, Arc::clone(&api), tls.clone(), stop.clone());
+        gateway::REACHED.scope(reached, served)
     };
     let mut connections = listener.accept_until(room, stopped, converse).await;
     while connections.join_next().await.is_some() {}

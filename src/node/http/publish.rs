@@ -19,17 +19,19 @@ use super::topics::topic_name;
 use crate::node::{Node, StoreError, Topic, wall_ns};
 
 const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
-const BODY_TOO_BIG: ApiError = ApiError::too_large("BODY_TOO_BIG");
+pub(super) const BODY_TOO_BIG: ApiError = ApiError::too_large("BODY_TOO_BIG");
 const INVALID_DEFER: ApiError = ApiError::bad_request("INVALID_DEFER");
 
 /// Not stored: the topic or the node is closing, or the disk fails. nsqd has one code for all.
-const EXITING: ApiError = ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "EXITING" };
+pub(super) const EXITING: ApiError =
+    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "EXITING" };
 
 /// Not stored: the node is draining.
-const DRAINING: ApiError = ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "DRAINING" };
+pub(super) const DRAINING: ApiError =
+    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "DRAINING" };
 
 /// Not stored: a queue is full, or `-max-disk-bytes` is reached.
-const QUEUE_FULL: ApiError =
+pub(super) const QUEUE_FULL: ApiError =
     ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "QUEUE_FULL" };
 
 /// Fewer copies than `-min-replicas`.
@@ -53,7 +55,11 @@ pub(super) async fn publish_many(State(node): State<Arc<Node>>, request: Request
     answer(outcome, body).await
 }
 
-async fn store_one(node: &Node, query: Option<&str>, body: &mut Body) -> Result<(), ApiError> {
+pub(super) async fn store_one(
+    node: &Node,
+    query: Option<&str>,
+    body: &mut Body,
+) -> Result<(), ApiError> {
     let bytes_max = node.options.max_msg_size;
     if content_length(body).is_some_and(|length| length > bytes_max) {
         return Err(MSG_TOO_BIG);
@@ -74,7 +80,11 @@ async fn store_one(node: &Node, query: Option<&str>, body: &mut Body) -> Result<
     topic.publish_durably(&mut batch).await.map_err(|error| refusal(&error))
 }
 
-async fn store_many(node: &Node, query: Option<&str>, body: &mut Body) -> Result<(), ApiError> {
+pub(super) async fn store_many(
+    node: &Node,
+    query: Option<&str>,
+    body: &mut Body,
+) -> Result<(), ApiError> {
     let bytes_max = node.options.max_body_size;
     if content_length(body).is_some_and(|length| length > bytes_max) {
         return Err(BODY_TOO_BIG);
@@ -154,7 +164,7 @@ fn deliver_at(node: &Node, query: &Query) -> Result<i64, ApiError> {
 }
 
 /// Answers `OK` or the error. If the body cannot be skipped, the connection closes.
-async fn answer(outcome: Result<(), ApiError>, mut body: Body) -> Response {
+pub(super) async fn answer(outcome: Result<(), ApiError>, mut body: Body) -> Response {
     let refusal = match outcome {
         Ok(()) => return text("OK"),
         Err(refusal) => refusal,

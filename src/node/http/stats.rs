@@ -92,7 +92,9 @@ fn gather(node: &Node, filter: &Filter<'_>) -> StatsDocument {
         "" => registry.all_topics(),
         name => match registry.existing_topic(name) {
             Some(topic) => vec![topic],
-            None => return document, // nsqd stops here too: topics and producers are null
+            // nsqd stops here too: topics and producers are null.
+            None if filter.channel.is_empty() => return document,
+            None => Vec::new(),
         },
     };
     let wants = |name: &str| filter.channel.is_empty() || filter.channel == name;
@@ -199,6 +201,7 @@ impl Clients {
             hostname: settings.hostname.clone(),
             version: "V2".to_owned(),
             remote_address: client.remote_address.clone(),
+            origin: settings.origin.clone(),
             state: i32::from(client.state()),
             ready_count: signed(figures.ready_count),
             in_flight_count: signed(figures.in_flight_count),

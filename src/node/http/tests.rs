@@ -17,6 +17,8 @@ mod replay;
 use super::*;
 use crate::config::{Durability, Invocation, Options, ServerOptions as _};
 use crate::http_auth::HttpAuth;
+use crate::node::gateway::Gateway;
+use crate::node::tcp::upgrade::Tls;
 use crate::node::{AuthFile, Client, Clock, ClusterLink, Registry, RegistryOptions, Task};
 
 /// A node in a folder of its own, and its API.
@@ -72,9 +74,11 @@ impl Bench {
             let file = Arc::new(AuthFile::open(&options.auth_file).unwrap());
             HttpAuth::new(file, Some(nsqadmin::PATH_OF_NODE))
         });
+        let options: Arc<crate::config::Options> = Arc::from(options);
         let node = Arc::new(Node {
+            gateway: Gateway::of_node(&options, &Tls::open(&options).unwrap().peer, &registry),
             registry,
-            options: Arc::from(options),
+            options,
             start_time: 1_700_000_000,
             hostname: "host".to_owned(),
             tcp_port: Some(4150),

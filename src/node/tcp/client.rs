@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use grapevine_broker::{ConsumerId, Signal};
 use grapevine_protocol::{ChannelName, ClientSettings, TopicName};
@@ -42,6 +42,17 @@ impl Signal for Wake {
     }
 }
 
+/// So a gateway's legs wake the task of their client.
+impl std::task::Wake for Wake {
+    fn wake(self: Arc<Self>) {
+        self.notify.notify_one();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.notify.notify_one();
+    }
+}
+
 /// One connection, from its magic to its end. The connection's task writes, and `/stats` reads.
 #[derive(Debug)]
 pub struct Client {
@@ -62,6 +73,13 @@ pub struct Client {
 }
 
 impl Client {
+    /// A client that has just come.
+    pub(crate) fn connected(remote_address: String, settings: ClientSettings) -> Arc<Self> {
+        static LAST_ID: AtomicU64 = AtomicU64::new(0);
+        let id = ConsumerId(LAST_ID.fetch_add(1, Ordering::Relaxed) + 1);
+        Arc::new(Self::new(id, remote_address, crate::node::wall_ns() / 1_000_000_000, settings))
+    }
+
     pub(crate) fn new(
         id: ConsumerId,
         remote_address: String,

@@ -43,7 +43,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn new(transport: Transport, session: Session) -> Self {
-        let now = session.registry().clock().moment();
+        let now = session.clock().moment();
         Self {
             transport,
             session,
@@ -70,7 +70,7 @@ impl Connection {
     }
 
     async fn serve(&mut self, mut sleep: Pin<&mut Sleep>) -> io::Result<()> {
-        let clock = self.session.registry().clock();
+        let clock = self.session.clock();
         let mut armed: Option<Moment> = None;
         self.heartbeat_at = self.session.heartbeat_after(clock.moment());
         loop {
@@ -121,8 +121,7 @@ impl Connection {
         if self.has_input {
             let heartbeat = self.session.heartbeat_interval();
             let done = {
-                let (clock, beats) =
-                    (self.session.registry().clock(), self.heartbeat_at.zip(heartbeat));
+                let (clock, beats) = (self.session.clock(), self.heartbeat_at.zip(heartbeat));
                 let mut commands = std::pin::pin!(self.session.commands(&mut self.input));
                 std::future::poll_fn(|context| {
                     let done = commands.as_mut().poll(context);
@@ -147,7 +146,7 @@ impl Connection {
                 is_over = Box::pin(self.upgrade()).await?;
             }
             if done.commands > 0 {
-                self.waiting_since = self.session.registry().clock().moment();
+                self.waiting_since = self.session.clock().moment();
             }
             if self.session.heartbeat_interval() != heartbeat {
                 self.take_transport_back().await?;
@@ -171,7 +170,7 @@ impl Connection {
         if let (None, Some(next), Some(interval)) =
             (&self.pacemaker, self.heartbeat_at, self.session.heartbeat_interval())
         {
-            let (transport, clock) = (self.transport.detach(), self.session.registry().clock());
+            let (transport, clock) = (self.transport.detach(), self.session.clock());
             self.pacemaker = Some(Box::new(Pacemaker::start(transport, clock, next, interval)));
         }
     }
@@ -182,7 +181,7 @@ impl Connection {
         self.transport = transport;
         if self.heartbeat_at.replace(next) != Some(next) {
             // The answers to those heartbeats could not be read yet.
-            self.waiting_since = self.session.registry().clock().moment();
+            self.waiting_since = self.session.clock().moment();
         }
         Ok(())
     }
@@ -190,8 +189,7 @@ impl Connection {
     /// Waits for all that the acknowledgements in the output promise. Heartbeats go on.
     async fn keep(&mut self) {
         let mut kept = std::pin::pin!(self.session.kept());
-        let beat =
-            self.session.registry().clock().instant(self.heartbeat_at.unwrap_or(Moment::MAX));
+        let beat = self.session.clock().instant(self.heartbeat_at.unwrap_or(Moment::MAX));
         let kept = match tokio::time::timeout_at(beat, &mut kept).await {
             Ok(kept) => kept,
             Err(_) => {

@@ -13,17 +13,22 @@ use grapevine_storage::Batch;
 use tracing::debug;
 
 use self::auth::SessionAuth;
-use self::delivery::{Answer, Subscription};
+pub(crate) use self::delivery::Answer;
+use self::delivery::Subscription;
 use self::publish::PendingPublish;
 use super::auth::Authenticator;
 use super::client::Client;
 use super::upgrade::{Layers, Upgrades};
-use crate::node::registry::Registry;
+use crate::node::clock::Clock;
+use crate::node::gateway::legs::Legs;
+use crate::node::gateway::relay::Relay;
+use crate::node::listener::Port;
 use crate::node::topic::{Stored, Topic};
 
 mod auth;
 mod delivery;
 mod publish;
+mod relay;
 
 /// Maximum number of commands before deliveries and other connections get their turn.
 const COMMANDS_PER_TURN_MAX: usize = 1_024;
@@ -73,8 +78,7 @@ pub(crate) struct Done {
 
 /// The state of one client's connection.
 pub(crate) struct Session {
-    registry: Arc<Registry>,
-    options: Arc<SessionOptions>,
+    port: Port,
     client: Arc<Client>,
     settings: ClientSettings,
     decoder: Decoder,
@@ -84,6 +88,16 @@ pub(crate) struct Session {
     upgrades: Option<Upgrades>,
     auth: Option<Box<SessionAuth>>,
     subscription: Option<Subscription>,
+    /// The subscription at a gateway.
+    legs: Option<Box<Legs>>,
+    /// Whether the bell has rung since the last message and the last RDY.
+    has_rung: bool,
+    /// Takes the publishes at a gateway, while the own node does not.
+    relay: Option<Box<Relay>>,
+    /// Where the current command begins in the input.
+    command_at: usize,
+    /// From here on the input must run again, through the relay.
+    again_from: Option<usize>,
     answers: Vec<Answer>,
     batch: Batch,
     pending: Option<PendingPublish>,
@@ -100,17 +114,20 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(
-        registry: Arc<Registry>,
-        options: Arc<SessionOptions>,
-        client: Arc<Client>,
-    ) -> Self {
+    pub(crate) fn new(port: Port, client: Arc<Client>) -> Self {
+        let options = &port.options;
         let settings = (*client.settings()).clone();
         let auth = options.auth.as_ref().map(|auth| Box::new(SessionAuth::new(Arc::clone(auth))));
         let gate = Gate { tls_missing: options.is_tls_required, ..Gate::default() };
+        let alone = port.gateway.as_ref().filter(|_| port.registry.is_none());
+        let relay = alone.map(|gateway| Relay::new(gateway, "no node is in reach".to_owned()));
         Self {
-            registry,
-            options,
+            port,
+            relay,
+            command_at: 0,
+            again_from: None,
+            legs: None,
+            has_rung: false,
             client,
             settings,
             decoder: Decoder::default(),
@@ -133,8 +150,8 @@ impl Session {
         }
     }
 
-    pub(crate) const fn registry(&self) -> &Arc<Registry> {
-        &self.registry
+    pub(crate) const fn clock(&self) -> Clock {
+        self.port.clock
     }
 
     pub(crate) const fn client(&self) -> &Arc<Client> {
@@ -203,7 +220,7 @@ impl Session {
 
     /// Whether to keep the output buffer. Quiet connections have none.
     fn has_traffic(&self) -> bool {
-        self.subscription.is_some() || self.recent.is_some()
+        self.subscription.is_some() || self.legs.is_some() || self.recent.is_some()
     }
 
     /// Runs the complete commands of `input` and removes them from it.
@@ -215,7 +232,8 @@ impl Session {
             if commands == COMMANDS_PER_TURN_MAX {
                 break Progress::MayContinue;
             }
-            match self.decoder.decode(&input[consumed..], self.gate, &self.options.limits) {
+            self.command_at = consumed;
+            match self.decoder.decode(&input[consumed..], self.gate, &self.port.options.limits) {
                 Ok(Decoded::Command { command, consumed: length }) => {
                     let result = self.execute(command).await;
                     consumed += length;
@@ -248,7 +266,10 @@ impl Session {
                 }
             }
         };
-        let progress = self.end_of_turn(progress);
+        let mut progress = self.end_of_turn(progress);
+        if let Some(from) = self.again_from.take() {
+            (consumed, progress, self.decoder) = (from, Progress::MayContinue, Decoder::default());
+        }
         input.advance(consumed);
         Done { progress, commands }
     }
@@ -272,6 +293,9 @@ impl Session {
 
     /// Writes an error frame. Returns `true` if the error ends the connection.
     fn fail(&mut self, error: &ClientError) -> bool {
+        if self.again_from.is_some() {
+            return true;
+        }
         debug!(client = %self.client.remote_address, %error, "command refused");
         frame::error(&mut self.output, error);
         self.has_responses = true;
@@ -293,13 +317,21 @@ impl Session {
 
     async fn execute(&mut self, command: Command<'_>) -> Result<(), ClientError> {
         match command {
+            Command::Pub { .. } | Command::Mpub { .. } | Command::Dpub { .. }
+                if self.relay.is_some() =>
+            {
+                Box::pin(self.pass_on(command)).await
+            }
             Command::Pub { topic, body } => self.publish(Verb::Pub, topic, body, 0).await,
             Command::Fin(id) => self.answer(Answer::Finish(id)),
             Command::Req(id, delay) => {
                 self.answer(Answer::Requeue(id, Duration::from_millis(delay)))
             }
             Command::Touch(id) => self.answer(Answer::Touch(id)),
-            Command::Rdy(count) => self.answer(Answer::Ready(count)),
+            Command::Rdy(count) => {
+                self.has_rung = false;
+                self.answer(Answer::Ready(count))
+            }
             Command::Nop => Ok(()),
             other => {
                 self.store_batch()?;
@@ -331,6 +363,9 @@ impl Session {
             Command::Cls => {
                 self.gate.state = ClientState::Closing;
                 self.client.set_state(4);
+                if let Some(legs) = &mut self.legs {
+                    Box::pin(legs.close(&mut self.output)).await;
+                }
                 self.answers.push(Answer::Ready(0));
                 self.apply_answers();
                 self.respond(frame::CLOSE_WAIT);
@@ -349,11 +384,17 @@ impl Session {
     }
 
     fn identify(&mut self, body: &[u8]) -> Result<(), ClientError> {
-        let request = Identify::parse(body)?;
+        let mut request = Identify::parse(body)?;
+        if self.port.gateway.is_some() && !request.origin.is_empty() {
+            let reason = "this is a gateway; another gateway needs the TCP port of a node";
+            return Err(ClientError::identify_failed(reason));
+        }
+        // A gateway has no bell of its own.
+        request.rings &= self.port.gateway.is_none();
         let layers = self.client.layers();
-        let offer = layers.offer(&self.options.server);
+        let offer = layers.offer(&self.port.options.server);
         let answer = negotiate(&request, &offer, &mut self.settings)?;
-        self.upgrades = Upgrades::of(&answer, self.options.tls.as_ref());
+        self.upgrades = Upgrades::of(&answer, self.port.options.tls.as_ref());
         self.gate.heartbeats_enabled = self.settings.heartbeat_interval.is_some();
         self.client.set_settings(self.settings.clone());
         self.respond(&answer.response);
@@ -383,6 +424,7 @@ impl Session {
         if let Some(subscription) = self.subscription.take() {
             subscription.topic.unsubscribe(&subscription.channel, self.client.id);
         }
-        self.registry.remove_client(self.client.id);
+        self.legs.take().into_iter().for_each(|legs| legs.end());
+        self.port.registry.iter().for_each(|registry| registry.remove_client(self.client.id));
     }
 }

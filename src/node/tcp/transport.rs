@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use grapevine_net::{Deflate, Packed, Snappy, sockets};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
 
@@ -20,6 +20,8 @@ pub(crate) enum Transport {
     Tcp(TcpStream),
     /// A unix stream socket.
     Unix(UnixStream),
+    /// The leg of the node's own gateway.
+    Pipe(DuplexStream),
     /// TLS on a socket.
     Tls(Box<TlsStream<TlsSocket>>),
     /// Snappy on a socket or on TLS.
@@ -43,6 +45,12 @@ impl Transport {
         }
     }
 
+    /// The address that the other side has reached.
+    pub(crate) fn reached(&self) -> Option<std::net::IpAddr> {
+        let Self::Tcp(stream) = self else { return None };
+        stream.local_addr().ok().map(|address| address.ip())
+    }
+
     /// Takes the stream for an upgrade. Every use of the transport left behind fails.
     pub(crate) const fn detach(&mut self) -> Self {
         std::mem::replace(self, Self::Gone)
@@ -58,6 +66,7 @@ impl AsyncRead for Transport {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
             Self::Unix(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Pipe(stream) => Pin::new(stream).poll_read(cx, buf),
             Self::Tls(stream) => Pin::new(stream.as_mut()).poll_read(cx, buf),
             Self::Snappy(stream) => Pin::new(stream.as_mut()).poll_read(cx, buf),
             Self::Deflate(stream) => Pin::new(stream.as_mut()).poll_read(cx, buf),
@@ -75,6 +84,7 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_write(cx, buf),
             Self::Unix(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Pipe(stream) => Pin::new(stream).poll_write(cx, buf),
             Self::Tls(stream) => Pin::new(stream.as_mut()).poll_write(cx, buf),
             Self::Snappy(stream) => Pin::new(stream.as_mut()).poll_write(cx, buf),
             Self::Deflate(stream) => Pin::new(stream.as_mut()).poll_write(cx, buf),
@@ -86,6 +96,7 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_flush(cx),
             Self::Unix(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Pipe(stream) => Pin::new(stream).poll_flush(cx),
             Self::Tls(stream) => Pin::new(stream.as_mut()).poll_flush(cx),
             Self::Snappy(stream) => Pin::new(stream.as_mut()).poll_flush(cx),
             Self::Deflate(stream) => Pin::new(stream.as_mut()).poll_flush(cx),
@@ -97,6 +108,7 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Unix(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Pipe(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Tls(stream) => Pin::new(stream.as_mut()).poll_shutdown(cx),
             Self::Snappy(stream) => Pin::new(stream.as_mut()).poll_shutdown(cx),
             Self::Deflate(stream) => Pin::new(stream.as_mut()).poll_shutdown(cx),

@@ -65,6 +65,13 @@ fn whole(node: &Node, format: Format, of_disk: &str) -> String {
     gauge("grapevine_storage_ok", "1 if messages can be stored, as /ping.", is_well.into());
     let clients = registry.client_count() as u64;
     gauge("grapevine_clients", "Connections of TCP clients.", clients);
+    let gateway = node.gateway.figures();
+    gauge("grapevine_gateway_clients", "Clients of the gateway.", gateway.clients.get());
+    gauge("grapevine_gateway_legs", "Their connections to nodes.", gateway.legs.get());
+    let help = "Nodes that have refused such a connection in the last minute.";
+    gauge("grapevine_gateway_refused_nodes", help, gateway.refusing());
+    let help = "Messages that wait for a client of the gateway to have room.";
+    gauge("grapevine_gateway_waiting_messages", help, gateway.waiting.get());
     gauge(
         "grapevine_disk_slow",
         "1 if clients have just waited for the disk.",

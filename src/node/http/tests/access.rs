@@ -69,6 +69,7 @@ async fn only_probes_and_the_way_in_are_open() {
     let discovery = ["GET /channels", "GET /lookup", "GET /nodes", "GET /topics"];
     assert_eq!(with(Need::Discovery), BTreeSet::from(discovery));
     assert_eq!(with(Need::Publish), BTreeSet::from(["POST /mpub", "POST /pub"]));
+    assert!(with(Need::Consume).iter().all(|route| route.starts_with("POST /message/")));
     let changing = routes.iter().filter(|(route, _)| !route.starts_with("GET "));
     let mut unguarded = changing.filter(|(_, need)| matches!(need, Need::Read));
     assert_eq!(unguarded.next(), None, "who may read changes nothing");

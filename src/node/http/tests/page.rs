@@ -16,6 +16,7 @@ async fn the_page_of_requests_names_every_one_with_its_role() {
             Need::Nothing => "",
             Need::Discovery => "lookup",
             Need::Publish => "publish",
+            Need::Consume => "consume",
             Need::Read => "read",
             Need::Admin => "admin",
         };

@@ -80,7 +80,7 @@ impl Session {
         let Some(auth) = &mut self.auth else {
             return true;
         };
-        let holds = auth.is_current || auth.look(self.registry.clock().moment());
+        let holds = auth.is_current || auth.look(self.port.clock.moment());
         holds && auth.permitted.get(topic).is_some_and(|verbs| verbs & bit(verb) != 0)
     }
 
@@ -100,7 +100,7 @@ impl Session {
         // Earlier commands come first: an error ends the connection, and a server may take long.
         self.store_batch()?;
         self.apply_answers();
-        let now = self.registry.clock().moment();
+        let now = self.port.clock.moment();
         let Some(auth) = &mut self.auth else {
             return Ok(());
         };
@@ -124,6 +124,11 @@ impl Session {
             auth.remember(verb, topic);
         }
         Ok(())
+    }
+
+    /// The secret of the successful AUTH; empty without one.
+    pub(super) fn secret(&self) -> &[u8] {
+        self.auth.as_ref().map_or(&[], |auth| &auth.secret)
     }
 
     /// Runs the AUTH command.
@@ -159,7 +164,7 @@ impl Session {
         let Some(auth) = &self.auth else {
             return Err(ClientError::auth_disabled());
         };
-        let (authenticator, clock) = (&auth.authenticator, self.registry.clock());
+        let (authenticator, clock) = (&auth.authenticator, self.port.clock);
         let question = self.question(secret);
         let asking = async {
             match &before {

@@ -15,6 +15,7 @@ use grapevine_protocol::{
 use tracing::error;
 
 use super::{PULL_BYTES_MAX, Session};
+use crate::node::gateway::legs::Legs;
 use crate::node::topic::{Core, Topic};
 
 /// Maximum number of messages in a pull. Limits the time that the topic's lock is held.
@@ -24,7 +25,8 @@ const PULL_MESSAGES_MAX: u64 = 512;
 const SUBSCRIBE_TRIES_MAX: usize = 10;
 
 /// A consumer's answer that waits for the topic's lock.
-pub(super) enum Answer {
+#[derive(Clone, Copy)]
+pub(crate) enum Answer {
     Finish(MessageId),
     Requeue(MessageId, Duration),
     Touch(MessageId),
@@ -48,9 +50,16 @@ impl Session {
         }
         let topic = TopicName::new(topic).map_err(ClientError::sub_failed)?;
         let channel = ChannelName::new(channel).map_err(ClientError::sub_failed)?;
+        if let Some(gateway) = &self.port.gateway {
+            let legs = Legs::open(gateway, (&self.client, self.secret()), (topic, channel));
+            self.legs = Some(Box::new(Box::pin(legs).await?));
+            self.subscribed();
+            return Ok(());
+        }
+        let registry = self.port.registry.clone().ok_or(ClientError::sub_failed("exiting"))?;
         let mut result = Err(SubscribeError::Exiting);
         for _ in 0..SUBSCRIBE_TRIES_MAX {
-            let found = self.registry.topic(&topic).await.map_err(ClientError::sub_failed)?;
+            let found = registry.topic(&topic).await.map_err(ClientError::sub_failed)?;
             crate::node::tcp::pacemaker::before_waiting().await;
             found.create_channel(&channel);
             result = found.subscribe(&channel, self.consumer_settings());
@@ -58,7 +67,9 @@ impl Session {
                 Err(SubscribeError::Exiting) => tokio::task::yield_now().await,
                 Err(SubscribeError::TooManyConsumers(_)) => break,
                 Ok(()) => {
-                    self.subscribed(found, channel);
+                    self.client.set_subscription(topic, channel.clone());
+                    self.subscription = Some(Subscription { topic: found, channel });
+                    self.subscribed();
                     return Ok(());
                 }
             }
@@ -71,18 +82,16 @@ impl Session {
         })
     }
 
-    pub(super) fn subscribed(&mut self, topic: Arc<Topic>, channel: ChannelName) {
-        self.client.set_subscription(topic.name().clone(), channel.clone());
+    fn subscribed(&mut self) {
         self.client.set_state(3);
         self.gate.state = ClientState::Subscribed;
-        self.subscription = Some(Subscription { topic, channel });
         self.respond(frame::OK);
     }
 
     pub(super) fn consumer_settings(&self) -> ConsumerSettings {
         // An empty zone matches nothing. Otherwise clients without a zone would count as local.
         let is_here = |ours: &String, theirs: &String| !ours.is_empty() && ours == theirs;
-        let locality = match &self.options.place {
+        let locality = match &self.port.options.place {
             Some((zone, _)) if is_here(zone, &self.settings.topology_zone) => Locality::Zone,
             Some((_, region)) if is_here(region, &self.settings.topology_region) => {
                 Locality::Region
@@ -108,6 +117,9 @@ impl Session {
 
     /// Applies the queued answers without a pull, before a response that must follow them.
     pub(super) fn apply_answers(&mut self) {
+        if let Some(legs) = &mut self.legs {
+            self.has_responses |= legs.answer(&mut self.answers, &mut self.output);
+        }
         let Some(subscription) = &self.subscription else {
             return;
         };
@@ -116,7 +128,7 @@ impl Session {
         }
         let (channel, id) = (&subscription.channel, self.client.id);
         let (answers, output) = (&mut self.answers, &mut self.output);
-        let now = self.registry.now();
+        let now = subscription.topic.now();
         let refused = subscription.topic.with_at(now, |core, now, wakes| {
             refuse(answers, (core, now, wakes), channel, id, output)
         });
@@ -126,6 +138,10 @@ impl Session {
     /// Applies the queued answers, then pulls as many messages as the client may have.
     pub(crate) fn deliver(&mut self) -> io::Result<()> {
         self.pulled = Pulled::default();
+        if let Some(legs) = &mut self.legs {
+            legs.answer(&mut self.answers, &mut self.output);
+            self.pulled.has_more = legs.turn(&mut self.output);
+        }
         let Some(subscription) = &self.subscription else {
             return Ok(());
         };
@@ -133,8 +149,8 @@ impl Session {
         let (answers, output) = (&mut self.answers, &mut self.output);
         let room = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
         let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: room };
-        let now = self.registry.now();
-        let (refused, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
+        let now = subscription.topic.now();
+        let (refused, rings, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
             let refused = refuse(answers, (core, now, wakes), channel, id, output);
             let pulled = core.pull(channel, id, limits, now, wakes, &mut |message| {
                 frame::message(
@@ -145,9 +161,18 @@ impl Session {
                     message.body,
                 );
             });
-            (refused, pulled)
+            let mut rings = false;
+            if let Some(pulled) = pulled.as_ref().ok().filter(|_| self.settings.rings) {
+                self.has_rung &= pulled.count == 0;
+                rings = !pulled.is_ready && !self.has_rung && core.listen(channel, id);
+            }
+            (refused, rings, pulled)
         });
-        self.has_responses |= refused;
+        if rings {
+            frame::response(output, frame::READY);
+        }
+        self.has_rung |= rings;
+        self.has_responses |= refused || rings;
         match pulled {
             Ok(pulled) => self.pulled(pulled, now.mono),
             Err(error) => {

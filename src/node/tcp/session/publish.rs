@@ -18,6 +18,8 @@ pub(super) struct PendingPublish {
     pub(super) verb: Verb,
     /// Number of commands to acknowledge.
     pub(super) commands: usize,
+    /// Where the first of them begins in the input.
+    from: usize,
 }
 
 impl Session {
@@ -54,7 +56,7 @@ impl Session {
             self.store_batch()?;
         }
         let topic = self.topic(verb, topic).await?;
-        self.pending = Some(PendingPublish { topic, verb, commands: 1 });
+        self.pending = Some(PendingPublish { topic, verb, commands: 1, from: self.command_at });
         Ok(())
     }
 
@@ -64,19 +66,20 @@ impl Session {
         verb: Verb,
         name: &str,
     ) -> Result<Arc<Topic>, ClientError> {
-        if self.registry.drain.is_on() {
-            return Err(ClientError::publish_failed(verb, drain::REFUSAL));
-        }
+        let Some(registry) = self.port.registry.as_ref().filter(|it| !it.drain.is_on()) else {
+            return Err(self.refused(verb, drain::REFUSAL.to_owned(), self.command_at));
+        };
         if let Some(recent) = &self.recent
             && **recent.name() == *name
             && !recent.is_exiting()
         {
             return Ok(Arc::clone(recent));
         }
-        let failed = |error: PublishError| ClientError::publish_failed(verb, error);
         let name =
             TopicName::new(name).map_err(|error| ClientError::publish_failed(verb, error))?;
-        let topic = self.registry.topic(&name).await.map_err(failed)?;
+        let topic = registry.topic(&name).await;
+        let topic =
+            topic.map_err(|error| self.refused(verb, error.to_string(), self.command_at))?;
         self.recent = Some(Arc::clone(&topic));
         Ok(topic)
     }
@@ -87,7 +90,10 @@ impl Session {
         if !self.is_permitted(Verb::Mpub, topic) {
             Box::pin(self.permit(Verb::Mpub, topic, "")).await?;
         }
-        self.topic(Verb::Mpub, topic).await.map(|_| ())
+        if self.relay.is_none() {
+            self.topic(Verb::Mpub, topic).await?;
+        }
+        Ok(())
     }
 
     /// Stores the batch and acknowledges its commands.
@@ -99,13 +105,14 @@ impl Session {
         if pending.verb == Verb::Pub {
             self.batch.make_divisible();
         }
-        let now = self.registry.now();
+        let now = pending.topic.now();
         let stored = pending.topic.publish(&mut self.batch, now);
         let name = pending.topic.name();
         // An ephemeral topic drops what does not fit, and still says OK.
         let refused = if name.is_ephemeral() { 0 } else { sent - self.batch.len() };
         self.batch.clear();
-        let stored = stored.map_err(|error| ClientError::publish_failed(pending.verb, error))?;
+        let stored =
+            stored.map_err(|it| self.refused(pending.verb, it.to_string(), pending.from))?;
         self.client.count_published(name, (sent - refused) as u64);
         for _ in refused..pending.commands {
             frame::response(&mut self.output, frame::OK);

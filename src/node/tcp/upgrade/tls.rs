@@ -16,6 +16,8 @@ pub(crate) struct Tls {
     /// For requests to other servers. Trusts `-tls-root-ca-file`, or the system's authorities
     /// without that flag.
     pub(crate) client: Arc<ClientConfig>,
+    /// The same for other nodes. With `-tls-root-ca-file`, they are shown the certificate.
+    pub(crate) peer: Arc<ClientConfig>,
 }
 
 impl Tls {
@@ -47,15 +49,16 @@ impl Tls {
             path => Some(Authorities::read(PemFile { flag: "--tls-root-ca-file", path })?),
         };
         let has_server = !options.tls_cert.is_empty() || !options.tls_key.is_empty();
-        let server = has_server.then(|| {
-            let certificate = PemFile { flag: "--tls-cert", path: &options.tls_cert };
-            let key = PemFile { flag: "--tls-key", path: &options.tls_key };
-            let identity = Identity::read(certificate, key)?;
-            tls::server(identity, admitted(options, authorities.clone())?, versions)
-        });
-        let server = server.transpose()?;
-        let believed = authorities.map_or(Believed::BySystem, Believed::By);
-        Ok(Self { server, client: tls::client(believed, None, versions)? })
+        let certificate = PemFile { flag: "--tls-cert", path: &options.tls_cert };
+        let key = PemFile { flag: "--tls-key", path: &options.tls_key };
+        let identity = has_server.then(|| Identity::read(certificate, key)).transpose()?;
+        let server = identity
+            .clone()
+            .map(|it| tls::server(it, admitted(options, authorities.clone())?, versions));
+        let believed = authorities.clone().map_or(Believed::BySystem, Believed::By);
+        let (server, client) = (server.transpose()?, tls::client(believed, None, versions)?);
+        let peer = authorities.map(|it| tls::client(Believed::By(it), identity, versions));
+        Ok(Self { server, peer: peer.transpose()?.unwrap_or_else(|| Arc::clone(&client)), client })
     }
 }
 

@@ -1,0 +1,44 @@
+# Three nodes with two copies of each message, behind one address:
+#
+#   docker compose -f deploy/compose.yaml up
+#
+# Clients use 127.0.0.1:4156 as their lookup, or connect to 127.0.0.1:4155. The web admin is at
+# http://127.0.0.1:4151.
+
+name: grapevine
+
+x-node: &node
+  build: { context: .., dockerfile: deploy/Dockerfile }
+  command:
+    - /nsqd
+    - -data-path=/data
+    - -replicas=2
+    - -gossip-seed-address=node1:4162
+    - -gossip-seed-address=node2:4162
+    - -gateway-tcp-address=:4155
+    - -gateway-http-address=:4156
+
+services:
+  node1:
+    <<: *node
+    hostname: node1
+    volumes: [node1:/data]
+    ports: ["127.0.0.1:4151:4151"]
+  node2:
+    <<: *node
+    hostname: node2
+    volumes: [node2:/data]
+  node3:
+    <<: *node
+    hostname: node3
+    volumes: [node3:/data]
+  balancer:
+    image: haproxy:lts-alpine
+    volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
+    ports: ["127.0.0.1:4155:4155", "127.0.0.1:4156:4156"]
+    depends_on: [node1, node2, node3]
+
+volumes:
+  node1:
+  node2:
+  node3:

@@ -1,0 +1,235 @@
+//! The lasting consumer that owns a channel's messages while callers over HTTP have them.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use grapevine_broker::{ConsumerSettings, Delivery, Locality, PullLimits, SubscribeError};
+use grapevine_net::task;
+use grapevine_protocol::{ChannelName, ClientSettings, Moment, ServerSettings, TopicName};
+use grapevine_storage::Lock;
+use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
+
+use super::receipt::Receipt;
+use crate::node::registry::Registry;
+use crate::node::tcp::client::Client;
+use crate::node::topic::Topic;
+
+/// The consumer's name in `/stats`.
+const NAME: &str = "http";
+
+/// How long the consumer stays after its last use. An ephemeral channel stays as long.
+const LINGER: Duration = Duration::from_secs(60);
+
+/// Most takes that wait at one node.
+const WAITING_MAX: usize = 1_000;
+
+type Names = (TopicName, ChannelName);
+
+/// What a caller does with a message.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Verdict {
+    Finish,
+    Requeue(Duration),
+    Touch,
+}
+
+/// The consumers of a node, and the takes that wait.
+pub(crate) struct Desks {
+    open: Arc<Lock<HashMap<Names, Arc<Desk>>>>,
+    places: Semaphore,
+    lines: parking_lot::Mutex<HashMap<Names, Weak<Mutex<()>>>>,
+}
+
+impl Default for Desks {
+    fn default() -> Self {
+        let open = Arc::new(Lock::new(HashMap::new()));
+        Self { open, places: Semaphore::new(WAITING_MAX), lines: Default::default() }
+    }
+}
+
+impl Desks {
+    /// The consumer of a channel, if there is one.
+    pub(crate) fn find(&self, topic: &TopicName, channel: &ChannelName) -> Option<Arc<Desk>> {
+        let desk = self.open.lock().get(&(topic.clone(), channel.clone())).cloned();
+        desk.filter(|desk| !desk.client.wake.is_closed())
+    }
+
+    /// The consumer of a channel. Makes both if necessary.
+    ///
+    /// # Errors
+    ///
+    /// The channel has too many consumers, or is being deleted.
+    pub(crate) fn open(
+        &self,
+        registry: &Arc<Registry>,
+        topic: Arc<Topic>,
+        channel: &ChannelName,
+    ) -> Result<Arc<Desk>, SubscribeError> {
+        if let Some(desk) = self.find(topic.name(), channel) {
+            return Ok(desk);
+        }
+        topic.create_channel(channel);
+        let (names, mut open) = ((topic.name().clone(), channel.clone()), self.open.lock());
+        if let Some(desk) = open.get(&names).filter(|desk| !desk.client.wake.is_closed()) {
+            return Ok(Arc::clone(desk));
+        }
+        let desk = Arc::new(Desk::subscribe(registry, topic, channel)?);
+        open.insert(names, Arc::clone(&desk));
+        task::spawn(Arc::clone(&desk).run(Arc::clone(&self.open)));
+        Ok(desk)
+    }
+
+    /// A place for a take that waits; `None` if all are taken.
+    pub(crate) fn place(&self) -> Option<SemaphorePermit<'_>> {
+        self.places.try_acquire().ok()
+    }
+
+    /// The line of a channel's waiting takes. Only the first one listens, so that a message does
+    /// not send all of them to all nodes.
+    pub(crate) fn line(&self, topic: &TopicName, channel: &ChannelName) -> Arc<Mutex<()>> {
+        let mut lines = self.lines.lock();
+        if lines.len() > 2 * WAITING_MAX {
+            lines.retain(|_, line| line.strong_count() > 0);
+        }
+        let known = lines.entry((topic.clone(), channel.clone())).or_default();
+        let line = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&line);
+        line
+    }
+}
+
+/// The consumer of one channel.
+pub(crate) struct Desk {
+    registry: Arc<Registry>,
+    topic: Arc<Topic>,
+    channel: ChannelName,
+    client: Arc<Client>,
+    bell: Notify,
+    /// No message is in flight after this moment.
+    needed_until: AtomicU64,
+}
+
+impl Desk {
+    fn subscribe(
+        registry: &Arc<Registry>,
+        topic: Arc<Topic>,
+        channel: &ChannelName,
+    ) -> Result<Self, SubscribeError> {
+        let settings = ClientSettings::new(NAME, &ServerSettings::default());
+        let client = Client::connected(NAME.to_owned(), settings);
+        let consumer = ConsumerSettings {
+            id: client.id,
+            signal: Arc::clone(&client.wake) as _,
+            msg_timeout: LINGER, // each take sets its own
+            sample_rate: 0,
+            locality: Locality::Global,
+            seed: 0,
+        };
+        topic.subscribe(channel, consumer)?;
+        client.set_subscription(topic.name().clone(), channel.clone());
+        client.set_state(3);
+        registry.add_client(&client);
+        let (registry, channel) = (Arc::clone(registry), channel.clone());
+        let needed_until = AtomicU64::new((registry.clock().moment() + LINGER).as_nanos());
+        Ok(Self { registry, topic, channel, client, bell: Notify::new(), needed_until })
+    }
+
+    /// Passes the bell on, until the channel is gone or the consumer is not needed.
+    async fn run(self: Arc<Self>, open: Arc<Lock<HashMap<Names, Arc<Self>>>>) {
+        let names = (self.topic.name().clone(), self.channel.clone());
+        loop {
+            let _ = tokio::time::timeout(LINGER / 10, self.client.wake.wait()).await;
+            self.bell.notify_waiters();
+            let mut open = open.lock();
+            // This task and the map have it. Any other owner is a request.
+            let is_unused = Arc::strong_count(&self) <= 2
+                && self.registry.clock().moment()
+                    > Moment(self.needed_until.load(Ordering::Relaxed));
+            if is_unused || self.client.wake.is_closed() {
+                if open.get(&names).is_some_and(|desk| Arc::ptr_eq(desk, &self)) {
+                    open.remove(&names);
+                }
+                break;
+            }
+        }
+        self.topic.unsubscribe(&self.channel, self.client.id);
+        self.registry.remove_client(self.client.id);
+    }
+
+    fn need_for(&self, time: Duration, now: Moment) {
+        self.needed_until.fetch_max((now + time.max(LINGER)).as_nanos(), Ordering::Relaxed);
+    }
+
+    /// Takes messages for `timeout`, until `take` returns `false` or none is left.
+    ///
+    /// # Errors
+    ///
+    /// The log cannot be read.
+    pub(crate) fn take(
+        &self,
+        timeout: Duration,
+        mut take: impl FnMut(Receipt, Delivery<'_>) -> bool,
+    ) -> io::Result<()> {
+        let (channel, by) = (&self.channel, self.client.id);
+        let (node, _) = self.registry.replication.identity();
+        let limits = PullLimits { messages_max: 1, bytes_max: 64 * 1024 };
+        let mut wants_more = true;
+        while wants_more {
+            let pulled = self.topic.with_at(self.registry.now(), |core, now, wakes| {
+                self.need_for(timeout, now.mono);
+                let mut taken = None;
+                core.set_ready(channel, by, u64::MAX);
+                let pulled = core.pull(channel, by, limits, now, wakes, &mut |message| {
+                    let Delivery { id, attempts, .. } = message;
+                    let (topic, channel) = (self.topic.name().clone(), channel.clone());
+                    taken = Some(id);
+                    wants_more =
+                        take(Receipt { node, topic, channel, id, attempts, timeout }, message);
+                });
+                core.set_ready(channel, by, 0);
+                taken.map(|id| core.touch_for(channel, by, (id, Some(timeout)), now));
+                pulled
+            })?;
+            wants_more &= pulled.has_more;
+        }
+        Ok(())
+    }
+
+    /// Returns when a message waits, or the channel is gone. Takes nothing.
+    pub(crate) async fn rung(&self) {
+        loop {
+            let bell = self.bell.notified();
+            let has_message = self.topic.with_at(self.registry.now(), |core, now, _| {
+                self.need_for(LINGER, now.mono);
+                core.listen(&self.channel, self.client.id)
+            });
+            if has_message || self.client.wake.is_closed() {
+                return;
+            }
+            bell.await;
+        }
+    }
+
+    /// Returns whether this delivery was in flight.
+    pub(crate) fn answer(&self, receipt: &Receipt, verdict: Verdict) -> bool {
+        let (channel, by, id) = (&self.channel, self.client.id, receipt.id);
+        self.topic.with_at(self.registry.now(), |core, now, wakes| {
+            if core.attempts(channel, id) != Some(receipt.attempts) {
+                return false;
+            }
+            let answered = match verdict {
+                Verdict::Finish => core.finish(channel, by, id, now),
+                Verdict::Requeue(delay) => core.requeue(channel, by, id, delay, now, wakes),
+                Verdict::Touch => {
+                    let timeout = receipt.timeout.min(self.registry.settings().msg_timeout_max);
+                    self.need_for(timeout, now.mono);
+                    core.touch_for(channel, by, (id, Some(timeout)), now)
+                }
+            };
+            answered.is_ok()
+        })
+    }
+}

@@ -1,0 +1,273 @@
+//! Where a gateway finds nodes: in gossip, or at lookups and in its flags.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use grapevine_client::{Found, Lookup, watch_lookup};
+use grapevine_gossip::Producer;
+use grapevine_net::HttpClient;
+use grapevine_net::task::{self, Tasks};
+use grapevine_protocol::documents::{ChannelsDocument, NodesDocument, TopicsDocument};
+use grapevine_protocol::{ChannelName, TopicName, read_go_json};
+use parking_lot::Mutex;
+use rand::seq::SliceRandom as _;
+use serde::de::DeserializeOwned;
+use tokio::sync::{mpsc, watch};
+
+use crate::config::Options;
+use crate::node::registry::Registry;
+
+/// Stands for the gateway's own node in a list of addresses.
+pub(crate) const OWN: &str = "this node";
+
+/// Time between two questions to a lookup that does not report changes.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time between two looks at gossip for changes that it does not report.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the list of all nodes is used again. Making it visits every topic.
+const ALL_KEPT: Duration = Duration::from_millis(250);
+
+/// The TCP addresses of a topic's nodes; `None` before the first answer.
+pub(crate) type Listed = watch::Receiver<Option<Vec<String>>>;
+
+/// Another node.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Peer {
+    pub(crate) tcp: String,
+    /// Empty if it is not known.
+    pub(crate) http: String,
+    zone: String,
+}
+
+impl Peer {
+    fn new(host: &str, tcp_port: impl Into<i32>, http_port: impl Into<i32>, zone: &str) -> Self {
+        let address = |port| match (port, host.contains(':')) {
+            (0, _) => String::new(),
+            (port, true) => format!("[{host}]:{port}"),
+            (port, false) => format!("{host}:{port}"),
+        };
+        Self { tcp: address(tcp_port.into()), http: address(http_port.into()), zone: zone.into() }
+    }
+
+    pub(crate) fn of(node: &Producer) -> Self {
+        Self::new(&node.broadcast_address, node.tcp_port, node.http_port, &node.topology_zone)
+    }
+}
+
+#[derive(Clone)]
+enum Source {
+    Gossip(Arc<Registry>),
+    Lookups { lookups: Vec<Lookup>, named: Vec<String>, http: HttpClient },
+}
+
+type Watched = HashMap<TopicName, watch::Sender<Option<Vec<String>>>>;
+
+/// The nodes of the cluster. Clones share their state.
+#[derive(Clone)]
+pub(crate) struct Directory {
+    source: Source,
+    options: Arc<Options>,
+    /// All clients of a topic share one watch.
+    watched: Arc<Mutex<Watched>>,
+    all: Arc<Mutex<(Option<Instant>, Vec<Peer>)>>,
+}
+
+impl Directory {
+    pub(super) fn of_node(registry: Arc<Registry>, options: Arc<Options>) -> Self {
+        let source = Source::Gossip(registry);
+        Self { source, options, watched: Arc::default(), all: Arc::default() }
+    }
+
+    /// `named`: TCP addresses of nodes that count as having every topic.
+    pub(super) fn of_lookups(
+        (lookups, named): (Vec<Lookup>, Vec<String>),
+        http: HttpClient,
+        options: Arc<Options>,
+    ) -> Self {
+        let source = Source::Lookups { lookups, named, http };
+        Self { source, options, watched: Arc::default(), all: Arc::default() }
+    }
+
+    /// Follows the nodes of a topic, for as long as the receiver is kept.
+    pub(crate) fn watch(&self, topic: &TopicName) -> Listed {
+        let mut watched = self.watched.lock();
+        if let Some(sender) = watched.get(topic) {
+            return sender.subscribe();
+        }
+        let (sender, receiver) = watch::channel(None);
+        watched.insert(topic.clone(), sender.clone());
+        let (directory, topic) = (self.clone(), topic.clone());
+        task::spawn(async move {
+            let tell = |nodes: Vec<String>| {
+                sender.send_if_modified(|known| known.replace(nodes.clone()) != Some(nodes));
+            };
+            tokio::select! {
+                () = directory.follow(&topic, tell) => {}
+                () = directory.unwatched(&topic, &sender) => {}
+            }
+        });
+        receiver
+    }
+
+    /// Returns when the last receiver is gone, and no new one can come.
+    async fn unwatched(&self, topic: &TopicName, sender: &watch::Sender<Option<Vec<String>>>) {
+        loop {
+            sender.closed().await;
+            let mut watched = self.watched.lock();
+            if sender.is_closed() {
+                watched.remove(topic);
+                return;
+            }
+        }
+    }
+
+    /// Calls `tell` with the topic's nodes whenever they may have changed. Never returns.
+    async fn follow(&self, topic: &TopicName, tell: impl Fn(Vec<String>)) {
+        match &self.source {
+            Source::Gossip(registry) => loop {
+                let watch = registry.cluster().handle().watch(topic);
+                let found = registry.cluster().view().lookup(topic).unwrap_or_default().producers;
+                let (count, has_topic) = (found.len(), registry.existing_topic(topic).is_some());
+                let mut nodes = Vec::from_iter(self.others(found).into_iter().map(|it| it.tcp));
+                // The own node announces a topic before it has made all of its channels.
+                let is_coming = nodes.len() < count && !has_topic;
+                nodes.sort_unstable();
+                nodes.extend(has_topic.then(|| OWN.to_owned()));
+                tell(nodes);
+                let changed = async {
+                    let Some(mut watch) = watch else { return std::future::pending().await };
+                    if !watch.changed().await {
+                        std::future::pending().await
+                    }
+                };
+                let pause = if is_coming { LOOK_INTERVAL / 200 } else { LOOK_INTERVAL };
+                let _ = tokio::time::timeout(pause, changed).await;
+            },
+            Source::Lookups { lookups, named, .. } => {
+                let options = Arc::new(super::program::lookup_options());
+                let ((found, mut answers), losses) = (mpsc::channel(1), watch::Sender::new(()));
+                let mut asking = Tasks::default();
+                for (index, lookup) in lookups.iter().cloned().enumerate() {
+                    let (topic, options, found) = (topic.clone(), options.clone(), found.clone());
+                    let losses = losses.subscribe();
+                    asking.spawn(watch_lookup(index, lookup, topic, options, found, losses));
+                }
+                if !named.is_empty() {
+                    tell(named.clone());
+                }
+                let mut known = vec![Vec::new(); lookups.len()];
+                // `found` stays, so this loop does not end.
+                while let Some(Found { lookup, nodes }) = answers.recv().await {
+                    known[lookup] = nodes;
+                    let all = BTreeSet::from_iter(known.iter().flatten().chain(named).cloned());
+                    tell(all.into_iter().collect());
+                }
+            }
+        }
+    }
+
+    /// The other nodes that have a topic according to gossip, the nearest first.
+    pub(crate) fn peers_of(&self, topic: &str) -> Vec<Peer> {
+        let Source::Gossip(registry) = &self.source else { return Vec::new() };
+        let found = registry.cluster().view().lookup(topic).unwrap_or_default();
+        self.nearest_first(self.others(found.producers))
+    }
+
+    /// The other nodes that take messages, the nearest first.
+    pub(crate) async fn peers(&self) -> Vec<Peer> {
+        let (listed_at, all) = self.all.lock().clone();
+        if listed_at.is_some_and(|at| at.elapsed() < ALL_KEPT) {
+            return self.nearest_first(all);
+        }
+        let mut fresh = match &self.source {
+            Source::Gossip(registry) => {
+                self.others(registry.cluster().view().nodes().into_iter().map(|it| it.producer))
+            }
+            Source::Lookups { named, .. } => {
+                let answers = self.ask::<NodesDocument>("/nodes").await;
+                if answers.is_empty() && !all.is_empty() {
+                    return self.nearest_first(all); // the nodes may outlive their lookups
+                }
+                let nodes = answers.into_iter().flat_map(|it| it.producers).map(|it| it.producer);
+                let nodes = nodes.map(|it| {
+                    Peer::new(&it.broadcast_address, it.tcp_port, it.http_port, &it.topology_zone)
+                });
+                let named = named.iter().cloned();
+                let named = named.map(|tcp| Peer { tcp, http: String::new(), zone: String::new() });
+                nodes.chain(named).collect()
+            }
+        };
+        fresh.sort_by(|a, b| a.tcp.cmp(&b.tcp));
+        fresh.dedup_by(|a, b| a.tcp == b.tcp);
+        *self.all.lock() = (Some(Instant::now()), fresh.clone());
+        self.nearest_first(fresh)
+    }
+
+    fn others(&self, nodes: impl IntoIterator<Item = Arc<Producer>>) -> Vec<Peer> {
+        let own = (&*self.options.broadcast_address, self.options.advertised_tcp_port());
+        let others = nodes.into_iter().filter(|it| (&*it.broadcast_address, it.tcp_port) != own);
+        others.map(|node| Peer::of(&node)).collect()
+    }
+
+    /// Nodes in the own zone first. The order is random otherwise, so that the load is spread.
+    fn nearest_first(&self, mut peers: Vec<Peer>) -> Vec<Peer> {
+        peers.shuffle(&mut rand::rng());
+        peers.sort_by_key(|peer| peer.zone != self.options.topology_zone);
+        peers
+    }
+
+    /// All topics, sorted.
+    pub(crate) async fn topics(&self) -> Vec<String> {
+        if let Source::Gossip(registry) = &self.source {
+            return registry.cluster().view().topics();
+        }
+        let answers = self.ask::<TopicsDocument>("/topics").await;
+        BTreeSet::from_iter(answers.into_iter().flat_map(|it| it.topics)).into_iter().collect()
+    }
+
+    /// The channels of a topic, sorted.
+    pub(crate) async fn channels(&self, topic: &str) -> Vec<String> {
+        if let Source::Gossip(registry) = &self.source {
+            return registry.cluster().view().channels(topic);
+        }
+        let path = format!("/channels?topic={}", escaped(topic));
+        let answers = self.ask::<ChannelsDocument>(&path).await;
+        BTreeSet::from_iter(answers.into_iter().flat_map(|it| it.channels)).into_iter().collect()
+    }
+
+    /// Names a lasting channel at the lookups, so that the first node of its topic makes it.
+    pub(super) async fn register(&self, topic: &TopicName, channel: &ChannelName) {
+        let Source::Lookups { lookups, http, .. } = &self.source else { return };
+        let path = format!("/channel/create?topic={}&channel={}", escaped(topic), escaped(channel));
+        let mut asking = Tasks::default();
+        for lookup in lookups.iter().filter(|_| !topic.is_ephemeral() && !channel.is_ephemeral()) {
+            let (http, url) = (http.clone(), format!("{}{path}", lookup.base()));
+            // Without it, the first node keeps its messages until the leg makes the channel.
+            asking.spawn(async move { drop(http.post(&url, &[], Bytes::new()).await) });
+        }
+        asking.join_all().await;
+    }
+
+    /// The documents of the lookups that answer.
+    async fn ask<T: DeserializeOwned + Default + Send + 'static>(&self, path: &str) -> Vec<T> {
+        let Source::Lookups { lookups, http, .. } = &self.source else { return Vec::new() };
+        let mut asking = Tasks::default();
+        for lookup in lookups {
+            let (http, url) = (http.clone(), format!("{}{path}", lookup.base()));
+            asking.spawn(async move {
+                let answer = http.get(&url, &[]).await.ok().filter(|it| it.status == 200)?;
+                read_go_json::<T>(&answer.body).ok()
+            });
+        }
+        asking.join_all().await.into_iter().flatten().collect()
+    }
+}
+
+/// A name as a value in a query.
+pub(crate) fn escaped(name: &str) -> impl std::fmt::Display {
+    percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC)
+}

@@ -1,0 +1,338 @@
+//! The messages that a client of a gateway has, and those that wait for it. No I/O.
+//!
+//! The client never has more messages than its RDY, and never two with one id. A message waits here
+//! if its slot was withdrawn while it was under way, or if the client has its id from another node.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use grapevine_client::{NodeId, Order, Slots, Terms, VISIT};
+use grapevine_protocol::frame::Message;
+use grapevine_protocol::{MessageId, Moment};
+use rustc_hash::FxHashMap;
+
+/// Most messages that wait. Further ones go back at once.
+const WAITING_MAX: usize = 4_096;
+
+/// After a longer wait, a message's timeout at its node begins anew.
+const UNNOTICED_WAIT: Duration = Duration::from_millis(50);
+
+/// Work for the owner of the connections.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Step {
+    /// Send a message to the client.
+    Deliver(Message),
+    /// Send TOUCH to a node.
+    Touch(NodeId, MessageId),
+    /// Send REQ to a node.
+    GiveBack(NodeId, MessageId),
+    /// Send RDY to a node.
+    Ready(Order),
+}
+
+/// Where a message of the client came from.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Source {
+    Node(NodeId),
+    /// The node is gone. `has_copies`: a message of this id from another node is the same one.
+    Lost {
+        has_copies: bool,
+    },
+}
+
+#[derive(Debug)]
+struct Held {
+    source: Source,
+    arrived: Moment,
+    deadline: Moment,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    node: NodeId,
+    arrived: Moment,
+    message: Message,
+}
+
+#[derive(Debug)]
+pub(super) struct Hand {
+    slots: Slots,
+    /// The client's RDY.
+    ready: usize,
+    is_closing: bool,
+    held: FxHashMap<MessageId, Held>,
+    /// Number of held messages whose nodes are gone.
+    lost: usize,
+    /// No held message times out earlier.
+    next_timeout: Moment,
+    waiting: VecDeque<Waiting>,
+    timeout: Duration,
+    timeout_max: Duration,
+}
+
+impl Hand {
+    /// `timeout`: the client's `msg_timeout`. `timeout_max`: how long TOUCH can keep a message.
+    pub(super) fn new(timeout: Duration, timeout_max: Duration) -> Self {
+        Self {
+            slots: Slots::new(VISIT),
+            ready: 0,
+            is_closing: false,
+            held: FxHashMap::default(),
+            lost: 0,
+            next_timeout: Moment::MAX,
+            waiting: VecDeque::new(),
+            timeout,
+            timeout_max,
+        }
+    }
+
+    pub(super) fn opened(&mut self, node: NodeId, terms: Terms) {
+        self.slots.opened(node, terms);
+    }
+
+    /// Notes the end of a leg. Its messages keep their slots until they are answered or time out.
+    pub(super) fn lost(&mut self, node: NodeId, has_copies: bool) {
+        self.slots.closed(node);
+        self.waiting.retain(|waiting| waiting.node != node);
+        for held in self.held.values_mut().filter(|held| held.source == Source::Node(node)) {
+            held.source = Source::Lost { has_copies };
+            self.lost += 1;
+        }
+    }
+
+    pub(super) const fn set_ready(&mut self, count: usize) {
+        self.ready = count;
+    }
+
+    /// Opens no more slots. Messages that are under way are still delivered.
+    pub(super) const fn close(&mut self) {
+        self.is_closing = true;
+    }
+
+    /// Delivers nothing more. Waiting messages go back.
+    pub(super) const fn end(&mut self) {
+        (self.ready, self.is_closing) = (0, true);
+    }
+
+    pub(super) fn rang(&mut self, node: NodeId) {
+        self.slots.rang(node);
+    }
+
+    pub(super) fn arrived(
+        &mut self,
+        node: NodeId,
+        message: Message,
+        now: Moment,
+        step: &mut impl FnMut(Step),
+    ) {
+        let is_same = |held: &Held| match held.source {
+            Source::Node(of) => of == node, // it has timed out there
+            Source::Lost { has_copies } => has_copies,
+        };
+        if self.held.get(&message.id).is_some_and(is_same) {
+            self.answered(message.id, now);
+        }
+        self.slots.received(node, 1, now);
+        let waiting = Waiting { node, arrived: now, message };
+        if self.waiting.is_empty() && self.has_slot_for(&waiting) {
+            self.deliver(waiting, now, step);
+        } else if self.waiting.len() < WAITING_MAX {
+            self.waiting.push_back(waiting);
+        } else {
+            self.give_back(&waiting, now, step);
+        }
+    }
+
+    /// Frees the slot of a message. Returns its node; `None` if the message is not in flight.
+    pub(super) fn answered(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
+        let Source::Node(node) = self.held.remove(&id)?.source else {
+            self.lost -= 1;
+            return None;
+        };
+        self.slots.answered(node, 1, now);
+        Some(node)
+    }
+
+    /// Begins the timeout of a message anew. Returns as [`answered`](Self::answered).
+    pub(super) fn touched(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
+        let held = self.held.get_mut(&id)?;
+        held.deadline = (now + self.timeout).min(held.arrived + self.timeout_max);
+        self.next_timeout = self.next_timeout.min(held.deadline);
+        match held.source {
+            Source::Node(node) => Some(node),
+            Source::Lost { .. } => None,
+        }
+    }
+
+    /// Handles timeouts, delivers waiting messages, and moves slots.
+    pub(super) fn settle(&mut self, now: Moment, step: &mut impl FnMut(Step)) {
+        if self.next_timeout <= now {
+            let late = self.held.iter().filter(|(_, held)| held.deadline <= now);
+            for id in Vec::from_iter(late.map(|(&id, _)| id)) {
+                self.answered(id, now);
+            }
+            let deadlines = self.held.values().map(|held| held.deadline);
+            self.next_timeout = deadlines.min().unwrap_or(Moment::MAX);
+        }
+        for waiting in std::mem::take(&mut self.waiting) {
+            if self.has_slot_for(&waiting) {
+                self.deliver(waiting, now, step);
+            } else if self.is_closing || self.leaves_at(&waiting) <= now {
+                self.give_back(&waiting, now, step);
+            } else {
+                self.waiting.push_back(waiting);
+            }
+        }
+        // CLS stops the nodes. A RDY after it would be in vain.
+        if !self.is_closing {
+            self.slots.allow(self.ready.saturating_sub(self.lost));
+            self.slots.take_orders(now).into_iter().for_each(|order| step(Step::Ready(order)));
+        }
+    }
+
+    /// When [`settle`](Self::settle) is due.
+    pub(super) fn next_due(&self) -> Moment {
+        let slots = self.slots.next_due().filter(|_| !self.is_closing);
+        let waiting = self.waiting.front().map(|waiting| self.leaves_at(waiting));
+        slots.into_iter().chain(waiting).fold(self.next_timeout, Moment::min)
+    }
+
+    /// Whether the client has a message of a node that is connected. `None`: of any such node.
+    pub(super) fn has_any_of(&self, node: Option<NodeId>) -> bool {
+        match node {
+            Some(node) => self.held.values().any(|held| held.source == Source::Node(node)),
+            None => self.held.len() > self.lost,
+        }
+    }
+
+    /// Whether the client has a message of this id, or one waits for it.
+    pub(super) fn has(&self, id: MessageId) -> bool {
+        self.held.contains_key(&id) || self.waiting.iter().any(|it| it.message.id == id)
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    fn leaves_at(&self, waiting: &Waiting) -> Moment {
+        waiting.arrived + self.timeout / 4
+    }
+
+    fn has_slot_for(&self, waiting: &Waiting) -> bool {
+        self.held.len() < self.ready && !self.held.contains_key(&waiting.message.id)
+    }
+
+    fn deliver(&mut self, waiting: Waiting, now: Moment, step: &mut impl FnMut(Step)) {
+        let Waiting { node, arrived, message } = waiting;
+        if now.since(arrived) > UNNOTICED_WAIT {
+            step(Step::Touch(node, message.id));
+        }
+        let deadline = now + self.timeout;
+        self.next_timeout = self.next_timeout.min(deadline);
+        self.held.insert(message.id, Held { source: Source::Node(node), arrived, deadline });
+        step(Step::Deliver(message));
+    }
+
+    fn give_back(&mut self, waiting: &Waiting, now: Moment, step: &mut impl FnMut(Step)) {
+        self.slots.answered(waiting.node, 1, now);
+        step(Step::GiveBack(waiting.node, waiting.message.id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(4);
+    const ID: fn(u64) -> MessageId = MessageId::from_u64;
+
+    fn at(ms: u64) -> Moment {
+        Moment(1) + Duration::from_millis(ms)
+    }
+
+    /// Two nodes, and a client with this RDY.
+    fn hand(ready: usize) -> Hand {
+        let mut hand = Hand::new(TIMEOUT, TIMEOUT * 2);
+        (0..2).for_each(|node| hand.opened(node, Terms { ready_max: 99, rings: true }));
+        hand.set_ready(ready);
+        settle(&mut hand, 0);
+        hand
+    }
+
+    fn message(id: u64) -> Message {
+        Message { timestamp: 0, attempts: 1, id: ID(id), body: "x".into() }
+    }
+
+    /// Returns whether the client gets the message at once.
+    fn arrive(hand: &mut Hand, node: NodeId, id: u64) -> bool {
+        let mut steps = Vec::new();
+        hand.arrived(node, message(id), at(0), &mut |step| steps.push(step));
+        steps == [Step::Deliver(message(id))]
+    }
+
+    /// The steps that concern messages.
+    fn settle(hand: &mut Hand, ms: u64) -> Vec<Step> {
+        let mut steps = Vec::new();
+        hand.settle(at(ms), &mut |step| steps.push(step));
+        steps.retain(|step| !matches!(step, Step::Ready(_)));
+        steps
+    }
+
+    #[test]
+    fn a_message_beyond_rdy_waits_for_a_slot_and_gets_its_whole_timeout() {
+        let mut hand = hand(1);
+        assert!(arrive(&mut hand, 0, 1) && !arrive(&mut hand, 1, 2));
+        assert_eq!(settle(&mut hand, 500), []);
+        assert_eq!(hand.answered(ID(1), at(500)), Some(0));
+        assert_eq!(settle(&mut hand, 500), [Step::Touch(1, ID(2)), Step::Deliver(message(2))]);
+    }
+
+    #[test]
+    fn a_message_without_a_slot_goes_back_after_a_quarter_of_its_timeout() {
+        let mut hand = hand(1);
+        hand.set_ready(0);
+        assert!(!arrive(&mut hand, 0, 1));
+        assert_eq!((settle(&mut hand, 999), hand.next_due()), (vec![], at(1_000)));
+        assert_eq!(settle(&mut hand, 1_000), [Step::GiveBack(0, ID(1))]);
+    }
+
+    #[test]
+    fn equal_ids_of_two_nodes_come_one_after_the_other() {
+        let mut hand = hand(9);
+        assert!(arrive(&mut hand, 0, 1) && !arrive(&mut hand, 1, 1));
+        assert_eq!(hand.answered(ID(1), at(0)), Some(0));
+        assert_eq!(settle(&mut hand, 0), [Step::Deliver(message(1))]);
+        assert_eq!(hand.answered(ID(1), at(0)), Some(1));
+    }
+
+    #[test]
+    fn a_copy_of_a_lost_message_passes_and_one_that_only_has_its_id_waits() {
+        for has_copies in [true, false] {
+            let mut hand = hand(9);
+            arrive(&mut hand, 0, 1);
+            hand.lost(0, has_copies);
+            assert_eq!(arrive(&mut hand, 1, 1), has_copies);
+            assert_eq!(hand.answered(ID(1), at(0)), has_copies.then_some(1));
+        }
+    }
+
+    #[test]
+    fn a_message_of_a_lost_node_keeps_its_slot_until_its_timeout() {
+        let mut hand = hand(1);
+        arrive(&mut hand, 0, 1);
+        hand.lost(0, true);
+        assert_eq!(hand.touched(ID(1), at(1_000)), None);
+        for (ms, ready) in [(4_999, None), (5_000, Some(Order { node: 1, ready: 1 }))] {
+            let mut steps = Vec::new();
+            hand.settle(at(ms), &mut |step| steps.push(step));
+            assert_eq!(steps.pop(), ready.map(Step::Ready));
+        }
+    }
+
+    #[test]
+    fn a_node_that_ignores_rdy_fills_no_memory() {
+        let mut hand = hand(1);
+        assert_eq!((0..10_000).filter(|&id| arrive(&mut hand, 0, id)).count(), 1);
+        assert_eq!(hand.waiting(), WAITING_MAX);
+    }
+}

@@ -1,0 +1,432 @@
+//! A client's connections to the nodes of its topic.
+//!
+//! The client's own task polls them, and only while its output has room. So a client that does not
+//! read holds the nodes back through TCP.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use grapevine_broker::Signal as _;
+use grapevine_client::{ClientError as LegError, Dialer, NodeId, Nodes, Wire};
+use grapevine_net::task::{self, Tasks};
+use grapevine_protocol::frame::{self, Frame};
+use grapevine_protocol::{ChannelName, ClientError, Moment, TopicName, Verb, request};
+use tokio::time::{Sleep, sleep, timeout};
+use tracing::debug;
+
+use super::directory::{Listed, OWN};
+use super::figures::Part;
+use super::hand::{Hand, Step};
+use super::{Connected, Gateway};
+use crate::node::tcp::client::Client;
+use crate::node::tcp::session::Answer;
+
+/// How long SUB and CLS wait for the nodes.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The longest pause before a node is tried again.
+const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// Legs are not read while the client's output is longer.
+const OUTPUT_BYTES_MAX: usize = 128 * 1024;
+
+/// A leg to a node that is no longer listed ends after this time without a message.
+const UNLISTED_IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// The sources of addresses in [`Nodes`]: the directory, and the own node for a new topic.
+const LISTED: usize = 0;
+const FOUNDING: usize = 1;
+
+enum Event {
+    Listed(Listed),
+    Opened(String, Box<Result<Connected, LegError>>),
+    Stopping,
+}
+
+struct Leg {
+    to: Connected,
+    is_listed: bool,
+    /// Whether the node has confirmed CLS.
+    is_closed: bool,
+    active_at: Moment,
+}
+
+/// The subscription of a gateway's client.
+pub(crate) struct Legs {
+    gateway: Arc<Gateway>,
+    dialer: Dialer,
+    names: (TopicName, ChannelName),
+    nodes: Nodes,
+    legs: BTreeMap<NodeId, Leg>,
+    last_id: NodeId,
+    /// The leg that is read first, so that a busy one does not shut out the others.
+    first: NodeId,
+    hand: Hand,
+    events: Tasks<Event>,
+    /// Whether the directory has answered.
+    is_listed: bool,
+    /// Number of legs that are being opened.
+    opening: usize,
+    /// The first refusal. `Some(None)`: a node has not refused.
+    refusal: Option<Option<ClientError>>,
+    is_closing: bool,
+    is_stopping: bool,
+    client: Arc<Client>,
+    timer: Pin<Box<Sleep>>,
+    armed: Moment,
+    /// Parts of the figures: consumers, legs, waiting messages.
+    counted: [Part; 3],
+}
+
+impl Legs {
+    /// Runs SUB: returns when all nodes have answered, or after a second. Slow ones join later.
+    ///
+    /// # Errors
+    ///
+    /// Every node refuses.
+    pub(crate) async fn open(
+        gateway: &Arc<Gateway>,
+        (client, secret): (&Arc<Client>, &[u8]),
+        names: (TopicName, ChannelName),
+    ) -> Result<Self, ClientError> {
+        let figures = &gateway.figures;
+        let mut legs = Self {
+            gateway: Arc::clone(gateway),
+            dialer: gateway.dialer(client, secret, true).ringing(),
+            nodes: Nodes::new(&[], RETRY_MAX),
+            legs: BTreeMap::new(),
+            last_id: 0,
+            first: 0,
+            hand: Hand::new(client.settings().msg_timeout, gateway.options.max_msg_timeout),
+            events: Tasks::default(),
+            is_listed: false,
+            opening: 0,
+            refusal: None,
+            is_closing: false,
+            is_stopping: false,
+            client: Arc::clone(client),
+            timer: Box::pin(sleep(Duration::ZERO)),
+            armed: Moment::MAX,
+            counted: [figures.consumers.part(1), figures.legs.part(0), figures.waiting.part(0)],
+            names,
+        };
+        legs.take_event(Event::Listed(gateway.directory.watch(&legs.names.0)));
+        let opened = poll_fn(|cx| {
+            legs.poll_nodes(cx);
+            if legs.is_listed && legs.opening == 0 { Poll::Ready(()) } else { Poll::Pending }
+        });
+        let is_complete = timeout(PATIENCE, opened).await.is_ok();
+        match legs.refusal.take() {
+            Some(Some(refusal)) if is_complete => Err(refusal),
+            None if legs.opening == 0 => {
+                let (topic, channel) = &legs.names;
+                let _ = timeout(PATIENCE, gateway.directory.register(topic, channel)).await;
+                Ok(legs)
+            }
+            Some(_) | None => Ok(legs),
+        }
+    }
+
+    /// Passes the client's answers on. Writes an error for each message that it does not have, and
+    /// returns whether there was one.
+    pub(crate) fn answer(&mut self, answers: &mut Vec<Answer>, output: &mut BytesMut) -> bool {
+        let (now, before) = (self.gateway.clock.moment(), output.len());
+        for answer in answers.drain(..) {
+            let (verb, id, node) = match answer {
+                Answer::Ready(_) if self.is_closing => continue,
+                Answer::Ready(count) => {
+                    self.hand.set_ready(usize::try_from(count).unwrap_or(usize::MAX));
+                    continue;
+                }
+                Answer::Finish(id) => (Verb::Fin, id, self.hand.answered(id, now)),
+                Answer::Requeue(id, _) => (Verb::Req, id, self.hand.answered(id, now)),
+                Answer::Touch(id) => (Verb::Touch, id, self.hand.touched(id, now)),
+            };
+            let node = node.or_else(|| self.knows_best().filter(|_| !self.hand.has(id)));
+            let leg = node.and_then(|node| self.legs.get_mut(&node));
+            match (leg.map(|leg| leg.to.wire.commands()), answer) {
+                (None, _) => frame::error(output, &ClientError::not_in_flight(verb, id)),
+                (Some(to), Answer::Requeue(_, delay)) => request::req(to, id, delay.as_millis()),
+                (Some(to), Answer::Touch(_)) => request::touch(to, id),
+                (Some(to), _) => request::fin(to, id),
+            }
+        }
+        output.len() > before
+    }
+
+    /// The leg whose node can tell why an id is not the client's. A stock nsqd might have another
+    /// message of that id under way.
+    fn knows_best(&self) -> Option<NodeId> {
+        let (&id, leg) = self.legs.first_key_value()?;
+        (self.legs.len() == 1 && leg.to.terms.rings).then_some(id)
+    }
+
+    /// Does all that can be done at once; later events wake the client. Returns whether there is
+    /// more to read than `output` had room for.
+    pub(crate) fn turn(&mut self, output: &mut BytesMut) -> bool {
+        let waker = Waker::from(Arc::clone(&self.client.wake));
+        let has_more = self.poll(&mut Context::from_waker(&waker), output);
+        if self.is_stopping && self.are_closed() && !self.hand.has_any_of(None) {
+            self.client.wake.close();
+        }
+        has_more
+    }
+
+    /// Runs CLS: returns when the messages that were under way are in `output`.
+    pub(crate) async fn close(&mut self, output: &mut BytesMut) {
+        self.begin_closing();
+        let closed = poll_fn(|cx| {
+            let is_full = self.poll(cx, output);
+            if is_full || self.are_closed() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        let _ = timeout(PATIENCE, closed).await;
+        self.hand.end();
+    }
+
+    /// Ends the legs, after their last commands.
+    pub(crate) fn end(mut self) {
+        self.hand.end();
+        self.settle(&mut BytesMut::new());
+        let mut farewells = Tasks::default();
+        for Leg { mut to, .. } in self.legs.into_values() {
+            farewells.spawn(async move {
+                to.wire.farewell().await;
+                drop(to);
+            });
+        }
+        let counted = self.counted;
+        task::spawn(async move {
+            farewells.join_all().await;
+            drop(counted);
+        });
+    }
+
+    fn begin_closing(&mut self) {
+        if !std::mem::replace(&mut self.is_closing, true) {
+            self.hand.close();
+            self.legs.values_mut().for_each(|leg| request::cls(leg.to.wire.commands()));
+        }
+    }
+
+    fn are_closed(&self) -> bool {
+        self.legs.values().all(|leg| leg.is_closed)
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>, output: &mut BytesMut) -> bool {
+        self.poll_nodes(cx);
+        let now = self.gateway.clock.moment();
+        let (mut has_more, mut ended) = (false, Vec::new());
+        let ids = self.legs.range(self.first..).chain(self.legs.range(..self.first));
+        for id in Vec::from_iter(ids.map(|(&id, _)| id)) {
+            match self.read(id, cx, output, now) {
+                Ok(false) => {}
+                Ok(true) => {
+                    (has_more, self.first) = (true, id + 1);
+                    break;
+                }
+                Err(error) => ended.push((id, error)),
+            }
+        }
+        ended.into_iter().for_each(|(id, error)| self.lose(id, &error.cause(), now));
+        let unlisted = self.legs.iter().filter(|(_, leg)| !leg.is_listed);
+        let idle = unlisted.filter(|(_, leg)| now.since(leg.active_at) >= UNLISTED_IDLE_MAX);
+        let idle = idle.map(|(&id, _)| id).filter(|&id| !self.hand.has_any_of(Some(id)));
+        Vec::from_iter(idle).into_iter().for_each(|id| self.lose(id, "it is not listed", now));
+        self.settle(output);
+        for leg in self.legs.values_mut() {
+            let _ = leg.to.wire.poll_write(cx);
+        }
+        self.counted[1].set(self.legs.len());
+        self.counted[2].set(self.hand.waiting());
+        self.arm(cx, now);
+        has_more
+    }
+
+    /// Reads one leg. Returns `true` if `output` is full.
+    fn read(
+        &mut self,
+        id: NodeId,
+        cx: &mut Context<'_>,
+        output: &mut BytesMut,
+        now: Moment,
+    ) -> Result<bool, LegError> {
+        let Some(leg) = self.legs.get_mut(&id) else { return Ok(false) };
+        while output.len() < OUTPUT_BYTES_MAX {
+            match leg.to.wire.frame()? {
+                Some(Frame::Message(message)) => {
+                    leg.active_at = now;
+                    let step = &mut |step| carry_out(step, output, Some(&mut leg.to.wire));
+                    self.hand.arrived(id, message, now, step);
+                }
+                Some(Frame::Response(data)) => match &*data {
+                    frame::READY => self.hand.rang(id),
+                    frame::HEARTBEAT => request::nop(leg.to.wire.commands()),
+                    data => leg.is_closed |= data == frame::CLOSE_WAIT,
+                },
+                Some(Frame::Error(data)) => {
+                    let text = String::from_utf8_lossy(&data).into_owned();
+                    let Some(error) = ClientError::parse(&text).filter(|it| !it.is_fatal()) else {
+                        let address = Arc::clone(leg.to.wire.address());
+                        return Err(LegError::Refused { address, text });
+                    };
+                    frame::error(output, &error);
+                }
+                None => match leg.to.wire.poll_read(cx) {
+                    Poll::Ready(read) => read?,
+                    Poll::Pending => match leg.to.wire.poll_patience(cx) {
+                        Poll::Ready(error) => return Err(error),
+                        Poll::Pending => return Ok(false),
+                    },
+                },
+            }
+        }
+        Ok(true)
+    }
+
+    fn settle(&mut self, output: &mut BytesMut) {
+        self.hand.settle(self.gateway.clock.moment(), &mut |step| {
+            let leg = match &step {
+                Step::Deliver(_) => None,
+                Step::Touch(node, _) | Step::GiveBack(node, _) => self.legs.get_mut(node),
+                Step::Ready(order) => self.legs.get_mut(&order.node),
+            };
+            carry_out(step, output, leg.map(|leg| &mut leg.to.wire));
+        });
+    }
+
+    fn lose(&mut self, id: NodeId, cause: &str, now: Moment) {
+        let Some(leg) = self.legs.remove(&id) else { return };
+        let node = &**leg.to.wire.address();
+        debug!(node, cause, "a leg of the gateway has ended");
+        // Only nodes of Grapevine ring, and their ids are unique in the cluster.
+        self.hand.lost(id, leg.to.terms.rings);
+        self.nodes.ended(node, now, rand::random());
+        if node == OWN && leg.is_listed {
+            self.client.wake.close(); // the channel was deleted: a direct client is closed too
+        }
+    }
+
+    /// Lets the next deadline wake the task.
+    fn arm(&mut self, cx: &mut Context<'_>, now: Moment) {
+        let retry = self.nodes.next_due();
+        let has_unlisted = self.legs.values().any(|leg| !leg.is_listed);
+        let look = has_unlisted.then(|| now + UNLISTED_IDLE_MAX);
+        let due = retry.into_iter().chain(look).fold(self.hand.next_due(), Moment::min);
+        if self.armed <= now || due < self.armed {
+            self.armed = due;
+            if due < Moment::MAX {
+                self.timer.as_mut().reset(self.gateway.clock.instant(due));
+            }
+        }
+        if self.armed < Moment::MAX && self.timer.as_mut().poll(cx).is_ready() {
+            self.armed = Moment::MAX;
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    /// Takes the news about nodes, and begins to open the legs that are due.
+    fn poll_nodes(&mut self, cx: &mut Context<'_>) {
+        loop {
+            let now = self.gateway.clock.moment();
+            for node in self.nodes.take_due(now) {
+                let (gateway, dialer) = (Arc::clone(&self.gateway), self.dialer.clone());
+                let ((topic, channel), client) = (self.names.clone(), Arc::clone(&self.client));
+                self.opening += 1;
+                self.events.spawn(async move {
+                    let subscribed = async {
+                        let mut to = match node == OWN {
+                            true => gateway.connect_own(&dialer, &client).await?,
+                            false => gateway.connect(&dialer, &node).await?,
+                        };
+                        request::sub(to.wire.commands(), &topic, &channel);
+                        to.wire.answer().await.map(|_| to)
+                    };
+                    let opened = Box::new(subscribed.await);
+                    Event::Opened(node, opened)
+                });
+            }
+            let Poll::Ready(Some(Ok(event))) = pin!(self.events.join_next()).poll(cx) else {
+                return;
+            };
+            self.take_event(event);
+        }
+    }
+
+    fn take_event(&mut self, event: Event) {
+        match event {
+            Event::Listed(mut listed) => {
+                let nodes = listed.borrow_and_update().clone();
+                nodes.into_iter().for_each(|nodes| self.list(&nodes));
+                let mut stop = self.gateway.stop.subscribe();
+                self.events.spawn(async move {
+                    tokio::select! {
+                        Ok(()) = listed.changed() => Event::Listed(listed),
+                        _ = stop.wait_for(|stop| *stop) => Event::Stopping,
+                    }
+                });
+            }
+            Event::Opened(node, opened) => {
+                self.opening -= 1;
+                match *opened {
+                    Ok(to) => self.add(to),
+                    Err(error) => self.failed(&node, &error),
+                }
+            }
+            Event::Stopping => {
+                self.is_stopping = true;
+                self.begin_closing();
+            }
+        }
+    }
+
+    fn list(&mut self, nodes: &[String]) {
+        let is_first = !std::mem::replace(&mut self.is_listed, true);
+        if is_first && nodes.is_empty() && self.gateway.own.is_some() {
+            self.nodes.found(FOUNDING, &[OWN.to_owned()]);
+        }
+        self.nodes.found(LISTED, nodes);
+        for leg in self.legs.values_mut() {
+            let address = &**leg.to.wire.address();
+            leg.is_listed = address == OWN || nodes.iter().any(|node| node == address);
+        }
+    }
+
+    fn add(&mut self, mut to: Connected) {
+        self.refusal = Some(None);
+        if self.is_closing {
+            request::cls(to.wire.commands());
+        }
+        let active_at = self.gateway.clock.moment();
+        self.last_id += 1;
+        self.hand.opened(self.last_id, to.terms);
+        self.legs.insert(self.last_id, Leg { to, is_listed: true, is_closed: false, active_at });
+    }
+
+    fn failed(&mut self, node: &str, error: &LegError) {
+        self.nodes.ended(node, self.gateway.clock.moment(), rand::random());
+        if !super::relay::is_refusal(error) {
+            debug!(%error, "a leg of the gateway cannot be opened");
+            self.refusal = Some(None);
+            return;
+        }
+        self.gateway.figures.refused(node, &error.cause());
+        let passed = ClientError::parse(&error.cause());
+        self.refusal.get_or_insert(Some(passed.unwrap_or_else(|| ClientError::sub_failed(error))));
+    }
+}
+
+/// Writes a step to the client's `output`, or to the leg that it names.
+fn carry_out(step: Step, output: &mut BytesMut, leg: Option<&mut Wire>) {
+    match (step, leg.map(Wire::commands)) {
+        (Step::Deliver(message), _) => frame::pass_on(output, &message),
+        (Step::Touch(_, id), Some(to)) => request::touch(to, id),
+        (Step::GiveBack(_, id), Some(to)) => request::req(to, id, 0),
+        (Step::Ready(order), Some(to)) => request::rdy(to, order.ready),
+        (_, None) => {}
+    }
+}

@@ -1,0 +1,252 @@
+//! The gateway: one address that serves the whole cluster.
+//!
+//! ```text
+//! client -- Session --+-- Legs: a connection to each node of the topic, for this client alone
+//!                     |     Hand: which node has which message, and the RDY of each leg
+//!                     +-- Relay: another node for publishes that the own one refuses
+//! HTTP ---- /message/* -- Desk: the lasting consumer `http` of a channel, at each node
+//! ```
+//!
+//! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
+//! topics.
+
+pub(super) mod desk;
+pub(super) mod directory;
+pub(super) mod figures;
+mod hand;
+pub(super) mod legs;
+pub(super) mod program;
+pub(super) mod receipt;
+pub(super) mod relay;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_client::{ClientError, Dialer, OnBehalf, Terms, Wire};
+use grapevine_net::task::{self, Tasks};
+use grapevine_net::{HttpClient, Limits};
+use rustls::ClientConfig;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use self::desk::Desks;
+use self::directory::{Directory, OWN};
+use self::figures::Figures;
+use super::clock::Clock;
+use super::listener::{self, Listener, Port};
+use super::registry::Registry;
+use super::settings::session_options;
+use super::tcp::client::Client;
+use super::tcp::session::SessionOptions;
+use super::tcp::transport::Transport;
+use super::upkeep::handles::{Caller, Handles, OpenHandle};
+use crate::config::{Options, TlsRequired};
+
+/// The longest wait of a take.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// How long another node may take to answer IDENTIFY, or a request that does not wait.
+pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Time between two heartbeats of a leg, unless `-max-heartbeat-interval` is shorter.
+const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
+
+/// The shortest time for which a stopping gateway waits for the answers of its clients.
+const STOP_TIME_MIN: Duration = Duration::from_secs(2);
+
+/// Bytes on their way in each direction of the leg to the own node.
+const PIPE_BYTES: usize = 64 * 1024;
+
+/// What the clients of a gateway share.
+pub(crate) struct Gateway {
+    options: Arc<Options>,
+    clock: Clock,
+    /// The own node's port for legs in memory; `None` without a node.
+    own: Option<Port>,
+    handles: Arc<Handles>,
+    directory: Directory,
+    tls: Arc<ClientConfig>,
+    http: HttpClient,
+    desks: Desks,
+    figures: Figures,
+    stop: watch::Sender<bool>,
+}
+
+impl Gateway {
+    /// The gateway of a node. `tls`: for connections to other nodes.
+    pub(crate) fn of_node(
+        options: &Arc<Options>,
+        tls: &Arc<ClientConfig>,
+        registry: &Arc<Registry>,
+    ) -> Arc<Self> {
+        // The gateway's port has checked the client's certificate and secret.
+        let open = session_options(options, None, None);
+        let open = Arc::new(SessionOptions { is_tls_required: false, ..(*open).clone() });
+        let directory = Directory::of_node(Arc::clone(registry), Arc::clone(options));
+        Self::new(options, tls, Some(Port::of_node(registry, open)), directory)
+    }
+
+    fn new(
+        options: &Arc<Options>,
+        tls: &Arc<ClientConfig>,
+        own: Option<Port>,
+        directory: Directory,
+    ) -> Arc<Self> {
+        // JSON needs up to six bytes for one of a body.
+        let body_bytes = options.max_body_size.max(options.max_msg_size).saturating_mul(7);
+        let limits = Limits {
+            connect_timeout: options.http_client_connect_timeout,
+            request_timeout: WAIT_MAX + ANSWER_TIME_MAX * 2,
+            body_bytes_max: usize::try_from(body_bytes.max(1 << 20)).unwrap_or(usize::MAX),
+        };
+        let registry = own.as_ref().and_then(|port| port.registry.as_ref());
+        let handles = registry.map(|registry| Arc::clone(&registry.handles));
+        Arc::new(Self {
+            handles: handles.unwrap_or_else(|| Handles::of_process(Arc::default())),
+            options: Arc::clone(options),
+            clock: own.as_ref().map_or_else(Clock::start, |port| port.clock),
+            own,
+            directory,
+            tls: Arc::clone(tls),
+            http: HttpClient::new(limits, Some(Arc::clone(tls))).without_redirections(),
+            desks: Desks::default(),
+            figures: Figures::default(),
+            stop: watch::Sender::new(false),
+        })
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.options
+    }
+
+    pub(crate) const fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    /// For requests to other nodes.
+    pub(crate) const fn http(&self) -> &HttpClient {
+        &self.http
+    }
+
+    pub(crate) const fn desks(&self) -> &Desks {
+        &self.desks
+    }
+
+    pub(crate) const fn figures(&self) -> &Figures {
+        &self.figures
+    }
+
+    pub(super) fn handles(&self) -> Arc<Handles> {
+        Arc::clone(&self.handles)
+    }
+
+    fn registry(&self) -> Option<&Arc<Registry>> {
+        self.own.as_ref()?.registry.as_ref()
+    }
+
+    /// Serves `-gateway-tcp-address` until the gateway stops.
+    pub(super) fn serve(
+        self: &Arc<Self>,
+        listener: Listener,
+        options: Arc<SessionOptions>,
+        tasks: &mut Tasks<()>,
+    ) {
+        info!(address = listener.address(), "gateway TCP: listening");
+        let (registry, gateway) = (self.registry().cloned(), Some(Arc::clone(self)));
+        let port = Port { clock: self.clock, options, registry, gateway, granted: None };
+        tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
+    }
+
+    /// Takes no more clients and messages, and waits until the clients have answered those that
+    /// they have. So a restart doubles nothing.
+    pub(super) async fn stop(&self) {
+        self.stop.send_replace(true);
+        let ended = async {
+            while self.figures.consumers.get() > 0 {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let time_max = self.options.drain_on_stop.max(STOP_TIME_MIN);
+        if tokio::time::timeout(time_max, ended).await.is_err() {
+            warn!("clients of the gateway have not answered in time; their messages come again");
+        }
+    }
+
+    /// Makes connections in the name of a client, with its own secret. Those for publishes have no
+    /// heartbeats: they are read only while a publish waits.
+    pub(crate) fn dialer(&self, client: &Client, secret: &[u8], is_consumer: bool) -> Dialer {
+        let (settings, own) = (client.settings(), &self.options);
+        let heartbeat = LEG_HEARTBEAT.min(own.max_heartbeat_interval).max(Duration::from_secs(1));
+        // IDENTIFY refuses other timeouts, although they may be a node's default.
+        let timeouts = Duration::from_secs(1)..=own.max_msg_timeout;
+        let options = grapevine_client::Options {
+            dial_timeout: own.http_client_connect_timeout,
+            read_timeout: heartbeat * 2,
+            write_timeout: heartbeat,
+            heartbeat_interval: is_consumer.then_some(heartbeat),
+            client_id: settings.client_id.clone(),
+            hostname: settings.hostname.clone(),
+            user_agent: settings.user_agent.clone(),
+            sample_rate: u8::try_from(settings.sample_rate).unwrap_or(0),
+            msg_timeout: Some(settings.msg_timeout)
+                .filter(|timeout| timeouts.contains(timeout))
+                .unwrap_or_default(),
+            output_buffer_size: 0,
+            // A stock nsqd holds messages back for this time, and would seem to be idle.
+            output_buffer_timeout: Some(own.min_output_buffer_timeout),
+            ..grapevine_client::Options::default()
+        };
+        let wants_tls = !own.tls_root_ca_file.is_empty()
+            || own.tls_required != TlsRequired::No
+            || !secret.is_empty();
+        let of = OnBehalf {
+            origin: client.remote_address.clone(),
+            secret: secret.to_vec(),
+            topology_zone: settings.topology_zone.clone(),
+            topology_region: settings.topology_region.clone(),
+        };
+        Dialer::on_behalf(options, wants_tls.then(|| Arc::clone(&self.tls)), of)
+    }
+
+    /// Connects to another node. The socket counts as a client's, so that the topics' files keep
+    /// their handles.
+    async fn connect(&self, dialer: &Dialer, node: &str) -> Result<Connected, ClientError> {
+        let address = Arc::from(node);
+        let connecting = async {
+            let handle = self.handles.room(Caller::Client, usize::MAX).place().await;
+            let (wire, terms) = dialer.connect(&address).await?;
+            Ok(Connected { wire, terms, _handle: Some(handle) })
+        };
+        tokio::time::timeout(ANSWER_TIME_MAX, connecting).await.unwrap_or_else(|_| {
+            let source = Arc::new(std::io::ErrorKind::TimedOut.into());
+            Err(ClientError::Io { address: node.into(), source })
+        })
+    }
+
+    /// Connects to the own node for `client`, in memory.
+    async fn connect_own(
+        &self,
+        dialer: &Dialer,
+        client: &Client,
+    ) -> Result<Connected, ClientError> {
+        let (wire, terms) = dialer.connect_over(&OWN.into(), Box::new(self.pipe(client))).await?;
+        Ok(Connected { wire, terms, _handle: None })
+    }
+
+    fn pipe(&self, client: &Client) -> tokio::io::DuplexStream {
+        let (near, far) = tokio::io::duplex(PIPE_BYTES);
+        if let Some(port) = self.own.clone() {
+            let port = Port { granted: client.permissions(), ..port };
+            let (remote, stop) = (self.options.broadcast_address.clone(), self.stop.subscribe());
+            task::spawn(listener::welcome(Transport::Pipe(far), remote, port, stop));
+        }
+        near
+    }
+}
+
+/// A connection to a node.
+struct Connected {
+    wire: Wire,
+    terms: Terms,
+    _handle: Option<OpenHandle>,
+}

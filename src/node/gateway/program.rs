@@ -1,0 +1,74 @@
+//! `grapevine gateway`: a gateway without a node, in front of Grapevine or of stock nsqds.
+
+use std::sync::Arc;
+
+use grapevine_client::Lookup;
+use grapevine_net::task::{self, Tasks};
+use grapevine_net::{HttpClient, Limits};
+use tokio::sync::watch;
+use tracing::info;
+
+use super::Gateway;
+use super::directory::{Directory, POLL_INTERVAL};
+use crate::config::GatewayOptions;
+use crate::http_auth::HttpAuth;
+use crate::node::http::gateway::Outside;
+use crate::node::listeners::GatewayListeners;
+use crate::node::settings::session_options;
+use crate::node::start::{CLOSE_TIME_MAX, StartError, Stopping};
+use crate::node::tcp::auth::Authenticator;
+use crate::node::tcp::upgrade::Tls;
+
+/// Longest answer of a lookup.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// How the lookups are asked.
+pub(super) fn lookup_options() -> grapevine_client::Options {
+    let (lookupd_poll_interval, lookupd_poll_timeout) = (POLL_INTERVAL, POLL_INTERVAL);
+    grapevine_client::Options { lookupd_poll_interval, lookupd_poll_timeout, ..Default::default() }
+}
+
+/// Runs a gateway until SIGTERM or SIGINT.
+///
+/// # Errors
+///
+/// [`StartError`] if it cannot start.
+pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
+    let mut stopping = Stopping::listen().map_err(StartError::Load)?;
+    let options = Arc::new(flags.of_port().map_err(StartError::Gateway)?);
+    let tls = Tls::open(&options).map_err(StartError::Tls)?;
+    let auth = Authenticator::open(&options, &tls).map_err(StartError::Auth)?;
+    let lookups = flags.lookups.iter().map(|address| Lookup::new(address, &lookup_options()));
+    let lookups = lookups.collect::<Result<_, _>>();
+    let lookups = lookups.map_err(|error| StartError::Gateway(error.to_string()))?;
+    let limits = Limits {
+        connect_timeout: options.http_client_connect_timeout,
+        request_timeout: options.http_client_request_timeout,
+        body_bytes_max: ANSWER_BYTES_MAX,
+    };
+    let http = HttpClient::new(limits, Some(Arc::clone(&tls.peer))).keeping(16);
+    let directory = Directory::of_lookups((lookups, flags.nodes), http, Arc::clone(&options));
+    let gateway = Gateway::new(&options, &tls.peer, None, directory);
+    let listeners = GatewayListeners::open(&options).await?;
+    let file = auth.as_ref().filter(|_| options.http_auth).and_then(|auth| auth.file());
+    let outside = Outside {
+        gateway: Arc::clone(&gateway),
+        node: None,
+        auth: file.map(|file| HttpAuth::new(file, None)),
+    };
+    let ((stop, stopped), mut serving) = (watch::channel(false), Tasks::default());
+    let session = session_options(&options, tls.server, auth.clone());
+    listeners.serve(outside, session, &stopped, &mut serving);
+    let watching = auth.map(|auth| task::spawn(auth.watch()));
+    let reason = stopping.wait().await;
+    info!(reason, "stopping");
+    tokio::select! {
+        () = gateway.stop() => {}
+        _ = stopping.wait() => {}
+    }
+    stop.send_replace(true);
+    watching.inspect(|watching| watching.abort());
+    let _ = tokio::time::timeout(CLOSE_TIME_MAX, serving.join_all()).await;
+    info!("stopped");
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! `/message/*`: taking and answering the messages of all nodes over HTTP.
+//!
+//! A node asks the others through the same routes, with `scope=node` and the caller's secret.
+
+mod answer;
+mod take;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use bytes::Bytes;
+use grapevine_http::{Api, ApiError, Query, Routes};
+use grapevine_net::{Answer, authorization};
+use grapevine_protocol::{Verb, parse_go_duration};
+use http::StatusCode;
+use http::request::Parts;
+
+use crate::http_auth::Visitor;
+use crate::node::Node;
+use crate::node::gateway::ANSWER_TIME_MAX;
+
+/// Take, finish, requeue and touch.
+pub(super) const PATHS: [&str; 4] =
+    ["/message/take", "/message/finish", "/message/requeue", "/message/touch"];
+
+/// Most messages or receipts of one request.
+const COUNT_MAX: usize = 100;
+
+/// The node that has the message does not answer.
+pub(super) const NODE_UNREACHABLE: ApiError =
+    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "NODE_UNREACHABLE" };
+
+const FORBIDDEN: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "FORBIDDEN" };
+
+pub(super) fn api(node: Arc<Node>) -> Api {
+    let [take, rest @ ..] = PATHS;
+    let routes = Routes::default().consume(take, take::take);
+    rest.into_iter().fold(routes, |all, path| all.consume(path, answer::answer)).with_state(node)
+}
+
+/// The sender of a request; `None` without `-http-auth`.
+#[derive(Clone)]
+struct Caller(Option<Visitor>);
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = std::convert::Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
+        Ok(Self(parts.extensions.get().cloned()))
+    }
+}
+
+impl Caller {
+    fn check(&self, topic: &str, channel: &str) -> Result<(), ApiError> {
+        let permits = self.0.as_ref().and_then(|visitor| visitor.consumes_only.as_ref());
+        let may = permits.is_none_or(|permits| permits.allow(Verb::Sub, topic, channel));
+        may.then_some(()).ok_or(FORBIDDEN)
+    }
+
+    /// Sends a request of this caller to another node, which may `wait` before it answers.
+    async fn ask(&self, node: &Node, url: &str, body: Bytes, wait: Duration) -> Option<Answer> {
+        let secret = self.0.as_ref().and_then(|visitor| visitor.secret.as_ref());
+        let secret = secret.map(|secret| authorization(secret.as_bytes()));
+        let header = secret.as_deref().map(|secret| ("authorization", secret));
+        let answer = node.gateway.http().post(url, header.as_slice(), body);
+        tokio::time::timeout(wait + ANSWER_TIME_MAX, answer).await.ok()?.ok()
+    }
+}
+
+/// Reads a time of at most `max` from the query.
+fn time(
+    query: &Query,
+    key: &str,
+    max: Duration,
+    code: &'static str,
+) -> Result<Option<Duration>, ApiError> {
+    let read = |text| {
+        let nanos = parse_go_duration(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
+        nanos.map(Duration::from_nanos).filter(|time| *time <= max)
+    };
+    query.first(key).map(|text| read(text).ok_or(ApiError::bad_request(code))).transpose()
+}

@@ -1,0 +1,300 @@
+//! `POST /message/take`.
+//!
+//! The nodes are asked one after the other, so that no more is taken than is returned. A take that
+//! waits only listens for their bells: a caller that hangs up has taken nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use data_encoding::BASE64;
+use grapevine_broker::{Delivery, SubscribeError};
+use grapevine_http::{ApiError, Presence, Query, discard, json};
+use grapevine_net::task::Tasks;
+use grapevine_protocol::{ChannelName, MessageId, TopicName, go_json, read_go_json};
+use http::StatusCode;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::error;
+
+use super::{COUNT_MAX, Caller, PATHS, time};
+use crate::node::Node;
+use crate::node::gateway::WAIT_MAX;
+use crate::node::gateway::desk::Desk;
+use crate::node::gateway::directory::{Peer, escaped};
+use crate::node::gateway::receipt::Receipt;
+use crate::node::http::publish::EXITING;
+use crate::node::lookup::api::topic_and_channel;
+
+const TOO_MANY_WAITING: ApiError =
+    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "TOO_MANY_WAITING" };
+
+/// `-max-channel-consumers` leaves no place for the consumer `http`.
+const TOO_MANY_CONSUMERS: ApiError =
+    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "TOO_MANY_CONSUMERS" };
+
+/// Bytes of a message in the answer beside its body, at most.
+const FIELDS_BYTES_MAX: u64 = 512;
+
+/// How long a node without a bell is left alone, such as a stock nsqd or one that is down.
+const SILENT_BELL: Duration = Duration::from_secs(1);
+
+#[derive(Default, Deserialize, Serialize)]
+struct Taken {
+    messages: Vec<TakenMessage>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct TakenMessage {
+    receipt: String,
+    id: String,
+    timestamp: i64,
+    attempts: u16,
+    encoding: String,
+    body: String,
+}
+
+impl TakenMessage {
+    fn new(receipt: &Receipt, message: Delivery<'_>, is_base64: bool) -> Self {
+        let Delivery { timestamp, attempts, id, body } = message;
+        let (encoding, body) = match str::from_utf8(body) {
+            Ok(text) if !is_base64 => ("utf-8".to_owned(), text.to_owned()),
+            Ok(_) | Err(_) => ("base64".to_owned(), BASE64.encode(body)),
+        };
+        let (receipt, id) = (receipt.to_string(), MessageId::from_u64(id).to_string());
+        Self { receipt, id, timestamp, attempts, encoding, body }
+    }
+
+    /// The answer to `format=raw`. The body is in base64.
+    fn into_raw(self) -> Response {
+        let headers = [
+            (CONTENT_TYPE.as_str(), "application/octet-stream".to_owned()),
+            ("x-nsq-receipt", self.receipt),
+            ("x-nsq-id", self.id),
+            ("x-nsq-attempts", self.attempts.to_string()),
+            ("x-nsq-timestamp", self.timestamp.to_string()),
+        ];
+        (headers, BASE64.decode(self.body.as_bytes()).unwrap_or_default()).into_response()
+    }
+}
+
+/// A request, and what it has taken so far.
+struct Take {
+    node: Arc<Node>,
+    caller: Caller,
+    topic: TopicName,
+    channel: ChannelName,
+    count: usize,
+    timeout: Duration,
+    is_base64: bool,
+    /// Bytes that the answer may still have.
+    room: u64,
+    taken: Taken,
+}
+
+pub(super) async fn take(
+    State(node): State<Arc<Node>>,
+    (caller, client): (Caller, Presence),
+    query: Query,
+    mut body: Body,
+) -> Result<Response, ApiError> {
+    discard(&mut body).await;
+    let is_raw = match query.first("format") {
+        None | Some("json") => false,
+        Some("raw") => true,
+        Some(_) => return Err(ApiError::bad_request("INVALID_ARG_FORMAT")),
+    };
+    let mut take = Take::new(Arc::clone(&node), caller, &query, is_raw)?;
+    let wait = time(&query, "wait", WAIT_MAX, "INVALID_ARG_WAIT")?.unwrap_or_default();
+    let until = Instant::now() + wait;
+    match query.first("scope") {
+        None => take.take_anywhere(wait.is_zero()).await?,
+        Some("node") => take.take_here(false).await?,
+        Some("bell") => {
+            let desk = take.desk(false).await?.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
+            tokio::select! {
+                _ = timeout_at(until, desk.rung()) => {}
+                () = client.gone() => {}
+            }
+        }
+        Some(_) => return Err(ApiError::bad_request("INVALID_ARG_SCOPE")),
+    }
+    if take.taken.messages.is_empty() && !wait.is_zero() && query.first("scope").is_none() {
+        let Some(_place) = node.gateway.desks().place() else {
+            return Ok(([(RETRY_AFTER, "1")], TOO_MANY_WAITING).into_response());
+        };
+        take.wait(until, &client).await?;
+    }
+    Ok(match is_raw {
+        true => match take.taken.messages.pop() {
+            Some(message) => message.into_raw(),
+            None => StatusCode::NO_CONTENT.into_response(),
+        },
+        false => json(&take.taken),
+    })
+}
+
+impl Take {
+    fn new(node: Arc<Node>, caller: Caller, query: &Query, is_raw: bool) -> Result<Self, ApiError> {
+        let (topic, channel) = topic_and_channel(query)?;
+        caller.check(&topic, &channel)?;
+        let count = query.first("count").map_or(Some(1), |count| count.parse().ok());
+        let count = count.filter(|count| (1..=if is_raw { 1 } else { COUNT_MAX }).contains(count));
+        let (options, invalid) = (&node.options, "INVALID_ARG_TIMEOUT");
+        let timeout = time(query, "timeout", options.max_msg_timeout, invalid)?;
+        if timeout.is_some_and(|timeout| timeout < Duration::from_millis(1)) {
+            return Err(ApiError::bad_request(invalid));
+        }
+        let is_base64 = match query.first("encoding") {
+            None | Some("utf-8") => is_raw,
+            Some("base64") => true,
+            Some(_) => return Err(ApiError::bad_request("INVALID_ARG_ENCODING")),
+        };
+        let room = query.first("room").and_then(|room| room.parse().ok()).unwrap_or(u64::MAX);
+        Ok(Self {
+            count: count.ok_or(ApiError::bad_request("INVALID_ARG_COUNT"))?,
+            timeout: timeout.unwrap_or(options.msg_timeout.min(options.max_msg_timeout)),
+            room: room.min(options.max_body_size),
+            taken: Taken::default(),
+            node,
+            caller,
+            topic,
+            channel,
+            is_base64,
+        })
+    }
+
+    /// Whether another message is wanted, and would fit however long it is.
+    fn wants_more(&self) -> bool {
+        let longest = (self.node.options.max_msg_size / 3 + 1).saturating_mul(4) + FIELDS_BYTES_MAX;
+        let taken = self.taken.messages.len();
+        taken == 0 || taken < self.count && self.room >= longest
+    }
+
+    fn add(&mut self, message: TakenMessage) {
+        self.room = self.room.saturating_sub(go_json(&message).len() as u64 + 1);
+        self.taken.messages.push(message);
+    }
+
+    /// This node's consumer. `None`: the node lacks the topic, and `creates` is not set.
+    async fn desk(&self, creates: bool) -> Result<Option<Arc<Desk>>, ApiError> {
+        let registry = &self.node.registry;
+        let topic = match registry.existing_topic(&self.topic) {
+            Some(topic) => topic,
+            None if creates => registry.topic(&self.topic).await.map_err(|_| EXITING)?,
+            None => return Ok(None),
+        };
+        match self.node.gateway.desks().open(registry, topic, &self.channel) {
+            Ok(desk) => Ok(Some(desk)),
+            Err(SubscribeError::TooManyConsumers(_)) => Err(TOO_MANY_CONSUMERS),
+            Err(SubscribeError::Exiting) => Err(EXITING),
+        }
+    }
+
+    async fn take_here(&mut self, creates: bool) -> Result<(), ApiError> {
+        let Some(desk) = self.desk(creates).await? else { return Ok(()) };
+        let taken = desk.take(self.timeout, |receipt, message| {
+            self.add(TakenMessage::new(&receipt, message, self.is_base64));
+            self.wants_more()
+        });
+        if let Err(error) = taken {
+            let Self { topic, channel, .. } = self;
+            error!(%topic, %channel, %error, "cannot read the topic log");
+        }
+        Ok(())
+    }
+
+    /// `asks_all`: gossip may not know of a new topic yet, and this take has no second chance.
+    async fn take_anywhere(&mut self, asks_all: bool) -> Result<(), ApiError> {
+        let directory = self.node.gateway.directory().clone();
+        let mut peers = directory.peers_of(&self.topic);
+        self.take_here(peers.is_empty()).await?;
+        if asks_all && self.wants_more() {
+            let mut others = directory.peers().await;
+            others.retain(|peer| !peers.contains(peer));
+            peers.append(&mut others);
+        }
+        for peer in peers {
+            if !self.wants_more() {
+                break;
+            }
+            let (count, timeout) =
+                (self.count - self.taken.messages.len(), self.timeout.as_millis());
+            let (room, encoding) = (self.room, if self.is_base64 { "base64" } else { "utf-8" });
+            let query =
+                format!("count={count}&timeout={timeout}ms&room={room}&encoding={encoding}");
+            let url = self.url(&peer, "node", &query);
+            let answer = self.caller.ask(&self.node, &url, Bytes::new(), Duration::ZERO).await;
+            let taken = answer.and_then(|answer| read_go_json::<Taken>(&answer.body).ok());
+            taken.unwrap_or_default().messages.into_iter().for_each(|message| self.add(message));
+        }
+        Ok(())
+    }
+
+    fn url(&self, peer: &Peer, scope: &str, more: &str) -> String {
+        let (host, path) = (&peer.http, PATHS[0]);
+        let (topic, channel) = (escaped(&self.topic), escaped(&self.channel));
+        format!("http://{host}{path}?topic={topic}&channel={channel}&scope={scope}&{more}")
+    }
+
+    /// Waits for a message, until the time is over or the caller is gone.
+    async fn wait(&mut self, until: Instant, client: &Presence) -> Result<(), ApiError> {
+        let line = self.node.gateway.desks().line(&self.topic, &self.channel);
+        let Some(_first) = unless_over(line.lock(), until, client).await else { return Ok(()) };
+        let mut listed = self.node.gateway.directory().watch(&self.topic);
+        while self.taken.messages.is_empty() {
+            listed.mark_unchanged();
+            let mut bells = self.bells(until).await?;
+            let rung = async {
+                tokio::select! {
+                    Some(_) = bells.join_next() => {}
+                    _ = listed.changed() => {}
+                }
+            };
+            if unless_over(rung, until, client).await.is_none() {
+                break;
+            }
+            drop(bells);
+            self.take_anywhere(false).await?;
+        }
+        Ok(())
+    }
+
+    /// A task for each node of the topic. It ends when that node may have a message.
+    async fn bells(&self, until: Instant) -> Result<Tasks<()>, ApiError> {
+        let mut bells = Tasks::default();
+        if let Some(desk) = self.desk(false).await? {
+            bells.spawn(async move { desk.rung().await });
+        }
+        let wait = until.saturating_duration_since(Instant::now());
+        for peer in self.node.gateway.directory().peers_of(&self.topic) {
+            let url = self.url(&peer, "bell", &format!("wait={}ms", wait.as_millis().max(1)));
+            let (node, caller) = (Arc::clone(&self.node), self.caller.clone());
+            bells.spawn(async move {
+                let answer = caller.ask(&node, &url, Bytes::new(), wait).await;
+                if answer.is_none_or(|answer| answer.status != 200) {
+                    sleep(SILENT_BELL).await;
+                }
+            });
+        }
+        Ok(bells)
+    }
+}
+
+/// Waits for `event`. `None`: the time is over, or the caller is gone.
+async fn unless_over<T>(
+    event: impl Future<Output = T>,
+    until: Instant,
+    client: &Presence,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = client.gone() => None,
+        () = tokio::time::sleep_until(until) => None,
+        event = event => Some(event),
+    }
+}
