@@ -66,6 +66,8 @@ struct Node {
     in_flight: usize,
     /// Whether it has rung since its last message and its last order.
     has_rung: bool,
+    /// Whether it was full since the last round. Answers may have opened slots since.
+    was_full: bool,
     /// Whether it asked before any slot was moved in this round.
     asks: bool,
     /// Whether it still had messages when its last turn ended.
@@ -95,7 +97,8 @@ impl Node {
     }
 
     fn would_ask(&self) -> bool {
-        self.open() == 0 && self.may_have_more() && self.claims() < self.terms.ready_max
+        let is_full = self.was_full || self.open() == 0 && self.may_have_more();
+        is_full && self.claims() < self.terms.ready_max
     }
 
     fn is_active(&self, now: Moment) -> bool {
@@ -138,6 +141,7 @@ impl Slots {
     pub fn received(&mut self, id: NodeId, count: usize, now: Moment) {
         self.change(id, |node, visit| {
             (node.in_flight, node.has_rung) = (node.in_flight + count, false);
+            node.was_full |= !node.terms.rings && node.open() == 0;
             node.note_activity(visit, now);
         });
     }
@@ -152,7 +156,7 @@ impl Slots {
 
     /// Notes that a node has rung.
     pub fn rang(&mut self, id: NodeId) {
-        self.change(id, |node, _| node.has_rung = true);
+        self.change(id, |node, _| (node.has_rung, node.was_full) = (true, true));
     }
 
     fn change(&mut self, id: NodeId, change: impl FnOnce(&mut Node, Duration)) {
@@ -234,7 +238,7 @@ impl Slots {
     fn balance(&mut self, now: Moment) {
         let mut excess = self.claimed().saturating_sub(self.count);
         for node in &mut self.nodes {
-            node.asks = node.would_ask();
+            (node.asks, node.was_full) = (node.would_ask(), false);
             let closed = node.open().min(excess);
             (node.ready, excess) = (node.ready - closed, excess - closed);
         }
