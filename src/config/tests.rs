@@ -11,7 +11,11 @@ use super::*;
 const NSQD_FLAGS: &str = include_str!("nsqd_flags.txt");
 
 /// Flags that nsqd does not have.
-const OUR_FLAGS: [&str; 26] = [
+const OUR_FLAGS: [&str; 30] = [
+    "gateway-tcp-address",
+    "gateway-http-address",
+    "gateway-broadcast-address",
+    "gateway-broadcast-tcp-port",
     "auth-file",
     "cluster-name",
     "drain-on-stop",

@@ -189,7 +189,7 @@ fn a_full_queue_is_not_evaded() {
         return;
     }
     let cluster = cluster(2, &[]);
-    let policy = b"[[policy]]\ntopic = \"^t$\"\nmax_messages = 1\n";
+    let policy = b"[[policy]]\ntopic = \"t\"\nmax_messages = 1\n";
     let answer = request(&cluster.nodes[0].http(), "PUT", "/config/policy", &[], policy);
     let answer = answer.expect("an answer");
     assert_eq!(answer.status, 200, "{}", answer.text());
