@@ -237,6 +237,19 @@ fn a_receipt_answers_one_delivery_at_any_node() {
 }
 
 #[test]
+fn a_channel_that_a_take_has_made_is_in_the_new_topics_of_other_nodes() {
+    if is_reference() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    for topic in (0..5).map(|number| format!("t{number}")) {
+        cluster.nodes[0].post_ok(&format!("/message/take?topic={topic}&channel=c"), b"");
+        cluster.nodes[1].post_ok(&format!("/pub?topic={topic}"), b"x");
+        assert_eq!(cluster.nodes[1].channel_stats(&topic, "c")["depth"], 1, "{topic}");
+    }
+}
+
+#[test]
 fn an_answer_ends_before_it_is_too_long() {
     if is_reference() {
         return;

@@ -43,6 +43,9 @@ const FIELDS_BYTES_MAX: u64 = 512;
 /// How long a node without a bell is left alone, such as a stock nsqd or one that is down.
 const SILENT_BELL: Duration = Duration::from_secs(1);
 
+/// How long a node without the topic waits for gossip to bring the name of a new channel.
+const NEWS_TIME_MAX: Duration = Duration::from_millis(250);
+
 #[derive(Default, Deserialize, Serialize)]
 struct Taken {
     messages: Vec<TakenMessage>,
@@ -113,7 +116,12 @@ pub(super) async fn take(
     let until = Instant::now() + wait;
     match query.first("scope") {
         None => take.take_anywhere(wait.is_zero()).await?,
-        Some("node") => take.take_here(false).await?,
+        Some("node") => {
+            if query.first("new").is_some() {
+                take.hear_of_channel().await;
+            }
+            take.take_here(false).await?;
+        }
         Some("bell") => {
             let desk = take.desk(false).await?.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
             tokio::select! {
@@ -208,10 +216,26 @@ impl Take {
         Ok(())
     }
 
+    fn is_channel_known(&self) -> bool {
+        let channels = self.node.registry.cluster().view().channels(&self.topic);
+        channels.iter().any(|channel| **channel == *self.channel)
+    }
+
+    /// Waits until a topic that this node makes would have the channel. Otherwise a message that is
+    /// published here right after the take could miss it.
+    async fn hear_of_channel(&self) {
+        let registry = &self.node.registry;
+        let Some(mut watch) = registry.cluster().handle().watch(&self.topic) else { return };
+        let lacks = || registry.existing_topic(&self.topic).is_none() && !self.is_channel_known();
+        let heard = async { while lacks() && watch.changed().await {} };
+        let _ = tokio::time::timeout(NEWS_TIME_MAX, heard).await;
+    }
+
     /// `asks_all`: gossip may not know of a new topic yet, and this take has no second chance.
     async fn take_anywhere(&mut self, asks_all: bool) -> Result<(), ApiError> {
         let directory = self.node.gateway.directory().clone();
         let mut peers = directory.peers_of(&self.topic);
+        let new = if self.is_channel_known() { "" } else { "&new=true" };
         self.take_here(peers.is_empty()).await?;
         if asks_all && self.wants_more() {
             let mut others = directory.peers().await;
@@ -227,7 +251,7 @@ impl Take {
             let (room, encoding) = (self.room, if self.is_base64 { "base64" } else { "utf-8" });
             let query =
                 format!("count={count}&timeout={timeout}ms&room={room}&encoding={encoding}");
-            let url = self.url(&peer, "node", &query);
+            let url = self.url(&peer, "node", &(query + new));
             let answer = self.caller.ask(&self.node, &url, Bytes::new(), Duration::ZERO).await;
             let taken = answer.and_then(|answer| read_go_json::<Taken>(&answer.body).ok());
             taken.unwrap_or_default().messages.into_iter().for_each(|message| self.add(message));
