@@ -52,9 +52,7 @@ fn a_deferral_starts_when_it_is_published_even_if_no_channel_is_there() {
     producer.command("DPUB t 1500", Some(b"later"));
     producer.expect_ok();
     // The first channel is created when most of the delay is over.
-    while published.elapsed() < Duration::from_millis(1_200) {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    std::thread::sleep(Duration::from_millis(1_200).saturating_sub(published.elapsed()));
     let mut consumer = node.consumer("t", "c", 1);
     let subscribed = Instant::now();
     consumer.message();

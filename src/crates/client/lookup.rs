@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_net::sockets::host_port;
 use grapevine_net::{Answer, HttpClient, HttpError, Limits, authorization};
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
 use grapevine_protocol::{TopicName, go_duration, read_go_json};
@@ -148,12 +149,8 @@ impl Lookup {
             return Ok(TopicNodes { nodes: Vec::new(), index });
         }
         let document: LookupDocument = read(url, &answer)?;
-        let address = |host: &str, port| match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
-        };
         let nodes = document.producers.iter();
-        let nodes = nodes.map(|node| address(&node.broadcast_address, node.tcp_port)).collect();
+        let nodes = nodes.map(|node| host_port(&node.broadcast_address, node.tcp_port)).collect();
         Ok(TopicNodes { nodes, index })
     }
 

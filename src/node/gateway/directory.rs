@@ -8,6 +8,7 @@ use bytes::Bytes;
 use grapevine_client::{Found, Lookup, watch_lookup};
 use grapevine_gossip::Producer;
 use grapevine_net::HttpClient;
+use grapevine_net::sockets::host_port;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::documents::{ChannelsDocument, NodesDocument, TopicsDocument};
 use grapevine_protocol::{ChannelName, TopicName, read_go_json};
@@ -45,11 +46,7 @@ pub(crate) struct Peer {
 
 impl Peer {
     fn new(host: &str, tcp_port: impl Into<i32>, http_port: impl Into<i32>, zone: &str) -> Self {
-        let address = |port| match (port, host.contains(':')) {
-            (0, _) => String::new(),
-            (port, true) => format!("[{host}]:{port}"),
-            (port, false) => format!("{host}:{port}"),
-        };
+        let address = |port| if port == 0 { String::new() } else { host_port(host, port) };
         Self { tcp: address(tcp_port.into()), http: address(http_port.into()), zone: zone.into() }
     }
 

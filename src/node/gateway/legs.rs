@@ -35,7 +35,7 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// Legs are not read while the client's output is longer.
 const OUTPUT_BYTES_MAX: usize = 128 * 1024;
 
-/// A leg to a node that is no longer listed ends after this time without a message.
+/// A leg to a node that the directory lacks ends after this time without a message.
 const UNLISTED_IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// The sources of addresses in [`Nodes`]: the directory, and the own node for a new topic.
@@ -54,6 +54,13 @@ struct Leg {
     /// Whether the node has confirmed CLS.
     is_closed: bool,
     active_at: Moment,
+}
+
+/// A client's parts of the gateway's figures.
+struct Counted {
+    _consumer: Part,
+    legs: Part,
+    waiting: Part,
 }
 
 /// The subscription of a gateway's client.
@@ -79,8 +86,7 @@ pub(crate) struct Legs {
     client: Arc<Client>,
     timer: Pin<Box<Sleep>>,
     armed: Moment,
-    /// Parts of the figures: consumers, legs, waiting messages.
-    counted: [Part; 3],
+    counted: Counted,
 }
 
 impl Legs {
@@ -112,7 +118,11 @@ impl Legs {
             client: Arc::clone(client),
             timer: Box::pin(sleep(Duration::ZERO)),
             armed: Moment::MAX,
-            counted: [figures.consumers.part(1), figures.legs.part(0), figures.waiting.part(0)],
+            counted: Counted {
+                _consumer: figures.consumers.part(1),
+                legs: figures.legs.part(0),
+                waiting: figures.waiting.part(0),
+            },
             names,
         };
         legs.take_event(Event::Listed(gateway.directory.watch(&legs.names.0)));
@@ -241,8 +251,8 @@ impl Legs {
         for leg in self.legs.values_mut() {
             let _ = leg.to.wire.poll_write(cx);
         }
-        self.counted[1].set(self.legs.len());
-        self.counted[2].set(self.hand.waiting());
+        self.counted.legs.set(self.legs.len());
+        self.counted.waiting.set(self.hand.waiting());
         self.arm(cx, now);
         has_more
     }
@@ -306,7 +316,7 @@ impl Legs {
         // Only nodes of Grapevine ring, and their ids are unique in the cluster.
         self.hand.lost(id, leg.to.terms.rings);
         self.nodes.ended(node, now, rand::random());
-        if node == OWN && leg.is_listed {
+        if node == OWN {
             self.client.wake.close(); // the channel was deleted: a direct client is closed too
         }
     }

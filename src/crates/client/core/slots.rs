@@ -131,7 +131,7 @@ impl Slots {
         self.must_share = true;
     }
 
-    /// Removes a node that is gone. Its messages no longer count.
+    /// Removes a node that is gone. Its slots are free, also those that hold messages.
     pub fn closed(&mut self, id: NodeId) {
         self.nodes.retain(|node| node.id != id);
         self.must_share = true;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use grapevine_net::sockets::host_port;
 use grapevine_net::task::Tasks;
 use grapevine_net::{HttpClient, Limits};
 use grapevine_protocol::{ChannelName, LookupIdentity, PeerInfo, TopicName, VERSION, read_go_json};
@@ -230,11 +231,6 @@ async fn ask(
         }
         Err(error) => Err((address, format!("not a list of channels: {error}"))),
     }
-}
-
-/// `host:port`, with an IPv6 address in brackets.
-pub(crate) fn host_port(host: &str, port: i32) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 #[cfg(test)]
