@@ -15,8 +15,8 @@ use crate::rules;
 /// Maximum increase over the baseline, as a share.
 pub const WORSE_MAX: f64 = 0.2;
 
-/// What is compared: the rule, the key in the file, the figure, and the difference that is ignored
-/// whatever its share.
+/// What is compared: the rule, the key in the file, the figure, and the largest difference that is
+/// always ignored.
 const WATCHED: [(&str, &str, &str, f64); 9] = [
     ("P1", "members_agreed_p50_ms", "members.p50", 100.0),
     ("P1", "members_agreed_p95_ms", "members.p95", 200.0),
