@@ -142,7 +142,8 @@ fn a_stopping_gateway_waits_for_answers() {
     client.command(&format!("FIN {id}"), None);
     assert_eq!(client.frame(), Frame::Closed);
     assert!(cluster.nodes[0].wait().success());
-    assert_eq!(cluster.nodes[1].consumer("t", "c", 9).message().2, "b");
+    let mut next = cluster.nodes[1].consumer("t", "c", 9);
+    assert_eq!(next.message().2, "b");
     cluster.nodes[1].wait_for_stat("t", "c", "depth", 0);
 }
 
