@@ -127,6 +127,20 @@ fn a_message_of_a_dead_node_keeps_its_slot_until_it_is_answered() {
 }
 
 #[test]
+fn errors_and_responses_keep_the_order_of_their_commands() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(1, &[]);
+    let mut client = consumer(&cluster.nodes[0], 0);
+    client.send(&b"FIN 0123456789abcdef\nPUB other\n\0\0\0\x01x".repeat(3));
+    for _ in 0..3 {
+        assert!(matches!(client.frame(), Frame::Error(_)));
+        client.expect_ok();
+    }
+}
+
+#[test]
 fn a_stopping_gateway_waits_for_answers() {
     if is_reference() {
         return;

@@ -26,7 +26,7 @@ use super::{Connected, Gateway};
 use crate::node::tcp::client::Client;
 use crate::node::tcp::session::Answer;
 
-/// How long SUB and CLS wait for the nodes.
+/// How long a command waits for the nodes.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The longest pause before a node is tried again.
@@ -81,6 +81,8 @@ pub(crate) struct Legs {
     opening: usize,
     /// The first refusal. `Some(None)`: a node has not refused.
     refusal: Option<Option<ClientError>>,
+    /// Number of unknown ids that a node has got and has not refused yet.
+    unrefused: usize,
     is_closing: bool,
     is_stopping: bool,
     client: Arc<Client>,
@@ -113,6 +115,7 @@ impl Legs {
             is_listed: false,
             opening: 0,
             refusal: None,
+            unrefused: 0,
             is_closing: false,
             is_stopping: false,
             client: Arc::clone(client),
@@ -157,8 +160,9 @@ impl Legs {
                 Answer::Requeue(id, _) => (Verb::Req, id, self.hand.answered(id, now)),
                 Answer::Touch(id) => (Verb::Touch, id, self.hand.touched(id, now)),
             };
-            let node = node.or_else(|| self.knows_best().filter(|_| !self.hand.has(id)));
-            let leg = node.and_then(|node| self.legs.get_mut(&node));
+            let asked = self.knows_best().filter(|_| node.is_none() && !self.hand.has(id));
+            self.unrefused += usize::from(asked.is_some());
+            let leg = node.or(asked).and_then(|node| self.legs.get_mut(&node));
             match (leg.map(|leg| leg.to.wire.commands()), answer) {
                 (None, _) => frame::error(output, &ClientError::not_in_flight(verb, id)),
                 (Some(to), Answer::Requeue(_, delay)) => request::req(to, id, delay.as_millis()),
@@ -185,6 +189,17 @@ impl Legs {
             self.client.wake.close();
         }
         has_more
+    }
+
+    /// Returns when `output` has the errors about earlier commands, so that the response to the
+    /// next one follows them.
+    pub(crate) async fn catch_up(&mut self, output: &mut BytesMut) {
+        let refused = poll_fn(|cx| {
+            let is_full = self.poll(cx, output);
+            if is_full || self.unrefused == 0 { Poll::Ready(()) } else { Poll::Pending }
+        });
+        let _ = timeout(PATIENCE, refused).await;
+        self.unrefused = 0;
     }
 
     /// Runs CLS: returns when the messages that were under way are in `output`.
@@ -285,6 +300,7 @@ impl Legs {
                         return Err(LegError::Refused { address, text });
                     };
                     frame::error(output, &error);
+                    self.unrefused = self.unrefused.saturating_sub(1);
                 }
                 None => match leg.to.wire.poll_read(cx) {
                     Poll::Ready(read) => read?,

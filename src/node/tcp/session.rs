@@ -316,12 +316,14 @@ impl Session {
     }
 
     async fn execute(&mut self, command: Command<'_>) -> Result<(), ClientError> {
+        let is_publish =
+            matches!(command, Command::Pub { .. } | Command::Mpub { .. } | Command::Dpub { .. });
+        if let Some(legs) = self.legs.as_mut().filter(|_| is_publish) {
+            legs.answer(&mut self.answers, &mut self.output);
+            Box::pin(legs.catch_up(&mut self.output)).await;
+        }
         match command {
-            Command::Pub { .. } | Command::Mpub { .. } | Command::Dpub { .. }
-                if self.relay.is_some() =>
-            {
-                Box::pin(self.pass_on(command)).await
-            }
+            _ if is_publish && self.relay.is_some() => Box::pin(self.pass_on(command)).await,
             Command::Pub { topic, body } => self.publish(Verb::Pub, topic, body, 0).await,
             Command::Fin(id) => self.answer(Answer::Finish(id)),
             Command::Req(id, delay) => {
