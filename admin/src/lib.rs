@@ -1,6 +1,9 @@
-//! The web admin. [`nsqadmin`] sums the answers of many servers, and [`pages`] shows them.
+//! The web admin. [`health`] says what is wrong, [`nsqadmin`] sums the answers of many servers, and
+//! [`pages`] shows both.
 //!
 //! This package asks no servers and accepts no connections. `src/tools/nsqadmin` does.
 
+pub mod health;
 pub mod nsqadmin;
 pub mod pages;
+pub mod words;

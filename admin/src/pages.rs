@@ -2,8 +2,12 @@
 //!
 //! Text from users, such as names of clients, is escaped and never markup.
 
+mod action;
+mod body;
 mod channel;
+mod channels;
 mod cluster;
+mod consumers;
 mod content;
 mod copies;
 mod counter;
@@ -20,17 +24,21 @@ mod nodes;
 mod numbers;
 mod outcome;
 mod policies;
+mod replay;
 mod topic;
 mod topics;
-mod words;
+mod troubles;
 
+pub use action::Action;
+pub use channel::ChannelPage;
 pub use content::{Content, TopicList};
-pub use frame::{Action, Asset, Frame, asset};
+pub use frame::{Asset, Frame, asset};
 pub use graphs::Graphs;
 pub use letters::letters;
 pub use list::Wanted;
 pub use login::{User, before_login, login};
-pub use messages::messages;
-pub use outcome::{outcome, problem, replay};
-pub use policies::policies;
-pub use words::count;
+pub use messages::{Filter, messages};
+pub use outcome::{drop_letters, outcome, problem};
+pub use policies::{Draft, policies};
+pub use replay::replay;
+pub use topic::TopicPage;

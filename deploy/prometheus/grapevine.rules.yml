@@ -1,4 +1,5 @@
 # Alerts for the metrics in docs/metrics.md. Load them with `rule_files` of prometheus.yml.
+# grapevine_troubles is what `grapevine status` and the web admin say, as each node sees it.
 # `promtool test rules grapevine.test.yml` tries each of them.
 groups:
   - name: grapevine
@@ -31,7 +32,7 @@ groups:
             an old grapevine_gossip_age_seconds. The cluster page of any node shows who is behind.
 
       - alert: GrapevineMemberDown
-        expr: max by (job) (grapevine_gossip_members{state="down"}) > 0
+        expr: max by (job) (grapevine_troubles{kind="down"})
         for: 5m
         labels:
           severity: warning
@@ -39,7 +40,7 @@ groups:
           summary: "Members down: {{ $value }}"
           description: >-
             They did not say goodbye. Their messages wait on their disks until they start again;
-            /members of any node names them, and POST /members/forget ends this for one that stays away.
+            `grapevine status` names them; `grapevine members forget` ends this for one that stays away.
 
       - alert: GrapevineMemberFlaps
         expr: |
@@ -55,7 +56,7 @@ groups:
             {{ $labels.member }}; its process_start_time_seconds tells whether it restarts.
 
       - alert: GrapevineDiskLow
-        expr: grapevine_disk_low == 1
+        expr: grapevine_troubles{kind="disk_low"}
         for: 5m
         labels:
           severity: warning
@@ -66,25 +67,25 @@ groups:
             tells which topic is large.
 
       - alert: GrapevineStorageRefuses
-        expr: grapevine_storage_ok == 0
+        expr: grapevine_troubles{kind=~"storage|disk_bound|too_few_nodes"}
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} cannot store messages"
-          description: /ping of the node says why, and grapevine_storage_troubles for how many topics.
+          description: "`grapevine status` says why: {{ $labels.kind }}."
 
       - alert: GrapevineSeedsFail
-        expr: grapevine_gossip_troubles > 0
+        expr: grapevine_troubles{kind=~"seeds|wrong_key"}
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not reach a part of its cluster"
-          description: /health/troubles of the node names the seeds, and what they do.
+          description: "`grapevine status` names the seeds, and what they do."
 
       - alert: GrapevineCopiesMissing
-        expr: grapevine_replica_copies_missing > 0
+        expr: grapevine_troubles{kind="copies"}
         for: 10m
         labels:
           severity: warning
@@ -102,18 +103,51 @@ groups:
           description: /health/ready of the node says why.
 
       - alert: GrapevineDepthGrows
-        expr: |
-          (grapevine_channel_depth_messages > 1000 and deriv(grapevine_channel_depth_messages[10m]) > 0)
-            or (grapevine_topic_depth_messages > 1000 and deriv(grapevine_topic_depth_messages[10m]) > 0)
-            or (grapevine_unnamed_depth_messages > 1000 and deriv(grapevine_unnamed_depth_messages[10m]) > 0)
+        expr: grapevine_troubles{kind=~"slow|stuck"}
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: >-
-            {{ $value }} messages wait on {{ $labels.instance }},
-            topic {{ or $labels.topic "(unnamed)" }}, channel {{ or $labels.channel "(none)" }},
-            and more come than go
+          summary: "{{ $labels.topic }}/{{ $labels.channel }} falls behind on {{ $labels.instance }}"
           description: >-
-            Consumers are missing, paused or too slow: see grapevine_channel_consumers,
-            grapevine_channel_paused and grapevine_channel_timeouts_total.
+            More messages come than go, or consumers finish none. `grapevine status` has the rates.
+
+      - alert: GrapevineNoConsumer
+        expr: grapevine_troubles{kind=~"no_consumer|no_channel|not_asking"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.topic }}/{{ $labels.channel }} has no consumer on {{ $labels.instance }}"
+          description: >-
+            Messages wait, and no consumer asks this node for them.
+
+      - alert: GrapevineQueueFull
+        expr: grapevine_troubles{kind=~"full|overflow"}
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.topic }}/{{ $labels.channel }} is full on {{ $labels.instance }}"
+          description: >-
+            It has reached the bound of a policy, so publishers are refused or old messages are dropped.
+
+      - alert: GrapevineMessageFails
+        expr: grapevine_troubles{kind="failing"}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.topic }}/{{ $labels.channel }} repeats a message on {{ $labels.instance }}"
+          description: >-
+            A message comes again and again. `grapevine status` has its id; max_attempts of a policy ends this.
+
+      - alert: GrapevineDeadLetters
+        expr: grapevine_troubles{kind="dead_letters"}
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.topic }}/{{ $labels.channel }} has dead letters on {{ $labels.instance }}"
+          description: >-
+            `grapevine dead list` shows them, `dead return` and `dead drop` end this.

@@ -53,8 +53,8 @@ tests:
   - name: a member goes down again and again
     interval: 30s
     input_series:
-      - series: grapevine_gossip_members{job="g", instance="a", state="down"}
-        values: 0 1+0x60
+      - series: grapevine_troubles{job="g", instance="a", kind="down"}
+        values: _ 1+0x60
       - series: grapevine_gossip_member_downs_total{job="g", instance="a", member="m", address="b:4162"}
         values: 1 1 2 2 3 3 4 4+0x60
       - series: grapevine_gossip_member_downs_total{job="g", instance="a", member="n", address="c:4162"}
@@ -73,10 +73,10 @@ tests:
   - name: a disk fills, then refuses
     interval: 30s
     input_series:
-      - series: grapevine_disk_low{job="g", instance="a"}
-        values: 0 1+0x60
-      - series: grapevine_storage_ok{job="g", instance="a"}
-        values: 1 0+0x60
+      - series: grapevine_troubles{job="g", instance="a", kind="disk_low"}
+        values: _ 1+0x60
+      - series: grapevine_troubles{job="g", instance="a", kind="storage"}
+        values: _ 1+0x60
     promql_expr_test:
       - expr: *firing
         eval_time: 1m
@@ -90,29 +90,41 @@ tests:
           - {labels: '{alertname="GrapevineStorageRefuses"}', value: 1}
           - {labels: '{alertname="GrapevineDiskLow"}', value: 1}
 
-  - name: consumers of one channel do not keep up
+  - name: each trouble of a queue has its time, and a pause is none
     interval: 30s
     input_series:
-      - series: grapevine_channel_depth_messages{job="g", instance="a", topic="t", channel="slow"}
-        values: 1001+10x60
-      - series: grapevine_channel_depth_messages{job="g", instance="a", topic="t", channel="behind"}
-        values: 90000-10x60
-      - series: grapevine_channel_depth_messages{job="g", instance="a", topic="t", channel="small"}
-        values: 1+10x60
+      - series: grapevine_troubles{instance="a", kind="full", topic="t", channel="full"}
+        values: 1+0x60
+      - series: grapevine_troubles{instance="a", kind="no_consumer", topic="t", channel="no_consumer"}
+        values: 1+0x60
+      - series: grapevine_troubles{instance="a", kind="failing", topic="t", channel="failing"}
+        values: 1+0x60
+      - series: grapevine_troubles{instance="a", kind="slow", topic="t", channel="slow"}
+        values: 1+0x60
+      - series: grapevine_troubles{instance="a", kind="dead_letters", topic="t", channel="dead_letters"}
+        values: 1+0x60
+      - series: grapevine_troubles{instance="a", kind="paused", topic="t", channel="paused"}
+        values: 1+0x60
     promql_expr_test:
       - expr: *firing
-        eval_time: 15m
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="GrapevineQueueFull", channel="full"}', value: 1}
       - expr: *firing
         eval_time: 20m
         exp_samples:
+          - {labels: '{alertname="GrapevineQueueFull", channel="full"}', value: 1}
+          - {labels: '{alertname="GrapevineNoConsumer", channel="no_consumer"}', value: 1}
+          - {labels: '{alertname="GrapevineMessageFails", channel="failing"}', value: 1}
           - {labels: '{alertname="GrapevineDepthGrows", channel="slow"}', value: 1}
+          - {labels: '{alertname="GrapevineDeadLetters", channel="dead_letters"}', value: 1}
 
   - interval: 1m
     input_series:
-      - series: grapevine_gossip_troubles{instance="a"}
+      - series: grapevine_troubles{instance="a", kind="seeds"}
         values: 1x20
-      - series: grapevine_replica_copies_missing{instance="a"}
-        values: 4x20
+      - series: grapevine_troubles{instance="a", kind="copies"}
+        values: 1x20
       - series: grapevine_ready{instance="a"}
         values: 0x20
       - series: grapevine_draining{instance="a"}
@@ -123,14 +135,14 @@ tests:
       - eval_time: 15m
         alertname: GrapevineSeedsFail
         exp_alerts:
-          - exp_labels: { instance: a, severity: warning }
+          - exp_labels: { instance: a, kind: seeds, severity: warning }
             exp_annotations:
               summary: a does not reach a part of its cluster
-              description: /health/troubles of the node names the seeds, and what they do.
+              description: "`grapevine status` names the seeds, and what they do."
       - eval_time: 15m
         alertname: GrapevineCopiesMissing
         exp_alerts:
-          - exp_labels: { instance: a, severity: warning }
+          - exp_labels: { instance: a, kind: copies, severity: warning }
             exp_annotations:
               summary: a has messages with fewer copies than asked for
               description: Too few nodes are in reach, or their disks are full. /replicas of the node has the details.

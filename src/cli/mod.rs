@@ -26,6 +26,8 @@ pub(crate) const EXIT_USAGE: u8 = 2;
 /// Exit code for a program that cannot start or fails.
 pub(crate) const EXIT_FAILURE: u8 = 1;
 
+const HELP: &str = "`grapevine help` lists the commands\n";
+
 /// Servers. Links of their names start them too, as with the tools of NSQ.
 const SERVERS: &[Tool] = &[
     Tool { name: "nsqd", about: "run a node", flags: Options::command, main: server::nsqd },
@@ -163,7 +165,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let names: Vec<String> = commands().map(|tool| tool.name.to_owned()).collect();
     let hint = crate::config::did_you_mean(command, &names);
-    terminal::err(&format!("grapevine: there is no command {command:?}{hint}\n\n{}", usage()));
+    terminal::err(&format!("grapevine: there is no command {command:?}{hint}\n{HELP}"));
     ExitCode::from(EXIT_USAGE)
 }
 

@@ -62,7 +62,7 @@ where
             return ExitCode::SUCCESS;
         }
         Err(OptionsError::Usage(error)) => {
-            terminal::err(&error.with_usage(&command));
+            terminal::err(&error.with_hint(&command));
             return ExitCode::from(EXIT_USAGE);
         }
         Err(OptionsError::Fatal { log_style, reason }) => {

@@ -190,15 +190,13 @@ fn go_message<T: CommandFactory>(error: &clap::Error, flags: &[(String, String)]
 const UNDEFINED: &str = "flag provided but not defined: -";
 
 impl FlagError {
-    /// The error and the usage text, as Go prints them. That text fills the screen, so a likely
-    /// flag for an unknown one comes last.
-    pub(crate) fn with_usage(&self, command: &Command) -> String {
+    /// The error in Go's words, with a likely flag for an unknown one. Go prints the usage text
+    /// too, which pushes the error off the screen.
+    pub(crate) fn with_hint(&self, command: &Command) -> String {
         let flags = command.get_arguments().filter_map(|arg| Some(format!("-{}", arg.get_long()?)));
         let unknown = self.0.strip_prefix(UNDEFINED).unwrap_or_default();
         let hint = super::did_you_mean(unknown, &Vec::from_iter(flags));
-        let last =
-            if hint.is_empty() { hint } else { format!("\nthere is no flag -{unknown}{hint}\n") };
-        format!("{self}\n{}{last}", usage(command))
+        format!("{self}{hint}\nUsage: {}; -help lists the flags\n", command.get_name())
     }
 }
 

@@ -36,7 +36,7 @@ pub use live::{ConfigValue, Live, SetError};
 pub use lookupd::LookupdOptions;
 pub use options::Options;
 pub use parse::{Basics, Given, Invocation, OptionsError, ServerOptions};
-pub(crate) use policy_file::{POLICY_BYTES_MAX, check_new_policies, parse_policies};
+pub(crate) use policy_file::{POLICY_BYTES_MAX, check_new_policies, parse_policies, settings_of};
 pub use replicas::ReplicasRule;
 pub(crate) use slips::did_you_mean;
 pub(crate) use text_file::{line, read_text, toml_error};

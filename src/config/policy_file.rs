@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use grapevine_broker::{Overflow, Pattern, Policies, Policy, Rules};
+use grapevine_protocol::go_duration;
 use grapevine_replication::REPLICAS_MAX;
 use serde::de::{Deserialize, Deserializer, Error as _};
 
@@ -105,6 +106,25 @@ pub(crate) fn check_new_policies(text: &str) -> Result<(), String> {
         )),
         None => Ok(()),
     }
+}
+
+/// The settings that `rules` has, as a file writes them.
+pub(crate) fn settings_of(rules: &Rules) -> Vec<(&'static str, String)> {
+    let time = |time: Duration| go_duration(time.as_nanos().try_into().unwrap_or(i64::MAX));
+    let overflow = |overflow| match overflow {
+        Overflow::Reject => "reject".to_owned(),
+        Overflow::DropOldest => "drop_oldest".to_owned(),
+    };
+    let all = [
+        ("max_messages", rules.max_messages.map(|it| it.to_string())),
+        ("max_bytes", rules.max_bytes.map(|it| it.to_string())),
+        ("overflow", rules.overflow.map(overflow)),
+        ("message_ttl", rules.message_ttl.map(time)),
+        ("retention", rules.retention.map(time)),
+        ("max_attempts", rules.max_attempts.map(|it| it.to_string())),
+        ("replicas", rules.replicas.map(|it| it.to_string())),
+    ];
+    all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
 fn policy(entry: Entry) -> Result<Policy, &'static str> {

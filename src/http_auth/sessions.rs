@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
+use grapevine_http::forwarded_prefix;
 use http::HeaderMap;
 use http::header::{COOKIE, HOST};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -131,16 +132,17 @@ pub(super) fn set_cookie(
 ) -> String {
     let (name, lifetime) = (name(headers), SESSION_LIFETIME.as_secs());
     let secure = if is_tls { "; Secure" } else { "" };
-    format!("{name}={id}; Max-Age={lifetime}; {}{secure}", attributes(pages))
+    format!("{name}={id}; Max-Age={lifetime}; {}{secure}", attributes(headers, pages))
 }
 
 /// `Set-Cookie` that deletes the cookie of an ended session.
 pub(super) fn clear_cookie(headers: &HeaderMap, pages: Option<&str>) -> String {
-    format!("{}=; Max-Age=0; {}", name(headers), attributes(pages))
+    format!("{}=; Max-Age=0; {}", name(headers), attributes(headers, pages))
 }
 
-fn attributes(pages: Option<&str>) -> String {
-    let path = pages.filter(|path| !path.is_empty()).unwrap_or("/");
+fn attributes(headers: &HeaderMap, pages: Option<&str>) -> String {
+    let path = format!("{}{}", forwarded_prefix(headers), pages.unwrap_or_default());
+    let path = if path.is_empty() { "/" } else { &path };
     format!("Path={path}; HttpOnly; SameSite=Strict")
 }
 

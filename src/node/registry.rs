@@ -28,6 +28,7 @@ use super::upkeep::disk_space::Room;
 use super::upkeep::drain::Drain;
 use super::upkeep::handles::Handles;
 use super::upkeep::health::{Health, Task};
+use super::upkeep::neighbours::Neighbours;
 use super::upkeep::policies::PolicyBook;
 use super::upkeep::storekeeper::for_each;
 use super::upkeep::timekeeper::Timekeeper;
@@ -83,6 +84,7 @@ pub struct Registry {
     pub(crate) replication: Replication,
     pub(crate) policies: PolicyBook,
     pub(crate) room: Room,
+    pub(crate) neighbours: Neighbours,
 }
 
 impl Registry {
@@ -115,6 +117,7 @@ impl Registry {
             drain: Drain::default(),
             policies: PolicyBook::default(),
             room: Room::default(),
+            neighbours: Neighbours::default(),
             replication: Replication::new(cluster.handle().identity(), options.replication.clone()),
             timekeeper: Arc::default(),
             cluster,

@@ -27,7 +27,7 @@ use super::tcp::client::Client;
 use super::tcp::upgrade::Tls;
 use super::upkeep::health::Task;
 use super::upkeep::policies::{self, PolicyFile};
-use super::upkeep::{dead_letters, drain, statsd, storekeeper};
+use super::upkeep::{dead_letters, drain, neighbours, statsd, storekeeper};
 use super::{copies, http};
 use crate::config::Options;
 use crate::http_auth::HttpAuth;
@@ -133,6 +133,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let mut stopping = Stopping::listen().map_err(StartError::Load)?;
     let data_path = DataPath::open(&options.data_path)?;
     let tls = Tls::open(&options).map_err(StartError::Tls)?;
+    tls.watch();
     let auth = Authenticator::open(&options, &tls).map_err(StartError::Auth)?;
     let mut listeners = Listeners::open(&options, tls.server.is_some()).await?;
     let clock = Clock::start();
@@ -337,9 +338,9 @@ fn keep(
         tasks.spawn(file.watch(Arc::clone(registry)));
     }
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
-    let streams = registry.cluster.handle().take_policy_streams();
-    tasks.spawn(policies::run(Arc::clone(registry), streams));
-    let streams = registry.cluster.handle().take_side_streams();
+    tasks.spawn(policies::run(Arc::clone(registry)));
+    tasks.spawn(neighbours::run(Arc::clone(registry)));
+    let streams = registry.cluster.handle().take_streams(grapevine_gossip::side::COPIES);
     tasks.spawn(copies::run(Arc::clone(registry), streams));
     if !registry.is_fsync {
         tasks.spawn(storekeeper::run_syncs(Arc::clone(registry), sync_timeout));

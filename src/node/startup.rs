@@ -13,7 +13,8 @@ use tokio::sync::watch;
 const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// Paths that are answered during the start.
-const ALWAYS: [&str; 6] = ["/ping", "/info", "/ready", "/health/live", "/health/ready", "/metrics"];
+const ALWAYS: [&str; 7] =
+    ["/ping", "/info", "/ready", "/health/live", "/health/ready", "/health/report", "/metrics"];
 /// Prefix of further such paths.
 const CONFIG: &str = "/config/";
 

@@ -18,6 +18,7 @@ use super::upkeep::health::Task;
 
 mod copies;
 mod files;
+mod gauges;
 mod letters;
 mod owner;
 mod parts;
@@ -64,6 +65,9 @@ pub struct Topic {
     scheduled: AtomicU64,
     synced: files::Synced,
     copies: copies::Copies,
+    gauges: gauges::Gauges,
+    /// Held while dead letters are taken out of this topic.
+    letters: tokio::sync::Mutex<()>,
     registry: Arc<Registry>,
 }
 
@@ -88,6 +92,8 @@ impl Topic {
             scheduled: AtomicU64::new(u64::MAX),
             synced: Arc::default(),
             copies: copies::Copies::new(replicas),
+            gauges: Default::default(),
+            letters: Default::default(),
             registry,
         }
     }

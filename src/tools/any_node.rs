@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
+use grapevine_protocol::documents::{Member, MembersDocument};
 use serde::de::DeserializeOwned;
 
 use super::command_line::positive;
@@ -63,7 +64,34 @@ impl AnyNode {
                 Err(error) => refused.push(error),
             }
         }
+        if let Some(error) = refused.last_mut().filter(|error| error.status.is_none()) {
+            error.reason += "; -nsqd-http-address names a node";
+        }
         Err(refused)
+    }
+
+    /// The members that the first node sees, and the way to them.
+    ///
+    /// # Errors
+    ///
+    /// No address answers. The text is one line.
+    pub(super) async fn members(&self) -> Result<(Servers, Vec<Member>), String> {
+        let servers = self.servers();
+        let view = self.ask::<MembersDocument>(&servers, "/members").await;
+        let (asked, view) = view.map_err(|refused| in_one_line(&refused))?;
+        Ok((reaching(servers, &asked, &view), view.members))
+    }
+}
+
+/// Sends requests for the node with this `view` to the address at which it was `asked`. That may
+/// differ from the one that it announces.
+pub(super) fn reaching(servers: Servers, asked: &str, view: &MembersDocument) -> Servers {
+    let is_asked = |it: &&Member| {
+        it.node == view.node && asked.ends_with(&format!(":{}", it.producer.http_port))
+    };
+    match view.members.iter().find(is_asked) {
+        Some(member) => servers.with_own(member.name(), asked.to_owned()),
+        None => servers,
     }
 }
 
@@ -75,6 +103,12 @@ pub(super) fn in_one_line(refused: &[Unanswered]) -> String {
         line += "; an nsqd of NSQ knows no other nodes, so name its nsqlookupd";
     }
     line
+}
+
+/// The HTTP addresses of those `members` that are up and have messages.
+pub(super) fn nodes_up(members: &[Member]) -> Vec<String> {
+    let up = members.iter().filter(|it| it.state != "down" && it.producer.http_port > 0);
+    up.map(Member::name).collect()
 }
 
 /// Time after which progress is shown.

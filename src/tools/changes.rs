@@ -1,65 +1,41 @@
-//! `grapevine seek`, `empty` and `delete` change a queue on all nodes. Each counts first what it
-//! would drop, and asks.
+//! `grapevine pause`, `resume`, `seek`, `empty` and `delete` change a queue on all nodes.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::Parser;
 use grapevine_protocol::documents::{SeekDocument, StatsDocument};
-use grapevine_protocol::{ChannelName, TopicName};
 
-use super::any_node::{AnyNode, in_one_line};
-use super::command_line::{Checked, json_line, run};
+use super::command_line::{Checked, run};
 use super::peek::nodes_of;
-use super::replay::{self, Move};
-use super::servers::{Servers, escaped};
-use crate::cli::terminal;
+use super::plan::{Consent, Deed, Queue, Step};
+use super::replay;
+use super::survey::STATS;
 use crate::node::{place, wall_ns};
 
-const PLACES: &str = "oldest, newest, an age (90m), a time (2026-01-15T08:00:00Z), or a message id";
+const PLACES: &str = "oldest, newest, an age (90m, 2d), yesterday, a time (2026-01-15 08:00), or a \
+                      message id";
 
-/// The flags and names of all three commands.
+/// The flags and names of all these commands.
 #[derive(clap::Args, Clone, Debug)]
-struct Queue {
+struct Change {
     #[command(flatten)]
-    node: AnyNode,
-    /// only print the numbers, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// drop unfinished messages without a question
-    #[arg(long)]
-    yes: bool,
+    consent: Consent,
     #[arg(skip)]
-    topic: String,
-    #[arg(skip)]
-    channel: Option<String>,
+    queue: Queue,
 }
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine seek [flags] TOPIC CHANNEL PLACE")]
 pub(super) struct SeekFlags {
     #[command(flatten)]
-    queue: Queue,
-    /// drop unfinished messages before PLACE, which is oldest, newest (always drops), an age (90m),
-    /// a time (2026-01-15T08:00:00Z), or a message id
+    change: Change,
+    /// drop unfinished messages before PLACE, which is oldest, newest (always drops), an age (90m,
+    /// 2d), yesterday, a time (2026-01-15 08:00), or a message id
     #[arg(long)]
     drop: bool,
     #[arg(skip)]
     place: String,
-}
-
-#[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine empty [flags] TOPIC [CHANNEL]")]
-pub(super) struct EmptyFlags {
-    #[command(flatten)]
-    queue: Queue,
-}
-
-#[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine delete [flags] TOPIC [CHANNEL]")]
-pub(super) struct DeleteFlags {
-    #[command(flatten)]
-    queue: Queue,
 }
 
 impl Checked for SeekFlags {
@@ -70,131 +46,91 @@ impl Checked for SeekFlags {
         place(to, wall_ns()).ok_or_else(|| format!("{to:?} is no place; write {PLACES}"))?;
         self.place.clone_from(to);
         // In a script, `newest` or `-drop` is the consent.
-        self.queue.yes |= !std::io::stdin().is_terminal();
-        self.queue.check(&rest[..2])
-    }
-}
-
-impl Checked for EmptyFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        self.queue.check(&rest)
-    }
-}
-
-impl Checked for DeleteFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        self.queue.check(&rest)
+        self.change.consent.yes |= !std::io::stdin().is_terminal();
+        self.change.check(&rest[..2])
     }
 }
 
 /// Moves a channel. Exit code 1 if that fails on a node.
-pub(super) fn seek(SeekFlags { queue, drop, place }: SeekFlags) -> ExitCode {
+pub(super) fn seek(SeekFlags { change, drop, place }: SeekFlags) -> ExitCode {
+    let Change { consent, queue } = change;
     run("seek", async {
-        let servers = queue.node.servers();
-        let nodes = nodes_of(&queue.node, &servers, &queue.topic).await?;
+        let servers = consent.node.servers();
+        let nodes = nodes_of(&consent.node, &servers, &queue.topic).await?;
         let query = format!("{}&drop={drop}", queue.query());
-        let moves = replay::plan(&servers, &nodes, &query, &place).await;
-        queue.make(&servers, &moves, "moved").await
+        let steps = replay::plan(&servers, &nodes, &query, &place).await;
+        consent.make(&servers, &steps, Deed::Moving("moved")).await
     })
 }
 
-/// Empties a topic or a channel. Exit code 1 if that fails on a node.
-pub(super) fn empty(EmptyFlags { queue }: EmptyFlags) -> ExitCode {
-    run("empty", queue.drop_all("empty", "emptied"))
+/// Declares the flags and the function of each command that takes a topic or a channel.
+macro_rules! commands {
+    ($($command:ident $flags:ident $usage:literal $action:literal $deed:expr;)*) => {$(
+        #[derive(Clone, Debug, Parser)]
+        #[command(name = $usage)]
+        pub(super) struct $flags {
+            #[command(flatten)]
+            change: Change,
+        }
+
+        impl Checked for $flags {
+            fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
+                self.change.check(&rest)
+            }
+        }
+
+        /// Makes the change. Exit code 1 if that fails on a node.
+        pub(super) fn $command(flags: $flags) -> ExitCode {
+            run(stringify!($command), flags.change.make($action, $deed))
+        }
+    )*};
 }
 
-/// Deletes a topic or a channel. Exit code 1 if that fails on a node.
-pub(super) fn delete(DeleteFlags { queue }: DeleteFlags) -> ExitCode {
-    run("delete", queue.drop_all("delete", "deleted"))
+commands! {
+    pause PauseFlags "grapevine pause [flags] TOPIC [CHANNEL]" "pause" Deed::Keeping("paused");
+    resume ResumeFlags "grapevine resume [flags] TOPIC [CHANNEL]"
+        "unpause" Deed::Keeping("resumed");
+    empty EmptyFlags "grapevine empty [flags] TOPIC [CHANNEL]" "empty" Deed::Moving("emptied");
+    delete DeleteFlags "grapevine delete [flags] TOPIC [CHANNEL]" "delete" Deed::Moving("deleted");
 }
 
-impl Queue {
+impl Change {
     fn check(&mut self, names: &[String]) -> Result<(), String> {
-        let ([topic] | [topic, _]) = names else {
-            return Err("name a topic, or a topic and its channel".to_owned());
+        self.queue = Queue::named(names)?;
+        self.consent.node.check()
+    }
+
+    async fn make(&self, action: &str, deed: Deed) -> Result<(), String> {
+        let (servers, query) = (self.consent.node.servers(), self.queue.query());
+        let nodes = nodes_of(&self.consent.node, &servers, &self.queue.topic).await?;
+        let stats =
+            servers.get_all::<StatsDocument>(&nodes, &format!("{STATS}&{query}"), |_| {}).await;
+        let kind = if self.queue.channel.is_some() { "channel" } else { "topic" };
+        let counts = |count| match deed {
+            Deed::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
+            _ => SeekDocument { dropped: count, ..SeekDocument::default() },
         };
-        TopicName::new(topic).map_err(|error| format!("{topic:?}: {error}"))?;
-        if let Some(channel) = names.get(1) {
-            ChannelName::new(channel).map_err(|error| format!("{channel:?}: {error}"))?;
-        }
-        (self.topic, self.channel) = (topic.clone(), names.get(1).cloned());
-        self.node.check()
-    }
-
-    fn query(&self) -> String {
-        let channel = self.channel.as_ref().map(|name| format!("&channel={}", escaped(name)));
-        format!("topic={}{}", escaped(&self.topic), channel.unwrap_or_default())
-    }
-
-    async fn drop_all(&self, action: &str, done: &str) -> Result<(), String> {
-        let (servers, query) = (self.node.servers(), self.query());
-        let nodes = nodes_of(&self.node, &servers, &self.topic).await?;
-        let stats = format!("/stats?format=json&include_clients=false&include_mem=false&{query}");
-        let stats = servers.get_all::<StatsDocument>(&nodes, &stats, |_| {}).await;
-        let kind = if self.channel.is_some() { "channel" } else { "topic" };
-        let moves = nodes.into_iter().zip(stats).filter_map(|(node, stats)| {
-            let preview = stats.map(|stats| self.count(&stats, action)).transpose()?;
-            Some(Move { node, path: format!("/{kind}/{action}?{query}"), preview })
+        let steps = nodes.into_iter().zip(stats).filter_map(|(node, stats)| {
+            let preview = stats.map(|stats| self.count(&stats, action).map(counts)).transpose()?;
+            Some(Step { node, path: format!("/{kind}/{action}?{query}"), preview })
         });
-        match &Vec::from_iter(moves)[..] {
+        match &Vec::from_iter(steps)[..] {
             [] => Err(format!("no node has this {kind}")),
-            moves => self.make(&servers, moves, done).await,
+            steps => self.consent.make(&servers, steps, deed).await,
         }
     }
 
-    /// What `action` would drop at a node. `None`: the node does not have the queue.
-    fn count(&self, stats: &StatsDocument, action: &str) -> Option<SeekDocument> {
+    /// The messages that `action` concerns at a node. `None`: the node does not have the queue.
+    fn count(&self, stats: &StatsDocument, action: &str) -> Option<u64> {
         let topic = stats.topics.as_ref()?.first()?;
         let mut channels =
             topic.channels.iter().map(|it| it.depth + it.in_flight_count + it.deferred_count);
-        let dropped = match (&self.channel, action) {
+        let count = match (&self.queue.channel, action) {
             (Some(_), _) => channels.next()?,
             (None, "delete") => topic.depth + channels.sum::<i64>(),
             (None, _) => topic.depth,
         };
-        Some(SeekDocument { dropped: dropped.unsigned_abs(), ..SeekDocument::default() })
-    }
-
-    /// Asks if messages would be dropped, then makes the change at each node that can make it.
-    async fn make(&self, servers: &Servers, moves: &[Move], done: &str) -> Result<(), String> {
-        let dropped: u64 = moves.iter().flat_map(|it| &it.preview).map(|it| it.dropped).sum();
-        if dropped > 0 && !self.yes && !self.dry_run {
-            confirm(dropped)?;
-        }
-        // With `-json`, stdout has only the list of nodes.
-        let say = if self.node.json { terminal::err } else { terminal::out };
-        let would = if self.dry_run { "would be " } else { "" };
-        let (mut changed, mut refused) = (Vec::new(), Vec::new());
-        for Move { node, path, preview } in moves {
-            let made = match preview {
-                Ok(_) if !self.dry_run => servers.post(node, path).await,
-                _ => preview.clone(),
-            };
-            match made {
-                Ok(counts) => {
-                    say(&format!("{node}: {would}{done}: {counts}\n"));
-                    changed.push(node);
-                }
-                Err(error) => refused.push(error),
-            }
-        }
-        if self.node.json {
-            terminal::out(&json_line(&changed));
-        }
-        if refused.is_empty() { Ok(()) } else { Err(in_one_line(&refused)) }
-    }
-}
-
-fn confirm(dropped: u64) -> Result<(), String> {
-    let what = format!("this drops {dropped} unfinished messages for good");
-    if !std::io::stdin().is_terminal() {
-        return Err(format!("{what}; -yes allows it"));
-    }
-    terminal::err(&format!("{what}. Go on? [y/N] "));
-    let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err("nothing was changed".to_owned()),
+        Some(count.unsigned_abs())
     }
 }
 
@@ -209,7 +145,10 @@ mod tests {
             crate::tools::command_line::read_own::<SeekFlags>(words)
         };
         let seek = flags(&["orders", "billing", "90m"]).unwrap();
-        assert_eq!((&*seek.queue.query(), &*seek.place), ("topic=orders&channel=billing", "90m"));
+        assert_eq!(
+            (&*seek.change.queue.query(), &*seek.place),
+            ("topic=orders&channel=billing", "90m")
+        );
         for words in [&["orders", "billing"][..], &["a$", "b", "oldest"], &["a", "b$", "oldest"]] {
             assert!(flags(words).is_err(), "{words:?}");
         }

@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::secret::SecretFlag;
 use crate::cli::{EXIT_FAILURE, EXIT_USAGE, logging, terminal};
-use crate::config::go_flags::{self, Words};
+use crate::config::go_flags::{self, FlagError, Words};
 use crate::config::values::{boolean, duration, integer};
 
 /// Exit code that a shell reports after SIGPIPE: 128 plus the signal's number.
@@ -90,17 +90,14 @@ pub(crate) fn read_own<T: Parser + Checked>(args: Vec<String>) -> Result<T, Exit
         words.push(rest.remove(0));
     }
     let mut flags: T = go_flags::values(&flags).map_err(|error| mistake(&error.0))?;
-    flags.check(words).map_err(|why| {
-        terminal::err(&format!("{why}\nUsage: {}; -help lists the flags\n", command.get_name()));
-        ExitCode::from(EXIT_USAGE)
-    })?;
+    flags.check(words).map_err(|why| mistake(&why))?;
     Ok(flags)
 }
 
-/// Prints what is wrong with a command line, and the usage text.
+/// Prints what is wrong with a command line.
 fn mistake(command: &Command) -> impl Fn(&str) -> ExitCode {
     move |what| {
-        terminal::err(&format!("{what}\n{}", go_flags::usage(command)));
+        terminal::err(&FlagError(what.to_owned()).with_hint(command));
         ExitCode::from(EXIT_USAGE)
     }
 }

@@ -5,21 +5,28 @@ mod bench;
 mod changes;
 mod check;
 pub(crate) mod command_line;
+mod dead;
 mod forward;
 mod key;
 mod links;
 mod lookup;
+mod members;
 mod nsq_stat;
 mod nsq_tail;
 mod nsq_to_file;
 mod nsq_to_http;
 mod nsq_to_nsq;
 pub(crate) mod nsqadmin;
+mod patience;
 mod peek;
+mod plan;
+mod policy;
+mod publish;
 mod replay;
 mod secret;
 mod servers;
 mod status;
+mod survey;
 mod table;
 mod to_nsq;
 
@@ -82,16 +89,28 @@ pub(crate) const MORE_OF_NSQ: &[Tool] = &[
 /// The tools that only Grapevine has.
 pub(crate) const OWN: &[Tool] = tools! { read_own, command:
     "status" status::StatusFlags, status::main,
-        "show the cluster: nodes, their health, the deepest channels";
+        "say what is wrong in the cluster; show its nodes and deepest channels";
+    "members" members::MembersFlags, members::members,
+        "list all members, or forget one that will not return (members forget NODE)";
+    "drain" members::DrainFlags, members::drain,
+        "let a node refuse publishers, so that consumers empty it";
     "lookup" lookup::LookupFlags, lookup::main, "show which nodes have a topic";
+    "pub" publish::PubFlags, publish::main, "publish one message";
     "peek" peek::PeekFlags, peek::main,
         "show messages of a channel on all nodes, and leave them there";
     "seek" changes::SeekFlags, changes::seek,
         "move a channel on all nodes, to get old messages again or skip some";
+    "pause" changes::PauseFlags, changes::pause,
+        "stop the delivery of a topic or channel on all nodes";
+    "resume" changes::ResumeFlags, changes::resume, "end a pause on all nodes";
     "empty" changes::EmptyFlags, changes::empty,
         "drop the messages of a topic or channel on all nodes, after counting them";
     "delete" changes::DeleteFlags, changes::delete,
         "delete a topic or channel on all nodes, after counting its messages";
+    "dead" dead::DeadFlags, dead::main,
+        "show, return or drop the dead letters of a channel (dead list, return, drop)";
+    "policy" policy::PolicyFlags, policy::main,
+        "show or change the policies of all nodes (policy get, set, edit, remove)";
     "check" check::CheckFlags, check::main,
         "say what is damaged in the data path of a stopped node, and mend it";
     "bench" bench::BenchFlags, bench::main, "measure any nsqd, or two side by side";

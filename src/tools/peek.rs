@@ -4,19 +4,19 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use grapevine_protocol::documents::{LookupDocument, MessageView, MessagesDocument, Producer};
-use grapevine_protocol::{ChannelName, TopicName};
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Checked, json_line, run};
-use super::servers::{Servers, escaped};
+use super::plan::Queue;
+use super::servers::{Servers, escaped, query_of};
 use super::table::table;
 use crate::cli::terminal;
 use crate::config::values::count;
 
 /// Characters of a body in the table.
-const BODY_CHARS_MAX: usize = 60;
+pub(super) const BODY_CHARS_MAX: usize = 60;
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine peek [flags] TOPIC CHANNEL")]
@@ -29,21 +29,20 @@ pub(super) struct PeekFlags {
     /// messages of each state that each node shows, 100 at most
     #[arg(long, value_name = "int", default_value = "10", value_parser = count)]
     count: u64,
+    /// only messages whose body has this text
+    #[arg(long, value_name = "string", default_value = "")]
+    contains: String,
+    /// only the message with this id; -json has its whole body
+    #[arg(long, value_name = "string", default_value = "")]
+    id: String,
     #[arg(skip)]
-    topic: String,
-    #[arg(skip)]
-    channel: String,
+    queue: Queue,
 }
 
 impl Checked for PeekFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        self.node.check()?;
-        let [topic, channel] =
-            <[String; 2]>::try_from(rest).map_err(|_| "name a topic and its channel")?;
-        TopicName::new(&topic).map_err(|error| format!("{topic:?}: {error}"))?;
-        ChannelName::new(&channel).map_err(|error| format!("{channel:?}: {error}"))?;
-        (self.topic, self.channel) = (topic, channel);
-        Ok(())
+        self.queue = Queue::channel(&rest)?;
+        self.node.check()
     }
 }
 
@@ -74,12 +73,15 @@ pub(super) async fn nodes_of(
 
 async fn look(flags: &PeekFlags) -> Result<(), String> {
     let servers = flags.node.servers();
-    let nodes = nodes_of(&flags.node, &servers, &flags.topic).await?;
-    let (topic, channel, count) = (escaped(&flags.topic), escaped(&flags.channel), flags.count);
-    let mut path = format!("/channel/peek?topic={topic}&channel={channel}&count={count}");
-    if !flags.state.is_empty() {
-        path += &format!("&state={}", escaped(&flags.state));
-    }
+    let nodes = nodes_of(&flags.node, &servers, &flags.queue.topic).await?;
+    let PeekFlags { state, contains, id, count, .. } = flags;
+    let filter = query_of(&[
+        ("count", &count.to_string()),
+        ("state", state),
+        ("contains", contains),
+        ("id", id),
+    ]);
+    let path = format!("/channel/peek?{}&{filter}", flags.queue.query());
     let answers = servers.get_all::<MessagesDocument>(&nodes, &path, |_| {}).await;
     let (mut shown, mut refused) = (Vec::new(), Vec::new());
     for (node, answer) in nodes.into_iter().zip(answers) {
@@ -121,7 +123,7 @@ fn text(shown: &[OfNode]) -> String {
 }
 
 /// Unix nanoseconds as a time that `seek` understands, to the second.
-fn time(nanos: i64) -> String {
+pub(super) fn time(nanos: i64) -> String {
     Timestamp::from_second(nanos / 1_000_000_000).unwrap_or_default().to_string()
 }
 

@@ -40,6 +40,18 @@ pub(super) struct Unanswered {
     pub(super) status: Option<u16>,
 }
 
+impl Unanswered {
+    /// Whether the server's machine has answered, if only with a refusal.
+    pub(super) fn is_reached(&self) -> bool {
+        self.status.is_some() || self.reason == "Connection refused"
+    }
+
+    /// Whether the server finds fault with the request itself.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.status.is_some_and(|status| (400..500).contains(&status))
+    }
+}
+
 /// How NSQ's servers refuse a request.
 #[derive(Deserialize)]
 struct Refusal {
@@ -121,7 +133,7 @@ impl Servers {
         address: &str,
         path: &str,
     ) -> Result<(T, Option<Duration>), Unanswered> {
-        let answer = self.answer(address, path, Method::GET).await?;
+        let answer = self.send(Method::GET, address, path, Bytes::new()).await?;
         let age = answer.headers.get(GOSSIP_AGE).and_then(|age| age.to_str().ok()?.parse().ok());
         let document = read_go_json(&answer.body).map_err(|error| Unanswered {
             address: address.to_owned(),
@@ -134,23 +146,51 @@ impl Servers {
     /// Sends a POST for `path` to `address`, for example to create a topic. Returns what that has
     /// done to messages, as far as the server says.
     pub(super) async fn post(&self, address: &str, path: &str) -> Result<SeekDocument, Unanswered> {
-        let answer = self.answer(address, path, Method::POST).await?;
+        let answer = self.send(Method::POST, address, path, Bytes::new()).await?;
         let dropped =
             answer.headers.get(DROPPED_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
         let counts: SeekDocument = read_go_json(&answer.body).unwrap_or_default();
         Ok(SeekDocument { dropped: dropped.unwrap_or(counts.dropped), ..counts })
     }
 
-    async fn answer(
+    /// Publishes a message at the first of `nodes` that takes it, and returns that node.
+    ///
+    /// # Errors
+    ///
+    /// The error of each node that was tried.
+    pub(super) async fn publish(
         &self,
+        nodes: &[String],
+        query: &str,
+        body: Bytes,
+    ) -> Result<String, Vec<Unanswered>> {
+        let (path, mut refused) = (format!("/pub?{query}"), Vec::new());
+        for node in nodes {
+            let Err(error) = self.send(Method::POST, node, &path, body.clone()).await else {
+                return Ok(node.clone());
+            };
+            // The other nodes would say the same.
+            let is_final = error.is_refusal();
+            refused.push(error);
+            if is_final {
+                break;
+            }
+        }
+        Err(refused)
+    }
+
+    /// Sends any request. Each status but 200 is an error.
+    pub(super) async fn send(
+        &self,
+        method: Method,
         address: &str,
         path: &str,
-        method: Method,
+        body: Bytes,
     ) -> Result<Answer, Unanswered> {
         let unanswered =
             |reason, status| Err(Unanswered { address: address.to_owned(), reason, status });
         let to = self.own.as_ref().filter(|own| own.0 == address).map_or(address, |own| &own.1);
-        let answer = match self.ask(&method, &format!("http://{to}{path}")).await {
+        let answer = match self.ask(&method, &format!("http://{to}{path}"), &body).await {
             Ok(answer) => answer,
             // Only this error repeats the address.
             Err(HttpError::Connect { source, .. }) => {
@@ -170,11 +210,8 @@ impl Servers {
         Ok(answer)
     }
 
-    async fn ask(&self, method: &Method, url: &str) -> Result<Answer, HttpError> {
-        let ask = async |http: &HttpClient| match *method {
-            Method::POST => http.post(url, &[], Bytes::new()).await,
-            _ => http.get(url, &[]).await,
-        };
+    async fn ask(&self, method: &Method, url: &str, body: &Bytes) -> Result<Answer, HttpError> {
+        let ask = async |http: &HttpClient| http.ask(method.clone(), url, &[], body.clone()).await;
         match ask(&self.http).await {
             Err(HttpError::NoTls) => {
                 let tls = || tls::client(tls::Believed::BySystem, None, tls::Versions::Both).ok();
@@ -235,4 +272,10 @@ fn shown(body: &[u8]) -> String {
 /// Escapes a text for use as a value in a query.
 pub(super) fn escaped(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+/// A query with those of the parameters that have a value.
+pub(super) fn query_of(parameters: &[(&str, &str)]) -> String {
+    let given = parameters.iter().filter(|(_, value)| !value.is_empty());
+    Vec::from_iter(given.map(|(name, value)| format!("{name}={}", escaped(value)))).join("&")
 }

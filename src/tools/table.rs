@@ -1,6 +1,6 @@
 //! Tables of text.
 
-pub(super) use grapevine_admin::pages::count as grouped;
+pub(super) use grapevine_admin::words::count as grouped;
 
 /// Formats a table whose first row is the head. `right` says which columns are aligned to the
 /// right. Control characters become blanks, so that a server's text cannot break a line.
@@ -26,7 +26,8 @@ pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> Stri
     text
 }
 
-fn plain(text: &str) -> String {
+/// A text on one line.
+pub(super) fn plain(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
@@ -43,7 +44,7 @@ mod tests {
 
     #[test]
     fn numbers_are_grouped_by_thousands() {
-        let texts = [0, 999, 1_000, -1_234_567].map(grouped);
+        let texts = [0, 999, 1_000, -1_234_567_i64].map(grouped);
         assert_eq!(texts, ["0", "999", "1,000", "-1,234,567"]);
     }
 }

@@ -1,13 +1,18 @@
 //! `grapevine cluster`: the cluster forms, shows its table, and leaves nothing behind.
 
 use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::support::eventually;
 
 /// The command for a cluster that keeps its files in `folder`.
 fn cluster(folder: &tempfile::TempDir, flags: &[&str]) -> Command {
+    // Clusters that start side by side would all take the usual ports, if those were free.
+    static USUAL_PORT: OnceLock<Option<TcpListener>> = OnceLock::new();
+    USUAL_PORT.get_or_init(|| TcpListener::bind("127.0.0.1:4150").ok());
     let mut command = Command::new(env!("CARGO_BIN_EXE_grapevine"));
     command.arg("cluster").args(flags).env("TMPDIR", folder.path()).stdin(Stdio::null());
     command

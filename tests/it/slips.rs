@@ -3,34 +3,11 @@
 use std::time::Duration;
 
 use crate::support::{
-    Cluster, Nsqd, Trouble, command, command_of, eventually, free_port, post, request, run_to_exit,
+    Cluster, Nsqd, Trouble, assert_says, command, eventually, free_port, policy, post, set_policy,
 };
 
 /// Longest time until a change is on all nodes. Usually it takes a second or two.
 const SPREAD_MAX: Duration = Duration::from_secs(30);
-
-fn policy(rules: &str) -> String {
-    format!("[[policy]]\ntopic = '*'\n{rules}\n")
-}
-
-fn set_policy(node: &Nsqd, rules: &str) {
-    let answer = request(&node.http(), "PUT", "/config/policy", &[], policy(rules).as_bytes());
-    assert_eq!(answer.expect("an answer").status, 200);
-}
-
-/// Exit code and output of one of our commands.
-fn tool(node: &Nsqd, words: &str) -> (Option<i32>, String) {
-    let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
-    command.args(words.split(' ')).arg(format!("-nsqd-http-address={}", node.http()));
-    let outcome = run_to_exit(command);
-    (outcome.code, outcome.stdout + &outcome.stderr)
-}
-
-#[track_caller]
-fn assert_says(node: &Nsqd, words: &str, code: i32, text: &str) {
-    let said = tool(node, words);
-    assert!(said.0 == Some(code) && said.1.contains(text), "{words}: {said:?}");
-}
 
 #[track_caller]
 fn wait_for_metric(node: &Nsqd, line: &str) {
@@ -123,7 +100,7 @@ fn status_names_seeds_and_copies_that_are_missing() {
     node.launch();
     node.post_ok("/pub?topic=t", b"x");
     wait_for_metric(&node, "grapevine_gossip_troubles 2");
-    for text in ["refuses this node", "does not answer", "1 messages have fewer copies"] {
+    for text in ["refuses this node", "does not answer", "1 message with fewer copies"] {
         assert_says(&node, "status", 1, text);
     }
     assert_eq!(node.get("/health/ready").status, 503);

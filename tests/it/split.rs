@@ -14,7 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::{
-    Frame, RawClient, command_of, eventually, eventually_ok, get, is_reference, post,
+    Frame, RawClient, command_of, eventually, eventually_ok, get, is_reference, post, run_to_exit,
 };
 
 /// Set in the process that has a namespace of its own.
@@ -265,6 +265,13 @@ fn split_and_heal() {
         });
         sides.into_iter().flat_map(|side| side.join().expect("a side goes on")).collect()
     });
+
+    let mut status = command_of(env!("CARGO_BIN_EXE_grapevine"));
+    status.args(["status", "-nsqd-http-address", &nodes[0].http()]);
+    let status = run_to_exit(status).stdout;
+    assert!(status.starts_with("two halves since "), "{status}");
+    let page = get(&nodes[0].http(), "/admin").expect("a page").text();
+    assert!(page.contains("two halves since "), "{page}");
 
     right.iter().for_each(|node| ip(&format!("link set c{} master whole", node.number)));
     wait_for_members(&nodes, NODES);

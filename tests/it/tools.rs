@@ -92,6 +92,8 @@ fn status_shows_all_nodes_from_any_and_fails_when_one_is_down() {
     let mut cluster = Cluster::of(3);
     cluster.nodes[0].create_channel("t", "c");
     cluster.nodes[0].post_ok("/mpub?topic=t", b"1\n2\n3");
+    // Otherwise the lack of a consumer is a trouble.
+    cluster.nodes[0].post_ok("/channel/pause?topic=t&channel=c", b"");
     let asked = format!("-nsqd-http-address={}", cluster.nodes[2].http());
     let status = || {
         let status = grapevine(&["status", "-json", &asked]);
@@ -111,7 +113,7 @@ fn status_shows_all_nodes_from_any_and_fails_when_one_is_down() {
     assert_eq!(code, Some(1), "{seen}");
     assert_eq!(dead.map(|node| &node["reason"]), Some(&json!("Connection refused")), "{seen}");
     let text = grapevine(&["status", &asked]);
-    assert!(text.stdout.starts_with("3 nodes, 1 not well; version "), "{}", text.stdout);
+    assert!(text.stdout.contains("\n3 nodes, 1 not well; version "), "{}", text.stdout);
 }
 
 #[test]

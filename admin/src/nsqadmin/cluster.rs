@@ -15,7 +15,7 @@ use super::moves::{MoveRow, moves};
 pub struct Cluster {
     /// Time of the requests, in Unix nanoseconds.
     pub at: i64,
-    /// Members that answer come first. Members with the same view stand together.
+    /// By name, so that each keeps its place.
     pub members: Vec<MemberRow>,
     /// Members that have outdated topics of another member.
     pub disagreements: Vec<Disagreement>,
@@ -85,7 +85,7 @@ fn seconds<S: Serializer>(age: &Option<Duration>, serializer: S) -> Result<S::Ok
 /// `disagreements` stays empty, as only further requests can find them.
 pub fn cluster(views: &[View], at: i64) -> Cluster {
     let newest = newest(views);
-    let names = newest.iter().map(|(id, member)| (*id, name(member))).collect();
+    let names = newest.iter().map(|(id, member)| (*id, member.name())).collect();
     let (members, moves) = (members(views, &newest), moves(views, &names));
     Cluster { at, members, disagreements: Vec::new(), moves }
 }
@@ -118,10 +118,7 @@ fn members(views: &[View], newest: &BTreeMap<&str, &Member>) -> Vec<MemberRow> {
         member.is_some_and(|member| member.state != "down")
     };
     let mut ids: Vec<&str> = newest.keys().copied().collect();
-    ids.sort_by_cached_key(|id| {
-        let sees: Vec<bool> = newest.keys().map(|other| !is_seen(id, other)).collect();
-        (!by_id.contains_key(id), sees, name(newest[id]))
-    });
+    ids.sort_by_cached_key(|id| newest[id].name());
     let sight = |by: &str, id: &str| {
         let Some(member) = seen[by].get(id).filter(|member| member.state != "down") else {
             let is_gone = !by_id.contains_key(id) && seen.keys().all(|by| !is_seen(by, id));
@@ -136,7 +133,7 @@ fn members(views: &[View], newest: &BTreeMap<&str, &Member>) -> Vec<MemberRow> {
     let row = |id: &&str| {
         let (member, view) = (newest[id], by_id.get(id));
         MemberRow {
-            name: name(member),
+            name: member.name(),
             hostname: member.producer.hostname.clone(),
             version: member.producer.version.clone(),
             is_node: member.producer.http_port != 0 || member.producer.tcp_port != 0,
@@ -165,13 +162,6 @@ const fn revision(member: &Member) -> (u64, u64) {
 
 fn freshness(member: &Member) -> (bool, (u64, u64)) {
     (!member.producer.broadcast_address.is_empty(), revision(member))
-}
-
-fn name(member: &Member) -> String {
-    match member.producer.http_port {
-        0 => member.gossip_address.clone(),
-        _ => member.producer.http_address(),
-    }
 }
 
 #[cfg(test)]
@@ -203,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_of_a_cut_stand_together() {
+    fn members_keep_their_places_in_a_cut() {
         use Sight::{Missing, Right};
         let side = |node, a, b| view(node, &[("a", a, 1), ("b", b, 1), ("c", a, 1), ("d", b, 1)]);
         let (one, two) = (["alive", "down"], ["down", "alive"]);
@@ -214,8 +204,8 @@ mod tests {
             side("d", two[0], two[1]),
         ];
         let (top, bottom) =
-            (vec![Right, Right, Missing, Missing], vec![Missing, Missing, Right, Right]);
-        let expected = [("a:1", &top), ("c:1", &top), ("b:1", &bottom), ("d:1", &bottom)];
+            (vec![Right, Missing, Right, Missing], vec![Missing, Right, Missing, Right]);
+        let expected = [("a:1", &top), ("b:1", &bottom), ("c:1", &top), ("d:1", &bottom)];
         let expected = expected.map(|(name, sights)| (name.to_owned(), sights.clone()));
         assert_eq!(found(&views), expected);
     }

@@ -56,7 +56,7 @@ pub fn copies(answers: &[(String, ReplicasDocument)]) -> Copies {
             continue;
         }
         row.messages += chapter.unfinished();
-        row.behind += chapter.behind();
+        row.behind += chapter.copies_missing;
         row.servers.insert(address.clone());
         let holders = chapter.holders.iter().filter(|holder| holder.messages > Some(0));
         row.holders.extend(holders.map(|holder| name(&holder.node)));
@@ -82,6 +82,7 @@ mod tests {
             replicas: 2,
             messages,
             finished: 2,
+            copies_missing: if messages == 10 { 3 } else { 0 },
             holders: holders.iter().map(holder).collect(),
             ..ChapterDocument::default()
         }

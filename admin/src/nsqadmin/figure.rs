@@ -4,6 +4,7 @@ use grapevine_protocol::documents::StatsTotals;
 
 use super::stats::{ChannelSums, TopicSums};
 use super::topics::TopicFigures;
+use crate::words::column_key;
 
 /// A figure of a topic or channel.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -14,8 +15,8 @@ pub enum Figure {
     Waiting,
     /// Messages of a topic that are in no channel yet.
     Held,
-    /// Waiting messages that are on disk only.
-    OnDisk,
+    /// Messages that a consumer has finished.
+    Finished,
     /// Messages that a consumer has.
     InFlight,
     /// Messages with a delay that has not ended.
@@ -43,12 +44,14 @@ impl Figure {
 
     const fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::Messages => ("Messages", "came in since the nodes started"),
-            Self::Waiting => ("Waiting", "no consumer has it yet"),
+            Self::Messages => ("Published", "messages that came in since the nodes started"),
+            Self::Waiting => {
+                ("Waiting", "no consumer has it yet; a message counts once for each channel")
+            }
             Self::Held => {
                 ("Held in the topic", "waits for a first channel, or for the end of a pause")
             }
-            Self::OnDisk => ("On disk", "those of them that are on disk only"),
+            Self::Finished => ("Finished", "messages that a consumer is done with"),
             Self::InFlight => ("In flight", "a consumer has it and has not answered"),
             Self::Deferred => {
                 ("Deferred", "waits for its time, after a requeue or a publish with a delay")
@@ -66,16 +69,31 @@ impl Figure {
     pub const fn is_total(self) -> bool {
         matches!(self, Self::Messages | Self::Requeued | Self::TimedOut)
     }
+
+    /// The figure of a column, by the column's name in an address.
+    pub fn of_column(column: &str) -> Option<Self> {
+        use Figure::{
+            Channels, Consumers, Deferred, Held, InFlight, Messages, Requeued, TimedOut, Waiting,
+        };
+        let all =
+            [Messages, Waiting, Held, InFlight, Deferred, Requeued, TimedOut, Consumers, Channels];
+        all.into_iter().find(|figure| column_key(figure.label()) == column)
+    }
 }
 
 /// A source of figures. A figure that it does not have is 0.
 pub trait Figured {
     /// The value of one.
     fn figure(&self, figure: Figure) -> i64;
+
+    /// The value in a column, if that has a figure.
+    fn column(&self, column: &str) -> Option<i64> {
+        Figure::of_column(column).map(|figure| self.figure(figure))
+    }
 }
 
 /// Converts `count`, with `i64::MAX` as the limit.
-fn signed(count: u64) -> i64 {
+pub(crate) fn signed(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
@@ -84,30 +102,30 @@ impl Figured for ChannelSums {
         match figure {
             Figure::Messages => signed(self.message_count),
             Figure::Waiting => self.depth,
-            Figure::OnDisk => self.backend_depth,
             Figure::InFlight => self.in_flight_count,
             Figure::Deferred => self.deferred_count,
             Figure::Requeued => signed(self.requeue_count),
             Figure::TimedOut => signed(self.timeout_count),
             Figure::Consumers => self.client_count,
-            Figure::Held | Figure::Channels => 0,
+            Figure::Held | Figure::Channels | Figure::Finished => 0,
         }
     }
 }
 
 impl Figured for TopicSums {
     fn figure(&self, figure: Figure) -> i64 {
+        let of_channels = self.channels.iter().map(|channel| channel.figure(figure));
         match figure {
             Figure::Messages => signed(self.message_count),
             Figure::Held => self.depth,
-            Figure::OnDisk => self.backend_depth,
             Figure::Channels => signed(self.channels.len() as u64),
-            Figure::Waiting
+            Figure::Waiting => self.depth + of_channels.sum::<i64>(),
+            Figure::Finished
             | Figure::InFlight
             | Figure::Deferred
             | Figure::Requeued
             | Figure::TimedOut
-            | Figure::Consumers => self.channels.iter().map(|channel| channel.figure(figure)).sum(),
+            | Figure::Consumers => of_channels.sum(),
         }
     }
 }
@@ -135,7 +153,7 @@ impl Figured for StatsTotals {
             Figure::TimedOut => signed(self.timeout_count),
             Figure::Consumers => self.client_count,
             Figure::Channels => signed(self.channels),
-            Figure::Held | Figure::OnDisk => 0,
+            Figure::Held | Figure::Finished => 0,
         }
     }
 }

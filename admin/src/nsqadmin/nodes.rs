@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_protocol::documents::{NodeProducer, NodesDocument, Producer};
+use grapevine_protocol::documents::{Member, NodeProducer, NodesDocument, Producer};
 use serde::Serialize;
 
 /// A node, and the lookups that know it.
@@ -37,6 +37,11 @@ impl NodeRow {
         let topics = topics.into_iter().map(|topic| TopicMark { topic, tombstoned: false });
         let topics = topics.collect();
         Self { address, producer, topics, ..Self::default() }
+    }
+
+    /// A member that `/nodes` does not list.
+    pub fn of_member(member: &Member) -> Self {
+        Self::new(member.name(), member.producer.clone(), Vec::new())
     }
 
     /// Whether the node runs Grapevine, which has more routes than NSQ's nsqd.

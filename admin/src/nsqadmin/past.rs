@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::figure::{Figure, Figured};
 
 /// Most looks that are kept. A look is the figures of a page at one moment.
-pub const LOOKS_MAX: usize = 60;
+const LOOKS_MAX: usize = 60;
 
 /// Most figures whose past is kept; further ones have no rate or curve.
 const SERIES_MAX: usize = 2_000;

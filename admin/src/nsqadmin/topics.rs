@@ -52,6 +52,13 @@ pub fn topic_rows(
             rows[*place].nodes += 1;
         }
     }
+    // Lookups do not list a draining node with its topics.
+    let unlisted =
+        BTreeSet::from_iter(nodes.iter().filter(|it| it.topics.is_empty()).map(|it| &it.address));
+    let unlisted = stats.into_iter().flatten().filter(|host| unlisted.contains(&host.node));
+    for topic in unlisted.flat_map(|host| &host.topics) {
+        places.get(topic.topic_name.as_str()).inspect(|place| rows[**place].nodes += 1);
+    }
     let mut channels: Vec<BTreeSet<&str>> = names.iter().map(|_| BTreeSet::new()).collect();
     for topic in stats.into_iter().flatten().flat_map(|host| &host.topics) {
         let Some(place) = places.get(topic.topic_name.as_str()) else { continue };

@@ -5,8 +5,9 @@ use maud::{Markup, html};
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
 use super::numbers::{number, numbers, table, text};
-use super::words::{count, counted, lasted, listed};
+use super::troubles::About;
 use crate::nsqadmin::{Cluster, Disagreement, MemberRow, Sight};
+use crate::words::{count, counted, lasted, listed};
 
 /// Largest side of the picture, in pixels.
 const SIDE_PX_MAX: usize = 640;
@@ -14,6 +15,9 @@ const SIDE_PX_MAX: usize = 640;
 const CELL_PX_MAX: usize = 26;
 /// Most members with numbers beside the picture. More numbers would touch.
 const NUMBERED_MAX: usize = 40;
+/// The longest name that has room beside it, and the width of a character in pixels.
+const NAME_CHARS_MAX: usize = 40;
+const CHAR_PX: usize = 7;
 /// Most pairs that are named below the picture; more are only counted.
 const PAIRS_MAX: usize = 50;
 /// Most topics that are named in one list; more are only counted.
@@ -29,6 +33,7 @@ pub(super) fn cluster(frame: &Frame, found: &Cluster, wanted: &Wanted) -> String
                  know nothing of each other. Nodes of Grapevine do." }
         } @else {
             (verdict(members))
+            (frame.views_of_nodes("cluster"))
             (open_gossip(members))
             div class="views" {
                 section {
@@ -44,10 +49,10 @@ pub(super) fn cluster(frame: &Frame, found: &Cluster, wanted: &Wanted) -> String
             }
             (pairs(members))
             (disagreements(&found.disagreements))
-            (moves(found))
+            (moves(frame, found))
         }
     };
-    frame.page(Tab::Cluster, "Cluster", &body)
+    frame.page((Tab::Nodes, About::Nodes), "Cluster", &body)
 }
 
 /// Pairs of indexes: a member, and another that it does not see.
@@ -71,11 +76,6 @@ fn verdict(members: &[MemberRow]) -> Markup {
     rows.dedup();
     let gone = (0..members.len()).filter(|column| is_gone(members, *column)).count();
     html! {
-        p class=(if rows.is_empty() && gone == 0 { "verdict" } else { "verdict broken" }) {
-            @if !rows.is_empty() { "The cluster is cut, or a member has just come or gone" }
-            @else if gone > 0 { "Not whole" }
-            @else { "Whole" }
-        }
         h1 {
             @if !rows.is_empty() {
                 (count(rows.len())) " of " (counted(members.len(), "member"))
@@ -93,10 +93,10 @@ fn open_gossip(members: &[MemberRow]) -> Markup {
     let open = members.iter().filter(|member| member.is_open).count();
     html! {
         @if open > 0 {
-            p class="bad" {
-                (count(open)) " of " (counted(members.len(), "member")) " take part in gossip \
-                without a key: every machine that reaches their gossip port can join the cluster. \
-                " code { "grapevine key new" } " makes a key."
+            p class="small" {
+                "Gossip has no key at " (count(open)) " of " (counted(members.len(), "member"))
+                ": every machine that reaches a gossip port can join the cluster. "
+                code { "grapevine key new" } " makes a key."
             }
         }
     }
@@ -108,8 +108,10 @@ fn picture(members: &[MemberRow]) -> Markup {
     let len = members.len();
     let cell = (SIDE_PX_MAX / len.max(1)).clamp(5, CELL_PX_MAX);
     let margin = if len <= NUMBERED_MAX { 24 } else { 0 };
-    let side = cell * len + margin;
-    let at = |index: usize| margin + index * cell;
+    let longest = members.iter().map(|member| member.name.chars().count()).max().unwrap_or(0);
+    let left = if margin > 0 { margin + longest.min(NAME_CHARS_MAX) * CHAR_PX } else { 0 };
+    let (width, height) = (cell * len + left, cell * len + margin);
+    let (x, at) = (|index: usize| left + index * cell, |index: usize| margin + index * cell);
     let class = |sight: Sight| match sight {
         Sight::Right => "right",
         Sight::Behind => "behind",
@@ -118,25 +120,27 @@ fn picture(members: &[MemberRow]) -> Markup {
         Sight::Gone => "gone",
     };
     html! {
-        div class="scroll" {
-            svg class="matrix" width=(side) height=(side) viewBox=(format!("0 0 {side} {side}"))
+        div {
+            svg class="matrix" width=(width) height=(height) viewBox=(format!("0 0 {width} {height}"))
                 role="img" aria-label="Rows see columns. The text beside and below says the same." {
                 @for (row, member) in members.iter().enumerate() {
                     @if margin > 0 {
-                        text x=(margin - 6) y=(at(row) + cell / 2) class="row" { (row + 1) }
-                        text x=(at(row) + cell / 2) y=(margin - 8) class="column" { (row + 1) }
+                        text x=(left - 6) y=(at(row) + cell / 2) class="row" {
+                            (member.name) "\u{a0}" (row + 1)
+                        }
+                        text x=(x(row) + cell / 2) y=(margin - 8) class="column" { (row + 1) }
                     }
-                    rect x=(margin) y=(at(row)) width=(cell * len) height=(cell)
+                    rect x=(left) y=(at(row)) width=(cell * len) height=(cell)
                         class=(if member.sights.is_empty() { "silent" } else { "right" }) {}
                     @for (column, sight) in member.sights.iter().enumerate() {
                         @if *sight != Sight::Right {
-                            rect x=(at(column)) y=(at(row)) width=(cell) height=(cell)
+                            rect x=(x(column)) y=(at(row)) width=(cell) height=(cell)
                                 class=(class(*sight)) {}
                         }
                     }
                 }
                 @for line in 0..=len {
-                    path class="grid" d=(format!("M{} {margin}V{side}M{margin} {}H{side}", at(line),
+                    path class="grid" d=(format!("M{} {margin}V{height}M{left} {}H{width}", x(line),
                         at(line))) {}
                 }
             }
@@ -181,16 +185,16 @@ fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup
     ];
     let row = |&(index, member): &(usize, &MemberRow)| {
         let seen = seen_by(index);
-        let age = member.age.map(|age| lasted(i64::try_from(age.as_nanos()).unwrap_or(i64::MAX)));
+        let age = member.age.map(|age| lasted(age.as_secs()));
         html! { tr {
             td class="n" { (index + 1) }
             th scope="row" {
                 @if is_gone(members, index) {
-                    (member.name) " " span class="tag down" { "down" }
+                    (member.name) " " span class="tag error" { "down" }
                 } @else if member.is_node {
                     a href=(frame.link(&["nodes", &member.name])) { (member.name) }
                 } @else { (member.name) " " span class="tag" { "no messages" } }
-                @if member.is_open { " " span class="tag down" { "no key" } }
+                @if member.is_open { " " span class="tag" { "no key" } }
                 @if member.is_draining {
                     " " span class="tag paused" {
                         "draining" @if let Some(left) = member.left { ", " (count(left)) " left" }
@@ -251,18 +255,25 @@ fn disagreements(found: &[Disagreement]) -> Markup {
 }
 
 /// Lists the members that came or went recently.
-fn moves(found: &Cluster) -> Markup {
+fn moves(frame: &Frame, found: &Cluster) -> Markup {
     let happened = |what: &str| match what {
         "up" => "came up",
         "left" => "left, with a goodbye",
         _ => "went down",
     };
-    let columns = [text("Member"), text("What happened"), number("When"), number("Noticed by")];
+    let ago = |at: i64| lasted((found.at - at) / 1_000_000_000);
+    let columns = [
+        text("Member"),
+        text("What happened"),
+        number("When"),
+        number("Ago"),
+        number("Noticed by"),
+    ];
     let rows = found.moves.iter().map(|one| {
         html! { tr data-row=(format!("{} {}", one.at, one.member)) {
             th scope="row" { (one.member) }
             td class=(if one.what == "down" { "bad" } else { "" }) { (happened(&one.what)) }
-            (numbers([format!("{} ago", lasted(found.at - one.at)), count(one.noticed_by)]))
+            (numbers([frame.clock.time(one.at), ago(one.at), count(one.noticed_by)]))
         } }
     });
     html! { @if !found.moves.is_empty() { section { h2 { "Lately" } (table(&columns, rows)) } } }
@@ -306,17 +317,17 @@ mod tests {
         let page = cluster(&Frame::default(), &found, &Wanted::default());
         assert!(page.contains("a:1 has old news of b:1"), "{page}");
         assert!(page.contains("t19 and 5 more") && page.contains("&lt;old&gt;"), "{page}");
-        assert!(page.contains("went down") && page.contains("1 min 2 s ago"), "{page}");
+        assert!(page.contains("went down") && page.contains("1 min 2 s"), "{page}");
     }
 
     #[test]
-    fn members_that_are_open_to_all_are_shown_in_red() {
+    fn members_that_are_open_to_all_are_named() {
         let mut members = [member("a:1", &[Sight::Right; 2]), member("b:1", &[Sight::Right; 2])];
         assert!(!show(&members).contains("key new"));
         members[1].is_open = true;
         let page = show(&members);
-        assert!(page.contains(r#"<p class="bad">1 of 2 members take part"#), "{page}");
-        assert_eq!(page.matches(r#"<span class="tag down">no key</span>"#).count(), 1);
+        assert!(page.contains(r#"no key at 1 of 2 members"#), "{page}");
+        assert_eq!(page.matches(r#"<span class="tag">no key</span>"#).count(), 1);
     }
 
     #[test]

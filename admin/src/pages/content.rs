@@ -1,11 +1,17 @@
 //! The content of each page, without the frame around it.
 
+use std::sync::Arc;
+
 use grapevine_protocol::documents::StatsTotals;
 
 use super::frame::Frame;
 use super::list::Wanted;
-use super::{channel, cluster, copies, counter, lookup, node, nodes, topic, topics};
-use crate::nsqadmin::{ChannelSums, Cluster, Copies, Key, NodeRow, TopicRow, TopicSums};
+use super::{
+    ChannelPage, TopicPage, channel, channels, cluster, copies, counter, lookup, node, nodes,
+    topic, topics,
+};
+use crate::health::{ChannelRow, Health};
+use crate::nsqadmin::{Cluster, Copies, Key, NodeRow, TopicRow, TopicSums};
 
 /// The content of one page.
 #[derive(Clone, Debug)]
@@ -13,25 +19,20 @@ pub enum Content {
     /// The list of topics.
     Topics(TopicList),
     /// One topic over all nodes.
-    Topic {
-        /// Its name.
-        name: String,
-        /// `None` if no node has it.
-        sums: Option<TopicSums>,
-    },
+    Topic(TopicPage),
     /// One channel over all nodes.
-    Channel {
-        /// The topic's name.
-        topic: String,
-        /// Its name.
-        name: String,
-        /// `None` if no node has it.
-        sums: Option<ChannelSums>,
+    Channel(ChannelPage),
+    /// The channels of all topics.
+    Channels {
+        /// Searched and sorted.
+        rows: Vec<ChannelRow>,
+        /// Whether a node has more than it has named.
+        is_cut: bool,
     },
-    /// The list of nodes.
+    /// All members, and what is wrong.
     Nodes {
-        /// All nodes that lookups list.
-        rows: Vec<NodeRow>,
+        /// The state of the cluster.
+        health: Arc<Health>,
         /// How many lookups were asked.
         lookups: usize,
     },
@@ -77,7 +78,7 @@ pub struct TopicList {
     pub nodes: usize,
     /// Sums over all topics; `None` if there are too many to ask for.
     pub totals: Option<StatsTotals>,
-    /// Whether the topics can be sorted by waiting messages.
+    /// Whether the topics can be sorted by their figures.
     pub is_sortable: bool,
 }
 
@@ -86,11 +87,10 @@ impl Content {
     pub fn page(&self, frame: &Frame, wanted: &Wanted) -> String {
         match self {
             Self::Topics(list) => topics::topics(frame, list, wanted),
-            Self::Topic { name, sums } => topic::topic(frame, name, sums.as_ref(), wanted),
-            Self::Channel { topic, name, sums } => {
-                channel::channel(frame, (topic, name), sums.as_ref(), wanted)
-            }
-            Self::Nodes { rows, lookups } => nodes::nodes(frame, rows, *lookups, wanted),
+            Self::Topic(page) => topic::topic(frame, page, wanted),
+            Self::Channel(page) => channel::channel(frame, page, wanted),
+            Self::Channels { rows, is_cut } => channels::channels(frame, rows, *is_cut, wanted),
+            Self::Nodes { health, lookups } => nodes::nodes(frame, health, *lookups, wanted),
             Self::Node { row, own } => node::node(frame, row, own.as_ref(), wanted),
             Self::Cluster(found) => cluster::cluster(frame, found, wanted),
             Self::Copies(found) => copies::copies(frame, found, wanted),
@@ -101,12 +101,22 @@ impl Content {
         }
     }
 
+    /// Whether the page is about a name that no server knows.
+    pub const fn is_unknown(&self) -> bool {
+        matches!(
+            self,
+            Self::Topic(TopicPage { sums: None, known: None, .. })
+                | Self::Channel(ChannelPage { sums: None, is_known: false, .. })
+        )
+    }
+
     /// The figures that have a curve on the page.
     pub fn figures(&self) -> Vec<(Key, i64)> {
         match self {
             Self::Topics(list) => topics::moving(list),
-            Self::Topic { sums: Some(sums), .. } => topic::moving(sums),
-            Self::Channel { sums: Some(sums), .. } => channel::moving(sums),
+            Self::Topic(TopicPage { sums: Some(sums), .. }) => topic::moving(sums),
+            Self::Channel(ChannelPage { sums: Some(sums), .. }) => channel::moving(sums),
+            Self::Nodes { health, .. } => nodes::moving(health),
             Self::Node { own: Some((_, totals)), .. } => node::moving(totals),
             Self::Counter { totals: Some(totals), .. } => counter::moving(totals),
             _ => Vec::new(),

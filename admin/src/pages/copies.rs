@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 
 use super::frame::{Frame, Tab};
-use super::list::Wanted;
-use super::numbers::{Column, number, row_head, table, text};
-use super::words::{count, counted, listed};
-use crate::nsqadmin::{Copies, CopiesRow};
+use super::list::{Listed, Wanted};
+use super::numbers::{Column, number, row_head, text};
+use super::troubles::About;
+use crate::nsqadmin::{Copies, CopiesRow, signed};
+use crate::words::{count, counted, listed};
 
 /// Most nodes named in one cell. The others are only counted.
 const NODES_MAX: usize = 8;
@@ -22,17 +23,30 @@ const COLUMNS: [Column; 6] = [
     number("To be copied").means("messages on fewer nodes than wanted, until a node takes them"),
 ];
 
+impl Listed for CopiesRow {
+    fn name(&self) -> String {
+        self.topic.clone()
+    }
+
+    fn number(&self, column: &str) -> Option<i64> {
+        Some(signed(match column {
+            "messages" => self.messages,
+            "nodes_wanted" => self.replicas,
+            "to_be_copied" => self.behind,
+            _ => return None,
+        }))
+    }
+}
+
 /// The page of copies.
 pub(super) fn copies(frame: &Frame, found: &Copies, wanted: &Wanted) -> String {
     let rows = &found.rows;
     let body = html! {
         (verdict(found))
-        @if !rows.is_empty() {
-            (table(&COLUMNS, wanted.part(rows).iter().map(|row| table_row(frame, row))))
-            (wanted.pager(rows.len()))
-        }
+        (frame.views_of_nodes("copies"))
+        @if !rows.is_empty() { (wanted.list(("topic", &COLUMNS), rows, |row| table_row(frame, row))) }
     };
-    frame.page(Tab::Copies, "Copies", &body)
+    frame.page((Tab::Nodes, About::Nodes), "Copies", &body)
 }
 
 fn verdict(found: &Copies) -> Markup {
@@ -42,18 +56,18 @@ fn verdict(found: &Copies) -> Markup {
         @if found.rows.is_empty() {
             h1 { "No messages with copies" }
             p {
-                "None of " (counted(found.nodes, "node")) " has unfinished messages that are to be \
-                 on several nodes. With -replicas=2 each message is on two."
+                "None of " (counted(found.nodes, "node")) " has unfinished messages with copies. \
+                 The page of a topic sets how many nodes have its messages."
             }
         } @else if behind == 0 {
             h1 { "All messages have their copies" }
         } @else {
-            h1 class="bad" { (count(behind)) " messages are on fewer nodes than wanted" }
+            h1 class="bad" { (counted(behind, "message")) " on fewer nodes than wanted" }
         }
         @if old > 0 {
             p class="bad" {
-                (count(old)) " messages wait for you: their topic was deleted, or their nodes were \
-                 away for so long that nobody knows which are finished. POST \
+                "Messages that wait for you: " (count(old)) ". Their topic was deleted, or their node \
+                 was away for so long that it cannot tell which are finished. POST \
                  /replicas/serve?node=ID at such a node, with its own id, delivers them all."
             }
         }
@@ -100,7 +114,7 @@ mod tests {
         assert!(whole.contains("All messages have their copies"), "{whole}");
         assert!(whole.contains("n7:1 and 2 more") && whole.contains("&lt;t&gt;"), "{whole}");
         let behind = show(vec![CopiesRow { behind: 7, old: 4, ..row }]);
-        assert!(behind.contains("7 messages are on fewer nodes than wanted"), "{behind}");
-        assert!(behind.contains("4 messages wait for you"), "{behind}");
+        assert!(behind.contains("7 messages on fewer nodes than wanted"), "{behind}");
+        assert!(behind.contains("wait for you: 4"), "{behind}");
     }
 }

@@ -5,8 +5,9 @@ use maud::html;
 
 use super::frame::{Frame, Tab};
 use super::numbers::head;
-use super::words::counted;
+use super::troubles::About;
 use crate::nsqadmin::{Figure, Figured, Key, row};
+use crate::words::counted;
 
 /// Shows the messages of all channels as the figure for messages.
 struct Taken<'a>(&'a StatsTotals);
@@ -39,5 +40,5 @@ pub(super) fn counter(frame: &Frame, totals: Option<&StatsTotals>, nodes: usize)
             }
         }
     };
-    frame.page(Tab::Counter, "Counter", &body)
+    frame.page((Tab::Topics, About::Nothing), "Counter", &body)
 }

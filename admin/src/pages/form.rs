@@ -2,17 +2,54 @@
 
 use maud::{Markup, html};
 
+/// Fields that a form sends along.
+pub(super) fn hidden<T: AsRef<str>>(fields: &[(T, T)]) -> Markup {
+    html! {
+        @for (name, value) in fields {
+            input type="hidden" name=(name.as_ref()) value=(value.as_ref());
+        }
+    }
+}
+
 /// A button that acts at once, for actions that can be undone.
 pub(super) fn button(to: &str, action: &str, label: &str) -> Markup {
     html! {
         form method="post" action=(to) {
-            input type="hidden" name="action" value=(action);
+            (hidden(&[("action", action)]))
             button type="submit" { (label) }
         }
     }
 }
 
-/// A question before an action that deletes something.
+/// A button that opens a form with `fields`, for an action that destroys nothing.
+pub(super) fn folded(
+    to: &str,
+    (action, label, yes): (&str, &str, &str),
+    fields: &Markup,
+) -> Markup {
+    html! {
+        details class="ask" {
+            summary { (label) "\u{2026}" }
+            form method="post" action=(to) {
+                (hidden(&[("action", action)]))
+                (fields)
+                button type="submit" { (yes) }
+            }
+        }
+    }
+}
+
+/// An input for the name of a topic or channel.
+pub(super) fn name_field(name: &str, label: &str, is_required: bool) -> Markup {
+    html! { p { label {
+        (label) " "
+        input id=(name) name=(name) required[is_required] maxlength="64" autocomplete="off"
+            pattern="[.a-zA-Z0-9_\\-]+(#ephemeral)?"
+            title="Up to 64 letters, digits, dots, dashes and underscores";
+    } } }
+}
+
+/// A question before an action that deletes something, or that clients notice.
 pub(super) struct Question<'a> {
     /// The address that the form is sent to.
     pub(super) to: &'a str,
@@ -20,8 +57,8 @@ pub(super) struct Question<'a> {
     pub(super) fields: &'a [(&'a str, &'a str)],
     /// The text that opens the question.
     pub(super) label: &'a str,
-    /// The text for screen readers, where the label alone is unclear.
-    pub(super) name: &'a str,
+    /// What screen readers say after the label, where that alone is unclear.
+    pub(super) of: &'a str,
     /// What the action will do.
     pub(super) consequence: &'a str,
     /// The label of the button that confirms.
@@ -30,16 +67,22 @@ pub(super) struct Question<'a> {
 
 impl Question<'_> {
     pub(super) fn ask(&self) -> Markup {
+        let Self { label, of, .. } = self;
+        let name = (!of.is_empty()).then(|| format!("{label} {of}\u{2026}"));
         html! {
-            details class="ask" {
-                summary aria-label=(self.name) { (self.label) }
-                form method="post" action=(self.to) {
-                    p { (self.consequence) }
-                    @for (name, value) in self.fields {
-                        input type="hidden" name=(name) value=(value);
-                    }
-                    button type="submit" class="danger" { (self.yes) }
-                }
+            details class="ask grave" {
+                summary aria-label=[name] { (label) "\u{2026}" }
+                (self.form())
+            }
+        }
+    }
+
+    pub(super) fn form(&self) -> Markup {
+        html! {
+            form method="post" action=(self.to) {
+                p { (self.consequence) }
+                (hidden(self.fields))
+                button type="submit" class="danger" { (self.yes) }
             }
         }
     }

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::SeekDocument;
 use maud::{DOCTYPE, Markup, html};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::action::Action;
 use super::graphs::Graphs;
 use super::login::User;
+use super::troubles::About;
+use crate::health::Health;
 use crate::nsqadmin::Past;
-
-/// Characters that are escaped in addresses.
-const ESCAPED: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
+use crate::words::{Clock, escaped};
 
 /// Most servers that are named because they did not answer; more are only counted.
 const MISSING_MAX: usize = 10;
@@ -39,71 +38,22 @@ pub struct Frame {
     pub is_part: bool,
     /// The visitor; `None` if this server has no login.
     pub user: Option<User>,
-}
-
-/// A change that a page offers.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Action {
-    /// Creates a topic or channel.
-    Create,
-    /// Deletes a topic or channel.
-    Delete,
-    /// Pauses deliveries.
-    Pause,
-    /// Ends a pause.
-    Unpause,
-    /// Moves a channel to another place.
-    Seek,
-    /// Gives dead letters back to their channel.
-    Return,
-    /// Deletes the messages.
-    Empty,
-    /// Takes a topic from a node.
-    Tombstone,
-}
-
-impl Action {
-    /// Each action: its name, its title, and the notice after it.
-    const ALL: [(Self, [&'static str; 3]); 8] = [
-        (Self::Create, ["create", "Create", "Created."]),
-        (Self::Delete, ["delete", "Delete", "Deleted on every node that had it."]),
-        (Self::Pause, ["pause", "Pause", "Paused on every node."]),
-        (Self::Unpause, ["unpause", "End the pause of", "Delivers again on every node."]),
-        (Self::Empty, ["empty", "Empty", "Emptied on every node."]),
-        (Self::Seek, ["seek", "Move", "Moved on every node."]),
-        (Self::Return, ["return", "Give back the dead letters of", "Given back on every node."]),
-        (Self::Tombstone, ["tombstone", "Take off a node:", "Taken from the node."]),
-    ];
-
-    /// The action with this name in forms and addresses.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, texts)| texts[0] == name).map(|(action, _)| *action)
-    }
-
-    /// Its name.
-    pub fn name(self) -> &'static str {
-        self.texts()[0]
-    }
-
-    /// The words before a topic or channel in a heading.
-    pub fn title(self) -> &'static str {
-        self.texts()[1]
-    }
-
-    fn texts(self) -> [&'static str; 3] {
-        Self::ALL.iter().find(|(action, _)| *action == self).map_or([""; 3], |(_, texts)| *texts)
-    }
+    /// The state of the cluster; `None` if the visitor may not see it, or no server answers.
+    pub health: Option<Arc<Health>>,
+    /// The time of the page.
+    pub clock: Clock,
+    /// The path of the page's figures as JSON, below the base path.
+    pub json: Option<String>,
+    /// The hosts that the request names. Forms of a browser that shows another one are refused.
+    pub hosts: String,
 }
 
 /// The entry of the navigation that a page belongs to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Tab {
     Topics,
+    Channels,
     Nodes,
-    Cluster,
-    Copies,
-    Counter,
-    Lookup,
     Policies,
 }
 
@@ -131,10 +81,29 @@ impl Frame {
         }
     }
 
+    /// Links to the three looks at the nodes. `current`: the path of this one.
+    pub(super) fn views_of_nodes(&self, current: &str) -> Markup {
+        let views = [("nodes", "All nodes"), ("cluster", "Who sees whom"), ("copies", "Copies")];
+        html! {
+            nav class="looks" aria-label="Views of the nodes" {
+                @for (path, name) in views {
+                    a href=(self.link(&[path])) aria-current=[(path == current).then_some("page")] {
+                        (name)
+                    }
+                }
+            }
+        }
+    }
+
     /// A page that the browser refreshes.
-    pub(super) fn page(&self, tab: Tab, title: &str, body: &Markup) -> String {
+    pub(super) fn page(
+        &self,
+        (tab, about): (Tab, About<'_>),
+        title: &str,
+        body: &Markup,
+    ) -> String {
         // An element of its own, so that the others keep their places when a notice appears.
-        let body = html! { div { (self.missing()) } (body) };
+        let body = html! { div { (self.troubles(about)) (self.missing()) } (body) };
         match self.is_part {
             true => body.into_string(),
             false => self.any_page(Some(tab), title, &html! { div id="live" { (body) } }),
@@ -142,18 +111,19 @@ impl Frame {
     }
 
     /// A page that the browser does not refresh.
-    pub(super) fn still_page(&self, title: &str, body: &Markup) -> String {
-        self.any_page(None, title, &html! { (self.missing()) (body) })
+    pub(super) fn still_page(&self, tab: Option<Tab>, title: &str, body: &Markup) -> String {
+        self.any_page(
+            tab,
+            title,
+            &html! { (self.troubles(About::Nothing)) (self.missing()) (body) },
+        )
     }
 
     fn any_page(&self, tab: Option<Tab>, title: &str, body: &Markup) -> String {
         let tabs = [
             (Tab::Topics, "Topics", self.home().to_owned()),
+            (Tab::Channels, "Channels", self.link(&["channels"])),
             (Tab::Nodes, "Nodes", self.link(&["nodes"])),
-            (Tab::Cluster, "Cluster", self.link(&["cluster"])),
-            (Tab::Copies, "Copies", self.link(&["copies"])),
-            (Tab::Counter, "Counter", self.link(&["counter"])),
-            (Tab::Lookup, "Lookup", self.link(&["lookup"])),
             (Tab::Policies, "Policies", self.link(&["policies"])),
         ];
         let page = html! {
@@ -182,19 +152,20 @@ impl Frame {
                         (self.user())
                     }
                     main id="main" {
+                        p id="proxy" class="notice bad" data-hosts=(self.hosts) hidden {
+                            "Buttons will be refused: the proxy in front of this page hides its \
+                             name. In nginx, add " code { "proxy_set_header Host $http_host;" }
+                        }
                         @if let Some(done) = self.done {
-                            p class="notice good" role="status" {
-                                (done.texts()[2])
-                                @if matches!(done, Action::Seek) || self.counts.dropped > 0 {
-                                    " Messages: " (self.counts) "."
-                                }
-                            }
+                            p class="notice good" role="status" { (done.notice(&self.counts)) }
                         }
                         (body)
                     }
                     footer {
-                        "nsqadmin v" (VERSION) " \u{b7} the same as JSON: "
-                        a href=(self.link(&["api", "topics"])) { (self.link(&["api", "topics"])) }
+                        "nsqadmin v" (VERSION)
+                        @if let Some(json) = &self.json {
+                            " \u{b7} " a href=(format!("{}{json}", self.base)) { "this page as JSON" }
+                        }
                     }
                 }
             }
@@ -208,7 +179,7 @@ impl Frame {
         html! {
             @if !self.missing.is_empty() {
                 div class="notice bad" role="status" {
-                    p { b { "The figures lack what these servers would have said." } }
+                    p { b { "These servers have not answered, so their figures are missing." } }
                     ul {
                         @for line in self.missing.iter().take(MISSING_MAX) { li { (line) } }
                         @if more > 0 { li { "and " (more) " more" } }
@@ -217,11 +188,6 @@ impl Frame {
             }
         }
     }
-}
-
-/// `text`, escaped for an address.
-pub(super) fn escaped(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// A word whose meaning appears when it is pointed at, tapped or focused.
@@ -266,19 +232,11 @@ mod tests {
             missing: vec!["<script>alert(1)</script>".to_owned()],
             ..Frame::default()
         };
-        let page = frame.page(Tab::Topics, "<b>", &html! { p { "x" } });
+        let page = frame.page((Tab::Topics, About::All), "<b>", &html! { p { "x" } });
         assert!(!page.contains("<script>alert") && !page.contains("<b>\u{20}"), "{page}");
         assert!(page.contains("&lt;script&gt;alert(1)"), "{page}");
         assert!(page.contains("href=\"/adm/static/admin.css\""), "{page}");
         assert_eq!(frame.link(&["topics", "a#b/c"]), "/adm/topics/a%23b%2Fc");
         assert_eq!((frame.home(), Frame::default().home()), ("/adm", "/"));
-    }
-
-    #[test]
-    fn every_action_can_be_named() {
-        for (done, [name, ..]) in Action::ALL {
-            assert_eq!((Action::named(name), done.name()), (Some(done), name));
-        }
-        assert_eq!(Action::named("explode"), None);
     }
 }

@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 
-use super::frame::{Frame, escaped};
+use super::frame::Frame;
+use crate::words::escaped;
 
 /// How a figure changes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -3,70 +3,85 @@
 use grapevine_protocol::documents::{LetterView, LettersDocument};
 use maud::{Markup, html};
 
-use super::form::Question;
-use super::frame::Frame;
-use super::numbers::{Column, number, table, text};
-use super::words::{count, counted, lasted};
+use super::body::body;
+use super::form::{Question, hidden};
+use super::frame::{Frame, Tab};
+use super::messages::{Filter, SHOWN_MAX};
+use crate::words::{count, counted};
 
-const COLUMNS: [Column; 5] = [
-    text("Letter"),
-    text("Reason"),
-    number("Attempts").means("how often it was delivered"),
-    text("Published").means("when its producer sent it"),
-    text("Body").means("its beginning; in base64 if it is no text"),
-];
-
-/// The page with the dead letters of channel `name` of `topic`, by node. `now`: Unix nanoseconds.
+/// The page with the dead letters of channel `name` of `topic`, by node.
 pub fn letters(
     frame: &Frame,
     (topic, name): (&str, &str),
     nodes: &[(String, LettersDocument)],
-    now: i64,
+    filter: &Filter<'_>,
 ) -> String {
     let to = frame.link(&["topics", topic, name]);
-    let all = || nodes.iter().flat_map(|(node, of)| of.letters.iter().map(move |it| (node, it)));
-    let with_channels = nodes.iter().find(|(_, of)| !of.channels.is_empty());
-    let shown = all().count();
-    let body = html! {
+    let found = nodes.iter().flat_map(|(node, of)| of.letters.iter().map(move |it| (node, it)));
+    let mut found = Vec::from_iter(found);
+    found.sort_by_key(|(_, it)| it.died);
+    found.truncate(SHOWN_MAX);
+    let all: u64 = nodes.iter().map(|(_, of)| of.count.max(of.letters.len() as u64)).sum();
+    let page = html! {
         (frame.trail(&[topic, name]))
         h1 { "Dead letters of " (name) }
         p { "Messages that were delivered as often as a policy allows, and never finished." }
-        @if let Some((_, of)) = with_channels {
+        @if let Some((_, of)) = nodes.iter().find(|(_, of)| !of.channels.is_empty()) {
             p { "Consumers take them from "
                 a href=(frame.link(&["topics", &of.topic])) { (of.topic) } "." }
         }
-        section {
-            h2 { (counted(shown, "letter")) }
-            @if shown > 0 {
-                (table(&COLUMNS, all().map(|(node, letter)| row(node, letter, now))))
-                @if frame.may_change {
-                    div class="actions" { (Question {
-                        to: &to,
-                        fields: &[("action", "return")],
-                        label: "Give them back\u{2026}",
-                        name: "Give the dead letters back\u{2026}",
-                        consequence: "The channel gets them again, on every node, also those that \
-                                      are not shown. Other channels do not.",
-                        yes: "Give them back",
-                    }.ask()) }
+        (filter.form("reason", &["max_attempts"]))
+        @if all == 0 { p { "There are no such letters." } } @else {
+            section {
+                h2 { (count(found.len())) " of " (counted(all, "letter")) ", the oldest first" }
+                (for_all(&to, all, filter))
+                form method="post" action=(to) {
+                    (hidden(&[("only", "ticked")]))
+                    div class="actions sticky" {
+                        button name="action" value="return" { "Return the ticked ones" }
+                        button name="action" value="drop" { "Drop the ticked ones\u{2026}" }
+                    }
+                    ol class="cards" { @for (node, it) in found { (card(frame, node, it, filter)) } }
                 }
             }
         }
     };
-    frame.still_page(&format!("Dead letters of {topic} / {name}"), &body)
+    frame.still_page(Some(Tab::Channels), &format!("Dead letters of {topic} / {name}"), &page)
 }
 
-fn row(node: &str, letter: &LetterView, now: i64) -> Markup {
-    html! { tr {
-        th scope="row" {
-            (letter.id)
-            @if !letter.was.is_empty() { div class="small" { "was " (letter.was) } }
-            div class="small" { (node) }
+/// The buttons for all letters that match the filter.
+fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Markup {
+    let letters = counted(all, "letter");
+    let ask = |action, label: &str, consequence: &str, yes| {
+        let Filter { contains, kind, id } = *filter;
+        let fields = &[("action", action), ("contains", contains), ("reason", kind), ("id", id)];
+        let label = &format!("{label} all {}", count(all));
+        Question { to, fields, label, of: "", consequence, yes }.ask()
+    };
+    html! {
+        div class="actions" {
+            (ask("return", "Return", &format!(
+                "The channel gets {letters} again, with new attempts. Other channels do not."
+            ), "Return them"))
+            (ask("drop", "Drop", &format!("Deletes {letters}. This cannot be undone."), "Drop them"))
         }
-        td { (letter.reason.replace('_', " ")) }
-        td class="n" { (count(letter.attempts)) }
-        td { (lasted(now - letter.timestamp)) " ago" }
-        td { code { (letter.body) } }
+    }
+}
+
+fn card(frame: &Frame, node: &str, letter: &LetterView, filter: &Filter<'_>) -> Markup {
+    // A letter gets a new id when others are taken from between. The message's own one stays.
+    let id = if letter.was.is_empty() { &letter.id } else { &letter.was };
+    html! { li {
+        p {
+            label { input type="checkbox" name="id" value=(id); " " b { (id) } } " "
+            span class="tag" { (letter.reason.replace('_', " ")) }
+            " " (counted(letter.attempts, "attempt"))
+        }
+        p class="small" {
+            "published " (frame.clock.time(letter.timestamp)) " at " (node)
+            @if letter.died != 0 { ", given up " (frame.clock.time(letter.died)) }
+        }
+        (body((&letter.body, &letter.encoding, letter.bytes), id, filter))
     } }
 }
 
@@ -80,12 +95,14 @@ mod tests {
             attempts: 5,
             reason: "max_attempts".into(),
             body: "<i>".into(),
+            died: 120_000_000_000,
             ..LetterView::default()
         };
-        let of = LettersDocument { letters: vec![letter], ..LettersDocument::default() };
-        let frame = Frame { may_change: true, ..Frame::default() };
-        let page = letters(&frame, ("t", "c"), &[("n:1".to_owned(), of)], 120_000_000_000);
-        for text in ["1 letter", "max attempts", "2 min 0 s ago", "&lt;i&gt;", "Give them back"] {
+        let of = LettersDocument { letters: vec![letter], count: 1_500, ..Default::default() };
+        let nodes = [("n:1".to_owned(), of)];
+        let page = letters(&Frame::default(), ("t", "c"), &nodes, &Filter::default());
+        for text in ["1 of 1,500 letters", "5 attempts", "given up 00:02", "&lt;i&gt;", "all 1,500"]
+        {
             assert!(page.contains(text), "{text}: {page}");
         }
     }

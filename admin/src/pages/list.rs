@@ -1,38 +1,53 @@
-//! Long lists, split into pages.
+//! Long lists: searched, sorted, and split into pages.
+
+use std::cmp::Reverse;
 
 use grapevine_http::Query;
 use maud::{Markup, html};
 
-use super::words::count;
+use super::numbers::{Column, headed_table};
+use crate::words::{count, escaped, matches};
 
 /// Most rows of a table on one page.
 const ROWS_MAX: usize = 100;
+
+/// The order by the first column. Each other order has the name of its column.
+const BY_NAME: &str = "name";
 
 /// The requested part of a list, from the query of a page's address.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Wanted {
     /// The number of the page, from 1.
     page: usize,
-    /// Text that names must contain; empty for all names.
-    pub(super) search: String,
-    /// Whether to sort by waiting messages, the most first, instead of by name.
-    pub is_deepest_first: bool,
+    /// Words that names must contain; empty for all names.
+    pub search: String,
+    /// The column to sort by, the highest number first. Empty: the page's own order.
+    pub sort: String,
+}
+
+/// A row of a list.
+pub(super) trait Listed {
+    /// The text that is searched, and sorted by name.
+    fn name(&self) -> String;
+    /// The value in a column of numbers.
+    fn number(&self, column: &str) -> Option<i64>;
 }
 
 impl Wanted {
     /// Reads the query. Invalid values select the first page of the whole list.
     pub fn of(query: &Query) -> Self {
         let page = query.first("page").and_then(|page| page.parse().ok()).unwrap_or(1);
+        let sort = query.first("sort").unwrap_or_default();
         Self {
             page: usize::max(page, 1),
-            search: query.first("q").unwrap_or_default().trim().to_owned(),
-            is_deepest_first: query.first("sort") == Some("depth"),
+            search: query.first("q").unwrap_or_default().trim_start().to_owned(),
+            sort: if sort == "depth" { "waiting" } else { sort }.to_owned(),
         }
     }
 
     /// Whether `name` matches the search.
     pub fn has(&self, name: &str) -> bool {
-        self.search.is_empty() || name.to_lowercase().contains(&self.search.to_lowercase())
+        matches(name, &self.search)
     }
 
     /// The rows of this page.
@@ -42,16 +57,76 @@ impl Wanted {
         &rows[..rows.len().min(ROWS_MAX)]
     }
 
+    /// The main list of a page: a search, and this page of the rows that it finds.
+    pub(super) fn list<T: Listed>(
+        &self,
+        (what, columns): (&str, &[Column]),
+        rows: &[T],
+        draw: impl Fn(&T) -> Markup,
+    ) -> Markup {
+        let found = self.sorted(rows.iter().filter(|row| self.has(&row.name())));
+        let drawn = self.part(&found).iter().map(|row| draw(row));
+        self.found((what, columns), found.len(), drawn)
+    }
+
+    /// The same for rows that are searched, sorted and cut already. `len`: those of all pages.
+    pub(super) fn found(
+        &self,
+        (what, columns): (&str, &[Column]),
+        len: usize,
+        rows: impl IntoIterator<Item = Markup>,
+    ) -> Markup {
+        html! { div {
+            (search(what, &self.search, &self.sort))
+            @if len == 0 {
+                p { "No " (what) " matches " b { (self.search) } ". " a href="?" { "Show all" } }
+            } @else {
+                (headed_table(columns, Some(self), rows))
+                (self.pager(len))
+            }
+        } }
+    }
+
+    /// A second, short list of a page. It is only sorted.
+    pub(super) fn beside<T: Listed>(
+        &self,
+        columns: &[Column],
+        rows: &[T],
+        draw: impl Fn(&T) -> Markup,
+    ) -> Markup {
+        headed_table(columns, Some(self), self.sorted(rows.iter()).into_iter().map(draw))
+    }
+
+    fn sorted<'a, T: Listed>(&self, rows: impl Iterator<Item = &'a T>) -> Vec<&'a T> {
+        let mut rows = Vec::from_iter(rows);
+        match self.sort.as_str() {
+            BY_NAME => rows.sort_by_cached_key(|row| row.name()),
+            column => rows.sort_by_cached_key(|row| Reverse(row.number(column))),
+        }
+        rows
+    }
+
+    /// The head of a column, as a link that sorts by it. `None`: the column of names.
+    pub(super) fn head(&self, words: &str, column: Option<String>) -> (Markup, Option<&str>) {
+        let order = if column.is_some() { "descending" } else { "ascending" };
+        let sort = column.unwrap_or_else(|| BY_NAME.to_owned());
+        let is_chosen = sort == self.sort;
+        // A second press leads back to the page's own order.
+        let to = self.link(1, if is_chosen { "" } else { &sort });
+        (html! { a href=(to) { (words) } }, is_chosen.then_some(order))
+    }
+
     /// Links to the other pages of a list of `len` rows; empty if one page has them all.
     pub(super) fn pager(&self, len: usize) -> Markup {
         let (page, pages) = (self.page.max(1), len.div_ceil(ROWS_MAX));
         let first = (page - 1).saturating_mul(ROWS_MAX).saturating_add(1);
         let last = len.min(first.saturating_add(ROWS_MAX - 1));
+        let link = |page| self.link(page, &self.sort);
         html! {
             @if pages > 1 {
                 nav class="pager" aria-label="Pages of this list" {
                     @if page > 1 {
-                        a rel="prev" href=(self.link(page.min(pages + 1) - 1)) { "Previous" }
+                        a rel="prev" href=(link(page.min(pages + 1) - 1)) { "Previous" }
                     }
                     span {
                         @if page <= pages {
@@ -59,37 +134,39 @@ impl Wanted {
                         } @else { "nothing" }
                         " of " (count(len))
                     }
-                    @if page < pages { a rel="next" href=(self.link(page + 1)) { "Next" } }
+                    @if page < pages { a rel="next" href=(link(page + 1)) { "Next" } }
                 }
             }
         }
     }
 
-    /// The link to another page of the same list.
-    fn link(&self, page: usize) -> String {
-        self.clone_at(page, self.is_deepest_first)
+    /// The link to a page of the same search.
+    fn link(&self, page: usize, sort: &str) -> String {
+        let given = [("q", self.search.as_str()), ("sort", sort)].into_iter();
+        let given = given.filter(|(_, value)| !value.is_empty());
+        given.fold(format!("?page={page}"), |link, (key, it)| {
+            format!("{link}&{key}={}", escaped(it))
+        })
     }
+}
 
-    /// The link to the first page of the same search, in this order.
-    pub(super) fn sorted(&self, is_deepest_first: bool) -> String {
-        self.clone_at(1, is_deepest_first)
-    }
-
-    fn clone_at(&self, page: usize, is_deepest_first: bool) -> String {
-        let mut link = format!("?page={page}");
-        if !self.search.is_empty() {
-            link += &format!("&q={}", super::frame::escaped(&self.search));
+/// The form that searches a list, and keeps its order.
+fn search(what: &str, words: &str, sort: &str) -> Markup {
+    html! {
+        form class="search" method="get" role="search" {
+            label for="q" { "Find a " (what) }
+            input id="q" name="q" type="search" value=(words) autocomplete="off"
+                aria-keyshortcuts="/" placeholder="press /";
+            @if !sort.is_empty() { input type="hidden" name="sort" value=(sort); }
+            button type="submit" { "Find" }
         }
-        if is_deepest_first {
-            link += "&sort=depth";
-        }
-        link
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pages::numbers::{number, text};
 
     fn wanted(query: &str) -> Wanted {
         Wanted::of(&Query::parse(Some(query)).unwrap())
@@ -118,9 +195,29 @@ mod tests {
     fn other_pages_keep_the_search_and_the_order() {
         let wanted = wanted("page=2&q=a%26b&sort=depth");
         let pager = wanted.pager(250).into_string();
-        assert!(pager.contains("?page=3&amp;q=a%26b&amp;sort=depth"), "{pager}");
+        assert!(pager.contains("?page=3&amp;q=a%26b&amp;sort=waiting"), "{pager}");
         assert!(pager.contains("101\u{2013}200 of 250"), "{pager}");
         assert_eq!(wanted.pager(100).into_string(), "");
         assert!(wanted.has("xA&Bx") && !wanted.has("ab"));
+    }
+
+    impl Listed for i64 {
+        fn name(&self) -> String {
+            format!("row {self}")
+        }
+
+        fn number(&self, column: &str) -> Option<i64> {
+            (column == "in_flight").then_some(*self)
+        }
+    }
+
+    #[test]
+    fn a_search_of_two_words_keeps_the_order_of_a_column() {
+        let (rows, columns) = (Vec::from_iter(0..5_000), [text("Row"), number("In flight")]);
+        let draw = |row: &i64| html! { "[" (row) "]" };
+        let list = wanted("q=499+ROW&sort=in_flight").list(("row", &columns), &rows, draw);
+        let list = list.into_string();
+        assert!(list.contains("<tbody>[4999][4998]") && list.contains("[499]</tbody>"), "{list}");
+        assert!(list.contains(r#"name="sort" value="in_flight""#), "{list}");
     }
 }

@@ -64,7 +64,7 @@ pub fn login(frame: &Frame, next: &str, problem: Option<&str>) -> String {
         }
         p { "Secrets, and what each of them allows, are in the auth file of this server." }
     };
-    frame.still_page("Log in", &body)
+    frame.still_page(None, "Log in", &body)
 }
 
 #[cfg(test)]

@@ -5,7 +5,9 @@ use maud::{Markup, html};
 use super::form::Question;
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
-use super::words::counted;
+use super::topics::new_topic;
+use super::troubles::About;
+use crate::words::{count, counted};
 
 /// The page of the lookups: `host:port` of each, whether a node shows the page, and topics that no
 /// node has.
@@ -25,10 +27,10 @@ pub(super) fn lookup(
             h1 { (counted(lookups.len(), "lookup")) }
             ul class="plain" { @for lookup in lookups { li { (lookup) } } }
         }
-        @if frame.may_change { (create(frame)) }
+        div class="actions" { @if frame.may_change { (new_topic(frame)) } }
         @if is_gossip || !lookups.is_empty() {
             section {
-                h2 { (counted(inactive.len(), "topic")) " without a node" }
+                h2 { "Topics without a node: " (count(inactive.len())) }
                 p class="small" {
                     "Lookups remember these, but no node has them. Consumers with a pattern still \
                      find them."
@@ -42,45 +44,21 @@ pub(super) fn lookup(
             }
         }
     };
-    frame.page(Tab::Lookup, "Lookup", &body)
+    frame.page((Tab::Topics, About::Nothing), "Lookup", &body)
 }
 
 fn row(frame: &Frame, topic: &str) -> Markup {
     html! {
-        a href=(frame.link(&["topics", topic])) { (topic) } " "
-        @if frame.may_change {
-            (Question {
-                to: &frame.link(&["topics", topic]),
-                fields: &[("action", "delete")],
-                label: "Forget\u{2026}",
-                name: &format!("Forget {topic}\u{2026}"),
-                consequence: &format!("Lookups forget {topic} and its channels."),
-                yes: "Forget it",
-            }.ask())
-        }
-    }
-}
-
-fn create(frame: &Frame) -> Markup {
-    let pattern = "[.a-zA-Z0-9_\\-]+(#ephemeral)?";
-    let title = "Letters, digits, dots, dashes and underscores";
-    html! {
-        section {
-            h2 { "New topic" }
-            form class="fields" method="post" action=(frame.link(&["lookup"])) {
-                input type="hidden" name="action" value="create";
-                label for="topic" { "Topic" }
-                input id="topic" name="topic" required maxlength="64" autocomplete="off"
-                    pattern=(pattern) title=(title);
-                label for="channel" { "Channel, if it needs one" }
-                input id="channel" name="channel" maxlength="64" autocomplete="off"
-                    pattern=(pattern) title=(title);
-                button type="submit" { "Create" }
-            }
-            p class="small" {
-                "Up to 64 letters, digits, dots, dashes and underscores. Consumers that start \
-                 before the first message want a topic to be there."
-            }
-        }
-    }
+           a href=(frame.link(&["topics", topic])) { (topic) } " "
+           @if frame.may_change {
+               (Question {
+                   to: &frame.link(&["topics", topic]),
+                   fields: &[("action", "delete")],
+                   label: "Forget",
+    of: topic,
+                   consequence: &format!("Lookups forget {topic} and its channels."),
+                   yes: "Forget it",
+               }.ask())
+           }
+       }
 }

@@ -3,51 +3,83 @@
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
 use maud::{Markup, html};
 
-use super::frame::Frame;
-use super::numbers::{Column, number, table, text};
-use super::words::{count, counted};
+use super::body::body;
+use super::frame::{Frame, Tab};
+use crate::words::{count, counted};
 
-const COLUMNS: [Column; 5] = [
-    text("Message"),
-    text("State").means("waiting for a consumer, with one, or deferred"),
-    number("Attempts").means("how often it was delivered"),
-    number("Bytes"),
-    text("Body").means("its beginning; in base64 if it is no text"),
-];
+/// Most messages on a page.
+pub(super) const SHOWN_MAX: usize = 100;
 
-/// The page with messages of channel `name` of `topic`, by node.
+/// The messages or dead letters that a visitor asks for. An empty field selects all.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Filter<'a> {
+    /// Text that a body must have.
+    pub contains: &'a str,
+    /// The state of messages, or the reason of dead letters.
+    pub kind: &'a str,
+    /// The id of one message, whose whole body is shown.
+    pub id: &'a str,
+}
+
+impl Filter<'_> {
+    /// The form for the filter. `field` is the name of `kind`, and `kinds` are its values.
+    pub(super) fn form(&self, field: &str, kinds: &[&str]) -> Markup {
+        html! {
+            form class="search" method="get" role="search" {
+                label for="q" { "Body contains" }
+                input id="q" name="contains" type="search" value=(self.contains) autocomplete="off";
+                label for="kind" { "and the " (field) " is" }
+                select id="kind" name=(field) {
+                    option value="" { "any" }
+                    @for kind in kinds {
+                        option value=(kind) selected[*kind == self.kind] { (kind.replace('_', " ")) }
+                    }
+                }
+                button type="submit" { "Filter" }
+            }
+        }
+    }
+}
+
+/// The page with messages of channel `name` of `topic`, by node. `all`: its unfinished ones.
 pub fn messages(
     frame: &Frame,
     (topic, name): (&str, &str),
-    nodes: &[(String, MessagesDocument)],
+    (nodes, all): (&[(String, MessagesDocument)], i64),
+    filter: &Filter<'_>,
 ) -> String {
-    let rows = nodes.iter().flat_map(|(node, of)| of.messages.iter().map(|it| row(node, it)));
-    let shown: usize = nodes.iter().map(|(_, found)| found.messages.len()).sum();
-    let body = html! {
+    let found = nodes.iter().flat_map(|(node, of)| of.messages.iter().map(move |it| (node, it)));
+    let mut found = Vec::from_iter(found);
+    // Those that are tried, then the oldest: where a channel is stuck, the cause is among them.
+    found.sort_by_key(|(_, it)| (std::cmp::Reverse(it.attempts), it.timestamp));
+    found.truncate(SHOWN_MAX);
+    let page = html! {
         (frame.trail(&[topic, name]))
         h1 { "Messages of " (name) }
-        p { "The first of each state on each node. They stay where they are." }
+        p { "The first ones of each state on each node. Looking leaves them where they are." }
+        (filter.form("state", &["waiting", "in_flight", "deferred"]))
         section {
-            h2 { (counted(shown, "message")) }
-            @if shown > 0 { (table(&COLUMNS, rows)) }
+            h2 { (count(found.len())) " of " (counted(all.max(found.len() as i64), "message")) }
+            ol class="cards" { @for (node, message) in found { (card(frame, node, message, filter)) } }
         }
     };
-    frame.still_page(&format!("Messages of {topic} / {name}"), &body)
+    frame.still_page(Some(Tab::Channels), &format!("Messages of {topic} / {name}"), &page)
 }
 
-fn row(node: &str, message: &MessageView) -> Markup {
-    html! {
-        tr {
-            th scope="row" { (message.id) div class="small" { (node) } }
-            td {
-                (message.state.replace('_', " "))
-                @if !message.client.is_empty() { div class="small" { (message.client) } }
-            }
-            td class="n" { (count(message.attempts)) }
-            td class="n" { (count(message.bytes)) }
-            td { code { (message.body) } }
+fn card(frame: &Frame, node: &str, message: &MessageView, filter: &Filter<'_>) -> Markup {
+    let due = if message.state == "deferred" { "due " } else { "times out " };
+    html! { li {
+        p {
+            b { (message.id) } " " span class="tag" { (message.state.replace('_', " ")) }
+            " " (counted(message.attempts, "attempt"))
         }
-    }
+        p class="small" {
+            "published " (frame.clock.time(message.timestamp)) " at " (node)
+            @if message.due != 0 { ", " (due) (frame.clock.time(message.due)) }
+            @if !message.client.is_empty() { ", with " (message.client) }
+        }
+        (body((&message.body, &message.encoding, message.bytes), &message.id, filter))
+    } }
 }
 
 #[cfg(test)]
@@ -55,15 +87,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_that_is_a_page_stays_text() {
+    fn a_body_that_is_a_page_stays_text_and_the_count_is_of_all() {
         let message = MessageView {
-            state: "in_flight".into(),
+            state: "deferred".into(),
+            due: 3_600_000_000_000,
             body: "<script>alert(1)</script>".into(),
             ..MessageView::default()
         };
         let nodes = [("n:1".to_owned(), MessagesDocument { messages: vec![message] })];
-        let page = messages(&Frame::default(), ("t", "c"), &nodes);
+        let page = messages(&Frame::default(), ("t", "c"), (&nodes, 3_688), &Filter::default());
         assert!(page.contains("&lt;script&gt;alert(1)") && !page.contains("<script>alert"));
-        assert!(page.contains("in flight") && page.contains("1 message"), "{page}");
+        assert!(page.contains("due 01:00:00") && page.contains("1 of 3,688 messages"), "{page}");
     }
 }

@@ -1,24 +1,45 @@
-//! One node and its topics.
+//! One node and its queues.
 
 use grapevine_protocol::documents::StatsTotals;
 use maud::{Markup, html};
 
-use super::channel::NODE;
 use super::form::paused;
 use super::frame::{Frame, Tab};
-use super::list::Wanted;
-use super::numbers::{ACTION, cells, columns, grouped_table, head, numbers, text};
-use super::topic::tombstone;
-use super::words::{count, counted};
-use crate::nsqadmin::{Figure, Key, NodeRow, TopicSums};
+use super::list::{Listed, Wanted};
+use super::nodes::{actions, facts, state};
+use super::numbers::{ACTION, cells, columns, head, text};
+use super::topic::{CHANNEL, tombstone};
+use super::troubles::About;
+use crate::nsqadmin::{ChannelSums, Figure, Figured, Key, NodeRow, TopicSums};
+use crate::words::counted;
 
 /// Figures over all topics of the node.
 const HEAD: [Figure; 5] =
-    [Figure::Messages, Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Consumers];
+    [Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Messages, Figure::Consumers];
 
 /// The figures that have a curve on this page.
 pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
     crate::nsqadmin::row("", totals, &HEAD)
+}
+
+/// A topic with the sums of its channels, or one of these.
+struct Row<'a>(&'a TopicSums, Option<&'a ChannelSums>);
+
+impl Figured for Row<'_> {
+    fn figure(&self, figure: Figure) -> i64 {
+        self.1.map_or_else(|| self.0.figure(figure), |channel| channel.figure(figure))
+    }
+}
+
+impl Listed for Row<'_> {
+    fn name(&self) -> String {
+        let topic = &self.0.topic_name;
+        self.1.map_or_else(|| topic.clone(), |it| format!("{topic}/{}", it.channel_name))
+    }
+
+    fn number(&self, column: &str) -> Option<i64> {
+        self.column(column)
+    }
 }
 
 /// The page of a node. `own` is the node's own stats; `None` if it does not answer.
@@ -29,60 +50,54 @@ pub(super) fn node(
     wanted: &Wanted,
 ) -> String {
     let producer = &row.producer;
+    let health = frame.health.as_ref().and_then(|health| health.node(&row.address));
     let body = html! {
         p class="eyebrow" { a href=(frame.link(&["nodes"])) { "Nodes" } }
-        h1 { (row.address) }
+        h1 { (row.address) @if let Some(health) = health { (state(health)) } }
         p class="small" {
-            "On " (producer.hostname) ", version " (producer.version) ". Clients connect to "
-            (producer.tcp_address()) "."
+            @if producer.tcp_port != 0 {
+                "On " (producer.hostname) ", version " (producer.version) ". Clients connect to "
+                (producer.tcp_address()) ". "
+            }
+            @if let Some([_, only_here, disk, up]) = health.map(facts) {
+                "Up for: " (up) ". Disk free: " (disk) ". Lost with its disk: " (only_here) "."
+            }
+        }
+        div class="actions" {
+            @if let Some(health) = health.filter(|_| frame.may_change) { (actions(frame, health)) }
         }
         @match own {
             Some((topics, totals)) => {
                 (head(frame, &HEAD, totals))
                 section {
                     h2 { (counted(topics.len(), "topic")) }
-                    @if !topics.is_empty() { (table(frame, row, wanted.part(topics))) }
-                    (wanted.pager(topics.len()))
+                    @if !topics.is_empty() { (queues(frame, &row.address, topics, wanted)) }
                 }
             }
-            None => p { "It does not answer, so only what lookups know of it is shown: "
-                (counted(row.live_topics().count(), "topic")) "." }
+            None => p { "It has sent no figures." }
         }
     };
-    frame.page(Tab::Nodes, &row.address, &body)
+    frame.page((Tab::Nodes, About::Node(&row.address)), &row.address, &body)
 }
 
-fn table(frame: &Frame, row: &NodeRow, topics: &[TopicSums]) -> Markup {
-    let bodies = html! {
-        @for topic in topics {
-            @let name = &topic.topic_name;
-            tbody {
-                tr class="group" data-row=(name) {
-                    th scope="rowgroup" {
-                        a href=(frame.link(&["topics", name])) { (name) }
-                        (paused(topic.paused))
-                    }
-                    (numbers([count(topic.depth), count(topic.backend_depth)]))
-                    td {} td {} td {} td {}
-                    (numbers([count(topic.message_count)]))
-                    td {}
-                    @if frame.may_change { td { (tombstone(frame, name, &row.address)) } }
-                }
-                @for channel in &topic.channels {
-                    tr data-row=(format!("{name} {}", channel.channel_name)) {
-                        th scope="row" class="inner" {
-                            a href=(frame.link(&["topics", name, &channel.channel_name])) {
-                                (channel.channel_name)
-                            }
-                            (paused(channel.paused))
-                        }
-                        (cells(frame, &channel.channel_name, &NODE, channel))
-                        @if frame.may_change { td {} }
-                    }
-                }
+fn queues(frame: &Frame, node: &str, topics: &[TopicSums], wanted: &Wanted) -> Markup {
+    let rows = topics.iter().flat_map(|topic| {
+        std::iter::once(None).chain(topic.channels.iter().map(Some)).map(|it| Row(topic, it))
+    });
+    let draw = |row @ Row(topic, channel): &Row<'_>| {
+        let mut path = vec!["topics", &topic.topic_name];
+        path.extend(channel.map(|it| it.channel_name.as_str()));
+        html! { tr data-row=(row.name()) {
+            th scope="row" class=[channel.map(|_| "inner")] {
+                a href=(frame.link(&path)) { (row.name()) }
+                (paused(channel.map_or(topic.paused, |it| it.paused)))
             }
-        }
+            (cells(frame, &row.name(), &CHANNEL, row))
+            @if frame.may_change {
+                td { @if channel.is_none() { (tombstone(frame, topic, node)) } }
+            }
+        } }
     };
-    let action = frame.may_change.then_some(ACTION);
-    grouped_table(&columns(&[text("Topic, channel")], &NODE, action), &bodies)
+    let columns = columns(&[text("Topic, channel")], &CHANNEL, frame.may_change.then_some(ACTION));
+    wanted.list(("topic or channel", &columns), &Vec::from_iter(rows), draw)
 }

@@ -1,48 +1,166 @@
-//! The list of nodes.
+//! All members, those that are down, draining or cut off included.
 
-use maud::html;
+use maud::{Markup, html};
 
+use super::form::{Question, button};
 use super::frame::{Frame, Tab};
-use super::list::Wanted;
-use super::numbers::{number, row_head, table, text};
-use super::words::{count, counted};
-use crate::nsqadmin::NodeRow;
+use super::list::{Listed, Wanted};
+use super::numbers::{ACTION, number, numbers, past_cell, text};
+use super::troubles::About;
+use crate::health::{Backlog, Health, NodeHealth, NodeState};
+use crate::nsqadmin::{Figure, Key, signed};
+use crate::words::{count, counted, lasted, size};
 
-/// The page of all nodes that lookups list; `lookups` is how many were asked.
-pub(super) fn nodes(frame: &Frame, rows: &[NodeRow], lookups: usize, wanted: &Wanted) -> String {
-    let old = rows.iter().filter(|row| row.out_of_date).count();
-    let mut columns = vec![text("Node").means("where its HTTP is")];
-    columns.extend(["Host", "Clients connect to", "Version", "Place"].map(text));
+impl Listed for NodeHealth {
+    fn name(&self) -> String {
+        let producer = &self.row.producer;
+        let place = format!("{} {}", producer.topology_region, producer.topology_zone);
+        format!("{} {} {place} {}", self.row.address, producer.hostname, self.state.words())
+    }
+
+    fn number(&self, column: &str) -> Option<i64> {
+        Some(signed(match column {
+            "unfinished" => self.backlog?.unfinished,
+            "only_here" => self.backlog?.only_here,
+            "disk_free" => self.disk?.free,
+            "up_for" => self.uptime?,
+            "topics" => self.row.topics.len() as u64,
+            "lookups" => self.row.remote_addresses.len() as u64,
+            _ => return None,
+        }))
+    }
+}
+
+/// The figures that have a curve on this page.
+pub(super) fn moving(health: &Health) -> Vec<(Key, i64)> {
+    let backlog = |it: &NodeHealth| {
+        Some(((it.row.address.clone(), Figure::Waiting), it.number("unfinished")?))
+    };
+    health.nodes.iter().filter_map(backlog).collect()
+}
+
+/// The page of all members; `lookups` is how many were asked.
+pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wanted) -> String {
+    let rows = &health.nodes;
+    let mut columns = vec![
+        text("Node").means("the address of its HTTP port"),
+        number("Unfinished").means(
+            "messages that wait, are in flight or deferred, once for each channel; for a node that \
+             is away, the last known number",
+        ),
+        number("Only here").means("those that are lost with the node's disk: they have no copy"),
+        number("Disk free"),
+        number("Up for"),
+        number("Topics").means("topics that lookups name it for"),
+    ];
     let known = number("Lookups").means("how many of the lookups that were asked know it");
     columns.extend((lookups > 0).then_some(known));
-    columns.push(number("Topics").means("topics that lookups name it for"));
-    let row = |row @ NodeRow { producer, .. }: &NodeRow| {
-        let known = row.remote_addresses.len();
-        html! { tr data-row=(row.address) {
-            (row_head(frame, &["nodes", &row.address], false))
-            td { (producer.hostname) }
-            td { (producer.tcp_address()) }
-            td { (producer.version) @if row.out_of_date { " " span class="tag old" { "old" } } }
-            td { (producer.topology_region) " " (producer.topology_zone) }
-            @if lookups > 0 {
-                td class=(if known < lookups { "n bad" } else { "n" }) { (known) " of " (lookups) }
-            }
-            td class="n" { (count(row.live_topics().count())) }
-        } }
-    };
+    columns.push(text("Version"));
+    columns.extend(frame.may_change.then_some(ACTION));
+    let unwell = rows.iter().filter(|it| !it.state.is_well()).count();
+    let old = rows.iter().filter(|it| it.row.out_of_date).count();
     let body = html! {
         h1 {
             (counted(rows.len(), "node"))
+            @if unwell > 0 { ", " (count(unwell)) " not well" }
             @if old > 0 { ", " (count(old)) " with an old version" }
         }
+        (frame.views_of_nodes("nodes"))
         @if rows.is_empty() {
             p { "No nsqd is registered. Each node registers by itself when it starts." }
-        } @else {
-            (table(&columns, wanted.part(rows).iter().map(row)))
-            (wanted.pager(rows.len()))
-        }
+        } @else { (wanted.list(("node", &columns), rows, |it| row(frame, it, lookups))) }
     };
-    frame.page(Tab::Nodes, "Nodes", &body)
+    frame.page((Tab::Nodes, About::Nodes), "Nodes", &body)
+}
+
+fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
+    let (row, producer) = (&node.row, &node.row.producer);
+    let [unfinished, others @ ..] = facts(node);
+    let known = row.remote_addresses.len();
+    html! { tr data-row=(row.address) {
+        th scope="row" {
+            a href=(frame.link(&["nodes", &row.address])) { (row.address) } (state(node))
+            div class="small" {
+                (producer.hostname) " " (producer.topology_region) " " (producer.topology_zone)
+            }
+        }
+        (past_cell(frame, &row.address, Figure::Waiting, &unfinished))
+        (numbers(others))
+        (numbers([count(row.live_topics().count())]))
+        @if lookups > 0 {
+            @let is_missed = known < lookups && node.state == NodeState::Ok;
+            td class=(if is_missed { "n bad" } else { "n" }) { (known) " of " (lookups) }
+        }
+        td { (producer.version) @if row.out_of_date { " " span class="tag warning" { "old" } } }
+        @if frame.may_change { td { (actions(frame, node)) } }
+    } }
+}
+
+/// Unfinished messages, those without a copy, free room, and time since the start.
+pub(super) fn facts(node: &NodeHealth) -> [String; 4] {
+    let facts = [
+        node.backlog.map(|it| count(it.unfinished)),
+        node.backlog.map(|it| count(it.only_here)),
+        node.disk.map(|it| format!("{} of {}", size(it.free), size(it.size))),
+        node.uptime.map(lasted),
+    ];
+    facts.map(|fact| fact.unwrap_or_else(|| "\u{2013}".to_owned()))
+}
+
+/// Tags for a node that is not simply well.
+pub(super) fn state(node: &NodeHealth) -> Markup {
+    html! {
+        @if !matches!(node.state, NodeState::Ok | NodeState::Draining) {
+            " " span class=(if node.state.is_well() { "tag" } else { "tag error" }) {
+                (node.state.words())
+            }
+        }
+        @if node.is_draining {
+            " " span class="tag paused" {
+                "draining, " (count(node.backlog.unwrap_or_default().unfinished)) " left"
+            }
+        }
+    }
+}
+
+/// The button that fits the state of a member.
+pub(super) fn actions(frame: &Frame, node: &NodeHealth) -> Markup {
+    let name = &node.row.address;
+    let to = &frame.link(&["nodes", name]);
+    let Backlog { unfinished, only_here } = node.backlog.unwrap_or_default();
+    match node.state {
+        NodeState::Down => Question {
+            to,
+            fields: &[("action", "forget")],
+            label: "Forget",
+            of: name,
+            consequence: &format!(
+                "For a node that never returns. The others stop listing {name}, and deliver its \
+                 copies at once. {}",
+                match node.backlog {
+                    Some(_) => format!("Its disk alone has {}.", counted(only_here, "message")),
+                    None => "Messages without a copy stay on its disk.".to_owned(),
+                }
+            ),
+            yes: "Forget it",
+        }
+        .ask(),
+        _ if node.uptime.is_none() || !node.row.is_grapevine() => html! {},
+        _ if node.is_draining => button(to, "undrain", "End the drain"),
+        _ => Question {
+            to,
+            fields: &[("action", "drain")],
+            label: "Drain",
+            of: name,
+            consequence: &format!(
+                "{name} refuses all publishers until the drain is ended, also after a restart. \
+                 Consumers take what it has: {}.",
+                counted(unfinished, "message")
+            ),
+            yes: "Drain it",
+        }
+        .ask(),
+    }
 }
 
 #[cfg(test)]
@@ -50,6 +168,8 @@ mod tests {
     use grapevine_protocol::documents::Producer;
 
     use super::*;
+    use crate::health::{Heard, Report};
+    use crate::nsqadmin::NodeRow;
 
     #[test]
     fn a_node_that_a_lookup_does_not_know_stands_out() {
@@ -58,7 +178,9 @@ mod tests {
             out_of_date: true,
             ..NodeRow::new("n:1".to_owned(), Producer::default(), vec!["t".to_owned()])
         };
-        let page = nodes(&Frame::default(), &[row], 2, &Wanted::default());
+        let heard = Heard { row, answer: Some(Ok(Report::default())), ..Heard::default() };
+        let health = Health::of(&[heard], &Default::default());
+        let page = nodes(&Frame::default(), &health, 2, &Wanted::default());
         assert!(page.contains("<td class=\"n bad\">1 of 2</td>"), "{page}");
         assert!(page.contains("1 node, 1 with an old version"), "{page}");
         assert!(page.contains("href=\"/nodes/n:1\""), "{page}");

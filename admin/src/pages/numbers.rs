@@ -6,27 +6,42 @@ use maud::{Markup, html};
 
 use super::form::paused;
 use super::frame::{Frame, term};
-use super::words::{count, rate};
-use crate::nsqadmin::{Figure, Figured, LOOKS_MAX};
+use super::list::Wanted;
+use crate::nsqadmin::{Figure, Figured};
+use crate::words::{column_key, count, rate};
 
-/// The height of a curve in its units. Its width is one unit for each look.
+/// The size of a curve in its units.
+const CURVE_WIDTH: f64 = 60.0;
 const CURVE_HEIGHT: f64 = 12.0;
 
 /// The figures of a whole page, side by side, each with its curve.
 pub(super) fn head(frame: &Frame, figures: &[Figure], of: &impl Figured) -> Markup {
+    head_with(frame, figures, of, &[])
+}
+
+/// The same, with `more` figures after the first one.
+pub(super) fn head_with(
+    frame: &Frame,
+    figures: &[Figure],
+    of: &impl Figured,
+    more: &[(Column, String)],
+) -> Markup {
     html! {
         dl class="figures" {
-            @for figure in figures {
+            @for (index, figure) in figures.iter().enumerate() {
                 @let value = of.figure(*figure);
                 div {
                     dt { (term(figure.label(), figure.meaning())) }
-                    dd data-key=(figure.label()) data-n=(value) {
+                    dd data-key=(format!("{figure:?}")) data-n=(value) {
                         (count(value))
                         @if let Some(rate) = shown_rate(frame, "", *figure) {
                             " " span class="rate" { (rate) }
                         }
                         (curve(frame, "", *figure, true))
                     }
+                }
+                @for (Column(label, _, meaning), value) in more.iter().filter(|_| index == 0) {
+                    div { dt { (term(label, meaning)) } dd { (value) svg class="curve" aria-hidden="true" {} } }
                 }
             }
         }
@@ -51,6 +66,11 @@ impl Column {
     pub(super) const fn means(self, meaning: &'static str) -> Self {
         Self(self.0, self.1, meaning)
     }
+
+    /// Its name in an address.
+    pub(super) fn key(&self) -> String {
+        column_key(self.0)
+    }
 }
 
 /// The columns `before`, one for each figure, and those `after` them.
@@ -64,20 +84,29 @@ pub(super) const ACTION: Column = text("Action");
 
 /// A table with these `rows`, and the meanings of its columns.
 pub(super) fn table(columns: &[Column], rows: impl IntoIterator<Item = Markup>) -> Markup {
-    grouped_table(columns, &html! { tbody { @for row in rows { (row) } } })
+    headed_table(columns, None, rows)
 }
 
-/// The same, for `bodies` that are `tbody` elements.
-pub(super) fn grouped_table(columns: &[Column], bodies: &Markup) -> Markup {
+/// The same. With `wanted`, the heads of the first column and of numbers sort it.
+pub(super) fn headed_table(
+    columns: &[Column],
+    wanted: Option<&Wanted>,
+    rows: impl IntoIterator<Item = Markup>,
+) -> Markup {
     let explained = Vec::from_iter(columns.iter().filter(|column| !column.2.is_empty()));
+    let head = |index, column @ &Column(words, is_number, _): &Column| {
+        let (words, order) = match wanted.filter(|_| is_number || index == 0) {
+            Some(wanted) => wanted.head(words, is_number.then(|| column.key())),
+            None => {
+                (html! { span class=[(words == ACTION.0).then_some("unseen")] { (words) } }, None)
+            }
+        };
+        html! { th scope="col" class=[is_number.then_some("n")] aria-sort=[order] { (words) } }
+    };
     html! {
         div class="scroll" { table {
-            thead { tr { @for Column(head, is_number, _) in columns {
-                th scope="col" class=[is_number.then_some("n")] {
-                    @if *head == ACTION.0 { span class="unseen" { (head) } } @else { (head) }
-                }
-            } } }
-            (bodies)
+            thead { tr { @for (index, column) in columns.iter().enumerate() { (head(index, column)) } } }
+            tbody { @for row in rows { (row) } }
         } }
         @if !explained.is_empty() {
             details class="legend" {
@@ -96,18 +125,18 @@ pub(super) fn row_head(frame: &Frame, path: &[&str], is_paused: bool) -> Markup 
 
 /// The figures of one row, as cells. `row` is the row's name in `frame.past`.
 pub(super) fn cells(frame: &Frame, row: &str, figures: &[Figure], of: &impl Figured) -> Markup {
-    html! {
-        @for figure in figures {
-            td class="n" {
-                (count(of.figure(*figure)))
-                @let (rate, curve) =
-                    (shown_rate(frame, row, *figure), curve(frame, row, *figure, false));
-                @if rate.is_some() || !curve.0.is_empty() {
-                    div class="past" { (rate.unwrap_or_default()) (curve) }
-                }
-            }
+    html! { @for figure in figures { (past_cell(frame, row, *figure, &count(of.figure(*figure)))) } }
+}
+
+/// A cell with `value`, and below it the curve and the rate of its figure.
+pub(super) fn past_cell(frame: &Frame, row: &str, figure: Figure, value: &str) -> Markup {
+    let (rate, curve) = (shown_rate(frame, row, figure), curve(frame, row, figure, false));
+    html! { td class="n" {
+        (value)
+        @if rate.is_some() || !curve.0.is_empty() {
+            div class="past" { (curve) (rate.unwrap_or_default()) }
         }
-    }
+    } }
 }
 
 /// Numbers without a past, as cells.
@@ -123,33 +152,28 @@ fn shown_rate(frame: &Frame, row: &str, figure: Figure) -> Option<String> {
 
 /// The recent values of a figure. One that did not change has no curve, or an empty one.
 fn curve(frame: &Frame, row: &str, figure: Figure, is_place_kept: bool) -> Markup {
-    let values = frame.past.curve(row, figure);
-    let known = || values.iter().flatten().copied();
-    let top = known().fold(0.0, f64::max);
-    let has_moved = known().any(|value| value != top);
-    let line = if has_moved { path(&values, top) } else { String::new() };
+    let values = Vec::from_iter(frame.past.curve(row, figure).into_iter().flatten());
+    let low = values.iter().copied().fold(f64::MAX, f64::min);
+    let top = values.iter().copied().fold(0.0, f64::max);
+    // A level shows its change, however high it is. A rate is seen against 0.
+    let range = (if figure.is_total() { 0.0 } else { low }, top);
+    let line = if low < top { path(&values, range) } else { String::new() };
     html! {
-        @if has_moved || is_place_kept {
-            svg class="curve" viewBox=(format!("0 0 {LOOKS_MAX} {CURVE_HEIGHT}"))
+        @if low < top || is_place_kept {
+            svg class="curve" viewBox=(format!("0 0 {CURVE_WIDTH} {CURVE_HEIGHT}"))
                 preserveAspectRatio="none" aria-hidden="true" { path d=(line) {} }
         }
     }
 }
 
-/// Draws the newest value at the right edge. An unknown value breaks the line.
-fn path(values: &[Option<f64>], top: f64) -> String {
-    let (mut path, mut is_drawing) = (String::new(), false);
+/// Draws two or more values over the whole width.
+fn path(values: &[f64], (low, top): (f64, f64)) -> String {
+    let mut path = String::new();
     for (index, value) in values.iter().enumerate() {
-        let Some(value) = value else {
-            is_drawing = false;
-            continue;
-        };
-        let x = LOOKS_MAX.saturating_sub(values.len()) + index;
-        let y = (CURVE_HEIGHT - 1.0) * (1.0 - value / top) + 0.5;
-        let pen = if is_drawing { 'L' } else { 'M' };
+        let x = CURVE_WIDTH * index as f64 / (values.len() - 1) as f64;
+        let y = (CURVE_HEIGHT - 1.0) * (top - value) / (top - low) + 0.5;
         // Writing to a string does not fail.
-        let _ = write!(path, "{pen}{x} {y:.0}");
-        is_drawing = true;
+        let _ = write!(path, "{}{x:.0} {y:.1}", if index == 0 { 'M' } else { 'L' });
     }
     path
 }
@@ -172,10 +196,15 @@ mod tests {
         }
         let frame = Frame { past: Arc::new(past), ..Frame::default() };
         let text = cells(&frame, "t", &figures, &at(16)).into_string();
-        let expected = "<td class=\"n\">16<div class=\"past\">4/s\
+        let expected = "<td class=\"n\">16<div class=\"past\">\
             <svg class=\"curve\" viewBox=\"0 0 60 12\" preserveAspectRatio=\"none\" \
-            aria-hidden=\"true\"><path d=\"M56 10L57 7L58 4L59 0\"></path></svg></div></td>\
+            aria-hidden=\"true\"><path d=\"M0 9.9L20 6.8L40 3.6L60 0.5\"></path></svg>4/s</div></td>\
             <td class=\"n\">3</td>";
         assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn a_large_backlog_that_grows_a_little_is_no_flat_line() {
+        assert_eq!(path(&[9_000.0, 9_010.0], (9_000.0, 9_010.0)), "M0 11.5L60 0.5");
     }
 }

@@ -1,19 +1,20 @@
 //! Pages about an action that failed on some servers, and about other errors.
 
-use grapevine_protocol::documents::SeekDocument;
-use maud::html;
+use maud::{Markup, html};
 
-use super::frame::Frame;
+use super::form::{Question, hidden};
+use super::frame::{Frame, Tab};
 use super::numbers::{table, text};
-use super::words::{count, counted};
+use crate::words::counted;
 
 /// The page after an action that failed on some servers: `done`, and `failed` with reasons.
+/// `again`: the fields of the form, if it can be sent twice without harm.
 pub fn outcome(
     frame: &Frame,
     what: &str,
-    done: &[String],
-    failed: &[(String, String)],
+    (done, failed): (&[String], &[(String, String)]),
     back: &str,
+    again: Option<&[(String, String)]>,
 ) -> String {
     let body = html! {
         h1 { (what) ": not done everywhere" }
@@ -27,43 +28,48 @@ pub fn outcome(
             h2 { "Done by " (counted(done.len(), "server")) }
             ul class="plain" { @for server in done { li { (server) } } }
         }
-        p { a href=(back) { "Back" } }
+        div class="actions" {
+            @if let Some(fields) = again {
+                form method="post" { (hidden(fields)) button type="submit" { "Try again" } }
+            }
+            a class="button" href=(back) { "Back" }
+        }
     };
-    frame.still_page(what, &body)
+    frame.still_page(Some(Tab::Topics), what, &body)
 }
 
 /// The page for a request that failed or was refused.
 pub fn problem(frame: &Frame, what: &str, advice: &str) -> String {
-    let body = html! {
-        h1 { (what) }
-        p { (advice) }
-        p { a href=(frame.home()) { "All topics" } }
-    };
-    frame.still_page(what, &body)
+    frame.still_page(Some(Tab::Topics), what, &unknown(frame, what, advice))
 }
 
-/// The question before a channel moves to the place `to`, with what that would do.
-pub fn replay(
-    frame: &Frame,
-    (topic, channel): (&str, &str),
-    to: &str,
-    counts: &SeekDocument,
-) -> String {
-    let (back, what) =
-        (frame.link(&["topics", topic, channel]), format!("Move {topic} / {channel} to {to}?"));
-    let body = html! {
+/// Says that something is not there, and offers a search.
+pub(super) fn unknown(frame: &Frame, what: &str, advice: &str) -> Markup {
+    html! {
         h1 { (what) }
-        p { "Finished messages that come again: " (count(counts.again)) }
-        p { "Unfinished messages that are dropped for good: " (count(counts.dropped)) }
-        p { "Messages that wait afterwards: " (count(counts.waiting)) }
-        form method="post" action=(back) {
-            input type="hidden" name="action" value="seek";
-            input type="hidden" name="to" value=(to);
-            button type="submit" class="danger" { "Go there" }
+        p { (advice) }
+        form class="search" method="get" action=(frame.link(&["channels"])) {
+            label for="q" { "Find a topic or channel" }
+            input id="q" name="q" type="search" autocomplete="off";
+            button type="submit" { "Find" }
         }
-        p { a href=(back) { "Leave the channel where it is" } }
+        p { a href=(frame.home()) { "All topics" } }
+    }
+}
+
+/// The question before the dead letters with these `ids` are dropped.
+pub fn drop_letters(frame: &Frame, (topic, channel): (&str, &str), ids: &[&str]) -> String {
+    let to = &frame.link(&["topics", topic, channel]);
+    let title = format!("Drop {} of {topic} / {channel}?", counted(ids.len(), "dead letter"));
+    let fields = &[("action", "drop"), ("id", &ids.join(","))];
+    let consequence = &format!("Deletes {}. This cannot be undone.", ids.join(", "));
+    let question = Question { to, fields, label: "", of: "", consequence, yes: "Drop them" };
+    let body = html! {
+        h1 { (title) }
+        (question.form())
+        p { a href=(format!("{to}/dead")) { "Keep them" } }
     };
-    frame.still_page(&what, &body)
+    frame.still_page(Some(Tab::Channels), &title, &body)
 }
 
 #[cfg(test)]
@@ -73,9 +79,11 @@ mod tests {
     #[test]
     fn who_did_it_and_who_did_not_is_named() {
         let failed = [("b:1".to_owned(), "no answer within 5s".to_owned())];
-        let done = ["a:1".to_owned()];
-        let page = outcome(&Frame::default(), "Pause t", &done, &failed, "/topics/t");
+        let (done, fields) = (["a:1".to_owned()], [("action".to_owned(), "pause".to_owned())]);
+        let page =
+            outcome(&Frame::default(), "Pause t", (&done, &failed), "/topics/t", Some(&fields));
         assert!(page.contains("Not done by 1 server") && page.contains("no answer within 5s"));
         assert!(page.contains("<li>a:1</li>") && page.contains("href=\"/topics/t\""));
+        assert!(page.contains("value=\"pause\"") && page.contains("Try again"));
     }
 }

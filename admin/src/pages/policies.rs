@@ -1,13 +1,30 @@
 //! The policies of topics and channels, and which nodes have them.
 
 use grapevine_protocol::documents::PolicyDocument;
-use maud::html;
+use maud::{Markup, html};
 
-use super::frame::Frame;
-use super::words::counted;
+use super::form::{Question, hidden};
+use super::frame::{Frame, Tab};
+use crate::words::counted;
+
+/// What an empty editor shows.
+const EXAMPLE: &str = "[[policy]]\ntopic = \"orders\"\nchannel = \"*\"\nmax_attempts = 10";
+
+/// A text that was not saved.
+#[derive(Clone, Copy, Debug)]
+pub struct Draft<'a> {
+    /// The text, which the editor keeps.
+    pub text: &'a str,
+    /// Why it was refused.
+    pub why: &'a str,
+}
 
 /// The page with the policies of all `nodes`, which usually have the same.
-pub fn policies(frame: &Frame, nodes: &[(String, PolicyDocument)]) -> String {
+pub fn policies(
+    frame: &Frame,
+    nodes: &[(String, PolicyDocument)],
+    draft: Option<Draft<'_>>,
+) -> String {
     let mut versions: Vec<&PolicyDocument> = nodes.iter().map(|(_, document)| document).collect();
     versions.sort_by(|a, b| (b.version, &b.text).cmp(&(a.version, &a.text)));
     versions.dedup();
@@ -17,26 +34,65 @@ pub fn policies(frame: &Frame, nodes: &[(String, PolicyDocument)]) -> String {
     };
     let body = html! {
         h1 { "Policies" }
-        p { "What topics and channels do beyond NSQ. PUT /config/policy on any node changes them." }
+        p { "Bounds, expiry, retention, copies and dead letters of topics and channels. A queue takes \
+             each setting from the first policy that matches and has it." }
+        @if let Some(newest) = versions.first().filter(|_| frame.may_change) {
+            (editor(frame, newest, draft))
+        }
         @if versions.len() > 1 {
             p class="notice bad" role="status" {
-                "The nodes do not have the same yet. That takes some seconds after a change."
+                "The nodes do not have the same policies yet. That takes some seconds after a change."
             }
         }
         @for document in versions {
             @let nodes = having(document);
             section {
                 h2 { "On " (counted(nodes.len(), "node")) }
-                @if document.version == 0 { p { "There are none." } }
+                @if document.text.is_empty() { p { "There are none." } }
                 @else {
                     p { "From " (document.origin) }
-                    pre class="scroll" tabindex="0" { (document.text) }
+                    pre tabindex="0" { (document.text) }
                 }
                 p class="small" { (nodes.join(", ")) }
             }
         }
     };
-    frame.still_page("Policies", &body)
+    frame.still_page(Some(Tab::Policies), "Policies", &body)
+}
+
+fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> Markup {
+    let (to, version) = (&frame.link(&["policies"]), &newest.version.to_string());
+    let fields = &[("action", "policy"), ("version", version)];
+    html! {
+        @if let Some(draft) = draft { p class="notice bad" role="alert" { (draft.why) } }
+        form class="editor" method="post" action=(to) {
+            (hidden(fields))
+            label for="text" { "The policies, in TOML" }
+            // Browsers drop a line break at the start of a text area.
+            textarea id="text" name="text" rows="14" required spellcheck="false" placeholder=(EXAMPLE) {
+                "\n" (draft.map_or(&*newest.text, |draft| draft.text))
+            }
+            p class="small" {
+                "topic and channel are patterns with *. Settings: max_messages, max_bytes, overflow \
+                 (\"reject\" or \"drop_oldest\"), message_ttl, retention, replicas, max_attempts. \
+                 drop_oldest and message_ttl drop waiting messages at once."
+            }
+            button type="submit" { "Save on all nodes" }
+        }
+        @if !newest.text.is_empty() {
+            div class="actions" { (Question {
+                to,
+                fields: &[fields[0], fields[1], ("remove", "all")],
+                label: "Remove all policies",
+                of: "",
+                consequence: &format!(
+                    "Removes {} on all nodes. Finished messages that a retention keeps are deleted.",
+                    counted(newest.text.matches("[[policy]]").count(), "policy block")
+                ),
+                yes: "Remove them",
+            }.ask()) }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -53,7 +109,7 @@ mod tests {
         let new = document(2, "# new");
         let nodes = [("a:1", new.clone()), ("b:1", document(1, "# old")), ("c:1", new)];
         let nodes = nodes.map(|(node, document)| (node.to_owned(), document));
-        let page = policies(&Frame::default(), &nodes);
+        let page = policies(&Frame::default(), &nodes, None);
         assert!(page.contains("On 2 nodes") && page.contains("a:1, c:1"), "{page}");
         assert!(page.find("# new") < page.find("# old") && page.contains("not have the same"));
         assert!(!page.contains("<b>"), "{page}");

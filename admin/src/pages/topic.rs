@@ -2,16 +2,45 @@
 
 use maud::{Markup, html};
 
-use super::form::{Question, button, paused};
+use super::form::{Question, button, folded, name_field, paused};
 use super::frame::{Frame, Tab};
 use super::graphs::{Kind, graphs};
-use super::list::Wanted;
-use super::numbers::{ACTION, cells, columns, head, row_head, table, text};
-use super::words::{count, counted, latency};
-use crate::nsqadmin::{ChannelSums, Figure, Key, LatencySums, TopicSums, row};
+use super::list::{Listed, Wanted};
+use super::numbers::{ACTION, cells, columns, head, row_head, text};
+use super::outcome::unknown;
+use super::troubles::About;
+use crate::health::Queue;
+use crate::nsqadmin::{ChannelSums, Figure, Figured, Key, LatencySums, TopicSums, row};
+use crate::words::{count, counted, latency, listed};
 
 /// Figures of the topic.
-const HEAD: [Figure; 3] = [Figure::Messages, Figure::Waiting, Figure::Held];
+const HEAD: [Figure; 3] = [Figure::Waiting, Figure::Held, Figure::Messages];
+
+/// Most channels that a sentence names.
+const NAMED_MAX: usize = 10;
+
+/// A topic as its page has it.
+#[derive(Clone, Debug, Default)]
+pub struct TopicPage {
+    /// Its name.
+    pub name: String,
+    /// `None` if no node has it.
+    pub sums: Option<TopicSums>,
+    /// If no node has it but lookups know its name, its channels.
+    pub known: Option<Vec<String>>,
+    /// Its settings; `None` on stock nsqds.
+    pub queue: Option<Queue>,
+}
+
+impl Listed for TopicSums {
+    fn name(&self) -> String {
+        self.node.clone()
+    }
+
+    fn number(&self, column: &str) -> Option<i64> {
+        self.column(column)
+    }
+}
 
 /// Figures of each channel.
 pub(super) const CHANNEL: [Figure; 7] = [
@@ -25,7 +54,7 @@ pub(super) const CHANNEL: [Figure; 7] = [
 ];
 
 /// Figures of the topic on each node.
-const NODE: [Figure; 4] = [Figure::Held, Figure::OnDisk, Figure::Messages, Figure::Channels];
+const NODE: [Figure; 4] = [Figure::Waiting, Figure::Held, Figure::Messages, Figure::Channels];
 
 /// The figures that have a curve on this page.
 pub(super) fn moving(sums: &TopicSums) -> Vec<(Key, i64)> {
@@ -34,144 +63,178 @@ pub(super) fn moving(sums: &TopicSums) -> Vec<(Key, i64)> {
     row("", sums, &HEAD).into_iter().chain(channels).collect()
 }
 
-/// The page of topic `name`. `sums` is `None` if no node has it.
-pub(super) fn topic(
-    frame: &Frame,
-    name: &str,
-    sums: Option<&TopicSums>,
-    wanted: &Wanted,
-) -> String {
+pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String {
+    let name = &page.name;
     let to = frame.link(&["topics", name]);
     let body = html! {
         (frame.trail(&[]))
-        @match sums {
-            Some(sums) => (found(frame, name, &to, sums, wanted)),
-            None => {
+        @match (&page.sums, &page.known) {
+            (Some(sums), _) => (found(frame, &to, (sums, page.queue.as_ref()), wanted)),
+            (None, Some(channels)) => {
                 h1 { (name) }
-                p { "No node has this topic. It comes into being with its first message or \
-                     consumer." }
-                @if frame.may_change { div class="actions" { (delete(&to, name, 0)) } }
+                @if frame.may_change {
+                    div class="actions" { (publish(&to)) (new_channel(&to)) (delete(&to, name, None)) }
+                }
+                p {
+                    "This topic is ready, with " (counted(channels.len(), "channel"))
+                    @if !channels.is_empty() { ": " (listed(channels, NAMED_MAX)) }
+                    ". The node that gets the first message will have it."
+                }
             }
+            (None, None) => (unknown(frame, name, "No node has this topic. Its first message or \
+                                                   consumer makes it.")),
         }
     };
-    frame.page(Tab::Topics, name, &body)
+    frame.page((Tab::Topics, About::Queue(name, None)), name, &body)
 }
 
-fn found(frame: &Frame, name: &str, to: &str, sums: &TopicSums, wanted: &Wanted) -> Markup {
-    let (nodes, channels) = (sums.nodes.len(), sums.channels.len());
+fn found(
+    frame: &Frame,
+    to: &str,
+    (sums, queue): (&TopicSums, Option<&Queue>),
+    wanted: &Wanted,
+) -> Markup {
+    let name = &sums.topic_name;
     html! {
         h1 { (name) (paused(sums.paused)) }
+        @if frame.may_change { (actions(to, sums, queue.is_some())) }
         (head(frame, &HEAD, sums))
-        (latencies(&sums.e2e_processing_latency))
+        div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
         section {
-            h2 { (counted(channels, "channel")) }
-            @if channels == 0 {
+            h2 { (counted(sums.channels.len(), "channel")) }
+            @if sums.channels.is_empty() {
                 p { "The topic keeps its messages for its first channel, which a consumer makes." }
-            } @else { (channel_table(frame, name, sums, wanted)) }
+            } @else { (channel_table(frame, sums, wanted)) }
         }
         section {
-            h2 { (counted(nodes, "node")) }
-            (node_table(frame, name, sums, wanted))
+            h2 { (counted(sums.nodes.len(), "node")) }
+            (node_table(frame, sums, wanted))
         }
-        (wanted.pager(nodes.max(channels)))
         (graphs(frame, &format!("topic.{name}"), &[
             ("Messages per second", "message_count", Kind::Total),
             ("Held in the topic", "depth", Kind::Level),
         ]))
-        @if frame.may_change { (actions(to, name, sums)) }
     }
 }
 
-fn channel_table(frame: &Frame, name: &str, sums: &TopicSums, wanted: &Wanted) -> Markup {
+fn channel_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
     let row = |channel: &ChannelSums| {
-        html! { tr data-row=(channel.channel_name) {
-            (row_head(frame, &["topics", name, &channel.channel_name], channel.paused))
-            (cells(frame, &channel.channel_name, &CHANNEL, channel))
+        let (topic, name) = (&sums.topic_name, &channel.channel_name);
+        html! { tr data-row=(name) {
+            th scope="row" {
+                a href=(frame.link(&["topics", topic, name])) { (name) }
+                (paused(channel.paused)) (frame.tag_of(topic, Some(name)))
+            }
+            (cells(frame, name, &CHANNEL, channel))
         } }
     };
-    table(&columns(&[text("Channel")], &CHANNEL, None), wanted.part(&sums.channels).iter().map(row))
+    wanted.list(("channel", &columns(&[text("Channel")], &CHANNEL, None)), &sums.channels, row)
 }
 
-fn node_table(frame: &Frame, name: &str, sums: &TopicSums, wanted: &Wanted) -> Markup {
+fn node_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
     let row = |node: &TopicSums| {
         html! { tr data-row=(node.node) {
             (row_head(frame, &["nodes", &node.node], node.paused))
             td { (node.hostname) }
             (cells(frame, &node.node, &NODE, node))
-            @if frame.may_change { td { (tombstone(frame, name, &node.node)) } }
+            @if frame.may_change { td { (tombstone(frame, node, &node.node)) } }
         } }
     };
     let columns = columns(&[text("Node"), text("Host")], &NODE, frame.may_change.then_some(ACTION));
-    table(&columns, wanted.part(&sums.nodes).iter().map(row))
+    wanted.beside(&columns, &sums.nodes, row)
 }
 
-/// A question whose button takes the topic from one node.
-pub(super) fn tombstone(frame: &Frame, topic: &str, node: &str) -> Markup {
-    Question {
-        to: &frame.link(&["nodes", node]),
-        fields: &[("action", "tombstone"), ("topic", topic)],
-        label: "Take off\u{2026}",
-        name: &format!("Take {topic} off {node}\u{2026}"),
-        consequence: &format!(
-            "Lookups stop naming {node} for {topic}, and the node deletes the topic with all \
-             messages it has of it. If somebody publishes there again, the topic comes back."
-        ),
-        yes: "Take it off",
-    }
-    .ask()
-}
-
-fn actions(to: &str, name: &str, sums: &TopicSums) -> Markup {
-    let channel = html! {
-        form method="post" action=(to) {
-            input type="hidden" name="action" value="create";
-            label for="channel" { "New channel" }
-            input id="channel" name="channel" required maxlength="64" autocomplete="off"
-                pattern="[.a-zA-Z0-9_\\-]+(#ephemeral)?"
-                title="Letters, digits, dots, dashes and underscores";
-            button type="submit" { "Create" }
-        }
-    };
+/// The policies and copies that apply to a queue.
+pub(super) fn settings(frame: &Frame, queue: Option<&Queue>) -> Markup {
     html! {
-        section aria-label="Actions" {
-            h2 { "On all nodes" }
-            div class="actions" {
-                @if sums.paused { (button(to, "unpause", "End the pause")) }
-                @else { (button(to, "pause", "Pause")) }
-                (Question {
-                    to,
-                    fields: &[("action", "empty")],
-                    label: "Empty\u{2026}",
-                    name: "Empty the topic\u{2026}",
-                    consequence: &format!(
-                        "Drops the {} messages that the topic holds. Its channels keep theirs.",
-                        count(sums.depth)
-                    ),
-                    yes: "Empty it",
-                }.ask())
-                (delete(to, name, unfinished(sums)))
-                (channel)
+        @if let Some(queue) = queue {
+            p class="small" {
+                a href=(frame.link(&["policies"])) { "Policies" } ": " (queue.settings.join(", ")) "."
             }
         }
     }
 }
 
-/// Messages in a topic and its channels.
-fn unfinished(sums: &TopicSums) -> i64 {
-    let channels = sums.channels.iter().map(|it| it.depth + it.in_flight_count + it.deferred_count);
-    sums.depth + channels.sum::<i64>()
+/// A question whose button deletes the topic on one node. `sums`: its part there.
+pub(super) fn tombstone(frame: &Frame, sums: &TopicSums, node: &str) -> Markup {
+    let topic = &sums.topic_name;
+    Question {
+        to: &frame.link(&["nodes", node]),
+        fields: &[("action", "tombstone"), ("topic", topic)],
+        label: "Delete here",
+        of: &format!("({topic} on {node})"),
+        consequence: &format!(
+            "Deletes {topic} on {node} alone, with {}. The next publish there brings the topic back.",
+            counted(unfinished(sums), "unfinished message")
+        ),
+        yes: "Delete it on this node",
+    }
+    .ask()
 }
 
-fn delete(to: &str, name: &str, messages: i64) -> Markup {
+fn actions(to: &str, sums: &TopicSums, has_copies: bool) -> Markup {
+    let copies = html! {
+        p { label {
+            "Nodes that have each new message "
+            input name="n" type="number" min="0" max="7" value="2" required;
+        } }
+        p class="small" { "0 leaves the number to policies and flags." }
+    };
+    html! {
+        section class="actions" aria-label="Actions on all nodes" {
+            (publish(to))
+            (new_channel(to))
+            @if has_copies { (folded(to, ("copies", "Copies", "Set the copies"), &copies)) }
+            @if sums.paused { (button(to, "unpause", "Resume")) }
+            @else { (button(to, "pause", "Pause")) }
+            (Question {
+                to,
+                fields: &[("action", "empty")],
+                label: "Empty",
+                of: "the topic",
+                consequence: &format!(
+                    "Drops {} that the topic holds. Its channels keep theirs.",
+                    counted(sums.depth, "message")
+                ),
+                yes: "Empty it",
+            }.ask())
+            (delete(to, &sums.topic_name, Some(sums)))
+        }
+    }
+}
+
+fn publish(to: &str) -> Markup {
+    let fields = html! {
+        p { label { "Body of the message " textarea name="body" rows="4" required {} } }
+        p class="small" { "Every channel gets it, and its consumers take it for real." }
+    };
+    folded(to, ("publish", "Publish a test message", "Publish"), &fields)
+}
+
+fn new_channel(to: &str) -> Markup {
+    folded(
+        to,
+        ("create", "New channel", "Create"),
+        &name_field("channel", "Name of the channel", true),
+    )
+}
+
+/// Messages in a topic and its channels.
+fn unfinished(sums: &TopicSums) -> i64 {
+    [Figure::Waiting, Figure::InFlight, Figure::Deferred].map(|it| sums.figure(it)).iter().sum()
+}
+
+fn delete(to: &str, name: &str, sums: Option<&TopicSums>) -> Markup {
     Question {
         to,
         fields: &[("action", "delete")],
-        label: "Delete\u{2026}",
-        name: "Delete the topic\u{2026}",
+        label: "Delete",
+        of: "the topic",
         consequence: &format!(
-            "Deletes {name} with its channels and {} unfinished messages, on every node. This \
-             cannot be undone.",
-            count(messages)
+            "Deletes {name} on every node, with its channels and {}. Connections of consumers \
+             that end: {}. This cannot be undone.",
+            counted(sums.map_or(0, unfinished), "unfinished message"),
+            count(sums.map_or(0, |sums| sums.figure(Figure::Consumers))),
         ),
         yes: "Delete it",
     }
@@ -183,7 +246,7 @@ pub(super) fn latencies(sums: &LatencySums) -> Markup {
     html! {
         @if sums.count > 0 && !sums.percentiles.is_empty() {
             p class="small" {
-                "From publishing to FIN: "
+                "From published to finished: "
                 @for (index, found) in sums.percentiles.iter().enumerate() {
                     @if index > 0 { ", " }
                     (format!("{:.4}", found.quantile * 100.0).trim_end_matches('0')
@@ -211,13 +274,17 @@ mod tests {
         let host = HostStats::new("n:1".into(), "<i>".into(), host);
         let sums = nsqadmin::topic("t", &[host], 0);
         let frame = Frame { may_change, ..Frame::default() };
-        topic(&frame, "t", sums.as_ref(), &Wanted::default())
+        topic(
+            &frame,
+            &TopicPage { name: "t".into(), sums, ..Default::default() },
+            &Wanted::default(),
+        )
     }
 
     #[test]
     fn only_who_may_change_sees_the_buttons() {
         let (changing, looking) = (page(true), page(false));
-        for action in ["pause", "empty", "delete", "create", "tombstone"] {
+        for action in ["pause", "empty", "delete", "create", "publish", "tombstone"] {
             let field = format!("name=\"action\" value=\"{action}\"");
             assert!(changing.contains(&field), "{action}");
             assert!(!looking.contains(&field), "{action}");
@@ -227,9 +294,17 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_no_node_has_can_still_be_deleted() {
+    fn a_name_without_a_node_shows_its_channels_and_an_unknown_one_has_no_buttons() {
         let frame = Frame { may_change: true, ..Frame::default() };
-        let page = topic(&frame, "old", None, &Wanted::default());
-        assert!(page.contains("No node has this topic") && page.contains("value=\"delete\""));
+        let show =
+            |known| topic(&frame, &TopicPage { known, ..TopicPage::default() }, &Wanted::default());
+        let page = show(Some(vec!["accounting".to_owned()]));
+        assert!(page.contains("with 1 channel: accounting") && page.contains("value=\"delete\""));
+        assert!(show(None).contains("No node has this topic") && !show(None).contains("delete"));
+    }
+
+    #[test]
+    fn waiting_counts_what_the_topic_holds() {
+        assert_eq!(TopicSums { depth: 3_458, ..Default::default() }.figure(Figure::Waiting), 3_458);
     }
 }

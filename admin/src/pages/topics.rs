@@ -1,18 +1,20 @@
-//! The list of topics, which is the first page.
+//! The first page: what is wrong, and the list of topics.
 
 use maud::{Markup, html};
 
 use super::content::TopicList;
-use super::form::paused;
+use super::form::{folded, name_field, paused};
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
-use super::numbers::{cells, columns, head, number, table, text};
-use super::words::{count, counted};
+use super::numbers::{cells, columns, head, number, text};
+use super::troubles::About;
+use crate::health::NodeState;
 use crate::nsqadmin::{Figure, Key, TopicRow, row};
+use crate::words::{count, counted};
 
 /// Figures over all topics.
 const HEAD: [Figure; 5] =
-    [Figure::Messages, Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Consumers];
+    [Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Messages, Figure::Consumers];
 
 /// Figures of each topic.
 const COLUMNS: [Figure; 4] =
@@ -21,28 +23,24 @@ const COLUMNS: [Figure; 4] =
 /// The page of all topics, or of those that match the search.
 pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String {
     let body = html! {
-        h1 { (counted(list.all, "topic")) " on " (counted(list.nodes, "node")) }
-        @if let Some(totals) = list.totals.as_ref().filter(|_| list.all > 0) {
-            (head(frame, &HEAD, totals))
+        h1 {
+            @if list.all == 0 { "No topics yet" } @else { (counted(list.all, "topic")) }
+            " on " (counted(list.nodes, "node"))
         }
-        form class="search" method="get" action=(frame.home()) role="search" {
-            label for="q" { "Find a topic" }
-            input id="q" name="q" type="search" value=(wanted.search) autocomplete="off";
-            button type="submit" { "Find" }
-            @if list.is_sortable {
-                @if wanted.is_deepest_first { a href=(wanted.sorted(false)) { "By name" } }
-                @else { a href=(wanted.sorted(true)) { "Deepest first" } }
+        div class="actions" { @if frame.may_change { (new_topic(frame)) } }
+        div {
+            @if let Some(totals) = list.totals.as_ref().filter(|_| list.all > 0) {
+                (head(frame, &HEAD, totals))
             }
         }
         @if list.all == 0 {
-            p { "A topic comes into being with its first message or consumer, or on the "
-                a href=(frame.link(&["lookup"])) { "lookup page" } "." }
-        } @else if list.found == 0 {
-            p { "No topic has " b { (wanted.search) } " in its name. "
-                a href=(frame.home()) { "Show all" } }
-        } @else {
-            (topic_table(frame, list))
-            (wanted.pager(list.found))
+            p { "The first message makes a topic:" }
+            pre tabindex="0" { "curl -d 'hello' 'http://" (any_node(frame)) "/pub?topic=greetings'" }
+        } @else { (topic_table(frame, list, wanted)) }
+        p class="small" {
+            a href=(frame.link(&["lookup"])) { "Topics without a node" } " \u{b7} "
+            a href=(frame.link(&["counter"])) { "Count of all messages" }
+            @if !list.is_sortable { " \u{b7} So many topics are sorted by name only." }
         }
         @if list.all > 0 && list.totals.is_none() {
             p class="small" {
@@ -51,7 +49,23 @@ pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String
             }
         }
     };
-    frame.page(Tab::Topics, "Topics", &body)
+    frame.page((Tab::Topics, About::All), "Topics", &body)
+}
+
+/// A node that takes messages.
+fn any_node(frame: &Frame) -> &str {
+    let mut nodes = frame.health.iter().flat_map(|health| &health.nodes);
+    nodes.find(|it| it.state == NodeState::Ok).map_or("127.0.0.1:4151", |it| &it.row.address)
+}
+
+/// The form that creates a topic.
+pub(super) fn new_topic(frame: &Frame) -> Markup {
+    let fields = html! {
+        (name_field("topic", "Name of the topic", true))
+        (name_field("channel", "Its first channel, if you know it", false))
+        p class="small" { "A channel that is there before the first message misses none." }
+    };
+    folded(&frame.link(&["lookup"]), ("create", "New topic", "Create"), &fields)
 }
 
 /// The figures that have a curve on this page.
@@ -63,14 +77,14 @@ pub(super) fn moving(list: &TopicList) -> Vec<(Key, i64)> {
     totals.chain(rows.flatten()).collect()
 }
 
-fn topic_table(frame: &Frame, list: &TopicList) -> Markup {
+fn topic_table(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Markup {
     let figures =
         if list.rows.iter().any(|row| row.figures.is_some()) { &COLUMNS[..] } else { &[] };
     let row = |row @ TopicRow { name, figures, .. }: &TopicRow| {
         html! { tr data-row=(name) {
             th scope="row" {
                 a href=(frame.link(&["topics", name])) { (name) }
-                (paused(figures.is_some_and(|it| it.is_paused)))
+                (paused(figures.is_some_and(|it| it.is_paused))) (frame.tag_of(name, None))
                 @if figures.is_some_and(|it| it.has_paused_channel) {
                     " " span class="tag paused" { "channel paused" }
                 }
@@ -79,7 +93,8 @@ fn topic_table(frame: &Frame, list: &TopicList) -> Markup {
             td class="n" { @if row.nodes == 0 { "none" } @else { (count(row.nodes)) } }
         } }
     };
-    table(&columns(&[text("Topic")], figures, Some(number("Nodes"))), list.rows.iter().map(row))
+    let columns = columns(&[text("Topic")], figures, Some(number("Nodes")));
+    wanted.found(("topic", &columns), list.found, list.rows.iter().map(row))
 }
 
 #[cfg(test)]
@@ -102,6 +117,6 @@ mod tests {
         assert!(page.contains("href=\"/topics/orders\"") && page.contains(">1,234</td>"), "{page}");
         assert!(page.contains("3 topics on 2 nodes"), "{page}");
         let none = TopicList { rows: Vec::new(), found: 0, ..list };
-        assert!(show(&none, "q=%3Cb%3E").contains("No topic has <b>&lt;b&gt;</b>"));
+        assert!(show(&none, "q=%3Cb%3E").contains("No topic matches <b>&lt;b&gt;</b>"));
     }
 }

@@ -255,6 +255,11 @@ impl Handle {
         sentences.collect()
     }
 
+    /// See [`Cluster::refuses_a_caller`](crate::cluster::Cluster::refuses_a_caller).
+    pub fn refuses_a_caller(&self) -> bool {
+        self.shared.cluster.lock().refuses_a_caller(now_since(self.shared.started).at)
+    }
+
     /// Whether this node has never joined, and a seed refuses it.
     pub fn is_shut_out(&self) -> bool {
         let is_synced = *self.shared.synced.borrow();

@@ -1,7 +1,7 @@
-//! Streams at the gossip address that carry copies of messages or policies, not gossip.
+//! Streams at the gossip address that carry copies, policies or backlogs, not gossip.
 //!
 //! ```text
-//! opener    "gvcp" or "plcy" | greeting | frame, ...
+//! opener    "gvcp", "plcy" or "bklg" | greeting | frame, ...
 //! acceptor  greeting | frame, ...
 //! ```
 //! Gossip's streams begin with the length of a frame, so their first byte is 0. The greeting is
@@ -31,6 +31,9 @@ pub const COPIES: [u8; 4] = *b"gvcp";
 
 /// First bytes of a stream for policies. The first byte differs for each kind of stream.
 pub const POLICIES: [u8; 4] = *b"plcy";
+
+/// First bytes of a stream that tells how many messages a node has.
+pub const BACKLOG: [u8; 4] = *b"bklg";
 
 /// Largest frame, with its envelope.
 pub const FRAME_BYTES_MAX: usize = message::FRAME_BYTES_MAX;
@@ -145,17 +148,8 @@ impl Handle {
         (me.node, me.epoch)
     }
 
-    /// Returns a queue of the streams that other nodes open for copies.
-    pub fn take_side_streams(&self) -> mpsc::Receiver<TcpStream> {
-        self.take_streams(COPIES)
-    }
-
-    /// Returns a queue of the streams that other nodes open for policies.
-    pub fn take_policy_streams(&self) -> mpsc::Receiver<TcpStream> {
-        self.take_streams(POLICIES)
-    }
-
-    fn take_streams(&self, kind: [u8; 4]) -> mpsc::Receiver<TcpStream> {
+    /// Returns a queue of the streams of one `kind` that other nodes open.
+    pub fn take_streams(&self, kind: [u8; 4]) -> mpsc::Receiver<TcpStream> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
         self.shared().sides.0.lock().insert(kind[0], sender);
         receiver

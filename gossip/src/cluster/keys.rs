@@ -15,14 +15,22 @@ use crate::producer::KeyIds;
 /// Time between two log lines with the same reason.
 const LOG_PERIOD: Duration = Duration::from_secs(60);
 
-/// For each reason, the time of its last log line and the number of refusals since.
+/// A node that cannot join calls its seeds more often than this.
+const CALLER_REMEMBERED: Duration = Duration::from_secs(20);
+
 #[derive(Debug, Default)]
-pub(super) struct Refusals(BTreeMap<&'static str, (Option<Moment>, u64)>);
+pub(super) struct Refusals {
+    /// For each reason, the time of its last log line and the number of refusals since.
+    logged: BTreeMap<&'static str, (Option<Moment>, u64)>,
+    /// When a stream was last refused for its key. Datagrams do not count: those for a former
+    /// owner of this address look forged too.
+    stream_at: Option<Moment>,
+}
 
 impl Refusals {
     /// Counts a refusal. If a log line is due, returns the number since the last one.
     fn note(&mut self, reason: &'static str, now: Moment) -> Option<u64> {
-        let (logged, count) = self.0.entry(reason).or_default();
+        let (logged, count) = self.logged.entry(reason).or_default();
         *count += 1;
         if logged.is_some_and(|at| now.since(at) < LOG_PERIOD) {
             return None;
@@ -46,6 +54,11 @@ impl Cluster {
         let mut sealer = Sealer::new(ring, luck);
         self.counter = self.counter.max(sealer.first_counter());
         self.sealer = Some(sealer);
+    }
+
+    /// Whether a node with another key, or of another cluster, has just tried to join.
+    pub fn refuses_a_caller(&self, now: Moment) -> bool {
+        self.refusals.stream_at.is_some_and(|at| now.since(at) < CALLER_REMEMBERED)
     }
 
     /// The keys of this node, if it has any.
@@ -97,6 +110,10 @@ impl Cluster {
         self.count(reason);
         if self.sealer.is_none() && error != OpenError::Key {
             return;
+        }
+        let is_of_key = matches!(error, OpenError::Key | OpenError::Forged | OpenError::Unsealed);
+        if is_of_key && from.is_none() {
+            self.refusals.stream_at = Some(now);
         }
         if let Some(count) = self.refusals.note(reason, now) {
             tracing::warn!(

@@ -162,6 +162,16 @@ pub struct Member {
     pub producer: Producer,
 }
 
+impl Member {
+    /// `host:port` of its HTTP; of its gossip if it has no HTTP or has been down for long.
+    pub fn name(&self) -> String {
+        match self.producer.http_port {
+            0 => self.gossip_address.clone(),
+            _ => self.producer.http_address(),
+        }
+    }
+}
+
 /// One registration of `GET /debug`, a map from `category:topic:channel` to lists of these.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]

@@ -56,7 +56,9 @@ pub struct LettersDocument {
     /// Channels of that topic. If there are any, their consumers get the letters, and none are
     /// shown here.
     pub channels: Vec<String>,
-    /// The oldest letters.
+    /// Number of letters that match the request, shown or not.
+    pub count: u64,
+    /// The oldest of them.
     pub letters: Vec<LetterView>,
 }
 

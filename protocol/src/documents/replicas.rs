@@ -42,6 +42,9 @@ pub struct ChapterDocument {
     pub messages: u64,
     /// Number of messages before the first unfinished one.
     pub finished: u64,
+    /// Number of messages with fewer copies than wanted, at the node that serves them. Those whose
+    /// publishers still wait do not count.
+    pub copies_missing: u64,
     /// The other nodes that may have a copy.
     pub holders: Vec<HolderDocument>,
 }
@@ -62,37 +65,5 @@ impl ChapterDocument {
     /// Messages that some channel may need.
     pub fn unfinished(&self) -> u64 {
         self.messages.saturating_sub(self.finished)
-    }
-
-    /// Number of unfinished messages with fewer copies than wanted.
-    pub fn behind(&self) -> u64 {
-        let mut others: Vec<u64> =
-            self.holders.iter().filter_map(|holder| holder.messages).collect();
-        others.sort_unstable_by(|a, b| b.cmp(a));
-        let copied = match usize::try_from(self.replicas).unwrap_or(usize::MAX) {
-            0 | 1 => self.messages,
-            replicas => others.get(replicas - 2).copied().unwrap_or(0),
-        };
-        self.messages.saturating_sub(copied.max(self.finished))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_lacks_copies_is_what_too_few_others_have() {
-        let holder = |messages| HolderDocument { messages, ..HolderDocument::default() };
-        let chapter = |replicas, finished| ChapterDocument {
-            replicas,
-            messages: 10,
-            finished,
-            holders: vec![holder(Some(4)), holder(None), holder(Some(9))],
-            ..ChapterDocument::default()
-        };
-        let behind = [(1, 0), (2, 0), (3, 0), (3, 7), (4, 0)]
-            .map(|(replicas, finished)| chapter(replicas, finished).behind());
-        assert_eq!(behind, [0, 1, 6, 3, 10]);
     }
 }

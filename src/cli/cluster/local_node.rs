@@ -47,13 +47,21 @@ pub(super) struct LocalNode {
 }
 
 impl LocalNode {
-    /// Prepares `count` nodes with folders in `folder`, but does not start them.
+    /// Prepares `count` nodes with folders in `folder`, but does not start them. With
+    /// `is_for_clients` the first one has the usual ports if they are free, so that examples fit.
     ///
     /// # Errors
     ///
     /// Too few ports are free, or a folder cannot be created.
-    pub(super) fn reserve(folder: &Path, count: usize) -> io::Result<Vec<Self>> {
-        let ports = free_ports(count * 5)?;
+    pub(super) fn reserve(
+        folder: &Path,
+        count: usize,
+        is_for_clients: bool,
+    ) -> io::Result<Vec<Self>> {
+        let mut ports = free_ports(count * 5)?;
+        if is_for_clients && USUAL_PORTS.into_iter().all(is_free) {
+            ports[..5].copy_from_slice(&USUAL_PORTS);
+        }
         let key_file = folder.join("keys.toml");
         std::fs::write(&key_file, key_entry(1, &rand::random(), true))?;
         let mut nodes: Vec<Self> = Vec::with_capacity(count);
@@ -199,6 +207,14 @@ impl LocalNode {
 /// the port of a node that is not running.
 const PORTS: Range<u16> = 20_000..30_000;
 
+/// The default ports of a node, in the order of [`Ports`].
+const USUAL_PORTS: [u16; 5] = [4150, 4151, 4161, 4160, 4162];
+
+fn is_free(port: u16) -> bool {
+    let address = (Ipv4Addr::LOCALHOST, port);
+    TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+}
+
 /// Ports that are free for TCP and UDP.
 ///
 /// # Errors
@@ -215,8 +231,7 @@ pub(super) fn free_ports(count: usize) -> io::Result<Vec<u16>> {
         }
         let port = u16::try_from((offset + step) % total).expect("less than the number of ports");
         let port = PORTS.start + port;
-        let address = (Ipv4Addr::LOCALHOST, port);
-        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
+        if is_free(port) {
             found.push(port);
         }
     }

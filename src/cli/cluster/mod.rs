@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::local_node::LocalNode;
 use super::{EXIT_FAILURE, EXIT_USAGE, terminal};
-use crate::config::go_flags::{self, Words};
+use crate::config::go_flags::{self, FlagError, Words};
 use crate::config::values::{count, duration};
 
 /// Maximum of `-nodes`. More nodes on one machine show nothing new.
@@ -41,7 +41,7 @@ impl ClusterFlags {
     fn read(args: impl IntoIterator<Item = String>) -> Result<Self, ExitCode> {
         let usage = || go_flags::usage(&Self::command());
         let mistake = |message: &str| {
-            terminal::err(&format!("{message}\n{}", usage()));
+            terminal::err(&FlagError(message.to_owned()).with_hint(&Self::command()));
             ExitCode::from(EXIT_USAGE)
         };
         let words = Words::split(&Self::command(), args).map_err(|e| mistake(&e.to_string()))?;
@@ -88,7 +88,7 @@ async fn run(flags: &ClusterFlags) -> io::Result<bool> {
     let mut terminated = signal(SignalKind::terminate())?;
     let folder = tempfile::Builder::new().prefix("grapevine-cluster-").tempdir()?;
     let node_count = usize::try_from(flags.nodes).expect("at most NODES_MAX");
-    let mut nodes = LocalNode::reserve(folder.path(), node_count)?;
+    let mut nodes = LocalNode::reserve(folder.path(), node_count, !flags.demo)?;
 
     let work = async {
         for node in &mut nodes {

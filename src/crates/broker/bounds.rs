@@ -64,9 +64,19 @@ pub(crate) struct Bounds {
     /// Whether any of the topic's queues has bounds.
     pub(crate) is_used: bool,
     rejected: u64,
-    dropped: Dropped,
+    /// The size of the last publish, if it was refused.
+    refused: Option<Waiting>,
+    pub(crate) dropped: Dropped,
     /// Whether the log has a line about refused or dropped messages.
     is_told: bool,
+}
+
+impl Bounds {
+    /// Whether a queue refuses even a small message, or still has no room for the refused publish.
+    pub(crate) fn refuses(&self, rules: &Rules, waiting: Waiting) -> bool {
+        let next = self.refused.unwrap_or(Waiting { messages: 1, bytes: 1 });
+        rules.rejects() && waiting.messages > 0 && waiting.and(next).exceeds(rules)
+    }
 }
 
 impl<D: Disk> Topic<D> {
@@ -113,7 +123,11 @@ impl<D: Disk> Topic<D> {
     /// [`PublishError::Full`]
     pub(crate) fn check_room(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
         mutant!(P02, return Ok(()));
-        let Some(full) = self.full_with((batch.len(), batch.bytes())) else { return Ok(()) };
+        let size = (batch.len(), batch.bytes());
+        let full = self.full_with(size).filter(|_| !batch.is_exempt());
+        let refused = Waiting { messages: size.0 as u64, bytes: size.1 as u64 };
+        self.bounds.refused = full.as_ref().map(|_| refused);
+        let Some(full) = full else { return Ok(()) };
         let fitting = batch.beginnings().take_while(|&some| self.full_with(some).is_none()).count();
         self.bounds.rejected += (batch.len() - fitting) as u64;
         if fitting == 0 {
@@ -141,7 +155,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The messages that the topic keeps back.
-    fn backlog(&self) -> Waiting {
+    pub(crate) fn backlog(&self) -> Waiting {
         self.parts.iter().map(|(_, part)| part.waiting()).fold(Waiting::default(), Waiting::and)
     }
 

@@ -11,12 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Cursor, PartId};
+use grapevine_storage::{Cursor, Disk, PartId};
 
 use crate::bounds::Dropped;
-use crate::clock::{Due, Now};
+use crate::clock::{Due, Now, Stamp};
+use crate::gauge::{Gauge, first_at};
 use crate::holdings::Holdings;
 use crate::in_flight::Held;
+use crate::part::Parts;
 use crate::reading::Readings;
 use crate::roster::Roster;
 use crate::stats::Latency;
@@ -27,6 +29,7 @@ use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswe
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     messages: u64,
+    finishes: u64,
     requeues: u64,
     timeouts: u64,
     /// Deliveries, by [`Locality`](crate::Locality).
@@ -173,6 +176,7 @@ impl Channel {
         let held = self.held.take(id, consumer)?;
         self.held.news.finish_one(&held);
         self.roster.finished(consumer, self.held.in_flight());
+        self.counters.finishes += 1;
         self.is_dirty = true;
         if let Some(latency) = &mut self.latency {
             latency.record(now.wall - held.timestamp, now.mono);
@@ -337,6 +341,36 @@ impl Channel {
             latency: None,
             consumers: self.roster.stats().collect(),
         }
+    }
+
+    /// The figures of a [`Gauge`] that the channel has alone.
+    pub(crate) fn gauge(&self) -> Gauge {
+        let copied = self.readings.iter().filter(|(part, _)| part.has_copies());
+        let copied = copied.map(|(part, reading)| reading.depth() + self.held.places().len(part));
+        Gauge {
+            waiting: self.depth(),
+            in_flight: self.held.in_flight().len() as u64,
+            deferred: self.held.deferred_len() as u64,
+            without_copies: self.unfinished().saturating_sub(copied.sum()),
+            consumers: self.roster.len() as u64,
+            received: self.counters.messages,
+            finished: self.counters.finishes,
+            overflowed: self.counters.dropped.overflow,
+            failing: self.held.failing(),
+            is_paused: self.is_paused,
+            ..Gauge::default()
+        }
+    }
+
+    /// The older of two messages: the first that comes again, and the first new one.
+    pub(crate) fn first_waiting<D: Disk>(&mut self, parts: &mut Parts<D>) -> Option<Stamp> {
+        let unread = self.readings.first_unread().filter(|_| self.readings.depth() > 0);
+        let new = unread.and_then(|id| {
+            let log = &mut parts.get_mut(id)?.log;
+            self.readings.change(id, |it| first_at(log, it.next, &mut it.oldest))?
+        });
+        let again = self.held.first_ready().map(|held| (held.id, held.timestamp));
+        new.into_iter().chain(again).min_by_key(|(_, published)| *published)
     }
 
     /// Latencies from publish to FIN in microseconds, if they are measured.

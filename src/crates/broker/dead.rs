@@ -117,6 +117,19 @@ impl<D: Disk> Topic<D> {
     ///
     /// When the log cannot be read.
     pub fn kept_letters(&mut self, from: Option<KeptEnd>) -> io::Result<(Vec<Letter>, KeptEnd)> {
+        self.some_kept_letters(from, LETTERS_MAX)
+    }
+
+    /// As [`kept_letters`](Self::kept_letters), and `count` at most.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn some_kept_letters(
+        &mut self,
+        from: Option<KeptEnd>,
+        count: usize,
+    ) -> io::Result<(Vec<Letter>, KeptEnd)> {
         let mut parts = self.parts.with_backlog();
         let done = from.and_then(|from| parts.iter().position(|&id| id == from.part));
         parts.drain(..done.unwrap_or(0));
@@ -129,7 +142,7 @@ impl<D: Disk> Topic<D> {
                 letters.push(Letter { id: record.id, timestamp: record.timestamp, body, origin });
                 bytes += record.body.len();
                 end = KeptEnd { part: id, cursor: record.next };
-                match letters.len() < LETTERS_MAX && bytes < LETTER_BYTES_MAX {
+                match letters.len() < count.min(LETTERS_MAX) && bytes < LETTER_BYTES_MAX {
                     true => ControlFlow::Continue(()),
                     false => ControlFlow::Break(()),
                 }

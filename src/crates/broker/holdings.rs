@@ -15,6 +15,12 @@ use crate::{ConsumerId, Unanswered};
 /// Most delays that end in one call. The others stay due, so the next call follows at once.
 const ENDED_MAX: u64 = 16_384;
 
+/// Attempts from which a message counts as failing. Client libraries give up after as many.
+const FAILING_ATTEMPTS_MIN: u16 = 5;
+
+/// Most failing messages that are noted. Further ones get a place at a later attempt.
+const FAILING_MAX: usize = 16;
+
 /// Unfinished messages, each in exactly one of three places: ready again, deferred, or in flight.
 ///
 /// Every step costs the same for any number of messages. That includes finding the part of the log
@@ -28,6 +34,8 @@ pub(crate) struct Holdings {
     in_flight: InFlight,
     /// The records that are needed.
     places: Places,
+    /// The attempts of some failing messages, by id.
+    failing: BTreeMap<u64, u16>,
     pub(crate) changes: Changes,
     pub(crate) news: News,
 }
@@ -151,6 +159,7 @@ impl Holdings {
         self.deferred.clear();
         self.in_flight.clear();
         self.places.clear();
+        self.failing.clear();
         self.changes.write_all();
     }
 
@@ -181,6 +190,11 @@ impl Holdings {
     /// All messages.
     pub(crate) fn len(&self) -> usize {
         self.ready.len() + self.deferred.len() + self.in_flight.len()
+    }
+
+    /// The id and the attempts of the message that has failed most often, among those noted.
+    pub(crate) fn failing(&self) -> Option<(u64, u16)> {
+        self.failing.iter().map(|(&id, &attempts)| (id, attempts)).max_by_key(|(_, it)| *it)
     }
 
     /// The positions that are needed in the logs.
@@ -242,11 +256,17 @@ impl Holdings {
         if held.body.is_none() {
             self.places.add(held.part, held.cursor);
         }
+        if held.attempts >= FAILING_ATTEMPTS_MIN && self.failing.len() < FAILING_MAX {
+            self.failing.insert(held.id, held.attempts);
+        }
     }
 
     fn left(&mut self, mut held: Held) -> Held {
         if held.body.is_none() {
             self.places.remove(held.part, held.cursor);
+        }
+        if !self.failing.is_empty() {
+            self.failing.remove(&held.id);
         }
         self.changes.leave(&mut held);
         held

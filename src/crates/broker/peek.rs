@@ -16,6 +16,12 @@ use crate::topic::Topic;
 /// Most bytes of the log that one look reads. Many of the messages there may not be waiting.
 const READ_BYTES_MAX: usize = 16 << 20;
 
+/// What a message that a channel holds counts in a look, in bytes. Each is a read of its own.
+const HELD_BYTES: usize = 1 << 10;
+
+/// Selects messages by id and body.
+pub type Wants<'a> = &'a dyn Fn(u64, &[u8]) -> bool;
+
 /// One of the places where a channel has messages.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum MessageState {
@@ -68,16 +74,36 @@ impl<D: Disk> Topic<D> {
         limits: PeekLimits,
         now: Now,
     ) -> io::Result<Option<Vec<Seen>>> {
+        self.peek_where(channel, state, (limits, &|_, _| true), now)
+    }
+
+    /// As [`peek`](Self::peek), for the messages that `wants` selects among the first 16 MiB.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn peek_where(
+        &mut self,
+        channel: &str,
+        state: MessageState,
+        (limits, wants): (PeekLimits, Wants<'_>),
+        now: Now,
+    ) -> io::Result<Option<Vec<Seen>>> {
         let Some(channel) = self.channels.get(channel).filter(|_| !self.is_exiting) else {
             return Ok(None);
         };
-        let mut all = Vec::new();
-        for (held, seen) in some_held(channel.held(), state, limits.messages_max, now) {
+        let (mut all, mut bytes_left) = (Vec::new(), READ_BYTES_MAX);
+        for (held, seen) in held_in(channel.held(), state, now) {
+            if all.len() >= limits.messages_max || bytes_left == 0 {
+                break;
+            }
             // A damaged record cannot be delivered, so it is not shown.
-            let mut show = |body: &[u8]| all.push(seen.clone().with_body(body, limits));
-            self.parts.body_of(&held, &mut show)?;
+            self.parts.body_of(held, &mut |body| match wants(held.id, body) {
+                true => all.push(seen.clone().with_body(body, limits)),
+                false => bytes_left = bytes_left.saturating_sub(body.len() + HELD_BYTES),
+            })?;
         }
-        let (is_late, mut bytes_left) = (state == MessageState::Deferred, READ_BYTES_MAX);
+        let is_late = state == MessageState::Deferred;
         for id in channel.readings().with_unread().filter(|_| state != MessageState::InFlight) {
             // A channel that has gone back finds deferred messages only while it reads.
             let reading =
@@ -86,7 +112,7 @@ impl<D: Disk> Topic<D> {
                 peek_ahead(
                     reading,
                     &mut part.log,
-                    (limits, &mut bytes_left),
+                    (limits, wants, &mut bytes_left),
                     now,
                     is_late,
                     &mut all,
@@ -102,7 +128,7 @@ impl<D: Disk> Topic<D> {
 fn peek_ahead<D: Disk>(
     reading: &Reading,
     log: &mut Log<D>,
-    (limits, bytes_left): (PeekLimits, &mut usize),
+    (limits, wants, bytes_left): (PeekLimits, Wants<'_>, &mut usize),
     now: Now,
     is_late: bool,
     all: &mut Vec<Seen>,
@@ -124,7 +150,7 @@ fn peek_ahead<D: Disk>(
                 0 => !is_late,
                 due => record.cursor < reading.deferred_from && (due > now.wall) == is_late,
             };
-            if is_shown {
+            if is_shown && wants(record.id, record.body) {
                 let mut seen = Seen::of(record.id, record.timestamp);
                 seen.due = if is_late { record.deliver_at } else { 0 };
                 all.push(seen.with_body(record.body, limits));
@@ -153,19 +179,14 @@ impl Seen {
     }
 }
 
-/// The first messages that the channel holds in `state`, without their bodies.
-fn some_held(
-    all: &Holdings,
-    state: MessageState,
-    messages_max: usize,
-    now: Now,
-) -> Vec<(Held, Seen)> {
-    let in_state = all.iter().filter(|(place, _)| match place {
+/// The messages that the channel holds in `state`, without their bodies.
+fn held_in(all: &Holdings, state: MessageState, now: Now) -> impl Iterator<Item = (&Held, Seen)> {
+    let in_state = all.iter().filter(move |(place, _)| match place {
         Slot::Ready(_) => state == MessageState::Waiting,
         Slot::InFlight(_) => state == MessageState::InFlight,
         Slot::Deferred(..) => state == MessageState::Deferred,
     });
-    let shown = in_state.take(messages_max).map(|(place, held)| {
+    in_state.map(move |(place, held)| {
         let mut seen = Seen::of(held.id, held.timestamp);
         seen.attempts = held.attempts;
         match place {
@@ -177,9 +198,8 @@ fn some_held(
                 seen.consumer = entry.map(|entry| entry.consumer);
             }
         }
-        (held.clone(), seen)
-    });
-    shown.collect()
+        (held, seen)
+    })
 }
 
 #[cfg(test)]
@@ -236,6 +256,9 @@ mod tests {
         let one = PeekLimits { messages_max: 1, body_bytes_max: 0 };
         let seen = topic.peek("c", MessageState::Waiting, one, NOW).expect("reads").expect("there");
         assert_eq!((seen.len(), seen[0].bytes, seen[0].body.len()), (1, 4, 0));
+        let found =
+            topic.peek_where("c", MessageState::Waiting, (one, &|_, it| it == b"second"), NOW);
+        assert_eq!(found.expect("reads").expect("there")[0].bytes, 6);
         assert_eq!(topic.peek("d", MessageState::Waiting, one, NOW).expect("reads"), None);
     }
 

@@ -111,11 +111,11 @@ impl Policies {
         self.0.is_empty()
     }
 
-    /// The rules of a topic, or of one of its channels.
-    pub fn rules(&self, topic: &TopicName, channel: Option<&ChannelName>) -> Rules {
+    /// The policies that match a topic or one of its channels, each with its number, from 1.
+    pub fn matching(&self, topic: &str, channel: Option<&str>) -> Vec<(usize, &Policy)> {
         // Dead letters are old when they come. General bounds would drop or refuse them.
         let is_dead = topic.ends_with(DEAD_SUFFIX);
-        let fits = |policy: &&Policy| {
+        let fits = |(_, policy): &(usize, &Policy)| {
             policy.topic.fits(topic)
                 && (!is_dead || policy.topic.0.ends_with(DEAD_SUFFIX))
                 && match (&policy.channel, channel) {
@@ -124,9 +124,14 @@ impl Policies {
                     (Some(_), None) => false,
                 }
         };
-        let all = self.0.iter().filter(fits);
-        let mut rules = all.fold(Rules::default(), |rules, policy| rules.or(&policy.rules));
-        if is_dead {
+        (1..).zip(&self.0).filter(fits).collect()
+    }
+
+    /// The rules of a topic, or of one of its channels.
+    pub fn rules(&self, topic: &TopicName, channel: Option<&ChannelName>) -> Rules {
+        let all = self.matching(topic, channel.map(ChannelName::as_str)).into_iter();
+        let mut rules = all.fold(Rules::default(), |rules, (_, policy)| rules.or(&policy.rules));
+        if topic.ends_with(DEAD_SUFFIX) {
             rules.max_attempts = None; // else the letters would move on for ever
         }
         if topic.is_ephemeral() || channel.is_some_and(|channel| channel.is_ephemeral()) {

@@ -13,6 +13,7 @@ mod framing;
 mod journal;
 mod path;
 mod presence;
+mod proxy;
 mod query;
 mod refusal;
 mod requests;
@@ -26,6 +27,7 @@ pub use body::{BodyError, UNREAD_BODY_BYTES_MAX, content_length, discard, read_b
 pub use events::{EVENT_STREAM, Events};
 pub use framing::HEADER_BYTES_MAX;
 pub use presence::Presence;
+pub use proxy::forwarded_prefix;
 pub use query::Query;
 pub use routes::{Api, Gate, Remote, Routes};
 pub use serve::{CONNECTIONS_MAX, serve_connection};

@@ -2,6 +2,14 @@
 
 use std::fmt;
 
+use axum::body::Body;
+use axum::response::Response;
+use http::header::{CONTENT_TYPE, LOCATION};
+use http::{HeaderValue, Method, StatusCode, Uri};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+use crate::query::unescape;
+
 /// A path in which `{name}` stands for any one segment that is not empty.
 #[derive(Clone, Debug)]
 pub(crate) struct Pattern {
@@ -65,6 +73,59 @@ pub(crate) fn clean(path: &str) -> String {
     let slash = path.ends_with('/') || path.ends_with("/.") || path.ends_with("/..");
     let end = if slash && !segments.is_empty() { "/" } else { "" };
     format!("/{}{end}", segments.join("/"))
+}
+
+/// The decoded path, as Go's `URL.Path`; `None` if an escape is broken.
+pub(crate) fn decoded_path(uri: &Uri) -> Option<String> {
+    let path = unescape(uri.path(), false)?;
+    Some(String::from_utf8_lossy(&path).into_owned())
+}
+
+/// Everything that must be escaped in a path segment.
+const PATH: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'%')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'[')
+    .add(b'\\')
+    .add(b']')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
+
+/// Writes `path` with only the necessary escapes, because axum compares paths byte by byte.
+pub(crate) fn canonical_uri(uri: &mut Uri, path: &str) {
+    if uri.path() != path {
+        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let text = format!("{}{query}", utf8_percent_encode(path, PATH));
+        *uri = text.parse().unwrap_or_else(|_| uri.clone());
+    }
+}
+
+/// 301 for GET, 307 for everything else; the query stays.
+pub(crate) fn redirect(method: &Method, path: &str, query: Option<&str>) -> Response {
+    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+    let location = format!("{}{query}", utf8_percent_encode(path, PATH));
+    let mut response = Response::default();
+    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    if method == Method::GET {
+        *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
+        let shown = location.replace('&', "&amp;").replace('"', "&#34;").replace('\'', "&#39;");
+        let page = format!("<a href=\"{shown}\">Moved Permanently</a>.\n\n");
+        *response.body_mut() = Body::from(page);
+        let html = HeaderValue::from_static("text/html; charset=utf-8");
+        response.headers_mut().insert(CONTENT_TYPE, html);
+    }
+    if let Ok(location) = HeaderValue::try_from(location) {
+        response.headers_mut().insert(LOCATION, location);
+    }
+    response
 }
 
 #[cfg(test)]

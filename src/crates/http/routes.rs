@@ -18,10 +18,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use bytes::Bytes;
 use grapevine_protocol::go_json;
-use http::header::{ACCEPT, ALLOW, CONNECTION, CONTENT_TYPE, EXPECT, LOCATION, RETRY_AFTER};
+use http::header::{ACCEPT, ALLOW, CONNECTION, EXPECT, LOCATION, RETRY_AFTER};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use tower::ServiceExt;
 use tracing::error;
 
@@ -30,8 +29,8 @@ use crate::answer::{ApiError, plain, v1_json_text};
 use crate::body::discard;
 use crate::compression::compress;
 use crate::journal::Line;
-use crate::path::{Pattern, clean};
-use crate::query::unescape;
+use crate::path::{Pattern, canonical_uri, clean, decoded_path, redirect};
+use crate::proxy::{forwarded_prefix, lead_below};
 
 /// The sender's address: `ip:port`, or `@` for a unix socket. An extension of every request.
 #[derive(Clone, Debug)]
@@ -188,6 +187,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
             guard: None,
             gate: None,
             home: None,
+            lost: None,
         }
     }
 
@@ -215,6 +215,7 @@ pub struct Api {
     guard: Option<Arc<dyn Guard>>,
     gate: Option<Arc<dyn Gate>>,
     home: Option<&'static str>,
+    lost: Option<&'static str>,
 }
 
 /// The result of looking up a method and path.
@@ -232,6 +233,7 @@ impl Api {
     pub fn merge(mut self, other: Self) -> Self {
         self.table.extend(other.table);
         self.router = self.router.merge(other.router);
+        self.lost = self.lost.or(other.lost);
         self
     }
 
@@ -280,11 +282,23 @@ impl Api {
         self
     }
 
+    /// Lets the route `path` answer a browser's request for an unknown path in the same folder.
+    #[must_use]
+    pub const fn with_lost(mut self, path: &'static str) -> Self {
+        self.lost = Some(path);
+        self
+    }
+
+    /// The path that stands for an unknown one.
+    fn lost_for(&self, request: &Request<Body>, path: &str) -> Option<&'static str> {
+        let lost = self.lost.filter(|_| wants_page(request.method(), request.headers()))?;
+        let is_unknown = matches!(self.find(request.method(), path), Verdict::NotFound);
+        (is_unknown && path.starts_with(&lost[..=lost.rfind('/')?])).then_some(lost)
+    }
+
     /// The redirect for a browser's request for `/`.
     fn home_for(&self, method: &Method, path: &str, headers: &HeaderMap) -> Option<Response> {
-        let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok());
-        let is_browser = accepted.is_some_and(|accepted| accepted.contains("text/html"));
-        let home = self.home.filter(|_| is_browser && method == Method::GET && path == "/")?;
+        let home = self.home.filter(|_| wants_page(method, headers) && path == "/")?;
         let mut response = Response::default();
         *response.status_mut() = StatusCode::SEE_OTHER;
         response.headers_mut().insert(LOCATION, HeaderValue::from_static(home));
@@ -296,6 +310,8 @@ impl Api {
         let Some(path) = decoded_path(request.uri()) else {
             return not_http();
         };
+        let path = self.lost_for(&request, &path).map_or(path, str::to_owned);
+        let prefix = forwarded_prefix(request.headers()).to_owned();
         let verdict = match self.find(request.method(), &path) {
             // Probes of load balancers and supervisors tell no secrets.
             Verdict::Found(route) if route.is_open_probe() => Verdict::Found(route),
@@ -340,6 +356,7 @@ impl Api {
         if !keeps || has_failed {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
+        lead_below(&prefix, &mut response);
         line.write(response.status(), remote);
         response
     }
@@ -417,6 +434,12 @@ impl Api {
     }
 }
 
+/// Whether a browser asks for a page.
+fn wants_page(method: &Method, headers: &HeaderMap) -> bool {
+    let accepted = || headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok());
+    method == Method::GET && accepted().is_some_and(|accepted| accepted.contains("text/html"))
+}
+
 /// 503: load balancers and clients then try another server, or try again later.
 fn not_ready(reason: &str) -> Response {
     let body = go_json(&BTreeMap::from([("message", reason)]));
@@ -431,59 +454,6 @@ fn not_ready(reason: &str) -> Response {
 pub(crate) fn not_http() -> Response {
     let mut response = plain(StatusCode::BAD_REQUEST, "400 Bad Request");
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    response
-}
-
-/// The decoded path, as Go's `URL.Path`; `None` if an escape is broken.
-fn decoded_path(uri: &Uri) -> Option<String> {
-    let path = unescape(uri.path(), false)?;
-    Some(String::from_utf8_lossy(&path).into_owned())
-}
-
-/// Everything that must be escaped in a path segment.
-const PATH: &AsciiSet = &CONTROLS
-    .add(b' ')
-    .add(b'"')
-    .add(b'#')
-    .add(b'%')
-    .add(b'<')
-    .add(b'>')
-    .add(b'?')
-    .add(b'[')
-    .add(b'\\')
-    .add(b']')
-    .add(b'^')
-    .add(b'`')
-    .add(b'{')
-    .add(b'|')
-    .add(b'}');
-
-/// Writes `path` with only the necessary escapes, because axum compares paths byte by byte.
-fn canonical_uri(uri: &mut Uri, path: &str) {
-    if uri.path() != path {
-        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let text = format!("{}{query}", utf8_percent_encode(path, PATH));
-        *uri = text.parse().unwrap_or_else(|_| uri.clone());
-    }
-}
-
-/// 301 for GET, 307 for everything else; the query stays.
-fn redirect(method: &Method, path: &str, query: Option<&str>) -> Response {
-    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
-    let location = format!("{}{query}", utf8_percent_encode(path, PATH));
-    let mut response = Response::default();
-    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
-    if method == Method::GET {
-        *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-        let shown = location.replace('&', "&amp;").replace('"', "&#34;").replace('\'', "&#39;");
-        let page = format!("<a href=\"{shown}\">Moved Permanently</a>.\n\n");
-        *response.body_mut() = Body::from(page);
-        let html = HeaderValue::from_static("text/html; charset=utf-8");
-        response.headers_mut().insert(CONTENT_TYPE, html);
-    }
-    if let Ok(location) = HeaderValue::try_from(location) {
-        response.headers_mut().insert(LOCATION, location);
-    }
     response
 }
 

@@ -180,7 +180,12 @@ impl HttpClient {
         self.ask(Method::POST, url, headers, body).await
     }
 
-    async fn ask(
+    /// A request with any method.
+    ///
+    /// # Errors
+    ///
+    /// As [`get`](Self::get).
+    pub async fn ask(
         &self,
         method: Method,
         url: &str,

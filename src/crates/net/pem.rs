@@ -66,7 +66,7 @@ pub(super) fn private_key(path: &str) -> Result<PrivateKeyDer<'static>, String> 
 }
 
 /// Reads a file as text. Text between the blocks may be in any encoding.
-fn text(path: &str) -> Result<String, String> {
+pub(super) fn text(path: &str) -> Result<String, String> {
     let bytes = read_bytes(Path::new(path), PEM_FILE_BYTES_MAX)?;
     let has_block = bytes.windows(BEGIN.len()).any(|bytes| bytes == BEGIN.as_bytes());
     let text = match has_block {

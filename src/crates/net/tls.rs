@@ -3,16 +3,21 @@
 //! TLS 1.2 and 1.3 are supported. Older versions are broken, and rustls does not have them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use parking_lot::RwLock;
+use rustls::client::ResolvesClientCert;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion};
+use tracing::{info, warn};
 
 use super::certificate::Certificate;
-use super::pem;
 use super::trust::{ClientVerifier, ServerVerifier, Trust};
+use super::{pem, task};
 
 /// Keys that `ring` signs with.
 const USABLE_KEYS: &str = "RSA of 2048 to 4096 bits, ECDSA on P-256 or P-384, Ed25519";
@@ -48,9 +53,16 @@ impl Authorities {
     }
 }
 
-/// A certificate and its key, which identify a program to others.
+/// Time between two looks at the files of an [`Identity`].
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A certificate and its key, which identify a program to others. Clones share a renewal.
 #[derive(Clone, Debug)]
-pub struct Identity(CertifiedKey);
+pub struct Identity {
+    current: Arc<RwLock<Arc<CertifiedKey>>>,
+    /// The flag and the path of the certificate, and of the key.
+    files: Arc<[(String, String); 2]>,
+}
 
 impl Identity {
     /// Reads a certificate, its intermediates and its key.
@@ -59,6 +71,43 @@ impl Identity {
     ///
     /// One line that names the flag and what is wrong with its file.
     pub fn read(certificate: PemFile<'_>, key: PemFile<'_>) -> Result<Self, String> {
+        let current = Arc::new(RwLock::new(Arc::new(Self::parse(certificate, key)?)));
+        let files = [certificate, key].map(|file| (file.flag.to_owned(), file.path.to_owned()));
+        Ok(Self { current, files: Arc::new(files) })
+    }
+
+    /// Reads the files again whenever they change, for ever. Open connections are not affected.
+    pub async fn watch(self) {
+        let mut seen = None;
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            let identity = self.clone();
+            let Ok(now) = task::blocking(move || identity.look(seen)).await else { return };
+            seen = Some(now);
+        }
+    }
+
+    /// Takes a renewed pair. A bad one changes nothing: the second file may be about to follow.
+    fn look(&self, seen: Option<Texts>) -> Texts {
+        let texts = self.files.each_ref().map(|(_, path)| pem::text(path).ok());
+        if seen.as_ref() == Some(&texts) {
+            return texts;
+        }
+        let [certificate, key] = self.files.each_ref().map(|(flag, path)| PemFile { flag, path });
+        match Self::parse(certificate, key) {
+            Ok(new) if new.cert == self.current.read().cert => {}
+            Ok(new) => {
+                *self.current.write() = Arc::new(new);
+                info!(path = certificate.path, "certificate read again");
+            }
+            Err(error) => {
+                warn!(%error, "the changed certificate is bad; the last one stays in force")
+            }
+        }
+        texts
+    }
+
+    fn parse(certificate: PemFile<'_>, key: PemFile<'_>) -> Result<CertifiedKey, String> {
         let chain = pem::certificates(certificate.flag, certificate.path)?;
         let bad_key = |error: String| format!("{} {:?}: {error}", key.flag, key.path);
         let read = pem::private_key(key.path).map_err(bad_key)?;
@@ -72,8 +121,27 @@ impl Identity {
                 let flag = certificate.flag;
                 Err(bad_key(format!("it is not the key of the first certificate in {flag}")))
             }
-            _ => Ok(Self(CertifiedKey::new(chain, read))),
+            _ => Ok(CertifiedKey::new(chain, read)),
         }
+    }
+}
+
+/// The content of an identity's two files; `None` for one that cannot be read.
+type Texts = [Option<String>; 2];
+
+impl ResolvesServerCert for Identity {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.current.read()))
+    }
+}
+
+impl ResolvesClientCert for Identity {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.current.read()))
+    }
+
+    fn has_certs(&self) -> bool {
+        true
     }
 }
 
@@ -149,9 +217,7 @@ pub fn client(
     };
     let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
     Ok(Arc::new(match identity {
-        Some(Identity(key)) => {
-            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
-        }
+        Some(identity) => builder.with_client_cert_resolver(Arc::new(identity)),
         None => builder.with_no_client_auth(),
     }))
 }
@@ -162,7 +228,7 @@ pub fn client(
 ///
 /// One line. The settings that are possible here cause none.
 pub fn server(
-    Identity(key): Identity,
+    identity: Identity,
     admitted: Admitted,
     versions: Versions,
 ) -> Result<Arc<ServerConfig>, String> {
@@ -182,7 +248,7 @@ pub fn server(
         Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
         None => builder.with_no_client_auth(),
     };
-    Ok(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)))))
+    Ok(Arc::new(builder.with_cert_resolver(Arc::new(identity))))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ pub struct Batch {
     /// Whether the messages keep ids and timestamps from elsewhere.
     is_stored: bool,
     is_divisible: bool,
+    is_exempt: bool,
 }
 
 impl Batch {
@@ -115,6 +116,16 @@ impl Batch {
         self.is_divisible = true;
     }
 
+    /// Notes that the messages only change their place in a queue, so that no bound refuses them.
+    pub fn make_exempt(&mut self) {
+        self.is_exempt = true;
+    }
+
+    /// See [`make_exempt`](Self::make_exempt).
+    pub fn is_exempt(&self) -> bool {
+        self.is_exempt
+    }
+
     /// The beginnings that may be stored without the rest, shortest first: messages and bytes.
     pub fn beginnings(&self) -> impl Iterator<Item = (usize, usize)> {
         let end = if self.is_divisible { self.len() } else { 0 };
@@ -150,6 +161,7 @@ impl Batch {
         self.has_deferred = false;
         self.is_stored = false;
         self.is_divisible = false;
+        self.is_exempt = false;
     }
 
     /// Completes every record: indexes count from `first_index`, ids from `first_id` by `id_step`.

@@ -123,6 +123,11 @@ impl Gateway {
         &self.directory
     }
 
+    /// For connections to other nodes.
+    pub(crate) const fn tls(&self) -> &Arc<ClientConfig> {
+        &self.tls
+    }
+
     /// For requests to other nodes.
     pub(crate) const fn http(&self) -> &HttpClient {
         &self.http

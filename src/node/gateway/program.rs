@@ -37,6 +37,7 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let mut stopping = Stopping::listen().map_err(StartError::Load)?;
     let options = Arc::new(flags.of_port().map_err(StartError::Gateway)?);
     let tls = Tls::open(&options).map_err(StartError::Tls)?;
+    tls.watch();
     let auth = Authenticator::open(&options, &tls).map_err(StartError::Auth)?;
     let lookups = flags.lookups.iter().map(|address| Lookup::new(address, &lookup_options()));
     let lookups = lookups.collect::<Result<_, _>>();

@@ -1,106 +1,234 @@
-//! `/dead`: shows the dead letters of a channel, and gives them back.
+//! `/dead`: shows the dead letters of a channel, returns them to it, or drops them.
+//!
+//! A topic of letters gives up only its first messages. To take some from between, all others are
+//! stored again at its end.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_broker::{Letter, dead_topic};
+use grapevine_broker::{IdSource, Letter, dead_topic};
 use grapevine_http::{ApiError, Query, json};
 use grapevine_net::task;
 use grapevine_protocol::documents::{LetterView, LettersDocument};
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
-use tracing::error;
+use grapevine_storage::Batch;
+use tracing::{error, info};
 
-use super::replay::readable;
+use super::replay::{contains, readable};
 use super::topics::CHANNEL_NOT_FOUND;
 use crate::node::lookup::api::topic_and_channel;
-use crate::node::{Node, Topic};
+use crate::node::{Node, Topic, wall_ns};
 
-/// Bytes shown of each body.
+/// Bytes shown of each body, unless the request names one letter.
 const BODY_BYTES_MAX: usize = 1 << 10;
 
+/// Most letters in an answer.
+const SHOWN_MAX: usize = 256;
+
 const NO_LETTERS: ApiError = ApiError::not_found("NO_DEAD_LETTERS");
+const HAVE_CONSUMERS: ApiError = ApiError::bad_request("DEAD_LETTERS_HAVE_CONSUMERS");
+
+/// The letters of a channel that a request is about.
+struct Letters {
+    topic: TopicName,
+    channel: ChannelName,
+    /// The topic that has them.
+    dead: Arc<Topic>,
+    /// Ids of letters or of their messages. Empty: any.
+    ids: BTreeSet<String>,
+    reason: String,
+    contains: String,
+    /// The origins of letters that older builds have stored.
+    notes: BTreeMap<String, LetterView>,
+}
+
+impl Letters {
+    async fn of(node: &Node, query: &Query) -> Result<Arc<Self>, ApiError> {
+        let (topic, channel) = topic_and_channel(query)?;
+        let dead = node.registry.existing_topic(&dead_topic(&topic, &channel)).ok_or(NO_LETTERS)?;
+        let ids = query.all("id").flat_map(|ids| ids.split(',')).map(str::to_owned);
+        let ids = BTreeSet::from_iter(ids);
+        // An empty variable of a script must not select all letters.
+        if ids.iter().any(|id| MessageId::from_bytes(id.as_bytes()).is_none()) {
+            return Err(ApiError::bad_request("INVALID_ARG_ID"));
+        }
+        let [reason, contains] =
+            ["reason", "contains"].map(|name| query.first(name).unwrap_or_default().to_owned());
+        blocking(move || {
+            let notes = dead.letter_notes();
+            notes.map(|notes| Arc::new(Self { topic, channel, dead, ids, reason, contains, notes }))
+        })
+        .await
+    }
+
+    fn are_all(&self) -> bool {
+        self.ids.is_empty() && self.reason.is_empty() && self.contains.is_empty()
+    }
+
+    /// What has happened to a letter.
+    fn origin(&self, letter: &Letter) -> LetterView {
+        let id = MessageId::from_u64(letter.id).to_string();
+        let origin = serde_json::from_slice(&letter.origin).ok();
+        LetterView {
+            id: id.clone(),
+            ..origin.or_else(|| self.notes.get(&id).cloned()).unwrap_or_default()
+        }
+    }
+
+    fn has(&self, letter: &Letter) -> bool {
+        let origin = self.origin(letter);
+        (self.ids.is_empty() || self.ids.contains(&origin.id) || self.ids.contains(&origin.was))
+            && (self.reason.is_empty() || self.reason == origin.reason)
+            && contains(&letter.body, &self.contains)
+    }
+
+    fn view(&self, letter: &Letter) -> LetterView {
+        let bytes = letter.body.len();
+        let shown = if self.ids.len() == 1 { bytes } else { bytes.min(BODY_BYTES_MAX) };
+        let (encoding, body) = readable(&letter.body[..shown], bytes as u64);
+        let (timestamp, bytes, encoding) = (letter.timestamp, bytes as u64, encoding.to_owned());
+        LetterView { timestamp, bytes, encoding, body, ..self.origin(letter) }
+    }
+
+    /// The oldest ones, and the number of all. Reads files.
+    fn find(&self) -> std::io::Result<(Vec<LetterView>, u64)> {
+        let (mut shown, mut count, mut from) = (Vec::new(), 0, None);
+        loop {
+            let (letters, end) = self.dead.kept_letters(from, usize::MAX)?;
+            for letter in letters.iter().filter(|letter| self.has(letter)) {
+                count += 1;
+                shown.extend((shown.len() < SHOWN_MAX).then(|| self.view(letter)));
+            }
+            if self.are_all() {
+                return Ok((shown, self.dead.stats(&|_| false).depth));
+            } else if letters.is_empty() {
+                return Ok((shown, count));
+            }
+            from = Some(end);
+        }
+    }
+
+    /// Takes the letters out of their topic, and gives them to the channel of `to`. Returns their
+    /// number.
+    async fn take(self: &Arc<Self>, node: &Node, to: Option<Arc<Topic>>) -> Result<u64, ApiError> {
+        if !self.dead.channel_names().is_empty() {
+            return Err(HAVE_CONSUMERS);
+        }
+        let _one_at_a_time = self.dead.lock_letters().await;
+        let finding = Arc::clone(self);
+        if blocking(move || finding.find()).await?.1 == 0 {
+            return Ok(0);
+        }
+        let (mut from, mut count) = (None, 0);
+        let mut left = self.dead.stats(&|_| false).depth as usize;
+        while left > 0 {
+            let reading = Arc::clone(&self.dead);
+            let (letters, end) = blocking(move || reading.kept_letters(from, left)).await?;
+            left = if letters.is_empty() { 0 } else { left - letters.len() };
+            let (taken, others): (Vec<_>, _) = letters.into_iter().partition(|it| self.has(it));
+            let more = taken.len() as u64;
+            // Each letter has its new place before it leaves the old one. So none is lost, but some
+            // may come twice.
+            if let Some(to) = to.as_ref().filter(|_| more > 0) {
+                let (taking, name) = (Arc::clone(to), self.channel.clone());
+                let Some(stored) = blocking(move || taking.take_back(&name, taken)).await? else {
+                    break;
+                };
+                to.kept(stored).await.map_err(failed)?;
+            }
+            self.store_again(node, &others).await?;
+            if !self.dead.drop_kept(end) && !self.dead.channel_names().is_empty() {
+                break;
+            }
+            (from, count) = (Some(end), count + more);
+        }
+        let dead = Arc::clone(&self.dead);
+        task::blocking(move || dead.measure(true)).await.map_err(failed)?;
+        Ok(count)
+    }
+
+    async fn store_again(&self, node: &Node, letters: &[Letter]) -> Result<(), ApiError> {
+        if letters.is_empty() {
+            return Ok(());
+        }
+        let first = node.registry.ids.reserve(letters.len() as u64, wall_ns());
+        let mut batch = Batch::new();
+        for (letter, place) in letters.iter().zip(0..) {
+            let origin = serde_json::to_vec(&self.origin(letter)).unwrap_or_default();
+            batch.push_letter(
+                &letter.body,
+                first + place * IdSource::STEP,
+                letter.timestamp,
+                &origin,
+            );
+        }
+        batch.make_exempt();
+        self.dead.keep_letters(&mut batch).await.map_err(failed)
+    }
+}
 
 /// `GET /dead?topic=T&channel=C`: the oldest dead letters of a channel.
 pub(super) async fn show(
     State(node): State<Arc<Node>>,
     query: Query,
 ) -> Result<Response, ApiError> {
-    let (_, _, dead) = letters_of(&node, &query)?;
+    let wanted = Letters::of(&node, &query).await?;
     blocking(move || -> std::io::Result<_> {
-        let (letters, _) = dead.kept_letters(None)?;
-        let mut notes = dead.letter_notes()?;
-        let letters = letters.into_iter().map(|Letter { id, timestamp, body, origin }| {
-            let id = MessageId::from_u64(id).to_string();
-            let shown = &body[..body.len().min(BODY_BYTES_MAX)];
-            let (encoding, text) = readable(shown, body.len() as u64);
-            let note = serde_json::from_slice(&origin).ok().or_else(|| notes.remove(&id));
-            let note = note.unwrap_or_default();
-            let (bytes, encoding) = (body.len() as u64, encoding.to_owned());
-            LetterView { id, timestamp, bytes, encoding, body: text, ..note }
-        });
-        let letters = letters.collect();
-        let channels = dead.channel_names().iter().map(ToString::to_string).collect();
-        Ok(json(&LettersDocument { topic: dead.name().to_string(), channels, letters }))
+        let ((letters, count), topic) = (wanted.find()?, wanted.dead.name().to_string());
+        let channels = wanted.dead.channel_names().iter().map(ToString::to_string).collect();
+        Ok(json(&LettersDocument { topic, channels, count, letters }))
     })
     .await
 }
 
-/// `POST /dead/return?topic=T&channel=C`: gives all dead letters back to their channel, and to no
+/// `POST /dead/return?topic=T&channel=C`: gives dead letters back to their channel, and to no
 /// other. Their attempts begin anew.
 pub(super) async fn give_back(
     State(node): State<Arc<Node>>,
     query: Query,
 ) -> Result<Response, ApiError> {
-    let (topic, channel, dead) = letters_of(&node, &query)?;
-    let topic = match node.registry.existing_topic(&topic) {
+    let wanted = Letters::of(&node, &query).await?;
+    let (registry, Letters { topic, channel, .. }) = (&node.registry, &*wanted);
+    let is_known =
+        || registry.cluster().channels_for_new_topic(topic).iter().any(|it| **it == **channel);
+    let topic = match registry.existing_topic(topic) {
         Some(topic) => topic,
         // The letters may have come from another node, without their topic.
-        None if node
-            .registry
-            .cluster()
-            .channels_for_new_topic(&topic)
-            .iter()
-            .any(|it| **it == *channel) =>
-        {
-            node.registry.topic(&topic).await.map_err(failed)?
-        }
+        None if is_known() => registry.topic(topic).await.map_err(failed)?,
         None => return Err(ApiError::not_found("TOPIC_NOT_FOUND")),
     };
-    if !topic.has_channel(&channel) {
+    if !topic.has_channel(channel) {
         return Err(CHANNEL_NOT_FOUND);
     }
-    if !dead.channel_names().is_empty() {
-        return Err(ApiError::bad_request("DEAD_LETTERS_HAVE_CONSUMERS"));
-    }
-    let (mut from, mut count) = (None, 0);
-    loop {
-        let (reading, taking, name) = (Arc::clone(&dead), Arc::clone(&topic), channel.clone());
-        let (letters, end) = blocking(move || reading.kept_letters(from)).await?;
-        let more = letters.len();
-        if more == 0 {
-            break;
-        }
-        // The channel stores the messages before the letters go. So none is lost, but some may come
-        // twice.
-        let Some(stored) = blocking(move || taking.take_back(&name, letters)).await? else { break };
-        topic.kept(stored).await.map_err(failed)?;
-        if !dead.drop_kept(end) {
-            break;
-        }
-        (from, count) = (Some(end), count + more);
-    }
-    Ok(json(&serde_json::json!({ "returned": count })))
+    let count = to_its_end(node, wanted, Some(topic)).await?;
+    Ok(json(&serde_json::json!({ "returned": count, "again": count })))
 }
 
-/// The topic and channel of the query, and the topic that has their dead letters.
-fn letters_of(
-    node: &Node,
-    query: &Query,
-) -> Result<(TopicName, ChannelName, Arc<Topic>), ApiError> {
-    let (topic, channel) = topic_and_channel(query)?;
-    let dead = node.registry.existing_topic(&dead_topic(&topic, &channel)).ok_or(NO_LETTERS)?;
-    Ok((topic, channel, dead))
+/// `POST /dead/drop?topic=T&channel=C`: deletes dead letters.
+pub(super) async fn discard(
+    State(node): State<Arc<Node>>,
+    query: Query,
+) -> Result<Response, ApiError> {
+    let wanted = Letters::of(&node, &query).await?;
+    let count = to_its_end(node, Arc::clone(&wanted), None).await?;
+    let Letters { topic, channel, .. } = &*wanted;
+    info!(%topic, %channel, count, "dead letters dropped on request");
+    Ok(json(&serde_json::json!({ "dropped": count })))
+}
+
+/// Takes letters in a task of its own. A caller that hangs up would leave some in two places.
+async fn to_its_end(
+    node: Arc<Node>,
+    wanted: Arc<Letters>,
+    to: Option<Arc<Topic>>,
+) -> Result<u64, ApiError> {
+    let (done, count) = tokio::sync::oneshot::channel();
+    task::spawn(async move {
+        let _ = done.send(wanted.take(&node, to).await);
+    });
+    count.await.map_err(failed)?
 }
 
 /// Runs work that reads and writes files.

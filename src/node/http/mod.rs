@@ -15,6 +15,7 @@ mod policy;
 mod publish;
 pub(super) mod replay;
 mod replicas;
+mod report;
 mod stats;
 mod status;
 #[cfg(test)]
@@ -104,13 +105,22 @@ fn room(node: &Node) -> Room {
     node.registry.handles.room(Caller::Http, CONNECTIONS_MAX)
 }
 
-/// Source: `newHTTPServer`, nsqd/http.go (nsq 3103474b).
 fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     let cluster = Arc::new(GossipLookup::new(node.registry.cluster().clone()));
-    let pages =
-        nsqadmin::of_node(cluster.clone(), &node.options, node.http_port, node.http_auth.as_ref());
+    let pages = nsqadmin::of_node(cluster.clone(), &node);
     let guard = node.http_auth.as_ref().map(|auth| auth.guard(is_tls));
-    let routes = Routes::default()
+    let startup = Arc::clone(&node.registry.startup);
+    let view = super::lookup::api::view(cluster);
+    let scraped = self::metrics::OfNode::new(Arc::clone(&node));
+    let metrics = metrics::api(move |format, may_wait| scraped.page(format, may_wait));
+    let own = nsqd_routes().with_state(Arc::clone(&node));
+    let api = own.merge(message::api(node)).merge(view).merge(metrics).merge(pages);
+    api.with_home(nsqadmin::PATH_OF_NODE).behind(startup).guarded_by(guard)
+}
+
+/// Source: `newHTTPServer`, nsqd/http.go (nsq 3103474b).
+fn nsqd_routes() -> Routes<Arc<Node>> {
+    Routes::default()
         .get("/ping", status::ping)
         .open()
         .probe("/ready", status::ready)
@@ -120,6 +130,7 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .probe("/health/ready", status::ready)
         .open()
         .probe("/health/troubles", status::troubles)
+        .probe("/health/report", report::show)
         .post("/members/forget", replicas::forget_member)
         .get("/info", status::info)
         .get("/stats", stats::stats)
@@ -144,6 +155,7 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .get("/dead", dead::show)
         .for_admins()
         .post("/dead/return", dead::give_back)
+        .post("/dead/drop", dead::discard)
         .get("/drain", drain::show)
         .post("/drain", drain::begin)
         .delete("/drain", drain::end)
@@ -155,18 +167,7 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
         .delete("/config/policy", policy::remove)
         .post("/replicas/forget", replicas::forget)
         .get("/config/{opt}", config::show)
-        .put("/config/{opt}", config::change);
-    let startup = Arc::clone(&node.registry.startup);
-    let view = super::lookup::api::view(cluster);
-    let scraped = self::metrics::OfNode::new(Arc::clone(&node));
-    let metrics = metrics::api(move |format, may_wait| scraped.page(format, may_wait));
-    let api = routes
-        .with_state(Arc::clone(&node))
-        .merge(message::api(node))
-        .merge(view)
-        .merge(metrics)
-        .merge(pages);
-    api.with_home(nsqadmin::PATH_OF_NODE).behind(startup).guarded_by(guard)
+        .put("/config/{opt}", config::change)
 }
 
 /// Accepts connections until `stop`, then waits for the running requests.

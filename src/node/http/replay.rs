@@ -12,6 +12,8 @@ use grapevine_protocol::MessageId;
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
 use http::Method;
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 use tracing::error;
 
 use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
@@ -43,15 +45,24 @@ pub(super) async fn peek(
     if wanted.is_empty() {
         return Err(ApiError::bad_request("INVALID_ARG_STATE"));
     }
-    let limits = PeekLimits {
+    let (text, id) = (query.first("contains").unwrap_or_default().to_owned(), query.first("id"));
+    let number = |id: &str| MessageId::from_bytes(id.as_bytes())?.as_u64();
+    let id = id.map(|id| number(id).ok_or(ApiError::bad_request("INVALID_ARG_ID"))).transpose()?;
+    let mut limits = PeekLimits {
         messages_max: limit(&query, "count", SHOWN, "INVALID_ARG_COUNT")?,
         body_bytes_max: limit(&query, "bytes", BODY_BYTES, "INVALID_ARG_BYTES")?,
     };
+    if id.is_some() {
+        limits = PeekLimits { messages_max: 1, body_bytes_max: usize::MAX };
+    }
     // `peek` may read files.
     let looked = task::blocking(move || {
         let mut messages = Vec::new();
+        let wants = |of, body: &[u8]| id.is_none_or(|id| id == of) && contains(body, &text);
         for (name, state) in wanted {
-            let Some(seen) = topic.peek(&channel, state, limits)? else { return Ok(None) };
+            let Some(seen) = topic.peek(&channel, state, (limits, &wants))? else {
+                return Ok(None);
+            };
             messages.extend(seen.into_iter().map(|seen| view(&node, name, seen)));
         }
         Ok::<_, std::io::Error>(Some(MessagesDocument { messages }))
@@ -104,8 +115,18 @@ pub(super) fn refusal(error: &SeekError) -> ApiError {
     }
 }
 
-/// Parses a place: `oldest`, `newest`, the id of a message, a time (RFC 3339), or an age (`90m`).
+/// Whether a body has `text`. Each has the empty one.
+pub(super) fn contains(body: &[u8], text: &str) -> bool {
+    memchr::memmem::find(body, text.as_bytes()).is_some()
+}
+
+/// Parses a place: `oldest`, `newest`, the id of a message, an age (`90m`, `2d`), or a time. One
+/// without a zone, and `yesterday`, are by this machine's zone.
 pub(crate) fn place(text: &str, now: i64) -> Option<Target> {
+    place_in(text.trim(), now, TimeZone::system)
+}
+
+fn place_in(text: &str, now: i64, zone: impl Fn() -> TimeZone) -> Option<Target> {
     match text {
         "oldest" => return Some(Target::Oldest),
         "newest" => return Some(Target::Newest),
@@ -114,10 +135,19 @@ pub(crate) fn place(text: &str, now: i64) -> Option<Target> {
     if let Some(id) = MessageId::from_bytes(text.as_bytes()).and_then(|id| id.as_u64()) {
         return Some(Target::Id(id));
     }
-    if let Ok(ago) = duration(text) {
+    let days = || duration(&format!("{}h", text.strip_suffix('d')?)).ok()?.checked_mul(24);
+    if let Some(ago) = duration(text).ok().or_else(days) {
         return Some(Target::Time(now.saturating_sub(i64::try_from(ago.as_nanos()).ok()?)));
     }
-    let time: Timestamp = text.parse().ok()?;
+    let local = || {
+        let today = Timestamp::from_nanosecond(now.into()).ok()?.to_zoned(zone()).date();
+        let time = match text {
+            "yesterday" => today.yesterday().ok()?.into(),
+            _ => text.parse::<DateTime>().ok()?,
+        };
+        zone().to_timestamp(time).ok()
+    };
+    let time: Timestamp = text.parse().ok().or_else(local)?;
     i64::try_from(time.as_nanosecond()).ok().map(Target::Time)
 }
 
@@ -171,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_place_is_a_word_an_id_a_time_or_how_long_ago() {
-        let now = 1_800_000_000_000_000_000;
+        let (now, hour) = (1_800_000_000_000_000_000, 3_600_000_000_000);
         for (text, wanted) in [
             ("oldest", Some(Target::Oldest)),
             ("newest", Some(Target::Newest)),
@@ -181,9 +211,17 @@ mod tests {
             ("2027-01-15T09:00:00+01:00", Some(Target::Time(now))),
             ("", None),
             ("5", None),
-            ("yesterday", None),
+            ("1d", Some(Target::Time(now - 24 * hour))),
+            ("2027-01-15 09:00", Some(Target::Time(now))),
+            ("2027-01-15", Some(Target::Time(now - 9 * hour))),
+            ("yesterday", Some(Target::Time(now - 33 * hour))),
+            ("gestern", None),
         ] {
-            assert_eq!(place(text, now), wanted, "{text}");
+            assert_eq!(
+                place_in(text, now, || TimeZone::fixed(jiff::tz::offset(1))),
+                wanted,
+                "{text}"
+            );
         }
     }
 

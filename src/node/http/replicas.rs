@@ -161,6 +161,7 @@ fn document(deleted: bool, report: Report) -> ChapterDocument {
         deleted,
         messages: report.records,
         finished: report.finished,
+        copies_missing: report.short,
         holders: holders.collect(),
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
+use grapevine_admin::health::Level;
 use grapevine_http::{json, plain};
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{InfoDocument, TroublesDocument};
@@ -38,9 +39,10 @@ pub(super) async fn ready(State(node): State<Arc<Node>>) -> Response {
     }
 }
 
-/// All that needs an operator.
+/// All that is wrong with the node itself.
 pub(super) async fn troubles(State(node): State<Arc<Node>>) -> Response {
-    json(&TroublesDocument { troubles: node.registry.troubles() })
+    let own = node.registry.troubles(0).into_iter().filter(|it| it.kind.level() < Level::Notice);
+    json(&TroublesDocument { troubles: own.map(|it| it.text).collect() })
 }
 
 /// `OK`: the process answers. A full disk, a drain and a long start are no reasons to restart it.

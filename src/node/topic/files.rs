@@ -80,6 +80,7 @@ impl Topic {
     pub(crate) fn round(self: &Arc<Self>, lacks_room: bool) {
         let has_worked = self.core.round(lacks_room, self.now(), &self.owner()).is_some();
         self.round_of_copies(has_worked);
+        self.measure(has_worked);
     }
 }
 

@@ -58,13 +58,22 @@ impl Topic {
         }
     }
 
-    /// Letters that this topic keeps. `from`: the end that the last call returned.
+    /// Up to `count` letters that this topic keeps. `from`: the end that the last call returned.
     ///
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub(crate) fn kept_letters(&self, from: Option<KeptEnd>) -> io::Result<(Vec<Letter>, KeptEnd)> {
-        self.core.lock().kept_letters(from)
+    pub(crate) fn kept_letters(
+        &self,
+        from: Option<KeptEnd>,
+        count: usize,
+    ) -> io::Result<(Vec<Letter>, KeptEnd)> {
+        self.core.lock().some_kept_letters(from, count)
+    }
+
+    /// Keeps out other requests that take letters. Two at once would double some.
+    pub(crate) async fn lock_letters(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.letters.lock().await
     }
 
     /// Drops the letters before `end`. `false`: the topic has a channel, which got them.

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{
-    BoundFigures, MessageState, Moved, PeekLimits, Policies, Seek, Seen, Target,
+    BoundFigures, MessageState, Moved, PeekLimits, Policies, Seek, Seen, Target, Wants,
 };
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, Moment};
@@ -59,14 +59,14 @@ impl Topic {
         self: &Arc<Self>,
         channel: &str,
         state: MessageState,
-        limits: PeekLimits,
+        wanted: (PeekLimits, Wants<'_>),
     ) -> io::Result<Option<Vec<Seen>>> {
         let now = self.now();
         let is_due = self.core.lock().next_due().is_some_and(|due| due <= now.mono);
         if is_due {
             self.expire();
         }
-        self.core.lock().peek(channel, state, limits, now)
+        self.core.lock().peek_where(channel, state, wanted, now)
     }
 
     /// Messages of a channel that wait, are in flight or deferred. `None`: there is no such

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use grapevine_admin::health::Disk;
+use parking_lot::Mutex;
 use rustix::fs::statvfs;
 use tracing::{info, warn};
 
@@ -30,6 +32,7 @@ pub(crate) struct Room {
     is_over: AtomicBool,
     is_low: AtomicBool,
     has_cut_history: AtomicBool,
+    disk: Mutex<Option<Disk>>,
 }
 
 impl Room {
@@ -54,10 +57,18 @@ impl Room {
         (bytes_max > 0).then(|| (bytes_max, self.used.load(Ordering::Relaxed)))
     }
 
+    /// The disk or the bound, whichever has less left.
+    pub(crate) fn disk(&self) -> Option<Disk> {
+        let bound =
+            self.figures().map(|(size, used)| Disk { size, free: size.saturating_sub(used) });
+        self.disk.lock().iter().copied().chain(bound).min_by_key(|it| it.free)
+    }
+
     /// Takes new figures: bytes of messages, and size and free bytes of the disk.
     fn update(&self, used: u64, disk: Option<(u64, u64)>) {
         let bytes_max = self.bytes_max.load(Ordering::Relaxed);
         self.used.store(used, Ordering::Relaxed);
+        *self.disk.lock() = disk.map(|(size, free)| Disk { size, free });
         let holds_until = bytes_max - bytes_max / FREE_SHARE;
         let limit = if self.is_over() { holds_until } else { bytes_max };
         let is_over = bytes_max > 0 && used > limit;

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use grapevine_admin::health::{Backlog, Kind, OwnTrouble};
+use grapevine_admin::words::{count, counted};
 use grapevine_protocol::TopicName;
 use grapevine_storage::{lacks_handles, lacks_room};
 use parking_lot::Mutex;
 use tracing::{error, info};
 
 use crate::node::registry::Registry;
+use crate::node::{Topic, stalls};
 
 /// A storage task of the node.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -218,6 +222,9 @@ const TOPICS_TOLD_MAX: usize = 10;
 
 const TOO_FEW_NODES: &str = "too few nodes are in reach for -min-replicas; publishes are refused";
 const BOUND_REACHED: &str = "-max-disk-bytes is reached; publishes are refused";
+const DISK_LOW: &str = "less than a tenth of the room for messages is left";
+const WRONG_KEY: &str =
+    "a node with another -gossip-key-file or -cluster-name tries to join, and is refused";
 
 impl Registry {
     /// Why publishers should go to other nodes; `None` if this one is ready.
@@ -239,16 +246,53 @@ impl Registry {
         })
     }
 
-    /// All that needs an operator, one sentence each. A start and a drain need none.
-    pub(crate) fn troubles(&self) -> Vec<String> {
-        let missing = self.replication.messages_short_of_copies();
-        let own = [
-            (!self.health.is_ok()).then(|| self.health.text()),
-            self.room.is_over().then(|| BOUND_REACHED.to_owned()),
-            self.replication.lacks_nodes(self.clock.moment()).then(|| TOO_FEW_NODES.to_owned()),
-            (missing > 0).then(|| format!("{missing} messages have fewer copies than asked for")),
+    /// The unfinished messages of `topics` at the last round.
+    pub(crate) fn backlog<'a>(&self, topics: impl IntoIterator<Item = &'a Arc<Topic>>) -> Backlog {
+        let (mut unfinished, mut only_here) = (0, self.replication.messages_short_of_copies());
+        for backlog in topics.into_iter().map(|topic| topic.backlog()) {
+            unfinished += backlog.unfinished;
+            only_here += backlog.only_here;
+        }
+        Backlog { unfinished, only_here: only_here.min(unfinished) }
+    }
+
+    /// What an operator should know about the node itself, one sentence each. `unfinished`: its
+    /// messages.
+    pub(crate) fn troubles(&self, unfinished: u64) -> Vec<OwnTrouble> {
+        let (gossip, missing) =
+            (self.cluster.handle(), self.replication.messages_short_of_copies());
+        let storage = || match self.health.lacks_room() {
+            true => "the disk is full; publishes are refused".to_owned(),
+            false => self.health.text().trim_start_matches("NOK - ").to_owned(),
+        };
+        let copies = || {
+            let why = "too few nodes are in reach, or have room";
+            format!("{} with fewer copies than asked for; {why}", counted(missing, "message"))
+        };
+        let (is_ok, seeds) = (self.health.is_ok(), gossip.troubles());
+        let fixed = [
+            (self.room.is_over(), Kind::DiskBound, BOUND_REACHED),
+            (self.replication.lacks_nodes(self.clock.moment()), Kind::TooFewNodes, TOO_FEW_NODES),
+            (seeds.is_empty() && gossip.refuses_a_caller(), Kind::WrongKey, WRONG_KEY),
+            (stalls::is_slow(), Kind::DiskSlow, "the disk is slow; clients wait for it"),
+            (is_ok && self.room.is_low() && !self.room.is_over(), Kind::DiskLow, DISK_LOW),
         ];
-        own.into_iter().flatten().chain(self.cluster.handle().troubles()).collect()
+        let own = [
+            (!is_ok).then(|| (Kind::Storage, storage())),
+            (missing > 0).then(|| (Kind::Copies, copies())),
+            (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
+            self.drain.is_on().then(|| {
+                (
+                    Kind::Draining,
+                    format!("drains, and takes no new messages; {} left", count(unfinished)),
+                )
+            }),
+        ];
+        let fixed =
+            fixed.into_iter().filter(|it| it.0).map(|(_, kind, text)| (kind, text.to_owned()));
+        let all = own.into_iter().flatten().chain(fixed);
+        let all = all.chain(seeds.into_iter().map(|text| (Kind::Seeds, text)));
+        all.map(|(kind, text)| OwnTrouble { kind, text }).collect()
     }
 }
 

@@ -48,6 +48,8 @@ pub(crate) async fn run(registry: Arc<Registry>) {
             quiet.iter().for_each(|topic| topic.round(lacks_room));
             for_each(&busy, |topic| topic.round(lacks_room));
             see_what_is_over(&registry);
+            let members = registry.cluster.handle().recent_moves().first().map_or(0, |it| it.at);
+            registry.neighbours.set_own(registry.backlog(busy.iter().chain(&quiet)), members);
             saved_ids
         });
         match round.await {

@@ -6,9 +6,10 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::response::Response;
 use grapevine_admin::nsqadmin::{self, TopicSums};
-use grapevine_admin::pages::Action;
+use grapevine_admin::pages::{Action, Content, Wanted};
 use grapevine_http::{ApiError, Query, json, read_body};
 use grapevine_protocol::read_go_json;
+use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -17,8 +18,10 @@ use super::caller::Caller;
 use super::changes::{Change, Report};
 use super::failure::{Failure, joined};
 use super::on_behalf::OnBehalf;
-use super::upstreams::{Answers, Host, Patience, hosts};
+use super::subject::Subject;
+use super::upstreams::{Answers, Host, hosts};
 use crate::node::wall_ns;
+use crate::tools::patience::Patience;
 use crate::tools::servers::Unanswered;
 
 /// Maximum size of a request, which has names and an action.
@@ -139,7 +142,12 @@ impl Admin {
         // Despite the error, some nodes may have been emptied or paused.
         let is_told_anyway = matches!(
             change.action,
-            Action::Pause | Action::Unpause | Action::Empty | Action::Seek | Action::Return
+            Action::Pause
+                | Action::Unpause
+                | Action::Empty
+                | Action::Seek
+                | Action::Return
+                | Action::Drop
         );
         if report.is_ok() || is_told_anyway {
             self.notifier.tell(caller, change, wall_ns() / 1_000_000_000);
@@ -215,6 +223,37 @@ pub(super) async fn node(OnBehalf(admin): OnBehalf, Path(address): Path<String>)
 pub(super) async fn cluster(OnBehalf(admin): OnBehalf) -> Answer {
     let cluster = admin.cluster().await?;
     Ok(with_warning(cluster.value, &cluster.missing))
+}
+
+/// `GET /api/channels`: the channels of all topics, the worst first.
+pub(super) async fn channels(OnBehalf(admin): OnBehalf, query: Query) -> Answer {
+    let Wanted { search, sort, .. } = Wanted::of(&query);
+    let found = Subject::Channels { search, sort }.find(&admin).await?;
+    let Content::Channels { rows, is_cut } = &found.content else {
+        return Err(ApiError::INTERNAL_ERROR.into());
+    };
+    Ok(with_warning(serde_json::json!({ "channels": rows, "cut": is_cut }), &found.missing))
+}
+
+/// `GET /api/health`: what is wrong in the cluster.
+pub(super) async fn health(OnBehalf(admin): OnBehalf) -> Answer {
+    Ok(judged(&admin).await?.1)
+}
+
+/// `GET /health/cluster` of a node: the same, with 503 if the cluster is not well.
+pub(super) async fn probe(OnBehalf(admin): OnBehalf) -> Answer {
+    let (is_well, mut response) = judged(&admin).await?;
+    if !is_well {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    Ok(response)
+}
+
+async fn judged(admin: &Admin) -> Result<(bool, Response), Failure> {
+    let look = admin.looks.at(&Subject::Nodes, admin).await;
+    let found = look.found.as_ref().as_ref().map_err(Failure::clone)?;
+    let health = look.health().unwrap_or_default();
+    Ok((health.is_well, with_warning(&*health, &found.missing)))
 }
 
 /// `GET /api/counter`
@@ -293,7 +332,7 @@ pub(super) async fn tombstone(
         other => other,
     })?;
     let (topic, node) = (request.topic.as_str(), Some(node.as_str()));
-    let change = Change { action: Action::Tombstone, topic, channel: None, node, to: None };
+    let change = Change { node, ..Change::of(Action::Tombstone, topic, None) };
     change.check()?;
     answer(&admin, &caller, &change).await
 }

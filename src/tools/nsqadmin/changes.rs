@@ -1,27 +1,36 @@
 //! Makes changes on several servers, and reports which of them succeeded.
 
+use bytes::Bytes;
 use grapevine_admin::pages::Action;
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, TopicName};
+use http::Method;
 
 use super::failure::Failure;
-use super::upstreams::{GOSSIP, Patience, Upstreams};
+use super::upstreams::{GOSSIP, Upstreams};
 use crate::node::lookup::api::LookupSource;
 use crate::node::{place, wall_ns};
-use crate::tools::replay::{self, Move};
-use crate::tools::servers::{Unanswered, escaped};
+use crate::tools::patience::Patience;
+use crate::tools::plan::Step;
+use crate::tools::replay;
+use crate::tools::servers::{Unanswered, escaped, query_of};
 
 /// A change that a user asks for.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change<'a> {
     pub(super) action: Action,
+    /// Empty for a change of a node or of the policies.
     pub(super) topic: &'a str,
     pub(super) channel: Option<&'a str>,
-    /// For a tombstone: the node that loses the topic.
+    /// The node that is changed, that loses the topic, or that gets the policies.
     pub(super) node: Option<&'a str>,
     /// For a channel that is moved: its new place.
     pub(super) to: Option<&'a str>,
+    /// Further parameters for the nodes.
+    pub(super) more: &'a str,
+    /// The message, or the policies.
+    pub(super) body: &'a str,
 }
 
 /// The servers that have made a change, and those that failed.
@@ -49,6 +58,8 @@ impl Report {
                     self.counts.again += counts.again;
                     self.counts.dropped += counts.dropped;
                     self.counts.waiting += counts.waiting;
+                    let times = [self.counts.timestamp, counts.timestamp].into_iter();
+                    self.counts.timestamp = times.filter(|at| *at > 0).min().unwrap_or(0);
                     if !self.done.contains(&address) {
                         self.done.push(address);
                     }
@@ -73,11 +84,14 @@ impl Report {
 impl<'a> Change<'a> {
     /// A change of a topic, or of one of its channels.
     pub(super) const fn of(action: Action, topic: &'a str, channel: Option<&'a str>) -> Self {
-        Self { action, topic, channel, node: None, to: None }
+        Self { action, topic, channel, node: None, to: None, more: "", body: "" }
     }
 
     /// Checks the names of the topic and the channel, and the new place of a channel.
     pub(super) fn check(&self) -> Result<(), ApiError> {
+        if self.node.is_some() && self.action != Action::Tombstone {
+            return Ok(());
+        }
         TopicName::new(self.topic).map_err(|_| ApiError::bad_request("INVALID_TOPIC"))?;
         if let Some(channel) = self.channel {
             ChannelName::new(channel).map_err(|_| ApiError::bad_request("INVALID_CHANNEL"))?;
@@ -92,16 +106,15 @@ impl<'a> Change<'a> {
 
     /// The path of the request to a server.
     fn path(&self, action: &str) -> String {
-        let topic = escaped(self.topic);
-        match self.channel {
-            Some(channel) if self.action == Action::Return => {
-                format!("/dead/return?topic={topic}&channel={}", escaped(channel))
-            }
-            Some(channel) => {
-                format!("/channel/{action}?topic={topic}&channel={}", escaped(channel))
-            }
-            None => format!("/topic/{action}?topic={topic}"),
-        }
+        let kind = match (self.action, self.channel) {
+            (Action::Return | Action::Drop, _) => "dead",
+            (_, Some(_)) => "channel",
+            (_, None) => "topic",
+        };
+        let names =
+            query_of(&[("topic", self.topic), ("channel", self.channel.unwrap_or_default())]);
+        let and = if self.more.is_empty() { "" } else { "&" };
+        format!("/{kind}/{action}?{names}{and}{}", self.more)
     }
 
     /// Makes the change on every server that it concerns.
@@ -114,10 +127,13 @@ impl<'a> Change<'a> {
             Action::Create => self.create(upstreams).await,
             Action::Delete => self.delete(upstreams).await,
             Action::Seek => self.seek(upstreams, false).await,
-            Action::Pause | Action::Unpause | Action::Empty | Action::Return => {
-                self.act(upstreams).await
-            }
+            Action::Pause | Action::Unpause | Action::Empty => self.act(upstreams).await,
+            Action::Return | Action::Drop => self.take_letters(upstreams).await,
             Action::Tombstone => self.tombstone(upstreams).await,
+            Action::Publish => self.publish(upstreams).await,
+            Action::Copies => self.set_copies(upstreams).await,
+            Action::Drain | Action::Undrain | Action::Forget => self.change_node(upstreams).await,
+            Action::Policy => self.set_policies(upstreams).await,
         }
     }
 
@@ -154,8 +170,85 @@ impl<'a> Change<'a> {
         let nodes = self.nodes(upstreams, &mut report).await?;
         // A node from the command line may not have the topic.
         let answers = upstreams.post(&nodes, &self.path(self.action.name())).await;
-        report.add(answers, &["TOPIC_NOT_FOUND", "NO_DEAD_LETTERS"]);
+        report.add(answers, &["TOPIC_NOT_FOUND"]);
+        if !report.done.is_empty() {
+            // A node may have the topic without this channel.
+            report.failed.retain(|error| error.reason != "CHANNEL_NOT_FOUND");
+        }
         report.or_failure("nsqd", self.not_found())
+    }
+
+    async fn take_letters(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let nodes =
+            upstreams.hosts_of_letters(self.topic, self.channel.unwrap_or_default()).await?;
+        let mut report = Report { failed: nodes.missing, ..Report::default() };
+        let answers = upstreams.post(&nodes.value, &self.path(self.action.name())).await;
+        report.add(answers, &["NO_DEAD_LETTERS"]);
+        report.or_failure("nsqd", "NO_DEAD_LETTERS")
+    }
+
+    /// The nodes of the topic, then all others.
+    async fn any_nodes(&self, upstreams: &Upstreams) -> Result<Vec<String>, Failure> {
+        let mut nodes = upstreams.nodes(Patience::Page).await?.value;
+        nodes.sort_by_key(|row| !row.live_topics().any(|topic| topic == self.topic));
+        Ok(nodes.into_iter().map(|row| row.address).collect())
+    }
+
+    async fn publish(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let (nodes, query) = (self.any_nodes(upstreams).await?, query_of(&[("topic", self.topic)]));
+        let body = Bytes::copy_from_slice(self.body.as_bytes());
+        let report = match upstreams.servers.publish(&nodes, &query, body).await {
+            Ok(node) => Report { done: vec![node], ..Report::default() },
+            Err(failed) => Report { failed, ..Report::default() },
+        };
+        report.or_failure("nsqd", "NODE_NOT_FOUND")
+    }
+
+    /// One node is enough, because it tells the others.
+    async fn set_copies(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let mut report = Report::default();
+        for node in self.any_nodes(upstreams).await? {
+            report.add(upstreams.post(&[node], &self.path("replicas")).await, &[]);
+            if !report.done.is_empty() {
+                return Ok(Report { failed: Vec::new(), ..report });
+            }
+        }
+        report.or_failure("nsqd", "NODE_NOT_FOUND")
+    }
+
+    async fn change_node(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        // Only known nodes get requests, not any address that a user names.
+        let all = upstreams.roll(Patience::Page).await?.value;
+        let named = all.iter().filter(|it| Some(&*it.row.address) == self.node);
+        // A new node may have the address of one that is down.
+        let named = named.min_by_key(|it| it.is_down != (self.action == Action::Forget));
+        let named = named.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
+        let others = all
+            .iter()
+            .filter(|it| !it.is_down && !it.id.is_empty() && it.row.producer.http_port > 0);
+        let (nodes, path) = match self.action {
+            Action::Forget if !named.is_down => {
+                return Err(ApiError::bad_request("NODE_IS_ALIVE").into());
+            }
+            Action::Forget => {
+                (others.collect(), format!("/replicas/forget?node={}", escaped(&named.id)))
+            }
+            action => (vec![named], format!("/{}", action.name())),
+        };
+        let nodes = Vec::from_iter(nodes.into_iter().map(|it| it.row.address.clone()));
+        let mut report = Report::default();
+        report.add(upstreams.post(&nodes, &path).await, &[]);
+        report.or_failure("nsqd", "NODE_NOT_FOUND")
+    }
+
+    async fn set_policies(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let (node, body) =
+            (self.node.unwrap_or_default(), Bytes::copy_from_slice(self.body.as_bytes()));
+        let method = if body.is_empty() { Method::DELETE } else { Method::PUT };
+        match upstreams.servers.send(method, node, "/config/policy", body).await {
+            Ok(_) => Ok(Report { done: vec![node.to_owned()], ..Report::default() }),
+            Err(error) => Err(Failure::Upstream { kind: "nsqd", errors: vec![error] }),
+        }
     }
 
     /// Moves a channel on its nodes, or only counts what that would do.
@@ -168,7 +261,7 @@ impl<'a> Change<'a> {
         let nodes = self.nodes(upstreams, &mut report).await?;
         let channel = escaped(self.channel.unwrap_or_default());
         let query = format!("topic={}&channel={channel}", escaped(self.topic));
-        for Move { node, path, preview } in
+        for Step { node, path, preview } in
             replay::plan(servers, &nodes, &query, self.to.unwrap_or_default()).await
         {
             let made = match preview {
@@ -229,10 +322,7 @@ impl<'a> Change<'a> {
                 gossip.delete_channel(&topic, &channel);
             }
             (Action::Tombstone, _) => gossip.tombstone(&topic, self.node.unwrap_or_default()),
-            (
-                Action::Pause | Action::Unpause | Action::Empty | Action::Seek | Action::Return,
-                _,
-            ) => {}
+            _ => {}
         }
     }
 
@@ -256,6 +346,8 @@ impl<'a> Change<'a> {
         let action = self.action.name();
         match (self.action, self.channel) {
             (Action::Tombstone, _) => vec!["tombstone_topic_producer".to_owned()],
+            (Action::Policy, _) => vec!["change_policies".to_owned()],
+            _ if self.node.is_some() => vec![format!("{action}_node")],
             (Action::Create, Some(_)) => {
                 vec!["create_topic".to_owned(), "create_channel".to_owned()]
             }

@@ -38,6 +38,23 @@ impl Failure {
         }
     }
 
+    /// The status and the code, if the request was refused here, or by all servers for one reason.
+    pub(super) fn refusal(&self) -> Option<(StatusCode, &str)> {
+        match self {
+            Self::Refused(error) => Some((error.status, error.code)),
+            Self::NoJson(_) => None,
+            Self::Upstream { errors, .. } => {
+                let first = errors.first().filter(|it| !it.reason.starts_with("HTTP status"))?;
+                let status =
+                    StatusCode::from_u16(first.status?).ok().filter(|it| !it.is_success())?;
+                errors
+                    .iter()
+                    .all(|it| it.reason == first.reason)
+                    .then_some((status, &*first.reason))
+            }
+        }
+    }
+
     /// The message that nsqadmin has for programs.
     pub(super) fn message(&self) -> String {
         match self {

@@ -112,6 +112,9 @@ pub(crate) struct NsqadminOptions {
     /// How nodes and others are believed; `None`: as the system does.
     #[arg(skip)]
     pub(super) tls: Option<Arc<ClientConfig>>,
+    /// The certificate that `tls` shows.
+    #[arg(skip)]
+    pub(super) identity: Option<Identity>,
     /// The level of the log.
     #[arg(skip)]
     pub(super) live: Arc<Live>,
@@ -172,7 +175,7 @@ impl NsqadminOptions {
         go_flags::values(&[base_path]).expect("the defaults are values of their flags")
     }
 
-    fn read_tls(&self) -> Result<Option<Arc<ClientConfig>>, String> {
+    fn read_tls(&mut self) -> Result<Option<Arc<ClientConfig>>, String> {
         let (certificate, key) = (&self.http_client_tls_cert, &self.http_client_tls_key);
         let ca = &self.http_client_tls_root_ca_file;
         let identity = match (certificate.is_empty(), key.is_empty()) {
@@ -197,6 +200,7 @@ impl NsqadminOptions {
             (false, true) if identity.is_none() => return Ok(None),
             (false, true) => Believed::BySystem,
         };
+        self.identity.clone_from(&identity);
         tls::client(believed, identity, Versions::Both).map(Some)
     }
 

@@ -60,11 +60,11 @@ async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSema
     let until = Instant::now() + STREAM_MAX;
     let mut shown = String::new();
     while Instant::now() < until {
-        let look = tokio::select! {
-            look = visit.admin.looks.at(&subject, PERIOD / 2, &visit.admin) => look,
+        let (look, frame) = tokio::select! {
+            seen = visit.look(&subject) => seen,
             () = events.gone() => return,
         };
-        let (event, text) = shown_of(&visit, &look);
+        let (event, text) = shown_of(&visit, &look, frame);
         // An unchanged page is not sent again.
         let is_there = match text == shown {
             true => events.beat().await,
@@ -84,13 +84,9 @@ async fn serve(visit: Visit, subject: Subject, events: Events, _place: OwnedSema
     }
 }
 
-fn shown_of(visit: &Visit, look: &Look) -> (&'static str, String) {
+fn shown_of(visit: &Visit, look: &Look, frame: Frame) -> (&'static str, String) {
     match &*look.found {
-        Ok(found) => {
-            let past = Arc::clone(&look.past);
-            let frame = Frame { past, is_part: true, ..visit.frame(&found.missing) };
-            (PAGE, found.content.page(&frame, &visit.wanted()))
-        }
+        Ok(found) => (PAGE, found.content.page(&Frame { is_part: true, ..frame }, &visit.wanted())),
         Err(failure) => (FAILURE, failure.message()),
     }
 }

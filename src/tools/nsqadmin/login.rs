@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use grapevine_admin::pages::{self, Frame, User};
-use grapevine_http::{Api, ApiError, Query, Remote, Routes, plain, read_body};
+use grapevine_http::{Api, ApiError, Query, Remote, Routes, forwarded_prefix, plain, read_body};
 use http::header::{LOCATION, RETRY_AFTER, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -43,8 +43,12 @@ pub(super) fn api(auth: Arc<HttpAuth>, base: &str) -> Api {
 }
 
 impl Login {
-    fn frame(&self, visitor: &Visitor) -> Frame {
-        Frame { base: self.base.clone(), user: Some(user(visitor)), ..Frame::default() }
+    fn frame(&self, visitor: &Visitor, headers: &HeaderMap) -> Frame {
+        Frame {
+            base: format!("{}{}", forwarded_prefix(headers), self.base),
+            user: Some(user(visitor)),
+            ..Frame::default()
+        }
     }
 
     /// The page after the login. Addresses outside of the base path are ignored.
@@ -74,6 +78,7 @@ pub(super) fn user(visitor: &Visitor) -> User {
 async fn show(
     State(login): State<Login>,
     Extension(visitor): Extension<Visitor>,
+    headers: HeaderMap,
     query: Query,
 ) -> Response {
     let next = login.next(query.first("next"));
@@ -84,8 +89,9 @@ async fn show(
         // After a link from another site, the browser leaves out the session's cookie (`SameSite`).
         // This page loads itself again, and that request has the cookie.
         let next = utf8_percent_encode(next, NON_ALPHANUMERIC);
-        let again = format!("0; url={}/login?again=1&next={next}", login.base);
-        let page = pages::before_login(&login.frame(&visitor));
+        let frame = login.frame(&visitor, &headers);
+        let again = format!("0; url={}/login?again=1&next={next}", frame.base);
+        let page = pages::before_login(&frame);
         let mut response = html(StatusCode::OK, page);
         let again = HeaderValue::try_from(again).expect("escaped text is a header");
         response.headers_mut().insert(HeaderName::from_static("refresh"), again);
@@ -94,7 +100,7 @@ async fn show(
     let problem = visitor.name.as_ref().map(|name| {
         format!("{name} may not see everything: that needs the role read. Another secret may do.")
     });
-    html(StatusCode::OK, pages::login(&login.frame(&visitor), next, problem.as_deref()))
+    html(StatusCode::OK, pages::login(&login.frame(&visitor, &headers), next, problem.as_deref()))
 }
 
 /// `POST /login`
@@ -111,8 +117,9 @@ async fn log_in(
     let fields = Query::parse(std::str::from_utf8(&body).ok()).unwrap_or_default();
     let secret = Secret::new(fields.first("secret").unwrap_or_default().as_bytes());
     let next = login.next(fields.first("next"));
-    let refused =
-        |status, why: &str| html(status, pages::login(&login.frame(&visitor), next, Some(why)));
+    let refused = |status, why: &str| {
+        html(status, pages::login(&login.frame(&visitor, &headers), next, Some(why)))
+    };
     match login.auth.log_in(&secret, &remote, &headers, visitor.is_tls) {
         Ok(cookie) => with_cookie(lead_to(next), &cookie),
         Err(LoginError::Unknown) => {

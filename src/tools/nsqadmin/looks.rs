@@ -7,7 +7,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use grapevine_admin::health::Health;
 use grapevine_admin::nsqadmin::Past;
+use grapevine_admin::pages::Content;
 use grapevine_net::task;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -23,6 +25,9 @@ const SUBJECTS_MAX: usize = 100;
 /// again.
 const REMEMBERED_FOR: Duration = Duration::from_secs(120);
 
+/// Maximum age of the figures on a page.
+const AGE_MAX: Duration = Duration::from_secs(1);
+
 /// The answers from one time.
 #[derive(Clone, Debug)]
 pub(super) struct Look {
@@ -33,6 +38,16 @@ pub(super) struct Look {
     pub(super) asked: Instant,
     /// How long the servers took.
     pub(super) took: Duration,
+}
+
+impl Look {
+    /// The state of the cluster, if this is a look at [`Subject::Nodes`] and a server has answered.
+    pub(super) fn health(&self) -> Option<Arc<Health>> {
+        match &*self.found {
+            Ok(Found { content: Content::Nodes { health, .. }, .. }) => Some(Arc::clone(health)),
+            _ => None,
+        }
+    }
 }
 
 /// The subjects that were used recently.
@@ -69,13 +84,13 @@ impl Looks {
         *self.changed.lock() = Instant::now();
     }
 
-    /// The cached look at `subject`, if it is at most `age_max` old. Otherwise asks the servers.
-    pub(super) async fn at(&self, subject: &Subject, age_max: Duration, admin: &Admin) -> Look {
+    /// The cached look at `subject`, if it is young enough. Otherwise asks the servers.
+    pub(super) async fn at(&self, subject: &Subject, admin: &Admin) -> Look {
         let wanted = Instant::now();
         let latest = self.remembered(subject);
         let mut latest = latest.lock().await;
         let is_fresh =
-            |look: &&Look| look.asked + age_max >= wanted && look.asked >= *self.changed.lock();
+            |look: &&Look| look.asked + AGE_MAX >= wanted && look.asked >= *self.changed.lock();
         if let Some(look) = latest.as_ref().filter(is_fresh) {
             return look.clone();
         }

@@ -3,11 +3,13 @@
 //! This module asks the servers and serves the pages. `grapevine-admin` sums up the answers and
 //! writes the pages.
 
+mod advice;
 mod api;
 mod caller;
 mod changes;
 mod failure;
 mod flags;
+mod forms;
 mod graphite;
 mod live;
 mod login;
@@ -25,13 +27,11 @@ use std::time::Duration;
 
 use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, plain, serve_connection};
 use grapevine_net::task::{self, Tasks};
-use grapevine_net::tls::{self, Authorities, Believed, Identity, PemFile, Versions};
 use grapevine_net::{Limits, sockets};
 use grapevine_protocol::VERSION;
 use http::StatusCode;
-use rustls::ClientConfig;
 use tokio::sync::watch;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use self::graphite::Graphite;
 use self::live::Viewers;
@@ -43,10 +43,10 @@ use self::upstreams::{Gossip, Upstreams};
 use super::command_line;
 use super::servers::Servers;
 use crate::cli;
-use crate::config::{Options, TlsRequired};
+use crate::config::TlsRequired;
 use crate::http_auth::HttpAuth;
-use crate::node::AuthFile;
 use crate::node::lookup::api::LookupSource;
+use crate::node::{AuthFile, Node};
 
 pub(super) use self::flags::NsqadminOptions;
 
@@ -77,6 +77,9 @@ async fn serve(options: NsqadminOptions) -> Result<(), String> {
     let address = sockets::resolve_own(&options.http_address).await;
     let listener = address.and_then(sockets::listen).map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?.to_string();
+    if let Some(identity) = options.identity.clone() {
+        task::spawn(identity.watch());
+    }
     let auth = http_auth(&options)?;
     let base = options.base_path.clone();
     let api = with_login(routes(Arc::new(Admin::new(options)?)), auth.as_ref(), &base);
@@ -154,12 +157,9 @@ pub(crate) const PATH_OF_NODE: &str = "/admin";
 
 /// The same pages and JSON for a node, which needs no lookup. Requests to other nodes use this
 /// node's TLS files.
-pub(crate) fn of_node(
-    gossip: Arc<dyn LookupSource>,
-    node: &Options,
-    http_port: Option<u16>,
-    auth: Option<&Arc<HttpAuth>>,
-) -> Api {
+pub(crate) fn of_node(gossip: Arc<dyn LookupSource>, node: &Node) -> Api {
+    let (http_port, auth, tls) = (node.http_port, node.http_auth.as_ref(), node.gateway.tls());
+    let node = &node.options;
     let options = NsqadminOptions::of_node(PATH_OF_NODE);
     let mut servers =
         Servers::new(options.http_client_connect_timeout, options.http_client_request_timeout);
@@ -174,11 +174,7 @@ pub(crate) fn of_node(
         servers = servers.with_own(announced, format!("{host}:{port}"));
     }
     if !node.tls_root_ca_file.is_empty() {
-        match tls_of_node(node) {
-            Ok(tls) => servers = servers.with_tls(tls),
-            // Unlikely, because the node itself has just read these files.
-            Err(error) => warn!(%error, "the admin pages believe the system's certificates only"),
-        }
+        servers = servers.with_tls(Arc::clone(tls));
     }
     let admin = Admin {
         upstreams: Upstreams::of_node(servers, Gossip(gossip)),
@@ -200,19 +196,6 @@ fn with_login(pages: Api, auth: Option<&Arc<HttpAuth>>, base: &str) -> Api {
     }
 }
 
-/// TLS with this node's authorities, and its certificate for nodes that ask for one.
-fn tls_of_node(node: &Options) -> Result<Arc<ClientConfig>, String> {
-    let authorities = PemFile { flag: "--tls-root-ca-file", path: &node.tls_root_ca_file };
-    let identity = match node.tls_cert.is_empty() {
-        true => None,
-        false => Some(Identity::read(
-            PemFile { flag: "--tls-cert", path: &node.tls_cert },
-            PemFile { flag: "--tls-key", path: &node.tls_key },
-        )?),
-    };
-    tls::client(Believed::By(Authorities::read(authorities)?), identity, Versions::Both)
-}
-
 /// Everything below the base path, with nsqadmin's paths.
 fn routes(admin: Arc<Admin>) -> Api {
     let base = admin.options.base_path.clone();
@@ -228,6 +211,8 @@ fn routes(admin: Arc<Admin>) -> Api {
         .get(at("/topics/{topic}/{channel}"), web::channel)
         .get(at("/topics/{topic}/{channel}/messages"), web::messages)
         .get(at("/topics/{topic}/{channel}/dead"), web::letters)
+        .get(at("/channels"), web::channels)
+        .get(at("/not-found"), web::lost)
         .get(at("/nodes"), |visit| web::show(visit, Subject::Nodes))
         .get(at("/nodes/{node}"), web::node)
         .get(at("/cluster"), |visit| web::show(visit, Subject::Cluster))
@@ -237,19 +222,23 @@ fn routes(admin: Arc<Admin>) -> Api {
         .get(at("/policies"), web::policies)
         .get(at("/static/{asset}"), web::asset)
         .open()
-        .post(at("/topics/{topic}"), web::change)
+        .post(at("/topics/{topic}"), forms::queue)
         .with_body()
-        .post(at("/topics/{topic}/{channel}"), web::change)
+        .post(at("/topics/{topic}/{channel}"), forms::queue)
         .with_body()
-        .post(at("/nodes/{node}"), web::change_node)
+        .post(at("/nodes/{node}"), forms::node)
         .with_body()
-        .post(at("/lookup"), web::create)
+        .post(at("/lookup"), forms::create)
+        .with_body()
+        .post(at("/policies"), forms::policies)
         .with_body()
         .get(at("/api/topics"), api::topics)
         .get(at("/api/topics/{topic}"), api::topic)
         .get(at("/api/topics/{topic}/{channel}"), api::channel)
         .get(at("/api/nodes"), api::nodes)
         .get(at("/api/nodes/{node}"), api::node)
+        .get(at("/api/channels"), api::channels)
+        .get(at("/api/health"), api::health)
         .get(at("/api/cluster"), api::cluster)
         .get(at("/api/counter"), api::counter)
         .get(at("/api/graphite"), graphite::rate)
@@ -268,9 +257,11 @@ fn routes(admin: Arc<Admin>) -> Api {
         routes = routes
             .get(at("/config/{opt}"), settings::show)
             .put(at("/config/{opt}"), settings::change);
+    } else {
+        routes = routes.get("/health/cluster", api::probe);
     }
     if admin.options.proxy_graphite {
         routes = routes.get(at("/render"), graphite::proxy);
     }
-    routes.compressed().with_state(admin).telling_of_changes()
+    routes.compressed().with_state(admin).telling_of_changes().with_lost(at("/not-found"))
 }

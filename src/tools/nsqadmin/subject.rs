@@ -1,22 +1,25 @@
 //! The subjects of pages, and the requests for their figures.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 
-use grapevine_admin::nsqadmin::{self, Cluster, HostStats, NodeRow};
-use grapevine_admin::pages::{Content, TopicList, Wanted};
+use grapevine_admin::health::{Health, Heard, Queue, Selection, channel_rows};
+use grapevine_admin::nsqadmin::{self, Cluster, Figured, HostStats, TopicRow};
+use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
 use grapevine_http::ApiError;
 use grapevine_protocol::documents::StatsTotals;
 use http::StatusCode;
 
 use super::Admin;
 use super::failure::Failure;
-use super::upstreams::{Answers, Host, Patience, hosts};
+use super::upstreams::{Answers, Host, hosts};
 use crate::node::wall_ns;
+use crate::tools::patience::Patience;
 use crate::tools::servers::{Unanswered, escaped};
+use crate::tools::survey::{self, TOPICS_MAX, topics_of_others};
 
-/// Maximum number of topics, counted on each of their nodes, whose figures are all read for one
-/// page. Nodes of Grapevine are only asked for the topics on the page, and for sums.
-const ASKED_MAX: usize = 20_000;
+/// Maximum number of channels, counted on each of their nodes, that the list of channels sums up.
+const QUEUES_MAX: usize = 30_000;
 
 /// Maximum number of draining nodes that are asked how many messages they have left.
 const DRAINING_MAX: usize = 8;
@@ -31,6 +34,12 @@ pub(super) enum Subject {
     Topics(Wanted),
     Topic(String),
     Channel(String, String),
+    /// The channels of all topics, searched and sorted.
+    Channels {
+        search: String,
+        sort: String,
+    },
+    /// All members and their troubles. Each page shows a part of that.
     Nodes,
     Node(String),
     Cluster,
@@ -66,30 +75,34 @@ impl Found {
 }
 
 impl Subject {
+    /// The path of its figures in the API.
+    pub(super) fn json(&self) -> Option<String> {
+        Some(match self {
+            Self::Topics(_) => "/api/topics".to_owned(),
+            Self::Topic(name) => format!("/api/topics/{}", escaped(name)),
+            Self::Channel(topic, name) => {
+                format!("/api/topics/{}/{}", escaped(topic), escaped(name))
+            }
+            Self::Channels { search, sort } => {
+                format!("/api/channels?q={}&sort={}", escaped(search), escaped(sort))
+            }
+            Self::Nodes => "/api/health".to_owned(),
+            Self::Node(address) => format!("/api/nodes/{}", escaped(address)),
+            Self::Cluster => "/api/cluster".to_owned(),
+            Self::Counter => "/api/counter".to_owned(),
+            Self::Lookup => "/api/topics?inactive=true".to_owned(),
+            Self::Copies => return None,
+        })
+    }
+
     /// Asks all servers that know the subject.
     pub(super) async fn find(&self, admin: &Admin) -> Result<Found, Failure> {
         match self {
             Self::Topics(wanted) => admin.topic_list(wanted).await,
-            Self::Topic(name) => {
-                let found = or_none(admin.topic(name, Patience::Page).await)?;
-                let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
-                let nodes: Vec<String> = nodes.map(|node| node.node.clone()).collect();
-                let content = found.map(|sums| Content::Topic { name: name.clone(), sums });
-                Ok(Found::new(content, nodes))
-            }
-            Self::Channel(topic, name) => {
-                let found = or_none(admin.channel(topic, name, Patience::Page).await)?;
-                let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
-                let nodes: Vec<String> = nodes.map(|node| node.node.clone()).collect();
-                let (topic, name) = (topic.clone(), name.clone());
-                let content = found.map(|sums| Content::Channel { topic, name, sums });
-                Ok(Found::new(content, nodes))
-            }
-            Self::Nodes => {
-                let lookups = admin.upstreams.lookups().len();
-                let nodes = admin.upstreams.nodes(Patience::Page).await?;
-                Ok(Found::plain(nodes.map(|rows| Content::Nodes { rows, lookups })))
-            }
+            Self::Topic(name) => admin.topic_page(name).await,
+            Self::Channel(topic, name) => admin.channel_page(topic, name).await,
+            Self::Channels { search, sort } => admin.channel_list(search, sort).await,
+            Self::Nodes => admin.all_nodes().await,
             Self::Node(address) => admin.node(address).await,
             Self::Cluster => Ok(Found::plain(admin.cluster().await?.map(Content::Cluster))),
             Self::Copies => {
@@ -120,12 +133,6 @@ fn or_none<T>(found: Result<Answers<Option<T>>, Failure>) -> Result<Answers<Opti
     }
 }
 
-/// Number of topics on nodes of NSQ, which always send all their topics.
-fn on_other_nodes(nodes: &[NodeRow]) -> usize {
-    let others = nodes.iter().filter(|row| !row.is_grapevine());
-    others.map(|row| row.topics.len()).sum()
-}
-
 fn totals(stats: &[HostStats]) -> StatsTotals {
     let mut totals = StatsTotals::default();
     stats.iter().for_each(|host| totals.add(&host.totals));
@@ -141,19 +148,20 @@ impl Admin {
         let mut list = TopicList {
             all: names.value.len(),
             nodes: nodes.value.len(),
-            is_sortable: nodes.value.iter().map(|row| row.topics.len()).sum::<usize>() <= ASKED_MAX,
+            is_sortable: nodes.value.iter().map(|row| row.topics.len()).sum::<usize>()
+                <= TOPICS_MAX,
             ..TopicList::default()
         };
         let mut found: Vec<String> = names.value;
         found.retain(|name| wanted.has(name));
         list.found = found.len();
-        let is_sorted = wanted.is_deepest_first && list.is_sortable;
+        let is_sorted = !matches!(&*wanted.sort, "" | "name") && list.is_sortable;
         if !is_sorted {
             found = wanted.part(&found).to_vec();
         }
         let mut heard = Answers { value: Vec::new(), missing: Vec::new() };
         let mut stats = None;
-        if !nodes.value.is_empty() && on_other_nodes(&nodes.value) <= ASKED_MAX {
+        if !nodes.value.is_empty() && topics_of_others(&nodes.value) <= TOPICS_MAX {
             let which = match is_sorted {
                 true => NO_CLIENTS.to_owned(),
                 false => format!("{NO_CLIENTS}&topics={}", escaped(&found.join(","))),
@@ -164,7 +172,11 @@ impl Admin {
         }
         list.rows = nsqadmin::topic_rows(&found, &nodes.value, stats);
         if is_sorted {
-            list.rows.sort_by_key(|row| std::cmp::Reverse(row.figures.map(|found| found.waiting)));
+            let number = |row: &TopicRow| match &*wanted.sort {
+                "nodes" => i64::try_from(row.nodes).ok(),
+                column => row.figures?.column(column),
+            };
+            list.rows.sort_by_cached_key(|row| std::cmp::Reverse(number(row)));
             list.rows = wanted.part(&list.rows).to_vec();
         }
         let answered: Vec<String> = heard.value.iter().map(|host| host.node.clone()).collect();
@@ -172,10 +184,84 @@ impl Admin {
         Ok(Found::new(content.after(nodes.missing).after(names.missing), answered))
     }
 
+    async fn topic_page(&self, name: &str) -> Result<Found, Failure> {
+        let (found, queue) = tokio::join!(self.topic(name, Patience::Page), self.queue(name, ""));
+        let found = or_none(found)?;
+        let known = self.known_channels(name, found.value.is_none()).await;
+        let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
+        let nodes = Vec::from_iter(nodes.map(|node| node.node.clone()));
+        let page = |sums| Content::Topic(TopicPage { name: name.to_owned(), sums, known, queue });
+        Ok(Found::new(found.map(page), nodes))
+    }
+
+    async fn channel_page(&self, topic: &str, name: &str) -> Result<Found, Failure> {
+        let (found, queue) =
+            tokio::join!(self.channel(topic, name, Patience::Page), self.queue(topic, name));
+        let found = or_none(found)?;
+        let known = self.known_channels(topic, found.value.is_none()).await;
+        let is_known = known.is_some_and(|names| names.iter().any(|it| it == name));
+        let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
+        let nodes = Vec::from_iter(nodes.map(|node| node.node.clone()));
+        let (topic, name) = (topic.to_owned(), name.to_owned());
+        let page = |sums| Content::Channel(ChannelPage { topic, name, sums, is_known, queue });
+        Ok(Found::new(found.map(page), nodes))
+    }
+
+    /// The channels of a topic whose name lookups know, if that `is_needed`.
+    async fn known_channels(&self, topic: &str, is_needed: bool) -> Option<Vec<String>> {
+        if !is_needed || self.upstreams.has_only_nodes() {
+            return None;
+        }
+        self.upstreams.hosts_of(topic, Patience::Page).await.ok()?;
+        Some(self.upstreams.channels(topic).await.ok()?.value)
+    }
+
+    /// The rates and settings of a channel, or with an empty name of its topic.
+    pub(super) async fn queue(&self, topic: &str, channel: &str) -> Option<Queue> {
+        let hosts = self.upstreams.hosts_of_letters(topic, channel).await.ok()?.value;
+        let selection = Selection::One { topic: topic.to_owned(), channel: channel.to_owned() };
+        let queues = self.upstreams.queues(&hosts, &selection).await;
+        channel_rows(queues.iter(), "").pop().map(|row| row.queue)
+    }
+
+    async fn channel_list(&self, search: &str, sort: &str) -> Result<Found, Failure> {
+        let mut nodes =
+            self.upstreams.nodes(Patience::Page).await?.map(|rows| survey::roll(rows, &[]));
+        let count = QUEUES_MAX / nodes.value.len().max(1);
+        let selection = Selection::List { search: search.to_owned(), sort: sort.to_owned(), count };
+        survey::ask(&self.upstreams.servers, &mut nodes.value, &selection, Patience::Page).await;
+        let silent = nodes.value.iter().filter_map(|one| {
+            let reason = one.answer.as_ref()?.as_ref().err()?.reason.clone();
+            Some(Unanswered { address: one.row.address.clone(), reason, status: None })
+        });
+        nodes.missing.extend(silent);
+        Ok(Found::plain(nodes.map(|nodes| {
+            let reports = nodes.iter().filter_map(Heard::report);
+            let is_cut = reports.clone().any(|report| report.found > report.queues.len());
+            Content::Channels {
+                rows: channel_rows(reports.flat_map(|it| &it.queues), sort),
+                is_cut,
+            }
+        })))
+    }
+
+    async fn all_nodes(&self) -> Result<Found, Failure> {
+        let mut all = self.upstreams.roll(Patience::Page).await?;
+        let servers = &self.upstreams.servers;
+        survey::ask(servers, &mut all.value, &Selection::Troubled, Patience::Page).await;
+        let health = Arc::new(Health::of(&all.value, &survey::clock()));
+        let lookups = self.upstreams.lookups().len();
+        Ok(Found::plain(all.map(|_| Content::Nodes { health, lookups })))
+    }
+
     async fn node(&self, address: &str) -> Result<Found, Failure> {
-        let mut nodes = self.upstreams.nodes(Patience::Page).await?;
-        let place = nodes.value.iter().position(|row| row.address == address);
-        let row = nodes.value.swap_remove(place.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?);
+        let nodes = self.upstreams.roll(Patience::Page).await?;
+        let found = nodes.value.into_iter().find(|it| it.row.address == address);
+        let Heard { row, is_down, .. } = found.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
+        if is_down || row.producer.http_port == 0 {
+            let value = Content::Node { row, own: None };
+            return Ok(Found::plain(Answers { value, missing: nodes.missing }));
+        }
         let host = Host { node: address.to_owned(), hostname: row.producer.hostname.clone() };
         let mut missing = nodes.missing;
         let own = match self.upstreams.stats(&[host], NO_CLIENTS, Patience::Brief).await {
@@ -215,7 +301,7 @@ impl Admin {
     async fn counter(&self) -> Result<Found, Failure> {
         let nodes = self.upstreams.nodes(Patience::Page).await?;
         let count = nodes.value.len();
-        if on_other_nodes(&nodes.value) > ASKED_MAX {
+        if topics_of_others(&nodes.value) > TOPICS_MAX {
             let content = nodes.map(|_| Content::Counter { totals: None, nodes: count });
             return Ok(Found::plain(content));
         }

@@ -1,50 +1,32 @@
-//! Asks several servers at the same time, with a deadline.
+//! The servers behind the pages, and the requests to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
+use grapevine_admin::health::{Heard, Queue, Report, Selection};
 use grapevine_admin::nsqadmin::{self, HostStats, NodeRow, View};
+use grapevine_broker::dead_topic;
 use grapevine_http::ApiError;
-use grapevine_net::task::Tasks;
 use grapevine_protocol::documents::{
-    ChannelsDocument, InfoDocument, LettersDocument, LookupDocument, MessagesDocument,
-    NodesDocument, PolicyDocument, Producer, ReplicasDocument, SeekDocument, StatsDocument,
-    TopicsDocument,
+    ChannelsDocument, InfoDocument, LettersDocument, LookupDocument, Member, MembersDocument,
+    MessagesDocument, NodesDocument, PolicyDocument, Producer, ReplicasDocument, SeekDocument,
+    StatsDocument, TopicsDocument,
 };
+use grapevine_protocol::{ChannelName, TopicName};
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout_at};
 
 use super::failure::Failure;
 use crate::node::lookup::api::LookupSource;
+use crate::tools::patience::{Patience, side_by_side};
 use crate::tools::servers::{Servers, Unanswered, escaped};
+use crate::tools::survey;
 
 /// Stands for a lookup's address, if a node uses its own gossip.
 pub(super) const GOSSIP: &str = "gossip";
 
-/// Maximum number of servers that are asked at the same time.
-const ASKED_MAX: usize = 128;
-
 /// Maximum number of connections that are kept for the next request. Unused ones are closed.
 const KEPT_MAX: usize = 512;
-
-/// Minimum time that a page waits for the slower half of the servers.
-const PATIENCE_MIN: Duration = Duration::from_millis(800);
-
-/// Maximum time that a page waits for a detail.
-const BRIEF: Duration = Duration::from_secs(1);
-
-/// How long to wait for the last answers.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Patience {
-    /// As long as the flags say: for programs, and for changes.
-    Full,
-    /// Four times as long as the faster half of the servers took, because a person waits.
-    Page,
-    /// Never longer than [`BRIEF`], because the page is useful without the answer.
-    Brief,
-}
 
 /// A value made from answers, and the servers that did not answer.
 #[derive(Clone, Debug)]
@@ -148,8 +130,42 @@ impl Upstreams {
         .await
     }
 
-    /// Every node, with its topics.
+    /// Every node that is up, with its topics. Lookups name no topics of one that drains.
     pub(super) async fn nodes(&self, patience: Patience) -> Result<Answers<Vec<NodeRow>>, Failure> {
+        let (listed, members) = tokio::join!(self.listed(patience), self.members(patience));
+        Ok(listed?.map(|mut rows| {
+            let draining = members.iter().filter(|it| it.draining && it.state != "down");
+            for member in draining.filter(|it| it.producer.http_port > 0) {
+                if rows.iter().all(|row| row.address != member.name()) {
+                    rows.push(NodeRow::of_member(member));
+                }
+            }
+            nsqadmin::finish(rows)
+        }))
+    }
+
+    /// Every node and member, also those that are down.
+    pub(super) async fn roll(&self, patience: Patience) -> Result<Answers<Vec<Heard>>, Failure> {
+        let (listed, members) = tokio::join!(self.listed(patience), self.members(patience));
+        let Answers { value: mut rows, mut missing } = listed?;
+        if self.has_only_nodes() {
+            let named = |it: Unanswered| NodeRow { address: it.address, ..NodeRow::default() };
+            rows.extend(missing.drain(..).map(named));
+        }
+        Ok(Answers { value: survey::roll(rows, &members), missing })
+    }
+
+    /// The members that the lookups see. NSQ's own lookups have none.
+    async fn members(&self, patience: Patience) -> Vec<Member> {
+        if let Some(gossip) = self.gossip() {
+            return gossip.members().members;
+        }
+        let views = self.documents::<MembersDocument>(&self.lookups(), "/members", patience).await;
+        views.into_iter().flat_map(|(_, view)| view.unwrap_or_default().members).collect()
+    }
+
+    /// The nodes that take messages.
+    async fn listed(&self, patience: Patience) -> Result<Answers<Vec<NodeRow>>, Failure> {
         if let Some(gossip) = self.gossip() {
             let document = NodesDocument { producers: gossip.nodes() };
             return Ok(certain(nsqadmin::nodes(vec![(GOSSIP.to_owned(), document)])));
@@ -282,9 +298,7 @@ impl Upstreams {
         let path = format!("/lookup?topic={}", escaped(topic));
         let mut answers = self.documents::<LookupDocument>(&lookups, &path, patience).await;
         // A lookup that does not know the topic has answered that there is no node.
-        let is_unknown = |answer: &Result<LookupDocument, Unanswered>| {
-            answer.as_ref().is_err_and(|error| error.reason == "TOPIC_NOT_FOUND")
-        };
+        let is_unknown = |answer: &_| is_said(answer, "TOPIC_NOT_FOUND");
         if answers.iter().all(|(_, answer)| is_unknown(answer)) {
             return Err(ApiError::not_found("TOPIC_NOT_FOUND").into());
         }
@@ -314,42 +328,68 @@ impl Upstreams {
         }))
     }
 
-    /// Messages that a channel has on each of `nodes`.
+    /// Messages that a channel has on each of `nodes`. `query`: the parameters of the request.
     pub(super) async fn messages(
         &self,
         nodes: &[String],
+        query: &str,
+    ) -> Result<Answers<Vec<(String, MessagesDocument)>>, Failure> {
+        let path = format!("/channel/peek?{query}");
+        let mut answers = self.documents(nodes, &path, Patience::Page).await;
+        // A node may have the topic without this channel.
+        if answers.iter().any(|(_, answer)| answer.is_ok()) {
+            answers.retain(|(_, answer)| !is_said(answer, "CHANNEL_NOT_FOUND"));
+        }
+        heard("nsqd", answers)
+    }
+
+    /// The queues that `nodes` report. Stock nsqds have no reports.
+    pub(super) async fn queues(&self, nodes: &[String], selection: &Selection) -> Vec<Queue> {
+        let path = format!("/health/report{}", selection.query());
+        let reports = self.documents::<Report>(nodes, &path, Patience::Page).await;
+        reports.into_iter().flat_map(|(_, report)| report.unwrap_or_default().queues).collect()
+    }
+
+    /// The nodes that may have dead letters of a channel.
+    pub(super) async fn hosts_of_letters(
+        &self,
         topic: &str,
         channel: &str,
-    ) -> Result<Answers<Vec<(String, MessagesDocument)>>, Failure> {
-        let (topic, channel) = (escaped(topic), escaped(channel));
-        let path = format!("/channel/peek?topic={topic}&channel={channel}");
-        heard("nsqd", self.documents(nodes, &path, Patience::Page).await)
+    ) -> Result<Answers<Vec<String>>, Failure> {
+        let mut hosts = self.hosts_of(topic, Patience::Page).await?;
+        // Letters of a node that is gone are served by one that may lack their first topic.
+        if let (Ok(topic), Ok(channel)) = (TopicName::new(topic), ChannelName::new(channel))
+            && let Ok(more) = self.hosts_of(&dead_topic(&topic, &channel), Patience::Page).await
+        {
+            hosts.value.extend(more.value);
+        }
+        Ok(hosts
+            .map(|hosts| Vec::from_iter(BTreeSet::from_iter(hosts.into_iter().map(|it| it.node)))))
     }
 
     /// Dead letters that a channel has on each of `nodes`. Most nodes have none.
     pub(super) async fn letters(
         &self,
         nodes: &[String],
-        topic: &str,
-        channel: &str,
+        query: &str,
     ) -> Answers<Vec<(String, LettersDocument)>> {
-        let path = format!("/dead?topic={}&channel={}", escaped(topic), escaped(channel));
-        let mut answers = self.documents(nodes, &path, Patience::Page).await;
-        answers.retain(|(_, answer)| {
-            !answer.as_ref().is_err_and(|error: &Unanswered| error.reason == "NO_DEAD_LETTERS")
-        });
+        let mut answers = self.documents(nodes, &format!("/dead?{query}"), Patience::Page).await;
+        answers.retain(|(_, answer)| !is_said(answer, "NO_DEAD_LETTERS"));
         heard("nsqd", answers).unwrap_or_else(|failure| match failure {
             Failure::Upstream { errors, .. } => Answers { value: Vec::new(), missing: errors },
             Failure::Refused(_) | Failure::NoJson(_) => certain(Vec::new()),
         })
     }
 
-    /// The policies that each of `nodes` has.
-    pub(super) async fn policies(
-        &self,
-        nodes: &[String],
-    ) -> Result<Answers<Vec<(String, PolicyDocument)>>, Failure> {
-        heard("nsqd", self.documents(nodes, "/config/policy?format=json", Patience::Page).await)
+    /// The policies that each node has, the newest first.
+    pub(super) async fn policies(&self) -> Result<Answers<Vec<(String, PolicyDocument)>>, Failure> {
+        let nodes = self.nodes(Patience::Page).await?;
+        let names = Vec::from_iter(nodes.value.into_iter().map(|row| row.address));
+        let path = "/config/policy?format=json";
+        let answers = self.documents::<PolicyDocument>(&names, path, Patience::Page).await;
+        let mut found = heard("nsqd", answers)?.after(nodes.missing);
+        found.value.sort_by_key(|(_, document)| std::cmp::Reverse(document.version));
+        Ok(found)
     }
 
     /// Sends a POST for `path` to each of `addresses`.
@@ -364,6 +404,11 @@ impl Upstreams {
         })
         .await
     }
+}
+
+/// Whether a server has refused a request with this code.
+fn is_said<T>(answer: &Result<T, Unanswered>, code: &str) -> bool {
+    answer.as_ref().is_err_and(|error| error.reason == code)
 }
 
 /// A value that needs no other server.
@@ -436,87 +481,4 @@ fn of_grapevine<T>(answers: Vec<(String, Result<T, Unanswered>)>) -> Answers<Vec
         }
     }
     heard
-}
-
-/// Asks all `addresses`. The answers are in the same order.
-async fn side_by_side<T, F>(
-    addresses: &[String],
-    patience: Patience,
-    ask: impl Fn(String) -> F,
-) -> Vec<(String, Result<T, Unanswered>)>
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T, Unanswered>> + Send + 'static,
-{
-    let started = Instant::now();
-    let mut asking = Tasks::default();
-    let mut answers: Vec<Option<Result<T, Unanswered>>> = addresses.iter().map(|_| None).collect();
-    let mut waiting = addresses.iter().enumerate();
-    let mut count = 0;
-    let mut end = (patience == Patience::Brief).then(|| started + BRIEF);
-    loop {
-        while asking.len() < ASKED_MAX
-            && let Some((index, address)) = waiting.next()
-        {
-            let answer = ask(address.clone());
-            asking.spawn(async move { (index, answer.await) });
-        }
-        let next = match end {
-            Some(end) => timeout_at(end, asking.join_next()).await,
-            None => Ok(asking.join_next().await),
-        };
-        let Ok(Some(answer)) = next else { break };
-        let (index, answer) = answer.expect("asking does not panic");
-        answers[index] = Some(answer);
-        count += 1;
-        let is_half = count * 2 >= addresses.len();
-        if patience == Patience::Page && end.is_none() && is_half {
-            end = Some(started + PATIENCE_MIN.max(started.elapsed() * 4));
-        }
-    }
-    // Rounded, so that an open page does not change with each update.
-    let waited = started.elapsed().as_secs_f64();
-    let late = |address: &String| Unanswered {
-        address: address.clone(),
-        reason: format!("no answer within {waited:.1} s"),
-        status: None,
-    };
-    let answers = addresses.iter().zip(answers);
-    answers
-        .map(|(address, answer)| (address.clone(), answer.unwrap_or_else(|| Err(late(address)))))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// How many of `count` servers answer; the first `slow` of them take `time`.
-    async fn ask(count: usize, slow: usize, time: Duration, patience: Patience) -> usize {
-        let addresses: Vec<String> = (0..count).map(|number| number.to_string()).collect();
-        let answers = side_by_side(&addresses, patience, |address| async move {
-            if address.parse::<usize>().unwrap() < slow {
-                tokio::time::sleep(time).await;
-            }
-            Ok(address)
-        });
-        let answers = answers.await;
-        for (address, answer) in &answers {
-            let named = answer.as_ref().unwrap_or_else(|error| &error.address);
-            assert_eq!(named, address, "answers are in the order of the questions");
-        }
-        answers.iter().filter(|(_, answer)| answer.is_ok()).count()
-    }
-
-    #[tokio::test]
-    async fn a_page_does_not_wait_for_nodes_that_hang() {
-        assert_eq!(ask(100, 10, Duration::from_secs(600), Patience::Page).await, 90);
-    }
-
-    #[tokio::test]
-    async fn programs_get_every_answer_and_so_does_a_page_if_nobody_is_faster() {
-        let time = PATIENCE_MIN + Duration::from_millis(100);
-        assert_eq!(ask(300, 10, time, Patience::Full).await, 300);
-        assert_eq!(ask(1, 1, time, Patience::Page).await, 1);
-    }
 }

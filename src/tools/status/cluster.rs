@@ -3,53 +3,25 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use grapevine_protocol::documents::{Member, MembersDocument, Producer, StatsDocument};
+use grapevine_admin::health::{Health, NodeHealth, NodeState, Trouble};
+use grapevine_protocol::documents::{Member, MembersDocument, StatsDocument};
 use serde::Serialize;
-
-use crate::tools::servers::Unanswered;
 
 /// A cluster. `-json` prints this document, so its fields must stay.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterDocument {
     /// The address that was asked first.
     pub(super) asked: String,
-    /// Whether every node is well and all agree.
+    /// Whether there are notices at most, and all nodes agree.
     #[serde(rename = "well")]
     pub(super) is_well: bool,
+    /// The worst first.
+    pub(super) troubles: Vec<Trouble>,
     /// In order of their names.
     pub(super) nodes: Vec<NodeStatus>,
     /// The deepest first.
     pub(super) channels: Vec<ChannelStatus>,
     pub(super) disagreements: Vec<Disagreement>,
-}
-
-/// The state of a node.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum NodeState {
-    /// The node reports a problem.
-    Unwell,
-    /// The other nodes regard it as down.
-    Down,
-    /// The other nodes do not regard it as down, but it does not answer here.
-    NoAnswer,
-    /// The node loads its topics.
-    Starting,
-    /// The node takes no new messages.
-    Draining,
-    /// The node is well.
-    Ok,
-    /// The node is a member without messages: an nsqlookupd.
-    Lookup,
-}
-
-impl NodeState {
-    pub(super) const fn is_well(self) -> bool {
-        match self {
-            Self::Unwell | Self::Down | Self::NoAnswer => false,
-            Self::Starting | Self::Draining | Self::Ok | Self::Lookup => true,
-        }
-    }
 }
 
 #[derive(Debug, Serialize)]
@@ -105,94 +77,50 @@ pub(super) enum Mistake {
     Outdated,
 }
 
-/// Everything known about a node, from itself and from others.
-#[derive(Debug, Default)]
-pub(super) struct NodeAnswers {
-    /// The node as members see it; `None` for an nsqd that only registers here.
-    pub(super) member: Option<Member>,
-    pub(super) producer: Producer,
-    /// `None` if the node has no HTTP address.
-    pub(super) stats: Option<Result<StatsDocument, Unanswered>>,
-    /// The members that the node sees.
-    pub(super) view: Option<MembersDocument>,
-    /// What the node says is wrong with it.
-    pub(super) troubles: Vec<String>,
-}
+/// The figures of each node that has sent them, by its name.
+pub(super) type Figures = BTreeMap<String, StatsDocument>;
 
-impl NodeAnswers {
-    pub(super) fn name(&self) -> String {
-        match &self.member {
-            Some(member) if self.producer.http_port == 0 => member.gossip_address.clone(),
-            _ => self.producer.http_address(),
-        }
-    }
-
-    fn status(&self) -> NodeStatus {
-        let (state, reason) = self.state();
-        let stats = self.stats.as_ref().and_then(|stats| stats.as_ref().ok());
-        let topics = || stats.into_iter().flat_map(|stats| stats.topics.iter().flatten());
-        let channels = || topics().flat_map(|topic| &topic.channels);
-        NodeStatus {
-            node: self.name(),
-            state,
-            reason,
-            version: self.producer.version.clone(),
-            start_time: stats.map_or(0, |stats| stats.start_time),
-            topics: topics().count(),
-            channels: channels().count(),
-            depth: topics().map(|topic| topic.depth).sum::<i64>()
-                + channels().map(|channel| channel.depth).sum::<i64>(),
-            in_flight: channels().map(|channel| channel.in_flight_count).sum(),
-            deferred: channels().map(|channel| channel.deferred_count).sum(),
-            clients: channels().map(|channel| channel.client_count).sum(),
-        }
-    }
-
-    /// Whether the node itself says so. A lookup where it only registers does not know.
-    fn is_draining(&self) -> bool {
-        let view = self.view.as_ref();
-        let own = view.and_then(|view| view.members.iter().find(|member| member.node == view.node));
-        own.is_some_and(|member| member.draining)
-    }
-
-    fn state(&self) -> (NodeState, String) {
-        let is_down = self.member.as_ref().is_some_and(|member| member.state == "down");
-        match &self.stats {
-            Some(Ok(_)) if !self.troubles.is_empty() => {
-                (NodeState::Unwell, self.troubles.join("; "))
-            }
-            Some(Ok(stats)) if stats.health != "OK" => (NodeState::Unwell, stats.health.clone()),
-            Some(Ok(_)) if self.is_draining() => {
-                (NodeState::Draining, "takes no new messages".to_owned())
-            }
-            Some(Ok(_)) => (NodeState::Ok, String::new()),
-            Some(Err(error)) if error.reason.starts_with("STARTING") => {
-                (NodeState::Starting, error.reason.clone())
-            }
-            Some(Err(error)) if is_down => (NodeState::Down, error.reason.clone()),
-            Some(Err(error)) => (NodeState::NoAnswer, error.reason.clone()),
-            None if is_down => (NodeState::Down, String::new()),
-            None => (NodeState::Lookup, "has no messages".to_owned()),
-        }
+fn status(node: NodeHealth, figures: &Figures) -> NodeStatus {
+    // A new node may have the address of one that is down.
+    let stats = figures.get(&node.row.address).filter(|_| node.uptime.is_some());
+    let topics = || stats.into_iter().flat_map(|stats| stats.topics.iter().flatten());
+    let channels = || topics().flat_map(|topic| &topic.channels);
+    NodeStatus {
+        node: node.row.address,
+        state: node.state,
+        reason: node.reason,
+        version: node.row.producer.version,
+        start_time: stats.map_or(0, |stats| stats.start_time),
+        topics: topics().count(),
+        channels: channels().count(),
+        depth: topics().map(|topic| topic.depth).sum::<i64>()
+            + channels().map(|channel| channel.depth).sum::<i64>(),
+        in_flight: channels().map(|channel| channel.in_flight_count).sum(),
+        deferred: channels().map(|channel| channel.deferred_count).sum(),
+        clients: channels().map(|channel| channel.client_count).sum(),
     }
 }
 
 /// Makes the document from all answers.
 pub(super) fn document(
     asked: String,
-    heard: &[NodeAnswers],
+    health: Health,
+    figures: &Figures,
     disagreements: Vec<Disagreement>,
 ) -> ClusterDocument {
-    let mut nodes: Vec<NodeStatus> = heard.iter().map(NodeAnswers::status).collect();
-    nodes.sort_by(|a, b| a.node.cmp(&b.node));
-    let is_well = disagreements.is_empty() && nodes.iter().all(|node| node.state.is_well());
-    ClusterDocument { asked, is_well, nodes, channels: channels(heard), disagreements }
+    ClusterDocument {
+        asked,
+        is_well: health.is_well && disagreements.is_empty(),
+        troubles: health.troubles,
+        nodes: health.nodes.into_iter().map(|node| status(node, figures)).collect(),
+        channels: channels(figures),
+        disagreements,
+    }
 }
 
-fn channels(heard: &[NodeAnswers]) -> Vec<ChannelStatus> {
+fn channels(figures: &Figures) -> Vec<ChannelStatus> {
     let mut found: BTreeMap<(&str, Option<&str>), ChannelStatus> = BTreeMap::new();
-    let stats = heard.iter().filter_map(|node| node.stats.as_ref()?.as_ref().ok());
-    for topic in stats.flat_map(|stats| stats.topics.iter().flatten()) {
+    for topic in figures.values().flat_map(|stats| stats.topics.iter().flatten()) {
         let name = topic.topic_name.as_str();
         if topic.depth > 0 {
             let held = found.entry((name, None)).or_default();
@@ -256,6 +184,9 @@ pub(super) fn disagreements(
 
 #[cfg(test)]
 mod tests {
+    use grapevine_admin::health::{Heard, Report};
+    use grapevine_admin::nsqadmin::NodeRow;
+    use grapevine_admin::words::Clock;
     use grapevine_protocol::documents::{ChannelStats, TopicStats};
 
     use super::*;
@@ -303,7 +234,7 @@ mod tests {
         assert_eq!(disagreements(&cut, &cut), [missing("a", "b"), missing("b", "a")]);
     }
 
-    fn node(name: &str, health: &str, depth: i64) -> NodeAnswers {
+    fn node(name: &str, health: &str, depth: i64) -> (String, StatsDocument) {
         let channel = ChannelStats { channel_name: "c".into(), depth, ..ChannelStats::default() };
         let topic = TopicStats {
             topic_name: "t".into(),
@@ -316,15 +247,19 @@ mod tests {
             topics: Some(vec![topic]),
             ..StatsDocument::default()
         };
-        let producer =
-            Producer { broadcast_address: name.to_owned(), http_port: 4151, ..Producer::default() };
-        NodeAnswers { producer, stats: Some(Ok(stats)), ..NodeAnswers::default() }
+        (format!("{name}:4151"), stats)
     }
 
     #[test]
     fn channels_are_summed_over_nodes_and_a_sick_node_is_named() {
-        let heard = [node("b", "NOK - disk full", 10), node("a", "OK", 5)];
-        let cluster = document("a:4151".to_owned(), &heard, Vec::new());
+        let figures = Figures::from([node("b", "NOK - disk full", 10), node("a", "OK", 5)]);
+        let heard = Vec::from_iter(figures.iter().map(|(name, stats)| Heard {
+            row: NodeRow { address: name.clone(), ..NodeRow::default() },
+            answer: Some(Ok(Report::of_stats(stats.clone()))),
+            ..Heard::default()
+        }));
+        let health = Health::of(&heard, &Clock::default());
+        let cluster = document("a:4151".to_owned(), health, &figures, Vec::new());
         assert!(!cluster.is_well);
         let nodes: Vec<_> =
             cluster.nodes.iter().map(|node| (node.node.as_str(), node.state, node.depth)).collect();

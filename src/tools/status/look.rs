@@ -1,19 +1,23 @@
 //! Asks every node of a cluster, starting from any node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use grapevine_protocol::documents::{
-    MembersDocument, NodesDocument, StatsDocument, TroublesDocument,
-};
+use grapevine_admin::health::{Health, Heard, Selection};
+use grapevine_admin::nsqadmin;
+use grapevine_protocol::documents::{MembersDocument, NodesDocument};
 
-use super::cluster::{ClusterDocument, Disagreement, NodeAnswers, disagreements, document};
-use crate::tools::any_node::{AnyNode, Progress, in_one_line};
+use super::cluster::{ClusterDocument, Disagreement, Figures, disagreements, document};
+use crate::tools::any_node::{AnyNode, Progress, in_one_line, reaching};
+use crate::tools::patience::Patience;
 use crate::tools::servers::Servers;
+use crate::tools::survey::{self, STATS};
 
 /// Time for a change to reach every node.
 const NEWS_TIME: Duration = Duration::from_secs(1);
 
-const STATS: &str = "/stats?format=json&include_clients=false&include_mem=false";
+/// The members that each node sees, with its name.
+type Views = Vec<(String, MembersDocument)>;
 
 /// Looks at the cluster of a node.
 ///
@@ -28,114 +32,65 @@ pub(super) async fn look(
     let nodes = any.ask::<NodesDocument>(&servers, "/nodes").await;
     let (asked, nodes) = nodes.map_err(|refused| in_one_line(&refused))?;
     // An nsqlookupd of NSQ does not have this path.
-    let view: MembersDocument = servers.get(&asked, "/members").await.unwrap_or_default();
-    let mut search = Search { servers, asked, heard: Vec::new() };
-    search.add(&view);
-    for node in nodes.producers {
-        let heard = NodeAnswers { producer: node.producer, ..NodeAnswers::default() };
-        if search.heard.iter().all(|known| known.name() != heard.name()) {
-            search.heard.push(heard);
-        }
+    let first: MembersDocument = servers.get(&asked, "/members").await.unwrap_or_default();
+    let servers = reaching(servers, &asked, &first);
+    let mut new = survey::roll(nsqadmin::nodes(vec![(asked.clone(), nodes)]), &first.members);
+    let (mut heard, mut figures, mut views) = (Vec::<Heard>::new(), Figures::new(), Views::new());
+    while !new.is_empty() {
+        views.extend(ask(&servers, &mut new, &mut figures, progress).await);
+        heard.append(&mut new);
+        // Other nodes may know members that the first one does not.
+        let known = BTreeSet::from_iter(heard.iter().map(|it| &it.id));
+        let members = views.iter().flat_map(|(_, view)| &view.members);
+        let unknown = Vec::from_iter(members.filter(|it| !known.contains(&it.node)).cloned());
+        new = survey::roll(Vec::new(), &unknown);
     }
-    // Other nodes may know members that the first one does not.
-    let mut from = 0;
-    while from < search.heard.len() {
-        let views = search.ask(from, progress).await;
-        from = search.heard.len();
-        views.iter().for_each(|view| search.add(view));
-    }
-    let disagreements = search.disagreements(view, progress).await;
-    Ok(document(search.asked, &search.heard, disagreements))
+    let health = Health::of(&heard, &survey::clock());
+    let disagreements = lasting(&servers, views, (asked.clone(), first), progress).await;
+    Ok(document(asked, health, &figures, disagreements))
 }
 
-struct Search {
-    servers: Servers,
-    /// The address that was asked first.
-    asked: String,
-    heard: Vec<NodeAnswers>,
+/// Asks `nodes` for their reports and figures. Returns the views of members only: an nsqd that only
+/// registers here may have a cluster of its own.
+async fn ask(
+    servers: &Servers,
+    nodes: &mut [Heard],
+    figures: &mut Figures,
+    progress: &mut Progress,
+) -> Views {
+    let served = nodes.iter().filter(|it| it.row.producer.http_port > 0);
+    let (names, ids): (Vec<_>, Vec<_>) =
+        served.map(|it| (it.row.address.clone(), it.id.clone())).unzip();
+    let stats = servers.get_all(&names, STATS, |done| {
+        progress.say(&format!("{done} of {} nodes have answered", names.len()));
+    });
+    let views = servers.get_all::<MembersDocument>(&names, "/members", |_| {});
+    let reports = survey::ask(servers, nodes, &Selection::Troubled, Patience::Full);
+    let (stats, views, ()) = tokio::join!(stats, views, reports);
+    figures.extend(names.iter().zip(stats).filter_map(|(name, it)| Some((name.clone(), it.ok()?))));
+    let views = names.into_iter().zip(ids).zip(views);
+    views
+        .filter_map(|((name, id), view)| Some((name, view.ok().filter(|it| it.node == id)?)))
+        .collect()
 }
 
-impl Search {
-    /// Adds the members that a node sees, unless they are known.
-    fn add(&mut self, view: &MembersDocument) {
-        for member in &view.members {
-            let is_known = |heard: &NodeAnswers| {
-                heard.member.as_ref().is_some_and(|known| known.node == member.node)
-            };
-            if !self.heard.iter().any(is_known) {
-                let (producer, member) = (member.producer.clone(), Some(member.clone()));
-                self.heard.push(NodeAnswers { member, producer, ..NodeAnswers::default() });
-            }
-        }
+/// Finds nodes with wrong information. If there are any, looks again after a moment.
+async fn lasting(
+    servers: &Servers,
+    mut before: Views,
+    first: (String, MembersDocument),
+    progress: &mut Progress,
+) -> Vec<Disagreement> {
+    let names = Vec::from_iter(before.iter().map(|(name, _)| name.clone()));
+    if before.iter().all(|(_, view)| view.node != first.1.node) {
+        before.push(first);
     }
-
-    /// The address for requests to a node. The first node is asked at the address that was given,
-    /// which may differ from the one that it announces.
-    fn address(&self, heard: &NodeAnswers) -> String {
-        let asked_port = self.asked.rsplit_once(':').map(|(_, port)| port);
-        let is_first = self.heard.first().is_some_and(|first| std::ptr::eq(first, heard));
-        let is_member = heard.member.is_some();
-        match is_first && is_member && asked_port == Some(&heard.producer.http_port.to_string()) {
-            true => self.asked.clone(),
-            false => heard.producer.http_address(),
-        }
+    if disagreements(&before, &before).is_empty() {
+        return Vec::new();
     }
-
-    /// Asks all nodes from this index on, and stores their answers. Returns the views of members
-    /// only: an nsqd that only registers here may have a cluster of its own.
-    async fn ask(&mut self, from: usize, progress: &mut Progress) -> Vec<MembersDocument> {
-        let asked: Vec<usize> = (from..self.heard.len())
-            .filter(|&index| self.heard[index].producer.http_port > 0)
-            .collect();
-        let addresses: Vec<String> =
-            asked.iter().map(|&index| self.address(&self.heard[index])).collect();
-        let count = addresses.len();
-        let stats = self.servers.get_all::<StatsDocument>(&addresses, STATS, |done| {
-            progress.say(&format!("{done} of {count} nodes have answered"));
-        });
-        let views = self.servers.get_all::<MembersDocument>(&addresses, "/members", |_| {});
-        let troubles =
-            self.servers.get_all::<TroublesDocument>(&addresses, "/health/troubles", |_| {});
-        let (stats, views, troubles) = tokio::join!(stats, views, troubles);
-        for (((index, stats), view), said) in asked.iter().zip(stats).zip(views).zip(troubles) {
-            let heard = &mut self.heard[*index];
-            heard.stats = Some(stats);
-            heard.view = view.ok();
-            heard.troubles = said.unwrap_or_default().troubles;
-        }
-        let members = asked.iter().map(|&index| &self.heard[index]);
-        members
-            .filter(|heard| heard.member.is_some())
-            .filter_map(|heard| heard.view.clone())
-            .collect()
-    }
-
-    /// Finds nodes with wrong information. If there are any, looks again after a moment.
-    async fn disagreements(
-        &self,
-        first: MembersDocument,
-        progress: &mut Progress,
-    ) -> Vec<Disagreement> {
-        let members =
-            self.heard.iter().filter(|heard| heard.member.is_some() && heard.view.is_some());
-        let (names, addresses): (Vec<String>, Vec<String>) =
-            members.clone().map(|heard| (heard.name(), self.address(heard))).unzip();
-        let mut before: Vec<(String, MembersDocument)> =
-            members.filter_map(|heard| Some((heard.name(), heard.view.clone()?))).collect();
-        if before.iter().all(|(_, view)| view.node != first.node) {
-            before.push((self.asked.clone(), first));
-        }
-        if disagreements(&before, &before).is_empty() {
-            return Vec::new();
-        }
-        progress.say("nodes disagree; looking again");
-        tokio::time::sleep(NEWS_TIME).await;
-        let now = self.servers.get_all::<MembersDocument>(&addresses, "/members", |_| {}).await;
-        let now: Vec<_> = names
-            .into_iter()
-            .zip(now)
-            .filter_map(|(name, view)| Some((name, view.ok()?)))
-            .collect();
-        disagreements(&before, &now)
-    }
+    progress.say("nodes disagree; looking again");
+    tokio::time::sleep(NEWS_TIME).await;
+    let now = servers.get_all::<MembersDocument>(&names, "/members", |_| {}).await;
+    let now = names.into_iter().zip(now).filter_map(|(name, view)| Some((name, view.ok()?)));
+    disagreements(&before, &Vec::from_iter(now))
 }

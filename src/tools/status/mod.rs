@@ -15,6 +15,8 @@ use crate::config::values::count;
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "grapevine status")]
+// A node that hangs is named within five seconds.
+#[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("3s")))]
 pub(super) struct StatusFlags {
     #[command(flatten)]
     node: AnyNode,

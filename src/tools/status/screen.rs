@@ -3,14 +3,20 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeState, NodeStatus};
-use crate::tools::table::{grouped, table};
+use grapevine_admin::health::{Level, NodeState, Trouble};
+use grapevine_admin::words::counted;
+
+use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
+use crate::tools::table::{grouped, plain, table};
 
 /// Maximum number of nodes in the table. Those that need attention come first.
 const NODES_MAX: usize = 20;
 
 /// Maximum number of disagreements in the list.
 const DISAGREEMENTS_MAX: usize = 10;
+
+/// Maximum number of troubles in the list.
+const TROUBLES_MAX: usize = 10;
 
 /// The whole screen; `now` in unix seconds.
 pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
@@ -21,11 +27,13 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
         .filter(|version| !version.is_empty())
         .collect();
     let bad = cluster.nodes.iter().filter(|node| !node.state.is_well()).count();
-    let mut text = format!(
+    let mut text = troubles(cluster);
+    text += &format!(
         "{}, {}; version {}; asked {}\n\n",
         counted(cluster.nodes.len(), "node"),
         match bad {
             0 if cluster.is_well => "all well".to_owned(),
+            0 if cluster.disagreements.is_empty() => "all up".to_owned(),
             0 => "they disagree".to_owned(),
             _ => format!("{bad} not well"),
         },
@@ -33,6 +41,12 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
         cluster.asked,
     );
     text += &nodes(&cluster.nodes, versions.len() > 1, now);
+    let notices = cluster.troubles.iter().filter(|it| it.level == Level::Notice);
+    // The table has the notices about nodes.
+    let notices = Vec::from_iter(notices.filter(|it| !it.topic.is_empty()));
+    if !notices.is_empty() {
+        text += &format!("\n{}", sentences(&notices));
+    }
     if !cluster.channels.is_empty() {
         text += &format!("\n{}", channels(&cluster.channels));
     }
@@ -50,6 +64,19 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     text
 }
 
+/// What needs an operator, and an empty line after it.
+fn troubles(cluster: &ClusterDocument) -> String {
+    match Vec::from_iter(cluster.troubles.iter().filter(|it| it.level < Level::Notice))[..] {
+        [] => String::new(),
+        ref bad => sentences(bad) + "\n",
+    }
+}
+
+fn sentences(troubles: &[&Trouble]) -> String {
+    let lines = troubles.iter().take(TROUBLES_MAX).map(|it| plain(&it.text) + "\n");
+    String::from_iter(lines) + &more(troubles.len(), TROUBLES_MAX, "; -json has all")
+}
+
 fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
     let mut sorted: Vec<&NodeStatus> = nodes.iter().collect();
     if sorted.len() > NODES_MAX {
@@ -59,11 +86,13 @@ fn nodes(nodes: &[NodeStatus], has_versions: bool, now: i64) -> String {
         ["node", "state", "up", "topics", "channels", "depth", "in flight", "deferred", "clients"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for node in sorted.iter().take(NODES_MAX) {
-        let is_known =
-            matches!(node.state, NodeState::Ok | NodeState::Draining | NodeState::Unwell);
+        let is_known = matches!(
+            node.state,
+            NodeState::Ok | NodeState::Draining | NodeState::Unwell | NodeState::CutOff
+        );
         let figure = |value: i64| if is_known { grouped(value) } else { "-".to_owned() };
         let count = |value: usize| figure(i64::try_from(value).unwrap_or(i64::MAX));
-        let mut row = vec![node.node.clone(), state(node.state).to_owned()];
+        let mut row = vec![node.node.clone(), node.state.words().to_owned()];
         row.push(if is_known { age(now - node.start_time) } else { "-".to_owned() });
         row.extend([count(node.topics), count(node.channels), figure(node.depth)]);
         row.extend([node.in_flight, node.deferred, node.clients].map(figure));
@@ -98,18 +127,6 @@ fn channels(channels: &[ChannelStatus]) -> String {
     table(&rows, |column| (1..6).contains(&column))
 }
 
-const fn state(state: NodeState) -> &'static str {
-    match state {
-        NodeState::Unwell => "not well",
-        NodeState::Down => "down",
-        NodeState::NoAnswer => "no answer",
-        NodeState::Starting => "starting",
-        NodeState::Draining => "draining",
-        NodeState::Ok => "ok",
-        NodeState::Lookup => "lookup",
-    }
-}
-
 /// `3d 4h`, `5m 6s`: the two largest units.
 fn age(seconds: i64) -> String {
     let seconds = seconds.max(0);
@@ -120,10 +137,6 @@ fn age(seconds: i64) -> String {
         (0, ..) => format!("{hours}h {minutes}m"),
         _ => format!("{days}d {hours}h"),
     }
-}
-
-fn counted(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
 fn more(count: usize, max: usize, what: &str) -> String {
@@ -159,6 +172,15 @@ mod tests {
         let cluster = ClusterDocument {
             asked: "a:1".to_owned(),
             is_well: false,
+            troubles: vec![Trouble {
+                level: Level::Error,
+                kind: grapevine_admin::health::Kind::Down,
+                text: "b:1 is down".to_owned(),
+                nodes: vec!["b:1".to_owned()],
+                topic: String::new(),
+                channel: String::new(),
+                messages: 0,
+            }],
             nodes: vec![node("a:1", NodeState::Ok, ""), node("b:1", NodeState::Down, "refused")],
             channels: vec![ChannelStatus {
                 topic: "t".to_owned(),
@@ -175,6 +197,8 @@ mod tests {
             }],
         };
         let lines = [
+            "b:1 is down",
+            "",
             "2 nodes, 1 not well; version 1.3.0; asked a:1",
             "",
             "node  state      up  topics  channels  depth  in flight  deferred  clients",

@@ -38,11 +38,12 @@ const REQUEST_TIMEOUT: &str = "-http-client-request-timeout=60s";
 const TRIES: usize = 5;
 
 /// Every page, and a text that must be on it.
-const PAGES: [(&str, &str); 9] = [
+const PAGES: [(&str, &str); 10] = [
+    ("/channels", "topics/t0099/c"),
     ("/", "1,000 topics on 100 nodes"),
     ("/?q=t09", "topics/t0999"),
     ("/topics/t0500", "100 nodes"),
-    ("/topics/t0500/c", "1,000 consumers"),
+    ("/topics/t0500/c", "1,000 connections"),
     ("/nodes", "100 nodes"),
     ("/nodes/NODE", "1,000 topics"),
     ("/cluster", "All 100 members see each other"),

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use grapevine_admin::health::{Queue, Report};
 use grapevine_protocol::documents::{
     ChannelStats, ClientStats, InfoDocument, LookupDocument, Member, MembersDocument, NodeProducer,
     NodesDocument, Producer, StatsDocument, StatsTotals, TopicStats, TopicsDocument,
@@ -35,6 +36,9 @@ struct Answers {
     topics: Arc<Vec<u8>>,
     lookup: Arc<Vec<u8>>,
     members: Vec<u8>,
+    /// A report without troubles, and one with the first channels.
+    report: Vec<u8>,
+    channels: Vec<u8>,
     /// `/stats` by query, cached for all nodes, so that the test measures the page and not them.
     stats: Arc<Mutex<HashMap<String, Arc<Vec<u8>>>>>,
 }
@@ -94,6 +98,13 @@ fn topic_names() -> Vec<String> {
     (0..TOPICS).map(|number| format!("t{number:04}")).collect()
 }
 
+fn report(node: &str, queues: usize) -> Vec<u8> {
+    let queue =
+        |topic| Queue { topic, channel: "c".into(), waiting: 5, consumers: 1, ..Queue::default() };
+    let queues = topic_names().into_iter().take(queues).map(queue).collect();
+    go_json(&Report { node: node.to_owned(), queues, ..Report::default() })
+}
+
 fn answers(ports: &[u16]) -> Vec<Answers> {
     let producer = |port: &u16| Producer {
         remote_address: format!("127.0.0.1:{port}"),
@@ -133,6 +144,8 @@ fn answers(ports: &[u16]) -> Vec<Answers> {
             tcp_port: producer.tcp_port,
             ..InfoDocument::default()
         }),
+        report: report(&producer.hostname, 0),
+        channels: report(&producer.hostname, 300),
         nodes: Arc::clone(&nodes),
         topics: Arc::clone(&topics),
         lookup: Arc::clone(&lookup),
@@ -174,6 +187,8 @@ async fn converse(
             "/topics" => &answers.topics,
             "/lookup" => &answers.lookup,
             "/members" => &answers.members,
+            "/health/report" if query.starts_with("count=") => &answers.channels,
+            "/health/report" => &answers.report,
             "/stats" => {
                 asked.fetch_add(1, Ordering::Relaxed);
                 let mut known = answers.stats.lock().expect("no panic");

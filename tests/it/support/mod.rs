@@ -7,6 +7,7 @@ mod auth_server;
 mod certificates;
 mod client;
 mod cluster;
+mod commands;
 mod http;
 mod lookupd;
 mod node;
@@ -22,6 +23,7 @@ pub(crate) use client::{
     Frame, RawClient, command, message_body_of, mpub_body, publish_until_killed,
 };
 pub(crate) use cluster::Cluster;
+pub(crate) use commands::{assert_says, policy, set_policy, tool};
 pub(crate) use http::{Response, get, post, request};
 pub(crate) use lookupd::{FakeLookupd, Manner};
 pub(crate) use node::{

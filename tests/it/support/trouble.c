@@ -1,5 +1,6 @@
-// A wrong clock and a slow disk for a node, through LD_PRELOAD. They last while the file MARK exists.
+// A wrong clock, a slow disk and a full one, through LD_PRELOAD. They last while the file MARK exists.
 #define _GNU_SOURCE
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/syscall.h>
@@ -22,5 +23,13 @@ ssize_t pwrite64(int fd, const void *from, size_t size, off_t at) {
     if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, HANGS))
         while (!access(MARK, F_OK)) usleep(10000);
     return syscall(SYS_pwrite64, fd, from, size, at);
+}
+#endif
+
+#ifdef DISK_FULL
+ssize_t pwrite64(int fd, const void *from, size_t size, off_t at) {
+    if (access(MARK, F_OK)) return syscall(SYS_pwrite64, fd, from, size, at);
+    errno = ENOSPC;
+    return -1;
 }
 #endif

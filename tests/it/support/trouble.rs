@@ -22,7 +22,12 @@ impl Trouble {
 
     /// A running node that has this trouble.
     pub(crate) fn node(&self) -> Nsqd {
-        let mut node = Nsqd::prepare(&[]);
+        self.node_with(&[])
+    }
+
+    /// The same with flags.
+    pub(crate) fn node_with(&self, flags: &[&str]) -> Nsqd {
+        let mut node = Nsqd::prepare(flags);
         node.preload(self.0.path().join("trouble.so"));
         node.launch();
         node

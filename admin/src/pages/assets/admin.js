@@ -1,11 +1,31 @@
-// Keeps an open page fresh: the server sends the part that changes. Pages work without it.
+// Keys, search while typing, and fresh figures: the server sends the part that changes. Pages work without this script.
 (() => {
   "use strict";
   const here = new URL(location.href);
   if (here.searchParams.has("done")) {
-    here.searchParams.delete("done");
+    for (const name of ["done", "again", "dropped", "waiting"]) here.searchParams.delete(name);
     history.replaceState(null, "", here);
   }
+  // Without HTTPS the server has only the name of the host to tell this page's forms from those of other sites.
+  const proxy = document.getElementById("proxy");
+  const hosts = proxy.dataset.hosts.toLowerCase().split(" ").map((host) => host.replace(/:80$/, ""));
+  proxy.hidden = isSecureContext || !proxy.dataset.hosts || hosts.includes(location.host);
+
+  const closeQuestions = (but) => document.querySelectorAll(".ask[open]").forEach((one) => (one.open = one === but));
+  document.addEventListener("click", ({ target }) => {
+    if (target.matches(".ask > summary")) closeQuestions(target.parentElement);
+  });
+  document.addEventListener("keydown", (event) => {
+    const search = document.getElementById("q");
+    if (event.key === "Escape") {
+      event.target.closest(".ask")?.firstElementChild.focus();
+      closeQuestions();
+    } else if (event.key === "/" && search && !event.target.matches("input, textarea, select")) {
+      event.preventDefault();
+      search.focus();
+    }
+  });
+
   const live = document.getElementById("live");
   if (!live || !window.EventSource) return;
 
@@ -57,24 +77,43 @@
   }
   function start() {
     stop();
-    button.setAttribute("aria-pressed", String(is_wanted));
-    if (!is_wanted) return say("Stopped", "Figures stand still. Press to go on.");
-    say("Live", "Figures are fresh. Press to stop that.");
+    if (!is_wanted) return say("Resume updates", "The figures stand still.");
+    say("Stop updates", "The figures are fresh.");
     // A browser has few connections for each server, and a page that is not seen needs none.
     if (document.hidden) return;
     source = new EventSource(here);
     source.addEventListener("page", (event) => {
-      say("Live", "Figures are fresh. Press to stop that.");
+      say("Stop updates", "The figures are fresh.");
       const fresh = live.cloneNode(false);
       fresh.innerHTML = event.data;
       patch(live, fresh);
     });
-    source.addEventListener("failure", (event) => say("Waiting", event.data));
+    source.addEventListener("failure", (event) => say("Reconnecting", event.data));
     source.addEventListener("error", () => {
-      say("Waiting", "No fresh figures come at the moment: the server is away or has too many open pages.");
+      say("Reconnecting", "No fresh figures come at the moment: the server is away or has too many open pages.");
       if (source.readyState === EventSource.CLOSED) retry = setTimeout(start, RETRY_MS);
     });
   }
+
+  // Searches while typing. Only the answer to the last key counts.
+  const TYPING_MS = 120;
+  let typing = 0;
+  live.addEventListener("input", ({ target }) => {
+    if (!target.matches("[role=search] #q")) return;
+    stop();
+    clearTimeout(typing);
+    here.searchParams.set("q", target.value);
+    here.searchParams.delete("page");
+    const asked = (typing = setTimeout(async () => {
+      history.replaceState(null, "", here);
+      const text = await fetch(here).then((answer) => answer.text(), () => "");
+      if (asked !== typing) return;
+      const fresh = new DOMParser().parseFromString(text, "text/html").getElementById("live");
+      if (fresh) patch(live, fresh);
+      start();
+    }, TYPING_MS));
+  });
+
   button.type = "button";
   button.addEventListener("click", () => {
     is_wanted = !is_wanted;

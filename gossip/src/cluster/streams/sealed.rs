@@ -61,8 +61,12 @@ impl Cluster {
                 return stream.open(mark, bytes).map(|body| Some(Cow::Owned(body)));
             }
             StreamSeal::Greeted(greeting) => {
-                let stream = greeting.finish(sealer.ring(), mark, bytes)?;
-                conn.seal = StreamSeal::Sealed(stream);
+                let stream = greeting.finish(sealer.ring(), mark, bytes);
+                if matches!(stream, Err(OpenError::Forged)) {
+                    // Two keys have one id. A frame that the other end cannot open tells it so.
+                    self.outputs.push_back(Output::Write(id, bytes.to_vec()));
+                }
+                conn.seal = StreamSeal::Sealed(stream?);
                 self.begin(id);
             }
             StreamSeal::None if is_acceptor => {

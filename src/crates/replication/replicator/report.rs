@@ -28,6 +28,8 @@ pub struct Report {
     pub records: u64,
     /// Records before this one are finished for all channels.
     pub finished: u64,
+    /// Number of messages that lack copies, if this node serves them.
+    pub short: u64,
     /// The wanted number of copies.
     pub replicas: usize,
     /// The other nodes that may have copies.
@@ -117,6 +119,10 @@ impl Replicator {
                 is_old: copy.is_old,
                 records: copy.end.seq,
                 finished: copy.state.first_needed(0, copy.end.seq),
+                short: match copy.role {
+                    Role::Serving => self.short_of_copies(chapter, copy),
+                    Role::Holder | Role::Asking => 0,
+                },
                 replicas: self.replicas_of(chapter, copy),
                 holders: holders.collect(),
             }

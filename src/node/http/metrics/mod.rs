@@ -8,6 +8,7 @@ mod topics;
 
 pub(crate) use self::exposition::Format;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -80,6 +81,14 @@ fn whole(node: &Node, format: Format, of_disk: &str) -> String {
     let help = "Lines of the log that were dropped, because its reader did not keep up.";
     page.metric("grapevine_log_dropped_lines_total", help)
         .add(&[], crate::cli::logging::dropped_lines());
+    let help = "What is wrong, as this node sees it: the number of such troubles.";
+    let (mut samples, mut counts) = (page.metric("grapevine_troubles", help), BTreeMap::new());
+    for it in super::report::own_health(node).troubles {
+        *counts.entry((it.kind, it.topic, it.channel)).or_insert(0) += 1;
+    }
+    for ((kind, topic, channel), count) in counts {
+        samples.add(&[("kind", kind.name()), ("topic", &topic), ("channel", &channel)], count);
+    }
     page.add_part(of_disk);
     copies::write(&mut page, registry);
     cluster::write(&mut page, registry.cluster());

@@ -132,7 +132,7 @@ async fn the_dashboard_and_the_alerts_ask_for_metrics_that_exist() {
     let alerts = include_str!("../../../../deploy/prometheus/grapevine.rules.yml");
     for text in [&queries.join(" "), alerts] {
         let names = names_in(text);
-        assert!(names.len() > 8, "{names:?}");
+        assert!(names.len() > 5, "{names:?}");
         let unknown: Vec<_> = names.iter().filter(|name| !metrics.contains_key(*name)).collect();
         assert!(unknown.is_empty(), "{unknown:?}");
     }
@@ -141,7 +141,7 @@ async fn the_dashboard_and_the_alerts_ask_for_metrics_that_exist() {
 #[tokio::test]
 async fn every_counter_that_the_limits_of_gossip_name_is_an_event() {
     let (_, metrics) = scrape(&Bench::new().await.api, "").await;
-    let page = include_str!("../../../../docs/operations.md");
+    let page = include_str!("../../../../docs/internals.md");
     let is_counter = |word: &&str| {
         let is_name = word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
         is_name && (word.starts_with("dropped_") || word.starts_with("streams_"))

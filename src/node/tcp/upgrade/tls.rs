@@ -18,6 +18,7 @@ pub(crate) struct Tls {
     pub(crate) client: Arc<ClientConfig>,
     /// The same for other nodes. With `-tls-root-ca-file`, they are shown the certificate.
     pub(crate) peer: Arc<ClientConfig>,
+    identity: Option<Identity>,
 }
 
 impl Tls {
@@ -39,6 +40,13 @@ impl Tls {
         Ok(tls)
     }
 
+    /// Takes a renewed certificate from now on.
+    pub(crate) fn watch(&self) {
+        if let Some(identity) = self.identity.clone() {
+            grapevine_net::task::spawn(identity.watch());
+        }
+    }
+
     fn build(options: &Options) -> Result<Self, String> {
         let versions = match options.tls_min_version {
             TlsVersion::Tls13 => Versions::Newest,
@@ -57,8 +65,9 @@ impl Tls {
             .map(|it| tls::server(it, admitted(options, authorities.clone())?, versions));
         let believed = authorities.clone().map_or(Believed::BySystem, Believed::By);
         let (server, client) = (server.transpose()?, tls::client(believed, None, versions)?);
-        let peer = authorities.map(|it| tls::client(Believed::By(it), identity, versions));
-        Ok(Self { server, peer: peer.transpose()?.unwrap_or_else(|| Arc::clone(&client)), client })
+        let peer = authorities.map(|it| tls::client(Believed::By(it), identity.clone(), versions));
+        let peer = peer.transpose()?.unwrap_or_else(|| Arc::clone(&client));
+        Ok(Self { server, client, peer, identity })
     }
 }
 

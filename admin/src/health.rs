@@ -1,0 +1,82 @@
+//! What is wrong in a cluster, each thing as one sentence with its cause.
+//!
+//! Each node has a [`Report`] about itself. [`Health::of`] judges the reports of all nodes. The
+//! pages, `grapevine status`, `/health/cluster` and the metric of the alerts show its result.
+
+mod channels;
+mod kind;
+mod nodes;
+mod queues;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use serde::Serialize;
+
+pub use self::channels::{ChannelRow, Selection, channel_rows};
+pub use self::kind::{Kind, Level};
+pub use self::nodes::{Heard, NodeHealth, NodeState, Silence};
+pub use self::report::{Backlog, Disk, Down, Failing, OwnTrouble, Queue, Report, Told};
+use crate::words::Clock;
+
+/// One thing that an operator should know.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+pub struct Trouble {
+    /// How bad it is.
+    pub level: Level,
+    /// What it is, for programs.
+    pub kind: Kind,
+    /// What it is and why, for people.
+    pub text: String,
+    /// The nodes that it is about.
+    pub nodes: Vec<String>,
+    /// Its topic; empty for a trouble of nodes.
+    pub topic: String,
+    /// Its channel; empty for a trouble of nodes or of a topic.
+    pub channel: String,
+    /// The messages that it concerns, as far as known.
+    pub messages: u64,
+}
+
+impl Trouble {
+    fn of_nodes(kind: Kind, nodes: Vec<String>, text: String) -> Self {
+        let (topic, channel) = Default::default();
+        Self { level: kind.level(), kind, text, nodes, topic, channel, messages: 0 }
+    }
+
+    /// Whether it concerns a topic or any of its channels; with `channel`, that one.
+    pub fn is_of_queue(&self, topic: &str, channel: Option<&str>) -> bool {
+        self.topic == topic
+            && channel.is_none_or(|it| self.channel == it || self.channel.is_empty())
+    }
+}
+
+/// The state of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Health {
+    /// Whether there are notices at most.
+    #[serde(rename = "well")]
+    pub is_well: bool,
+    /// The worst first.
+    pub troubles: Vec<Trouble>,
+    /// All members, by name.
+    pub nodes: Vec<NodeHealth>,
+}
+
+impl Health {
+    /// Judges what was heard of each member.
+    pub fn of(heard: &[Heard], clock: &Clock) -> Self {
+        let (nodes, mut troubles) = nodes::judge(heard, clock);
+        troubles.extend(queues::judge(heard, clock));
+        troubles.sort_by_key(|it| (it.level, it.kind, Reverse(it.messages)));
+        let is_well = troubles.iter().all(|it| it.level == Level::Notice);
+        Self { is_well, troubles, nodes }
+    }
+
+    /// The member with this name.
+    pub fn node(&self, name: &str) -> Option<&NodeHealth> {
+        self.nodes.iter().find(|it| it.row.address == name)
+    }
+}

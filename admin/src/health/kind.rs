@@ -1,0 +1,75 @@
+//! The kinds of trouble.
+
+use serde::{Deserialize, Serialize};
+
+/// How bad a trouble is. The worst comes first.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Level {
+    /// Clients are refused, or cannot reach messages.
+    Error,
+    /// Messages are late or at risk.
+    Warning,
+    /// Intended, or not urgent. The cluster is well.
+    Notice,
+}
+
+/// Declares each kind with its name in JSON and metrics, its level, and its tag in tables.
+macro_rules! kinds {
+    ($($(#[$more:meta])* $kind:ident $name:literal $level:ident $tag:literal;)*) => {
+        /// What is wrong. Within a level, causes come before their effects.
+        #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+        pub enum Kind {
+            $(#[doc = $tag] #[serde(rename = $name)] $(#[$more])* $kind,)*
+        }
+
+        impl Kind {
+            /// Every kind.
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+            /// Its name in JSON and in metrics.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$kind => $name,)* }
+            }
+
+            /// How bad it is.
+            pub const fn level(self) -> Level {
+                match self { $(Self::$kind => Level::$level,)* }
+            }
+
+            /// A few words for a table.
+            pub const fn tag(self) -> &'static str {
+                match self { $(Self::$kind => $tag,)* }
+            }
+        }
+    };
+}
+
+kinds! {
+    Split "split" Error "cut off";
+    Down "down" Error "down";
+    NoAnswer "no_answer" Error "no answer";
+    Seeds "seeds" Error "seeds fail";
+    Storage "storage" Error "cannot store";
+    DiskBound "disk_bound" Error "at -max-disk-bytes";
+    TooFewNodes "too_few_nodes" Error "too few nodes";
+    Full "full" Error "full";
+    WrongKey "wrong_key" Warning "refuses a node";
+    Clock "clock" Warning "wrong clock";
+    Copies "copies" Warning "copies missing";
+    Overflow "overflow" Warning "drops messages";
+    Failing "failing" Warning "a message fails";
+    NoConsumer "no_consumer" Warning "no consumer";
+    NoChannel "no_channel" Warning "no channel";
+    NotAsking "not_asking" Warning "consumers ask for none";
+    Stuck "stuck" Warning "stuck";
+    Slow "slow" Warning "falls behind";
+    DeadLetters "dead_letters" Warning "dead letters";
+    DiskSlow "disk_slow" Notice "slow disk";
+    DiskLow "disk_low" Notice "little room";
+    Starting "starting" Notice "starting";
+    Draining "draining" Notice "draining";
+    Paused "paused" Notice "paused";
+    // What a later build reports.
+    #[serde(other)] Other "other" Warning "not well";
+}

@@ -1,0 +1,304 @@
+//! What is wrong with nodes, and between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::{Backlog, Disk, Kind, Level, Report, Trouble};
+use crate::nsqadmin::NodeRow;
+use crate::words::{Clock, count, counted, lasted, listed};
+
+/// Seconds by which a clock must differ from the others.
+const CLOCK_OFF_MIN: u64 = 2;
+
+/// Members that go silent within so many seconds have a common cause.
+const TOGETHER_MAX: u64 = 15;
+
+/// Most nodes that a list in a sentence names.
+const NODES_MAX: usize = 5;
+
+/// What is known of one member, or of an nsqd that only registers.
+#[derive(Clone, Debug, Default)]
+pub struct Heard {
+    /// Its addresses.
+    pub row: NodeRow,
+    /// Its id; empty if it is no member.
+    pub id: String,
+    /// Whether the server that has named it regards it as down.
+    pub is_down: bool,
+    /// `None`: it has no HTTP port, so it was not asked.
+    pub answer: Option<Result<Report, Silence>>,
+    /// Seconds by which its clock is ahead of the asker's.
+    pub ahead: i64,
+}
+
+/// Why there is no report.
+#[derive(Clone, Debug, Default)]
+pub struct Silence {
+    /// The words of the system, or of the server.
+    pub reason: String,
+    /// Whether its machine has answered at all. Then the network is not the cause.
+    pub is_reached: bool,
+}
+
+impl Heard {
+    /// Its report, if it has sent one.
+    pub fn report(&self) -> Option<&Report> {
+        self.answer.as_ref()?.as_ref().ok()
+    }
+
+    fn silence(&self) -> Option<&Silence> {
+        self.answer.as_ref()?.as_ref().err()
+    }
+}
+
+/// The state of a member. Those that need attention come first.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeState {
+    /// It reports a problem.
+    Unwell,
+    /// The others regard it as down.
+    Down,
+    /// It answers, but most others regard it as down.
+    CutOff,
+    /// The others do not regard it as down, but it does not answer here.
+    NoAnswer,
+    /// It loads its topics.
+    Starting,
+    /// It takes no new messages.
+    Draining,
+    /// It is well.
+    Ok,
+    /// It is a member without messages: an nsqlookupd.
+    Lookup,
+}
+
+impl NodeState {
+    /// The state in words.
+    pub const fn words(self) -> &'static str {
+        match self {
+            Self::Unwell => "not well",
+            Self::Down => "down",
+            Self::CutOff => "cut off",
+            Self::NoAnswer => "no answer",
+            Self::Starting => "starting",
+            Self::Draining => "draining",
+            Self::Ok => "ok",
+            Self::Lookup => "lookup",
+        }
+    }
+
+    /// Whether it needs no operator.
+    pub fn is_well(self) -> bool {
+        self > Self::NoAnswer
+    }
+}
+
+/// One member.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct NodeHealth {
+    /// Its addresses. JSON has the name alone.
+    #[serde(rename = "node", serialize_with = "name")]
+    pub row: NodeRow,
+    /// Its id; empty if it is no member.
+    pub id: String,
+    /// Its state.
+    pub state: NodeState,
+    /// Why the state is not `ok`.
+    pub reason: String,
+    /// Whether it takes no new messages.
+    #[serde(rename = "draining")]
+    pub is_draining: bool,
+    /// Seconds since its start; `None` without a report.
+    pub uptime: Option<u64>,
+    /// Its messages. Without a report, what it has last told a neighbour.
+    pub backlog: Option<Backlog>,
+    /// The room for its messages.
+    pub disk: Option<Disk>,
+}
+
+fn name<S: serde::Serializer>(row: &NodeRow, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(&row.address)
+}
+
+/// What the reports say about other members, by id.
+#[derive(Default)]
+struct Hearsay<'a> {
+    /// For how many seconds a member is down.
+    down: BTreeMap<&'a str, Option<u64>>,
+    /// Its newest backlog, with the age of that word.
+    backlogs: BTreeMap<&'a str, (u64, Backlog)>,
+}
+
+impl<'a> Hearsay<'a> {
+    fn of(heard: &'a [Heard]) -> Self {
+        let mut all = Self::default();
+        for report in heard.iter().filter_map(Heard::report) {
+            for down in &report.down {
+                let seconds = all.down.entry(&down.node).or_default();
+                *seconds = down.seconds.max(*seconds);
+            }
+            for told in &report.neighbours {
+                let said = (told.milliseconds, told.backlog);
+                let known = all.backlogs.entry(&told.node).or_insert(said);
+                *known = std::cmp::min_by_key(*known, said, |(age, _)| *age);
+            }
+        }
+        all
+    }
+
+    fn down_for(&self, id: &str) -> Option<u64> {
+        *self.down.get(id)?
+    }
+
+    /// ` since 08:01`, from the first of `ids` that went down; empty if that is not known.
+    fn since<'b>(&self, ids: impl Iterator<Item = &'b String>, clock: &Clock) -> String {
+        let seconds = ids.filter_map(|id| self.down_for(id)).max();
+        seconds.map(|seconds| format!(" since {}", clock.ago(seconds))).unwrap_or_default()
+    }
+}
+
+/// The state of each member, and the troubles of all.
+pub(super) fn judge(heard: &[Heard], clock: &Clock) -> (Vec<NodeHealth>, Vec<Trouble>) {
+    let hearsay = Hearsay::of(heard);
+    let mut heard = Vec::from_iter(heard);
+    heard.sort_by_key(|it| &it.row.address);
+    let sides = sides(&heard);
+    let is_cut_off = |one: &Heard| sides.iter().skip(1).flatten().any(|it| it.id == one.id);
+    let nodes = heard.iter().map(|one| node(one, &hearsay, is_cut_off(one), clock));
+    let nodes = Vec::from_iter(nodes);
+    let mut troubles = own_troubles(&heard);
+    troubles.extend(wrong_clocks(&heard));
+    if sides.len() > 1 {
+        let since = hearsay.since(sides.iter().flatten().map(|it| &it.id), clock);
+        troubles.push(split(&sides, &since, ""));
+    }
+    let absent = heard.iter().copied().zip(&nodes);
+    let absent = absent.filter(|(_, it)| matches!(it.state, NodeState::Down | NodeState::NoAnswer));
+    troubles.extend(absent.clone().map(|(one, node)| absence(one, node, &hearsay, clock)));
+    let silent = absent.filter(|(one, _)| one.silence().is_some_and(|it| !it.is_reached));
+    let silent = silent.filter_map(|(one, _)| Some((one, hearsay.down_for(&one.id)?)));
+    let latest = silent.clone().map(|(_, seconds)| seconds).min().unwrap_or(0);
+    let beyond = silent.filter(|(_, seconds)| *seconds <= latest + TOGETHER_MAX);
+    let beyond = Vec::from_iter(beyond.map(|(one, _)| one));
+    if let ([here], [_, _, ..]) = (&sides[..], &beyond[..]) {
+        let since = hearsay.since(beyond.iter().map(|it| &it.id), clock);
+        let why = ", which fell silent together; probably the network is cut";
+        troubles.push(split(&[here.clone(), beyond], &since, why));
+    }
+    (nodes, troubles)
+}
+
+fn node(one: &Heard, hearsay: &Hearsay<'_>, is_cut_off: bool, clock: &Clock) -> NodeHealth {
+    let report = one.report();
+    let said = report.into_iter().flat_map(|it| &it.troubles);
+    let bad = said.clone().filter(|it| it.kind.level() < Level::Notice);
+    let is_down = one.is_down || hearsay.down.contains_key(&*one.id);
+    let state = match report {
+        None if is_down => NodeState::Down,
+        None if one.answer.is_none() => NodeState::Lookup,
+        None => NodeState::NoAnswer,
+        Some(_) if is_cut_off => NodeState::CutOff,
+        Some(_) if bad.count() > 0 => NodeState::Unwell,
+        Some(it) if it.says(Kind::Starting) => NodeState::Starting,
+        Some(it) if it.says(Kind::Draining) => NodeState::Draining,
+        Some(_) => NodeState::Ok,
+    };
+    let reason = match one.silence() {
+        Some(silence) => silence.reason.clone(),
+        None if state == NodeState::Lookup => "has no messages".to_owned(),
+        None => Vec::from_iter(said.map(|it| it.text.as_str())).join("; "),
+    };
+    let told = || hearsay.backlogs.get(&*one.id).map(|(_, backlog)| *backlog);
+    let uptime = |it: &Report| (clock.seconds() + one.ahead).saturating_sub(it.start_time).max(0);
+    NodeHealth {
+        row: one.row.clone(),
+        id: one.id.clone(),
+        state,
+        reason,
+        is_draining: report.is_some_and(|it| it.says(Kind::Draining)),
+        uptime: report.map(|it| uptime(it).unsigned_abs()),
+        backlog: report.map(|it| it.backlog).or_else(told),
+        disk: report.and_then(|it| it.disk),
+    }
+}
+
+/// What nodes say about themselves. Nodes with the same words share a sentence.
+fn own_troubles(heard: &[&Heard]) -> Vec<Trouble> {
+    let mut said: BTreeMap<(Kind, &str), Vec<String>> = BTreeMap::new();
+    for one in heard {
+        for trouble in one.report().into_iter().flat_map(|it| &it.troubles) {
+            said.entry((trouble.kind, &trouble.text)).or_default().push(one.row.address.clone());
+        }
+    }
+    let troubles = said.into_iter().map(|((kind, text), nodes)| {
+        let text = format!("{}: {text}", listed(&nodes, NODES_MAX));
+        Trouble::of_nodes(kind, nodes, text)
+    });
+    troubles.collect()
+}
+
+/// The members that answer, grouped by which of them they see. The largest group comes first.
+fn sides<'a>(heard: &[&'a Heard]) -> Vec<Vec<&'a Heard>> {
+    let members = heard.iter().filter(|it| !it.id.is_empty());
+    let answering = members.filter_map(|one| Some((*one, one.report()?)));
+    let ids = BTreeSet::from_iter(answering.clone().map(|(one, _)| &one.id));
+    let mut sides: BTreeMap<BTreeSet<&String>, Vec<&Heard>> = BTreeMap::new();
+    for (one, report) in answering {
+        let unseen = report.down.iter().map(|it| &it.node).filter(|id| ids.contains(id));
+        sides.entry(unseen.collect()).or_default().push(one);
+    }
+    let mut sides = Vec::from_iter(sides.into_values());
+    sides.sort_by_key(|side| (std::cmp::Reverse(side.len()), &side[0].row.address));
+    sides
+}
+
+fn split(sides: &[Vec<&Heard>], since: &str, why: &str) -> Trouble {
+    let names = |side: &Vec<&Heard>| Vec::from_iter(side.iter().map(|it| it.row.address.clone()));
+    let lists = sides.iter().take(NODES_MAX).map(|side| listed(&names(side), NODES_MAX));
+    let parts = match sides.len() {
+        2 => "two halves".to_owned(),
+        many => format!("{many} parts"),
+    };
+    let text = format!("{parts}{since}: {}{why}", Vec::from_iter(lists).join(" and "));
+    Trouble::of_nodes(Kind::Split, sides.iter().skip(1).flat_map(names).collect(), text)
+}
+
+/// The trouble of a member without a report, with what that costs.
+fn absence(one: &Heard, node: &NodeHealth, hearsay: &Hearsay<'_>, clock: &Clock) -> Trouble {
+    let (name, since) = (&one.row.address, hearsay.since([&one.id].into_iter(), clock));
+    let may_be_cut = one.silence().is_some_and(|it| !it.is_reached);
+    let (kind, what) = match (node.state, may_be_cut) {
+        (NodeState::Down, false) => (Kind::Down, format!("is down{since}")),
+        (NodeState::Down, true) => (Kind::Down, format!("is down or cut off{since}")),
+        (_, true) => (Kind::NoAnswer, format!("hangs or is cut off ({})", node.reason)),
+        (_, false) => (Kind::NoAnswer, format!("does not answer ({})", node.reason)),
+    };
+    let Backlog { unfinished, only_here } = node.backlog.unwrap_or_default();
+    let mut text = format!("{name} {what}");
+    if only_here > 0 {
+        let wait = if only_here == 1 { "waits" } else { "wait" };
+        text += &format!("; {} {wait} there", counted(only_here, "message"));
+    }
+    if unfinished > only_here {
+        text += &format!("; other nodes have copies of {}", count(unfinished - only_here));
+    }
+    Trouble { messages: only_here, ..Trouble::of_nodes(kind, vec![name.clone()], text) }
+}
+
+/// Nodes whose clocks differ from the median. Of two, the one nearer to the asker is right.
+fn wrong_clocks(heard: &[&Heard]) -> Vec<Trouble> {
+    let timed = heard.iter().filter(|one| one.report().is_some_and(|it| it.now != 0));
+    let mut all = Vec::from_iter(timed.clone().map(|one| one.ahead));
+    all.sort_unstable();
+    let middle = all.get(all.len().saturating_sub(1) / 2..=all.len() / 2).unwrap_or_default();
+    let usual = middle.iter().copied().min_by_key(|ahead| ahead.unsigned_abs()).unwrap_or(0);
+    let wrong = timed.filter(|one| one.ahead.abs_diff(usual) >= CLOCK_OFF_MIN).map(|one| {
+        let (name, by) = (&one.row.address, lasted(one.ahead.abs_diff(usual)));
+        let side = if one.ahead > usual { "ahead of" } else { "behind" };
+        let text = format!("the clock of {name} is {by} {side} the others; set it with NTP");
+        Trouble::of_nodes(Kind::Clock, vec![name.clone()], text)
+    });
+    wrong.collect()
+}

@@ -1,0 +1,154 @@
+//! What is wrong with queues.
+//!
+//! Each node's part of a queue is judged alone, since a sum would hide a node without consumers.
+
+use std::collections::BTreeMap;
+
+use grapevine_protocol::is_ephemeral;
+
+use super::{Heard, Kind, Queue, Trouble};
+use crate::words::{Clock, count, counted, lasted, listed, rate};
+
+/// Seconds that messages must wait before that is a trouble. A consumer finds a new node earlier
+/// only with luck, but an operator who looks wants to know.
+pub(super) const LAG_MIN: u64 = 3;
+
+/// Seconds without a finished message after which consumers are stuck: the usual message timeout.
+const STANDSTILL_MIN: u64 = 60;
+
+/// Fewer waiting messages are no backlog.
+const BACKLOG_MIN: u64 = 10;
+
+/// The share of the inflow by which a backlog must grow. Less is noise.
+const GROWTH_SHARE_MIN: f64 = 0.05;
+
+/// A backlog that shrinks is a trouble if its end is more seconds away.
+const TIME_TO_EMPTY_MAX: u64 = 600;
+
+/// Most nodes that a sentence names.
+const NODES_MAX: usize = 3;
+
+impl Queue {
+    /// What is wrong with one node's part of a queue, the worst first.
+    pub fn troubles(&self) -> impl Iterator<Item = Kind> + use<> {
+        // Ephemeral queues drop by design, and no publisher waits for them.
+        let is_lasting = !is_ephemeral(&self.topic) && !is_ephemeral(&self.channel);
+        let kinds = [
+            self.full.then_some(Kind::Full),
+            (self.overflow > 0.0 && is_lasting).then_some(Kind::Overflow),
+            self.failing.as_ref().map(|_| Kind::Failing),
+            self.why_late().filter(|_| is_lasting),
+            (self.dead > 0).then_some(Kind::DeadLetters),
+        ];
+        kinds.into_iter().flatten()
+    }
+
+    fn why_late(&self) -> Option<Kind> {
+        let is_far = self.time_to_empty().is_some_and(|time| time > TIME_TO_EMPTY_MAX);
+        Some(match () {
+            () if self.waiting == 0 => return None,
+            () if self.paused => Kind::Paused,
+            () if self.lag < LAG_MIN => return None,
+            () if self.channel.is_empty() => Kind::NoChannel,
+            () if self.consumers == 0 => Kind::NoConsumer,
+            () if self.in_flight == 0 && self.standstill >= LAG_MIN => Kind::NotAsking,
+            () if self.standstill >= STANDSTILL_MIN => Kind::Stuck,
+            () if self.waiting >= BACKLOG_MIN && (self.grows() || is_far) => Kind::Slow,
+            () => return None,
+        })
+    }
+
+    fn grows(&self) -> bool {
+        self.growth > self.rate_in * GROWTH_SHARE_MIN
+    }
+
+    /// Seconds until nothing waits, at the present rates; `None` if the queue does not shrink.
+    pub fn time_to_empty(&self) -> Option<u64> {
+        match self.waiting {
+            0 => Some(0),
+            waiting => (self.growth < 0.0).then(|| (waiting as f64 / -self.growth) as u64),
+        }
+    }
+
+    /// Adds the part of another node.
+    pub(super) fn add(&mut self, other: &Self) {
+        self.waiting += other.waiting;
+        self.in_flight += other.in_flight;
+        self.deferred += other.deferred;
+        self.consumers += other.consumers;
+        self.oldest = self.oldest.max(other.oldest);
+        self.standstill = self.standstill.max(other.standstill);
+        self.rate_in += other.rate_in;
+        self.rate_out += other.rate_out;
+        self.growth += other.growth;
+        self.overflow += other.overflow;
+        self.paused |= other.paused;
+        self.failing = self.failing.take().max(other.failing.clone());
+        self.dead += other.dead;
+    }
+
+    /// `topic/channel`, or the topic alone.
+    pub fn name(&self) -> String {
+        match self.channel.as_str() {
+            "" => self.topic.clone(),
+            channel => format!("{}/{channel}", self.topic),
+        }
+    }
+}
+
+/// One trouble for each queue and kind, over the nodes that have it.
+pub(super) fn judge(heard: &[Heard], clock: &Clock) -> Vec<Trouble> {
+    let mut found: BTreeMap<_, (Queue, Vec<String>)> = BTreeMap::new();
+    for node in heard {
+        for queue in node.report().into_iter().flat_map(|report| &report.queues) {
+            for kind in queue.troubles() {
+                let (sum, nodes) = found.entry((&queue.topic, &queue.channel, kind)).or_default();
+                sum.add(queue);
+                nodes.push(node.row.address.clone());
+            }
+        }
+    }
+    let troubles = found.into_iter().map(|((topic, channel, kind), (sum, mut nodes))| {
+        let sum = Queue { topic: topic.clone(), channel: channel.clone(), ..sum };
+        nodes.sort_unstable();
+        let text = format!("{}: {}", sum.name(), sentence(kind, &sum, &nodes, clock));
+        let (messages, Queue { topic, channel, .. }) = (sum.waiting + sum.dead, sum);
+        Trouble { topic, channel, messages, ..Trouble::of_nodes(kind, nodes, text) }
+    });
+    troubles.collect()
+}
+
+fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String {
+    let at = listed(nodes, NODES_MAX);
+    let wait =
+        format!("{} {}", count(sum.waiting), if sum.waiting == 1 { "waits" } else { "wait" });
+    let (growth, out) = (rate(sum.growth), rate(sum.rate_out));
+    match kind {
+        Kind::Full => {
+            format!("full at {at}, so publishers are refused; {wait}, the bound of a policy")
+        }
+        Kind::Overflow => {
+            format!("full at {at}, so its policy drops {} a second", rate(sum.overflow))
+        }
+        Kind::Failing => {
+            let super::Failing { attempts, id } = sum.failing.clone().unwrap_or_default();
+            format!("message {id} has had {} attempts at {at}, and fails", count(attempts))
+        }
+        Kind::NoConsumer => format!("{wait} at {at}, where no consumer is connected"),
+        Kind::NoChannel => format!("{wait} at {at}; no consumer has made a channel there"),
+        Kind::NotAsking => format!("{wait} at {at}, where consumers ask for none (RDY 0)"),
+        Kind::Stuck => {
+            format!("{wait} at {at}; consumers have finished none for {}", lasted(sum.standstill))
+        }
+        Kind::Slow => match sum.time_to_empty() {
+            Some(time) => {
+                format!("{wait}; consumers finish {out} a second, and need {}", lasted(time))
+            }
+            None => format!("grows by {growth} a second, consumers finish {out}; {wait}"),
+        },
+        Kind::DeadLetters => {
+            format!("{} since {}", counted(sum.dead, "dead letter"), clock.ago(sum.oldest))
+        }
+        _ => format!("{}; {wait}", kind.tag()),
+    }
+}

@@ -1,0 +1,198 @@
+//! `GET /health/report`: what one node knows about itself.
+//!
+//! Times are ages, so that they hold although the node's clock is wrong.
+
+use grapevine_protocol::documents::StatsDocument;
+use serde::{Deserialize, Serialize};
+
+use super::Kind;
+
+/// The report of a node.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Report {
+    /// Its id; empty for a stock nsqd.
+    pub node: String,
+    /// Its clock in Unix nanoseconds; 0 for a stock nsqd.
+    pub now: i64,
+    /// Its start in Unix seconds.
+    pub start_time: i64,
+    /// What is wrong with the node itself, and whether it starts or drains.
+    pub troubles: Vec<OwnTrouble>,
+    /// The room for its messages.
+    pub disk: Option<Disk>,
+    /// Its messages.
+    pub backlog: Backlog,
+    /// The members that it regards as down.
+    pub down: Vec<Down>,
+    /// The last backlogs of some other members.
+    pub neighbours: Vec<Told>,
+    /// Number of queues that the request selects.
+    pub found: usize,
+    /// The first of them.
+    pub queues: Vec<Queue>,
+}
+
+/// Something that a node says about itself.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct OwnTrouble {
+    /// What it is.
+    pub kind: Kind,
+    /// A sentence without the node's name.
+    pub text: String,
+}
+
+/// Bytes of a node's file system, or of `-max-disk-bytes` if less is left of that.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Disk {
+    /// All of them.
+    pub size: u64,
+    /// Those that are left.
+    pub free: u64,
+}
+
+/// The unfinished messages of a node. Each counts once for each channel.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Backlog {
+    /// All of them.
+    pub unfinished: u64,
+    /// Those that no other node has.
+    pub only_here: u64,
+}
+
+/// A member that is down.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Down {
+    /// Its id.
+    pub node: String,
+    /// Since when; `None` if the node that reports has not seen it go.
+    pub seconds: Option<u64>,
+}
+
+/// What a member has last said about its backlog.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Told {
+    /// Its id.
+    pub node: String,
+    /// What it has said.
+    pub backlog: Backlog,
+    /// How long ago.
+    pub milliseconds: u64,
+}
+
+/// A message that was delivered again and again.
+#[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(default)]
+pub struct Failing {
+    /// Its deliveries.
+    pub attempts: u16,
+    /// Its id.
+    pub id: String,
+}
+
+/// A channel, the messages that a topic keeps back, or the dead letters of a channel.
+///
+/// JSON leaves out what is 0. Rates are messages a second, over the last ten seconds.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Queue {
+    /// Name of the topic.
+    pub topic: String,
+    /// Name of the channel; empty for the topic itself.
+    pub channel: String,
+    /// Messages that no consumer has, without deferred ones.
+    #[serde(skip_serializing_if = "is_default")]
+    pub waiting: u64,
+    /// Messages with consumers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub in_flight: u64,
+    /// Messages that wait for their time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub deferred: u64,
+    /// Subscribed connections.
+    #[serde(skip_serializing_if = "is_default")]
+    pub consumers: u64,
+    /// Age of the first waiting message, in seconds.
+    #[serde(skip_serializing_if = "is_default")]
+    pub oldest: u64,
+    /// The same, but at most the time since the queue was empty. A delay is no lag.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lag: u64,
+    /// Seconds in which messages have waited and none was finished.
+    #[serde(skip_serializing_if = "is_default")]
+    pub standstill: u64,
+    /// Rate of messages that come.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rate_in: f64,
+    /// Rate of messages that consumers finish.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rate_out: f64,
+    /// Rate at which `waiting` grows; below 0 if it shrinks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub growth: f64,
+    /// Rate of messages that its bound drops.
+    #[serde(skip_serializing_if = "is_default")]
+    pub overflow: f64,
+    /// Whether its bound refuses publishers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub full: bool,
+    /// Whether it is paused.
+    #[serde(skip_serializing_if = "is_default")]
+    pub paused: bool,
+    /// A message that fails.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failing: Option<Failing>,
+    /// Number of dead letters. They have a row of their own, in which `oldest` is about them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dead: u64,
+    /// The settings that apply, each with its origin. Only in a report about one queue.
+    #[serde(skip_serializing_if = "is_default")]
+    pub settings: Vec<String>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl Report {
+    /// The report of a stock nsqd, as far as its `/stats` tell. They have no times and no rates.
+    pub fn of_stats(stats: StatsDocument) -> Self {
+        let mut queues = Vec::new();
+        for topic in stats.topics.into_iter().flatten() {
+            let of_topic = Queue { topic: topic.topic_name, ..Queue::default() };
+            queues.extend(topic.channels.into_iter().map(|channel| Queue {
+                channel: channel.channel_name,
+                waiting: channel.depth.unsigned_abs(),
+                in_flight: channel.in_flight_count.unsigned_abs(),
+                deferred: channel.deferred_count.unsigned_abs(),
+                consumers: channel.client_count.unsigned_abs(),
+                paused: channel.paused,
+                ..of_topic.clone()
+            }));
+            let (waiting, paused) = (topic.depth.unsigned_abs(), topic.paused);
+            queues.push(Queue { waiting, paused, ..of_topic });
+        }
+        // The age of a message is unknown, so each one that lacks a consumer counts as late.
+        let deserted = queues.iter_mut().filter(|it| it.waiting > 0 && it.consumers == 0);
+        let deserted = deserted.filter(|it| !it.channel.is_empty());
+        deserted.for_each(|it| it.lag = super::queues::LAG_MIN);
+        let unfinished = queues.iter().map(|it| it.waiting + it.in_flight + it.deferred).sum();
+        let storage = stats.health.strip_prefix("NOK - ").map(str::to_owned);
+        Self {
+            start_time: stats.start_time,
+            troubles: Vec::from_iter(storage.map(|text| OwnTrouble { kind: Kind::Storage, text })),
+            backlog: Backlog { unfinished, only_here: unfinished },
+            found: queues.len(),
+            queues,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn says(&self, kind: Kind) -> bool {
+        self.troubles.iter().any(|it| it.kind == kind)
+    }
+}

@@ -1,0 +1,144 @@
+//! Situations, and the first sentence about each.
+
+use jiff::tz::TimeZone;
+
+use super::*;
+use crate::nsqadmin::NodeRow;
+
+/// 08:00 in UTC.
+const NOW: i64 = 1_800_000_000_000_000_000;
+
+fn node(name: &str, report: Report) -> Heard {
+    let row = NodeRow { address: name.to_owned(), ..NodeRow::default() };
+    let answer = Some(Ok(Report { now: NOW, ..report }));
+    Heard { row, id: name.to_owned(), answer, ..Heard::default() }
+}
+
+fn silent(name: &str, is_reached: bool) -> Heard {
+    let answer = Some(Err(Silence { reason: "why".to_owned(), is_reached }));
+    Heard { answer, ..node(name, Report::default()) }
+}
+
+/// A node that has regarded `down` as down for three minutes.
+fn missing(name: &str, down: &[&str]) -> Heard {
+    let down = down.iter().map(|id| Down { node: (*id).to_owned(), seconds: Some(180) });
+    node(name, Report { down: down.collect(), ..Report::default() })
+}
+
+fn health(heard: &[Heard]) -> Health {
+    Health::of(heard, &Clock::new(NOW, TimeZone::UTC))
+}
+
+fn texts(heard: &[Heard]) -> Vec<String> {
+    health(heard).troubles.into_iter().map(|it| it.text).collect()
+}
+
+/// A channel with 2,471 messages that have waited for a while, and busy consumers.
+fn late() -> Queue {
+    let (topic, channel) = ("t".to_owned(), "c".to_owned());
+    Queue { topic, channel, waiting: 2_471, lag: 9, consumers: 1, in_flight: 1, ..Queue::default() }
+}
+
+fn with(name: &str, queue: Queue) -> Heard {
+    node(name, Report { queues: vec![queue], ..Report::default() })
+}
+
+#[test]
+fn each_trouble_of_a_queue_names_its_cause() {
+    let failing = Some(Failing { attempts: 12, id: "ab".to_owned() });
+    for (queue, text) in [
+        (Queue { consumers: 0, ..late() }, "2,471 wait at a, where no consumer is connected"),
+        (Queue { in_flight: 0, standstill: 5, ..late() }, "ask for none (RDY 0)"),
+        (Queue { standstill: 61, ..late() }, "have finished none for 1 min 1 s"),
+        (
+            Queue { growth: 40.0, rate_out: 12.0, ..late() },
+            "grows by 40 a second, consumers finish 12",
+        ),
+        (Queue { growth: -1.0, rate_out: 1.0, ..late() }, "finish 1 a second, and need 41 min"),
+        (Queue { full: true, consumers: 0, ..late() }, "full at a, so publishers are refused"),
+        (Queue { overflow: 3.0, ..late() }, "drops 3 a second"),
+        (Queue { failing, ..late() }, "message ab has had 12 attempts"),
+        (
+            Queue { dead: 1_500, oldest: 86_400, ..late() },
+            "1,500 dead letters since yesterday 08:00",
+        ),
+        (Queue { channel: String::new(), ..late() }, "no consumer has made a channel"),
+    ] {
+        let found = health(&[with("a", queue)]);
+        assert!(!found.is_well && found.troubles[0].text.contains(text), "{text}: {found:?}");
+    }
+}
+
+#[test]
+fn ordinary_work_is_no_trouble() {
+    for queue in [
+        Queue { consumers: 0, lag: 2, oldest: 3_600, ..late() },
+        Queue { growth: -100.0, rate_out: 100.0, ..late() },
+        Queue { growth: 4.0, rate_in: 100.0, ..late() },
+        Queue { waiting: 3, growth: 0.3, standstill: 30, ..late() },
+        Queue { channel: "c#ephemeral".to_owned(), growth: 40.0, overflow: 1.0, ..late() },
+    ] {
+        assert_eq!(texts(&[with("a", queue.clone())]), [""; 0], "{queue:?}");
+    }
+    let paused = health(&[with("a", Queue { paused: true, consumers: 0, ..late() })]);
+    assert!(paused.is_well && paused.troubles[0].text == "t/c: paused; 2,471 wait");
+}
+
+#[test]
+fn consumers_at_other_nodes_do_not_hide_a_node_without_any() {
+    let heard = [with("a", late()), with("b", Queue { consumers: 0, ..late() })];
+    assert_eq!(texts(&heard), ["t/c: 2,471 wait at b, where no consumer is connected"]);
+    let queues = heard.iter().filter_map(Heard::report).flat_map(|it| &it.queues);
+    let rows = channel_rows(queues, "");
+    assert_eq!((rows[0].queue.waiting, rows[0].trouble), (4_942, Some(Kind::NoConsumer)));
+}
+
+#[test]
+fn a_dead_node_is_named_with_what_it_has_last_told() {
+    let mut heard = [missing("a", &["c"]), missing("b", &["c"]), silent("c", true)];
+    for (one, (milliseconds, unfinished)) in heard.iter_mut().zip([(900, 9_000), (100, 5_108)]) {
+        let backlog = Backlog { unfinished, only_here: unfinished - 7 };
+        let Some(Ok(report)) = &mut one.answer else { panic!("a report") };
+        report.neighbours.push(Told { node: "c".to_owned(), backlog, milliseconds });
+    }
+    let text = "c is down since 07:57 UTC; 5,101 messages wait there; other nodes have copies of 7";
+    assert_eq!(texts(&heard), [text]);
+    assert_eq!(texts(&[missing("a", &[]), silent("b", false)]), ["b hangs or is cut off (why)"]);
+}
+
+#[test]
+fn a_cut_is_told_from_above_and_from_one_side() {
+    let both = [missing("a", &["b"]), missing("b", &["a", "c"]), missing("c", &["b"])];
+    assert_eq!(texts(&both), ["two halves since 07:57 UTC: a, c and b"]);
+    assert_eq!(health(&both).nodes[1].state, NodeState::CutOff);
+    let one = [silent("a", false), missing("b", &["a", "c"]), silent("c", false)];
+    assert!(texts(&one)[0].starts_with("two halves since 07:57 UTC: b and a, c, which fell"));
+    let dead = [silent("a", true), missing("b", &["a", "c"]), silent("c", true)];
+    assert_eq!(texts(&dead), ["a is down since 07:57 UTC", "c is down since 07:57 UTC"]);
+}
+
+#[test]
+fn a_clock_is_wrong_beside_the_other_nodes_not_beside_the_asker() {
+    let wrong = |all: &[i64]| {
+        let heard = all.iter().map(|&ahead| Heard { ahead, ..missing(&format!("n{ahead}"), &[]) });
+        texts(&Vec::from_iter(heard))
+    };
+    assert_eq!([wrong(&[]), wrong(&[600]), wrong(&[600, 601])], [[""; 0]; 3]);
+    assert!(wrong(&[0, 600, 601])[0].starts_with("the clock of n0 is 10 min 0 s behind"));
+    assert!(wrong(&[0, 600])[0].starts_with("the clock of n600 is 10 min 0 s ahead"));
+}
+
+#[test]
+fn a_node_cuts_its_list_in_the_order_that_is_asked_for() {
+    let named = |channel: &str, waiting| Queue { channel: channel.to_owned(), waiting, ..late() };
+    let all = [named("a", 1), Queue { consumers: 0, ..named("b", 2) }, named("cc", 3)];
+    for (search, sort, first) in
+        [("", "", "b"), ("", "name", "a"), ("", "waiting", "cc"), ("C t", "", "cc")]
+    {
+        let asked = Selection::List { search: search.to_owned(), sort: sort.to_owned(), count: 1 };
+        let query = grapevine_http::Query::parse(Some(&asked.query()[1..])).expect("a query");
+        let mut queues = all.to_vec();
+        Selection::of(&query).apply(&mut queues);
+        assert_eq!((queues.len(), &*queues[0].channel), (1, first), "{search} {sort}");
+    }
+}

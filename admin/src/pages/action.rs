@@ -1,0 +1,74 @@
+//! The changes that pages offer.
+
+use grapevine_protocol::documents::SeekDocument;
+
+use crate::words::counted;
+
+/// Declares each action with its name in forms, its words in a heading, and the notice after it.
+macro_rules! actions {
+    ($($action:ident $name:literal $title:literal $notice:literal;)*) => {
+        /// A change that a page offers.
+        #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+        pub enum Action {
+            $(#[doc = $notice] $action,)*
+        }
+
+        impl Action {
+            /// The action with this name in forms and addresses.
+            pub fn named(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$action),)*
+                    _ => None,
+                }
+            }
+
+            const fn texts(self) -> [&'static str; 3] {
+                match self { $(Self::$action => [$name, $title, $notice],)* }
+            }
+        }
+    };
+}
+
+actions! {
+    Create "create" "Create" "Created.";
+    Delete "delete" "Delete" "Deleted on every node that had it.";
+    Pause "pause" "Pause" "Paused on every node.";
+    Unpause "unpause" "Resume" "Delivers again on every node.";
+    Empty "empty" "Empty" "Emptied on every node.";
+    Seek "seek" "Replay" "Moved on every node.";
+    Return "return" "Return the dead letters of" "Returned to the channel:";
+    Drop "drop" "Drop the dead letters of" "Dropped for good:";
+    Tombstone "tombstone" "Remove from a node:" "Deleted on that node.";
+    Publish "publish" "Publish to" "Published.";
+    Copies "copies" "Set the copies of" "New messages get this number of copies.";
+    Drain "drain" "Drain" "The node refuses publishers, and consumers empty it.";
+    Undrain "undrain" "End the drain of" "The node takes messages again.";
+    Forget "forget" "Forget" "The node is forgotten.";
+    Policy "policy" "Save the policies" "Saved. All nodes have the policies within seconds.";
+}
+
+impl Action {
+    /// Its name.
+    pub const fn name(self) -> &'static str {
+        self.texts()[0]
+    }
+
+    /// The words before a topic, a channel or a node in a heading.
+    pub const fn title(self) -> &'static str {
+        self.texts()[1]
+    }
+
+    /// What it has done, with the `counts` of messages.
+    pub(super) fn notice(self, counts: &SeekDocument) -> String {
+        let notice = self.texts()[2];
+        match self {
+            Self::Return | Self::Drop => {
+                format!("{notice} {}.", counted(counts.again + counts.dropped, "letter"))
+            }
+            _ if self == Self::Seek || counts.dropped > 0 => {
+                format!("{notice} Messages: {counts}.")
+            }
+            _ => notice.to_owned(),
+        }
+    }
+}

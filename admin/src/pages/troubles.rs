@@ -1,0 +1,112 @@
+//! What is wrong, at the top of each page.
+
+use maud::{Markup, html};
+
+use super::frame::Frame;
+use crate::health::{Kind, Level, Trouble};
+use crate::words::{count, counted};
+
+/// Most troubles in a list. The pages of channels and nodes have the others.
+const SHOWN_MAX: usize = 12;
+
+/// The troubles that a page lists. Of the others it names the worst.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum About<'a> {
+    All,
+    Nothing,
+    Nodes,
+    Node(&'a str),
+    /// A topic with its channels, or one channel.
+    Queue(&'a str, Option<&'a str>),
+}
+
+impl About<'_> {
+    fn covers(self, trouble: &Trouble) -> bool {
+        match self {
+            Self::All => true,
+            Self::Nothing => false,
+            Self::Nodes => trouble.topic.is_empty(),
+            Self::Node(name) => trouble.nodes.iter().any(|node| node == name),
+            Self::Queue(topic, channel) => trouble.is_of_queue(topic, channel),
+        }
+    }
+}
+
+const fn class(level: Level) -> &'static str {
+    match level {
+        Level::Error => "error",
+        Level::Warning => "warning",
+        Level::Notice => "info",
+    }
+}
+
+/// A tag beside a name. A pause has a tag of its own.
+pub(super) fn tag(kind: Option<Kind>) -> Markup {
+    html! {
+        @if let Some(kind) = kind.filter(|kind| *kind != Kind::Paused) {
+            " " span class={ "tag " (class(kind.level())) } { (kind.tag()) }
+        }
+    }
+}
+
+impl Frame {
+    /// The troubles of a topic and its channels, or of one channel, the worst first.
+    pub(super) fn troubles_of<'a>(
+        &'a self,
+        topic: &'a str,
+        channel: Option<&'a str>,
+    ) -> impl Iterator<Item = &'a Trouble> {
+        let all = self.health.iter().flat_map(|health| &health.troubles);
+        all.filter(move |it| it.is_of_queue(topic, channel))
+    }
+
+    /// The tag of the worst of [`troubles_of`](Self::troubles_of).
+    pub(super) fn tag_of(&self, topic: &str, channel: Option<&str>) -> Markup {
+        tag(self.troubles_of(topic, channel).next().map(|it| it.kind))
+    }
+
+    /// The health of the cluster. Its first line is always the worst trouble.
+    pub(super) fn troubles(&self, about: About<'_>) -> Markup {
+        let Some(health) = &self.health else { return html! {} };
+        let all = health.troubles.iter().enumerate();
+        let shown = all.filter(|(index, it)| *index == 0 || about.covers(it)).take(SHOWN_MAX);
+        let shown = Vec::from_iter(shown.map(|(_, it)| it));
+        let more = health.troubles.len() - shown.len();
+        html! {
+            ul class="health" aria-label="Health of the cluster" {
+                @if health.is_well {
+                    li class="well" { "All is well on " (counted(health.nodes.len(), "node")) "." }
+                }
+                @for trouble in shown {
+                    li class=(class(trouble.level)) {
+                        a href=(self.link_of(trouble)) { (trouble.text) }
+                    }
+                }
+                @if more > 0 {
+                    li class="more" {
+                        @if matches!(about, About::All) {
+                            (count(more)) " more: see "
+                            a href=(self.link(&["channels"])) { "channels" } " and "
+                            a href=(self.link(&["nodes"])) { "nodes" }
+                        } @else { a href=(self.home()) { (count(more)) " more" } }
+                    }
+                }
+            }
+        }
+    }
+
+    /// The page that shows the cause of a trouble, and has the buttons for it.
+    fn link_of(&self, Trouble { kind, nodes, topic, channel, .. }: &Trouble) -> String {
+        match (kind, &nodes[..]) {
+            (Kind::DeadLetters, _) if self.may_change => {
+                self.link(&["topics", topic, channel, "dead"])
+            }
+            _ if !channel.is_empty() => self.link(&["topics", topic, channel]),
+            _ if !topic.is_empty() => self.link(&["topics", topic]),
+            (Kind::Split, _) => self.link(&["cluster"]),
+            (Kind::Copies, _) => self.link(&["copies"]),
+            (_, [node]) => self.link(&["nodes", node]),
+            _ => self.link(&["nodes"]),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! What an operator needs to judge a queue: what waits, since when, and what holds it up.
+
+use std::ops::ControlFlow;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{Cursor, Disk, Log, Record};
+
+use crate::bounds::Oldest;
+use crate::clock::{Now, Stamp};
+use crate::topic::Topic;
+
+/// One queue at one moment: a channel, or the messages that its topic keeps back.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Gauge {
+    /// `None`: the topic itself.
+    pub channel: Option<ChannelName>,
+    /// Messages that no consumer has, without deferred ones.
+    pub waiting: u64,
+    /// Messages with consumers.
+    pub in_flight: u64,
+    /// Messages that wait for their time.
+    pub deferred: u64,
+    /// Those of all three kinds that are in parts without copies.
+    pub without_copies: u64,
+    /// Subscribed connections.
+    pub consumers: u64,
+    /// Messages that have come since the start of the process.
+    pub received: u64,
+    /// FINs since the start.
+    pub finished: u64,
+    /// Messages that were dropped since the start, because the queue was full.
+    pub overflowed: u64,
+    /// When the first waiting message was published, by the present wall clock, in nanoseconds.
+    pub oldest: Option<i64>,
+    /// An unfinished message that was delivered again and again: its id and its attempts.
+    pub failing: Option<(u64, u16)>,
+    /// Whether its bound refuses the next message, or has no room for the last refused one.
+    pub is_full: bool,
+    /// Whether it is paused.
+    pub is_paused: bool,
+}
+
+impl<D: Disk> Topic<D> {
+    /// The topic, then each channel. Reads one record for each queue whose first message is new.
+    pub fn gauges(&mut self, now: Now) -> Vec<Gauge> {
+        let mut own = Gauge {
+            received: self.message_count,
+            overflowed: self.bounds.dropped.overflow,
+            is_full: self.is_held_back() && self.bounds.refuses(&self.bounds.rules, self.backlog()),
+            is_paused: self.is_paused,
+            ..Gauge::default()
+        };
+        let steps = &self.settings.clock_steps;
+        for id in self.parts.with_backlog() {
+            let Some(part) = self.parts.get_mut(id) else { continue };
+            own.waiting += part.backlog();
+            own.without_copies += if id.has_copies() { 0 } else { part.backlog() };
+            if own.oldest.is_none() {
+                let first = first_at(&mut part.log, part.released, &mut part.oldest);
+                own.oldest = first.map(|stamp| steps.published(stamp, now));
+            }
+        }
+        let channels = self.channels.iter_mut().map(|(name, channel)| Gauge {
+            channel: Some(name.clone()),
+            oldest: channel.first_waiting(&mut self.parts).map(|it| steps.published(it, now)),
+            is_full: self.bounds.refuses(channel.rules(), channel.readings().unread()),
+            ..channel.gauge()
+        });
+        std::iter::once(own).chain(channels).collect()
+    }
+}
+
+/// The record at `place`. `known` saves the read for as long as the queue stands still. A delivery
+/// reports the errors of a log, so here they only leave the time unknown.
+pub(crate) fn first_at<D: Disk>(
+    log: &mut Log<D>,
+    place: Cursor,
+    known: &mut Oldest,
+) -> Option<Stamp> {
+    if known.is_none_or(|(seq, _)| seq != place.seq) {
+        *known = None;
+        let _ = log.read(place, u64::MAX, &mut |record: Record<'_>| {
+            *known = Some((place.seq, (record.id, record.timestamp)));
+            ControlFlow::Break(())
+        });
+    }
+    known.map(|(_, stamp)| stamp)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use grapevine_storage::{Batch, MemoryDisk};
+
+    use super::*;
+    use crate::edge_tests::{BY, MINUTE, NOW, channel, consumer, later, publish, topic_named};
+    use crate::{Delivery, IdSource, Pattern, Policies, Policy, PullLimits, Rules, Wakes};
+
+    fn pull(topic: &mut Topic<MemoryDisk>) -> u64 {
+        let (mut got, limits) = (0, PullLimits { messages_max: 1, bytes_max: 1 });
+        let mut deliver = |message: Delivery<'_>| got = message.id;
+        topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
+        got
+    }
+
+    #[test]
+    fn the_oldest_message_is_in_the_topic_and_then_in_its_channel() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        publish(&mut topic, &IdSource::new(1, 0), &["a", "b"], 0);
+        let seen = |topic: &mut Topic<MemoryDisk>| {
+            let gauges = topic.gauges(later(NOW, MINUTE)).into_iter();
+            Vec::from_iter(gauges.map(|it| (it.waiting, it.without_copies, it.oldest)))
+        };
+        assert_eq!(seen(&mut topic), [(2, 2, Some(NOW.wall))]);
+        channel(&mut topic, "c");
+        consumer(&mut topic, "c", BY, 2);
+        pull(&mut topic);
+        assert_eq!(seen(&mut topic), [(0, 0, None), (1, 2, Some(NOW.wall))]);
+        pull(&mut topic);
+        assert_eq!(seen(&mut topic), [(0, 0, None), (0, 2, None)]);
+    }
+
+    #[test]
+    fn a_message_that_fails_is_named_until_it_is_finished() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        channel(&mut topic, "c");
+        consumer(&mut topic, "c", BY, 1);
+        publish(&mut topic, &IdSource::new(1, 0), &["poison"], 0);
+        for attempts in 1..=6 {
+            let id = pull(&mut topic);
+            topic.requeue("c", BY, id, Duration::ZERO, NOW, &mut Wakes::default()).expect("held");
+            assert_eq!(topic.gauges(NOW)[1].failing, (attempts >= 5).then_some((id, attempts)));
+        }
+        let id = pull(&mut topic);
+        topic.finish("c", BY, id, NOW).expect("held");
+        let gauge = &topic.gauges(NOW)[1];
+        assert_eq!((gauge.failing, gauge.finished), (None, 1));
+    }
+
+    #[test]
+    fn a_queue_is_full_while_the_refused_batch_does_not_fit() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        let rules = Rules { max_bytes: Some(500), ..Rules::default() };
+        let policy = Policy { topic: Pattern::new("*").expect("valid"), channel: None, rules };
+        topic.set_policies(&Arc::new(Policies::new(vec![policy])));
+        let ids = IdSource::new(1, 0);
+        publish(&mut topic, &ids, &[&"x".repeat(300)], 0);
+        assert!(!topic.gauges(NOW)[0].is_full);
+        let mut batch = Batch::new();
+        batch.push(&[0; 300], 0);
+        assert!(topic.publish(&mut batch, &ids, NOW, &mut Wakes::default()).is_err());
+        assert!(topic.gauges(NOW)[0].is_full);
+        topic.empty();
+        assert!(!topic.gauges(NOW)[0].is_full);
+    }
+}

@@ -1,0 +1,90 @@
+//! `/health/report`: what this node knows about itself. `grapevine_admin::health` judges it.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use grapevine_admin::health::{Down, Health, Heard, Queue, Report, Selection};
+use grapevine_admin::nsqadmin::NodeRow;
+use grapevine_admin::words::Clock;
+use grapevine_http::{Query, json};
+
+use crate::config::settings_of;
+use crate::node::registry::Registry;
+use crate::node::{Node, wall_ns};
+
+/// `GET /health/report`
+pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {
+    json(&report(&node, &Selection::of(&query)))
+}
+
+/// The health of the cluster, as far as this node knows it without asking others.
+pub(super) fn own_health(node: &Node) -> Health {
+    let report = report(node, &Selection::Troubled);
+    let named = |id: &String| Heard {
+        row: NodeRow { address: id.clone(), ..NodeRow::default() },
+        id: id.clone(),
+        ..Heard::default()
+    };
+    let mut heard = Vec::from_iter(report.down.iter().map(|down| named(&down.node)));
+    let own = named(&report.node);
+    heard.push(Heard { answer: Some(Ok(report)), ..own });
+    Health::of(&heard, &Clock::default())
+}
+
+/// Takes no lock that is held across file work.
+fn report(node: &Node, selection: &Selection) -> Report {
+    let (registry, now) = (&node.registry, node.registry.clock().now());
+    let topics = registry.all_topics();
+    let mut queues = Vec::from_iter(topics.iter().flat_map(|topic| topic.queues(now)));
+    let found = selection.apply(&mut queues);
+    if let Selection::One { topic, channel } = selection {
+        // The settings hold also for a queue that is too new to be measured.
+        let (settings, topic, channel) =
+            (settings(registry, topic, channel), topic.clone(), channel.clone());
+        queues.push(Queue { topic, channel, settings, ..Queue::default() });
+    }
+    let backlog = registry.backlog(&topics);
+    Report {
+        node: registry.replication.identity().0.to_string(),
+        start_time: node.started_at(),
+        troubles: registry.troubles(backlog.unfinished),
+        disk: registry.room.disk(),
+        backlog,
+        down: down(registry, now.wall),
+        neighbours: registry.neighbours.told(now.mono),
+        found,
+        queues,
+        now: wall_ns(),
+    }
+}
+
+fn down(registry: &Registry, now: i64) -> Vec<Down> {
+    let gossip = registry.cluster().handle();
+    let moves = gossip.recent_moves();
+    let down = gossip.members().into_iter().filter(|member| member.state == "down").map(|member| {
+        let went = moves.iter().find(|it| it.node == member.node).filter(|it| it.what == "down");
+        let seconds = went.and_then(|it| u64::try_from((now - it.at) / 1_000_000_000).ok());
+        Down { node: member.node.to_string(), seconds }
+    });
+    down.collect()
+}
+
+/// The settings that apply to a topic or to its channel, each with its origin.
+fn settings(registry: &Registry, topic: &str, channel: &str) -> Vec<String> {
+    let policies = registry.policies.policies();
+    let (mut names, mut settings) = (vec!["replicas"], Vec::new());
+    for (number, policy) in policies.matching(topic, Some(channel).filter(|it| !it.is_empty())) {
+        for (name, value) in settings_of(&policy.rules) {
+            if !names.contains(&name) {
+                names.push(name);
+                settings.push(format!("{name} = {value} (policy {number})"));
+            }
+        }
+    }
+    settings.push(match registry.replicas_of(topic) {
+        (1, _) => "no copies on other nodes".to_owned(),
+        (replicas, by) => format!("each message on {replicas} nodes (by {by})"),
+    });
+    settings
+}

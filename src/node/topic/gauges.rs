@@ -1,0 +1,200 @@
+//! The queues of a topic as reports show them: the figures of the last round, and their rates.
+//!
+//! A report reads these and no topic's lock, so it answers while the disk hangs. A quiet topic is
+//! not measured again.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use grapevine_admin::health::{Backlog, Failing, Queue};
+use grapevine_broker::{DEAD_SUFFIX, Gauge, Now};
+use grapevine_protocol::documents::LetterView;
+use grapevine_protocol::{MessageId, Moment};
+use parking_lot::Mutex;
+
+use super::Topic;
+
+/// A rate is the mean over this time.
+const RATE_OVER: Duration = Duration::from_secs(10);
+
+/// Time between two rounds. A quiet queue has not changed until the round before.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// The queues of one topic; empty until it is measured.
+#[derive(Debug, Default)]
+pub(super) struct Gauges(Mutex<Measured>);
+
+#[derive(Debug, Default)]
+struct Measured {
+    queues: Vec<Watched>,
+    /// The origin of the first message, if the topic keeps dead letters.
+    letter: Option<Box<LetterView>>,
+    backlog: Backlog,
+    /// Whether all rates are 0.
+    is_still: bool,
+}
+
+/// One queue, and its last seconds.
+#[derive(Debug)]
+struct Watched {
+    gauge: Gauge,
+    /// Since when messages wait, and since when they do so without a FIN.
+    waits_since: Moment,
+    stands_since: Moment,
+    /// The counters of the last rounds; empty if they are all equal.
+    past: VecDeque<(Moment, Counters)>,
+}
+
+/// Messages received, finished, waiting, and dropped by a bound.
+type Counters = [u64; 4];
+
+const fn counters(gauge: &Gauge) -> Counters {
+    [gauge.received, gauge.finished, gauge.waiting, gauge.overflowed]
+}
+
+impl Watched {
+    const fn new(gauge: Gauge, now: Moment) -> Self {
+        Self { gauge, waits_since: now, stands_since: now, past: VecDeque::new() }
+    }
+
+    fn update(mut self, gauge: Gauge, now: Moment) -> Self {
+        let before = std::mem::replace(&mut self.gauge, gauge);
+        if before.waiting == 0 {
+            self.waits_since = now;
+        }
+        let is_held_up = before.is_paused || before.consumers == 0;
+        if before.waiting == 0 || is_held_up || before.finished != self.gauge.finished {
+            self.stands_since = now;
+        }
+        if self.past.is_empty() {
+            let earlier = now.as_nanos().saturating_sub(ROUND.as_nanos() as u64);
+            self.past.push_back((Moment(earlier), counters(&before)));
+        }
+        self.past.push_back((now, counters(&self.gauge)));
+        while self.past.len() > 2 && now.since(self.past[1].0) >= RATE_OVER {
+            self.past.pop_front();
+        }
+        if self.past.iter().all(|(_, it)| *it == counters(&self.gauge)) {
+            self.past = VecDeque::new();
+        }
+        self
+    }
+
+    fn rates(&self) -> [f64; 4] {
+        let Some(((since, first), (until, last))) = self.past.front().zip(self.past.back()) else {
+            return [0.0; 4];
+        };
+        let seconds = until.since(*since).max(ROUND).as_secs_f64();
+        let rate = |index: usize| (last[index] as f64 - first[index] as f64) / seconds;
+        std::array::from_fn(|index| (rate(index) * 100.0).round() / 100.0)
+    }
+
+    fn queue(&self, topic: &str, now: Now) -> Queue {
+        let (gauge, [rate_in, rate_out, growth, overflow]) = (&self.gauge, self.rates());
+        let since = |moment| if gauge.waiting > 0 { now.mono.since(moment).as_secs() } else { 0 };
+        let oldest = gauge.oldest.map_or(0, |at| age(at, now));
+        let failing =
+            |(id, attempts)| Failing { id: MessageId::from_u64(id).to_string(), attempts };
+        Queue {
+            topic: topic.to_owned(),
+            channel: gauge.channel.as_ref().map(ToString::to_string).unwrap_or_default(),
+            waiting: gauge.waiting,
+            in_flight: gauge.in_flight,
+            deferred: gauge.deferred,
+            consumers: gauge.consumers,
+            oldest,
+            lag: oldest.min(since(self.waits_since)),
+            standstill: since(self.stands_since),
+            rate_in,
+            rate_out,
+            growth,
+            overflow,
+            full: gauge.is_full,
+            paused: gauge.is_paused,
+            failing: gauge.failing.map(failing),
+            ..Queue::default()
+        }
+    }
+}
+
+/// Seconds since a wall time in nanoseconds.
+fn age(at: i64, now: Now) -> u64 {
+    u64::try_from(now.wall.saturating_sub(at) / 1_000_000_000).unwrap_or(0)
+}
+
+impl Topic {
+    /// Measures the queues if the topic `has_worked`, or until its rates are 0. May read files.
+    pub(crate) fn measure(&self, has_worked: bool) {
+        if !has_worked && self.gauges.0.lock().is_still {
+            return;
+        }
+        let now = self.now();
+        let gauges = self.core.lock().gauges(now);
+        let has_letters = self.name.ends_with(DEAD_SUFFIX) && gauges.len() == 1;
+        let first = has_letters.then(|| self.kept_letters(None, 1).ok()?.0.pop()).flatten();
+        let measured = &mut *self.gauges.0.lock();
+        measured.letter = first.and_then(|letter| serde_json::from_slice(&letter.origin).ok());
+        measured.backlog = Backlog {
+            unfinished: gauges.iter().map(|it| it.waiting + it.in_flight + it.deferred).sum(),
+            only_here: gauges.iter().map(|it| it.without_copies).sum(),
+        };
+        // Both lists are in the order of their names.
+        let mut known = std::mem::take(&mut measured.queues).into_iter().peekable();
+        measured.queues = Vec::from_iter(gauges.into_iter().map(|gauge| {
+            while known.next_if(|it| it.gauge.channel < gauge.channel).is_some() {}
+            match known.next_if(|it| it.gauge.channel == gauge.channel) {
+                Some(watched) => watched.update(gauge, now.mono),
+                None => Watched::new(gauge, now.mono),
+            }
+        }));
+        measured.is_still = measured.queues.iter().all(|it| it.past.is_empty());
+    }
+
+    /// Unfinished messages, and those of them in parts without copies.
+    pub(crate) fn backlog(&self) -> Backlog {
+        self.gauges.0.lock().backlog
+    }
+
+    /// The topic and its channels. A topic of dead letters stands for the channel that they are of.
+    pub(crate) fn queues(&self, now: Now) -> Vec<Queue> {
+        let measured = self.gauges.0.lock();
+        let mut queues = Vec::from_iter(measured.queues.iter().map(|it| it.queue(&self.name, now)));
+        if let (Some(letter), [own]) = (&measured.letter, &mut queues[..]) {
+            let (topic, channel) = (letter.topic.clone(), letter.channel.clone());
+            let (dead, oldest) = (own.waiting, age(letter.died, now));
+            *own = Queue { topic, channel, dead, oldest, ..Queue::default() };
+        }
+        queues
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Now {
+        Now { mono: Moment(seconds * 1_000_000_000), wall: seconds as i64 * 1_000_000_000 }
+    }
+
+    /// A channel with a consumer, whose messages were published at the start.
+    fn gauge(received: u64, finished: u64) -> Gauge {
+        let waiting = received - finished;
+        Gauge { received, finished, waiting, consumers: 1, oldest: Some(0), ..Gauge::default() }
+    }
+
+    #[test]
+    fn rates_are_right_at_once_after_a_quiet_hour_and_end_with_the_traffic() {
+        let mut watched = Watched::new(gauge(0, 0), at(0).mono);
+        for second in 1..=4 {
+            watched = watched.update(gauge(52 * second, 12 * second), at(3_600 + second).mono);
+        }
+        let queue = watched.queue("t", at(3_604));
+        assert_eq!((queue.rate_in, queue.rate_out, queue.growth), (52.0, 12.0, 40.0));
+        assert_eq!((queue.oldest, queue.lag, queue.standstill), (3_604, 3, 0));
+        for second in 5..=15 {
+            watched = watched.update(gauge(208, 48), at(3_600 + second).mono);
+        }
+        assert!(watched.past.is_empty() && watched.rates() == [0.0; 4]);
+        assert_eq!(watched.queue("t", at(3_700)).standstill, 96);
+    }
+}

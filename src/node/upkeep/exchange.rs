@@ -1,0 +1,80 @@
+//! A short stream at the gossip address, on which two nodes send each other one frame. It is sealed
+//! with gossip's key, if there is one.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use grapevine_gossip::{Handle, NodeId, side};
+use grapevine_net::sockets;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Longest time for one exchange.
+const TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The other node, and its frame.
+type Exchanged = io::Result<(NodeId, Vec<u8>)>;
+
+/// Opens a stream of one `kind`, and sends `frame`.
+pub(super) async fn call(
+    gossip: &Handle,
+    kind: [u8; 4],
+    to: SocketAddr,
+    frame: &[u8],
+) -> Exchanged {
+    let exchanged = async {
+        let mut stream = TcpStream::connect(to).await?;
+        sockets::ready(&stream);
+        stream.write_all(&kind).await?;
+        exchange(gossip, stream, true, frame).await
+    };
+    timeout(TIME_MAX, exchanged).await?
+}
+
+/// Answers a stream that another node has opened.
+pub(super) async fn accept(
+    gossip: &Handle,
+    kind: [u8; 4],
+    mut stream: TcpStream,
+    frame: &[u8],
+) -> Exchanged {
+    let exchanged = async {
+        sockets::ready(&stream);
+        let mut first = [0; 4];
+        stream.read_exact(&mut first).await?;
+        if first != kind {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown kind of stream"));
+        }
+        exchange(gossip, stream, false, frame).await
+    };
+    timeout(TIME_MAX, exchanged).await?
+}
+
+async fn exchange(
+    gossip: &Handle,
+    mut stream: TcpStream,
+    is_opener: bool,
+    own: &[u8],
+) -> Exchanged {
+    let side = gossip.greet(&mut stream, gossip.identity(), is_opener).await?;
+    let (node, (mut takes, mut gives)) = (side.node(), side.split());
+    let own = gives.seal(own);
+    let (mut reader, mut writer) = stream.split();
+    let write = async {
+        writer.write_u32(own.len() as u32).await?;
+        writer.write_all(&own).await
+    };
+    let read = async {
+        let length = reader.read_u32().await? as usize;
+        if length > side::FRAME_BYTES_MAX {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "too long"));
+        }
+        let mut frame = vec![0; length];
+        reader.read_exact(&mut frame).await?;
+        Ok(frame)
+    };
+    let ((), frame) = tokio::try_join!(write, read)?;
+    Ok((node, takes.open(&frame)?))
+}

@@ -1,0 +1,110 @@
+//! Tells two members how many messages this node has. They say so when it is gone.
+//!
+//! Gossip does not carry the number: it changes each second, and would reach all nodes each time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_admin::health::{Backlog, Told};
+use grapevine_gossip::agent::Member;
+use grapevine_gossip::{NodeId, side};
+use grapevine_net::task::{self, Tasks};
+use grapevine_protocol::Moment;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tracing::debug;
+
+use super::exchange;
+use crate::node::registry::Registry;
+
+/// Members that are told. One of them may be gone too.
+const NEIGHBOURS: usize = 2;
+
+/// Most members whose backlogs are remembered. The oldest word goes first.
+const REMEMBERED_MAX: usize = 16;
+
+/// Time after which a number that has not changed is told again, to members that may be new.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The backlog of this node, and those that other members have told.
+#[derive(Debug, Default)]
+pub(crate) struct Neighbours {
+    own: watch::Sender<(Backlog, i64)>,
+    told: Mutex<BTreeMap<NodeId, (Moment, Backlog)>>,
+}
+
+impl Neighbours {
+    /// Notes this node's backlog. `members`: when a member last came or went.
+    pub(super) fn set_own(&self, backlog: Backlog, members: i64) {
+        self.own.send_if_modified(|own| std::mem::replace(own, (backlog, members)) != *own);
+    }
+
+    /// What other members have told.
+    pub(crate) fn told(&self, now: Moment) -> Vec<Told> {
+        let told = |(node, &(at, backlog)): (&NodeId, &(Moment, Backlog))| Told {
+            node: node.to_string(),
+            backlog,
+            milliseconds: now.since(at).as_millis() as u64,
+        };
+        self.told.lock().iter().map(told).collect()
+    }
+
+    fn hear(&self, node: NodeId, frame: &[u8], now: Moment) {
+        let Ok(backlog) = serde_json::from_slice(frame) else { return };
+        let mut told = self.told.lock();
+        told.insert(node, (now, backlog));
+        let oldest = told.iter().min_by_key(|(_, (at, _))| *at).map(|(node, _)| *node);
+        if let Some(oldest) = oldest.filter(|_| told.len() > REMEMBERED_MAX) {
+            told.remove(&oldest);
+        }
+    }
+}
+
+/// Tells and listens, for ever.
+pub(in crate::node) async fn run(registry: Arc<Registry>) {
+    let mut streams = registry.cluster.handle().take_streams(side::BACKLOG);
+    let (mut own, mut calls) = (registry.neighbours.own.subscribe(), Tasks::default());
+    loop {
+        tokio::select! {
+            Some(stream) = streams.recv() => {
+                task::spawn(listen(Arc::clone(&registry), stream));
+                continue;
+            }
+            _ = tokio::time::timeout(REPEAT_INTERVAL, own.changed()) => {}
+        }
+        // A call that hangs has an old number.
+        calls.shutdown().await;
+        let frame = serde_json::to_vec(&own.borrow_and_update().0).unwrap_or_default();
+        for to in neighbours(registry.cluster.handle().members()) {
+            let (gossip, frame) = (registry.cluster.handle().clone(), frame.clone());
+            calls.spawn(async move {
+                if let Err(error) = exchange::call(&gossip, side::BACKLOG, to.address, &frame).await
+                {
+                    debug!(%error, "a neighbour was not told the backlog");
+                }
+            });
+        }
+    }
+}
+
+async fn listen(registry: Arc<Registry>, stream: tokio::net::TcpStream) {
+    match exchange::accept(registry.cluster.handle(), side::BACKLOG, stream, &[]).await {
+        Ok((node, frame)) => registry.neighbours.hear(node, &frame, registry.clock.moment()),
+        Err(error) => debug!(%error, "the backlog of a neighbour was not heard"),
+    }
+}
+
+/// The nodes whose ids follow that of the first member, which is this node. One in another zone
+/// comes first: it still answers when this node's zone is gone.
+fn neighbours(mut members: Vec<Member>) -> Vec<Member> {
+    let zone = |it: &Member| it.record.as_ref().map(|record| record.producer.topology_zone.clone());
+    let Some((me, own_zone)) = members.first().map(|own| (own.node, zone(own))) else {
+        return members;
+    };
+    let is_node = |it: &Member| it.record.as_ref().is_some_and(|it| it.producer.http_port != 0);
+    members.retain(|it| it.node != me && it.state == "alive" && is_node(it));
+    members.sort_by_cached_key(|it| (zone(it) == own_zone, it.node.0.wrapping_sub(me.0)));
+    members.truncate(NEIGHBOURS);
+    members
+}

@@ -1,0 +1,217 @@
+//! `grapevine members` lists and forgets members; `grapevine drain` empties a node.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use grapevine_admin::health::{Backlog, Health, Selection};
+use grapevine_admin::words::counted;
+use grapevine_protocol::documents::{Member, SeekDocument};
+use serde::Deserialize;
+
+use super::any_node::{Progress, nodes_up};
+use super::command_line::{Checked, json_line, run};
+use super::patience::Patience;
+use super::plan::{Consent, Deed, Step, verb};
+use super::servers::Servers;
+use super::survey;
+use super::table::table;
+use crate::cli::terminal;
+use crate::config::did_you_mean;
+
+/// Time between two looks at a node that drains.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Debug, Parser)]
+#[command(name = "grapevine members [forget NODE] [flags]")]
+pub(super) struct MembersFlags {
+    #[command(flatten)]
+    consent: Consent,
+    #[arg(skip)]
+    forgotten: Option<String>,
+}
+
+impl Checked for MembersFlags {
+    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
+        if !rest.is_empty() {
+            self.forgotten = Some(one_node(verb(&rest, &["forget"])?.1)?);
+        }
+        self.consent.node.check()
+    }
+}
+
+#[derive(Clone, Debug, Parser)]
+#[command(name = "grapevine drain [flags] NODE")]
+pub(super) struct DrainFlags {
+    #[command(flatten)]
+    consent: Consent,
+    /// end the drain: the node takes messages again
+    #[arg(long)]
+    undo: bool,
+    /// return when consumers have emptied the node
+    #[arg(long)]
+    wait: bool,
+    /// the node stops when it is empty
+    #[arg(long)]
+    exit_when_empty: bool,
+    #[arg(skip)]
+    name: String,
+}
+
+impl Checked for DrainFlags {
+    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
+        if self.undo && (self.wait || self.exit_when_empty) {
+            return Err("-undo goes with neither -wait nor -exit-when-empty".to_owned());
+        }
+        self.name = one_node(&rest)?;
+        self.consent.node.check()
+    }
+}
+
+fn one_node(words: &[String]) -> Result<String, String> {
+    match words {
+        [name] => Ok(name.clone()),
+        _ => Err("name one node, as `grapevine members` shows it".to_owned()),
+    }
+}
+
+/// The member with this id or address, or the only one on this host. Of two with one address, the
+/// one that `is_down` or not.
+fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Member, String> {
+    let has_name = |it: &&Member| {
+        [&it.node, &it.name(), &it.gossip_address, &it.producer.broadcast_address]
+            .iter()
+            .any(|it| *it == name)
+    };
+    let named = Vec::from_iter(members.iter().filter(has_name).filter(|_| !name.is_empty()));
+    let fitting = Vec::from_iter(named.iter().filter(|it| (it.state == "down") == is_down));
+    match (&named[..], &fitting[..]) {
+        ([], _) => {
+            let hint = did_you_mean(name, &Vec::from_iter(members.iter().map(Member::name)));
+            Err(format!("there is no member {name:?}{hint}"))
+        }
+        ([one], []) => {
+            Err(format!("{} is {}", one.name(), if is_down { "not down" } else { "down" }))
+        }
+        (_, [one]) => Ok(one),
+        _ => Err(format!("{} members have this name; name one by its id", named.len())),
+    }
+}
+
+/// Lists the members, or forgets one. Exit code 1 if that fails.
+pub(super) fn members(MembersFlags { consent, forgotten }: MembersFlags) -> ExitCode {
+    run("members", async {
+        let (servers, members) = consent.node.members().await?;
+        if let Some(name) = forgotten {
+            return forget(&consent, &servers, &members, find(&members, &name, true)?).await;
+        }
+        terminal::out(&if consent.node.json { json_line(&members) } else { text(members) });
+        Ok(())
+    })
+}
+
+fn text(mut members: Vec<Member>) -> String {
+    members.sort_by_key(Member::name);
+    let mut rows = vec![["node", "state", "id", "gossip", "version"].map(str::to_owned).to_vec()];
+    rows.extend(members.into_iter().map(|it| {
+        let state = if it.draining && it.state == "alive" { "draining" } else { &it.state };
+        vec![it.name(), state.to_owned(), it.node, it.gossip_address, it.producer.version]
+    }));
+    table(&rows, |_| false)
+}
+
+async fn forget(
+    consent: &Consent,
+    servers: &Servers,
+    members: &[Member],
+    gone: &Member,
+) -> Result<(), String> {
+    let mut heard = survey::roll(Vec::new(), members);
+    survey::ask(servers, &mut heard, &Selection::Troubled, Patience::Page).await;
+    let health = Health::of(&heard, &survey::clock());
+    let backlog = health.nodes.iter().find(|it| it.id == gone.node).and_then(|it| it.backlog);
+    let cost = backlog.map_or(
+        "its messages are not known".to_owned(),
+        |Backlog { unfinished, only_here }| {
+            let copies = unfinished.saturating_sub(only_here);
+            format!(
+                "it alone has {}, and other nodes serve copies of {copies}",
+                counted(only_here, "message")
+            )
+        },
+    );
+    let (name, nodes) = (gone.name(), nodes_up(members));
+    consent.confirm(
+        "",
+        &format!("{} will stop waiting for {name}; {cost}", counted(nodes.len(), "node")),
+    )?;
+    let (mut changed, mut refused) = (Vec::new(), Vec::new());
+    for node in &nodes {
+        let path = format!("/replicas/forget?node={}", gone.node);
+        match if consent.dry_run { None } else { servers.post(node, &path).await.err() } {
+            Some(error) => refused.push(error),
+            None => changed.push(node),
+        }
+    }
+    let would = if consent.dry_run { "would be " } else { "" };
+    consent
+        .say(&format!("{name}: {would}forgotten by {}; {cost}\n", counted(changed.len(), "node")));
+    consent.end(&changed, &refused)
+}
+
+/// `GET /drain`
+#[derive(Deserialize)]
+struct Drain {
+    draining: bool,
+    unfinished: u64,
+}
+
+/// Begins or ends a drain. Exit code 1 if that fails.
+pub(super) fn drain(flags: DrainFlags) -> ExitCode {
+    let consent = &flags.consent;
+    run("drain", async {
+        let (servers, members) = consent.node.members().await?;
+        let node = find(&members, &flags.name, false)?.name();
+        let open = Vec::from_iter(members.iter().filter(|it| !it.draining).cloned());
+        if !flags.undo && nodes_up(&open) == [&*node] {
+            consent
+                .confirm("", "no other node takes messages, so all publishers will be refused")?;
+        }
+        let (path, deed) = match (flags.undo, flags.exit_when_empty) {
+            (true, _) => ("/undrain", "taking messages"),
+            (false, true) => ("/drain?exit_when_empty=true", "draining"),
+            (false, false) => ("/drain", "draining"),
+        };
+        let preview = servers.get::<Drain>(&node, "/drain").await;
+        let preview =
+            preview.map(|it| SeekDocument { waiting: it.unfinished, ..SeekDocument::default() });
+        let step = Step { node: node.clone(), path: path.to_owned(), preview };
+        consent.make(&servers, &[step], Deed::Keeping(deed)).await?;
+        if flags.wait && !consent.dry_run {
+            let end = emptied(&servers, &node, flags.exit_when_empty).await?;
+            consent.say(&format!("{node}: {end}\n"));
+        }
+        Ok(())
+    })
+}
+
+/// Waits until a node is empty, or has stopped if it `exits`.
+async fn emptied(servers: &Servers, node: &str, exits: bool) -> Result<&'static str, String> {
+    let (mut progress, mut has_failed) = (Progress::new(), false);
+    loop {
+        match servers.get::<Drain>(node, "/drain").await {
+            Ok(Drain { draining: false, .. }) => {
+                return Err(format!("{node}: the drain was ended"));
+            }
+            Ok(Drain { unfinished: 0, .. }) => return Ok("empty"),
+            Ok(left) => progress.say(&format!("{} left", counted(left.unfinished, "message"))),
+            Err(error) if exits && error.status.is_none() && error.is_reached() => {
+                return Ok("stopped");
+            }
+            // A node that stops closes its connections first.
+            Err(_) if exits && !has_failed => has_failed = true,
+            Err(error) => return Err(error.to_string()),
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}

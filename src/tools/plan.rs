@@ -1,0 +1,189 @@
+//! What all commands that change something share: each counts first, and asks before it drops.
+
+use std::io::IsTerminal;
+
+use grapevine_admin::words::counted;
+use grapevine_protocol::documents::SeekDocument;
+use grapevine_protocol::{ChannelName, TopicName};
+
+use super::any_node::{AnyNode, in_one_line};
+use super::command_line::json_line;
+use super::servers::{Servers, Unanswered, query_of};
+use crate::cli::terminal;
+use crate::config::did_you_mean;
+
+/// The flags of a command that changes something.
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct Consent {
+    #[command(flatten)]
+    pub(super) node: AnyNode,
+    /// only print what would happen, and change nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// ask no question
+    #[arg(long)]
+    pub(super) yes: bool,
+}
+
+/// A change at one node, not yet made.
+pub(super) struct Step {
+    pub(super) node: String,
+    /// A POST to this path makes the change.
+    pub(super) path: String,
+    /// What the change would do, or why the node refuses it.
+    pub(super) preview: Result<SeekDocument, Unanswered>,
+}
+
+/// The words for a change.
+#[derive(Clone, Copy)]
+pub(super) enum Deed {
+    /// Messages are moved or dropped, and the node's answer counts them.
+    Moving(&'static str),
+    /// Messages stay as they are.
+    Keeping(&'static str),
+    /// Dead letters are returned or dropped.
+    Letters(&'static str),
+}
+
+impl Deed {
+    fn line(self, node: &str, would: &str, preview: &SeekDocument, made: &SeekDocument) -> String {
+        match self {
+            Self::Moving(done) => format!("{node}: {would}{done}: {made}\n"),
+            Self::Keeping(done) => {
+                format!("{node}: {would}{done}: {} unfinished\n", preview.waiting)
+            }
+            Self::Letters(done) => format!(
+                "{node}: {would}{done}: {}\n",
+                counted(made.again + made.dropped, "dead letter")
+            ),
+        }
+    }
+}
+
+impl Consent {
+    /// Prints a line for people. With `-json`, stdout has JSON only.
+    pub(super) fn say(&self, text: &str) {
+        if self.node.json { terminal::err(text) } else { terminal::out(text) }
+    }
+
+    /// Asks whether to go on although `risk`. `plan` is shown before the question.
+    ///
+    /// # Errors
+    ///
+    /// The answer is no, or there is no terminal to ask at.
+    pub(super) fn confirm(&self, plan: &str, risk: &str) -> Result<(), String> {
+        if self.yes || self.dry_run {
+            return Ok(());
+        }
+        if !std::io::stdin().is_terminal() {
+            return Err(format!("{risk}; -yes allows it"));
+        }
+        terminal::err(&format!("{plan}{risk}. Go on? [y/N] "));
+        let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+        match answer.trim().to_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ => Err("nothing was changed".to_owned()),
+        }
+    }
+
+    /// Asks if messages would be dropped, then makes the change at each node that can make it.
+    ///
+    /// # Errors
+    ///
+    /// It was not allowed, or a node has failed.
+    pub(super) async fn make(
+        &self,
+        servers: &Servers,
+        steps: &[Step],
+        deed: Deed,
+    ) -> Result<(), String> {
+        let previews = steps.iter().filter_map(|it| Some((&it.node, it.preview.as_ref().ok()?)));
+        let dropped: u64 = previews.clone().map(|(_, it)| it.dropped).sum();
+        if dropped > 0 {
+            let plan =
+                String::from_iter(previews.map(|(node, it)| deed.line(node, "would be ", it, it)));
+            let what =
+                if let Deed::Letters(_) = deed { "dead letters" } else { "unfinished messages" };
+            self.confirm(&plan, &format!("this drops {dropped} {what} for good"))?;
+        }
+        let would = if self.dry_run { "would be " } else { "" };
+        let (mut changed, mut refused) = (Vec::new(), Vec::new());
+        for Step { node, path, preview } in steps {
+            let made = match preview {
+                Ok(_) if !self.dry_run => servers.post(node, path).await,
+                _ => preview.clone(),
+            };
+            match made {
+                Ok(made) => {
+                    self.say(&deed.line(node, would, preview.as_ref().unwrap_or(&made), &made));
+                    changed.push(node);
+                }
+                Err(error) => refused.push(error),
+            }
+        }
+        self.end(&changed, &refused)
+    }
+
+    /// With `-json`, prints the nodes that were `changed`.
+    ///
+    /// # Errors
+    ///
+    /// A node has `refused`.
+    pub(super) fn end(&self, changed: &[&String], refused: &[Unanswered]) -> Result<(), String> {
+        if self.node.json {
+            terminal::out(&json_line(&changed));
+        }
+        if refused.is_empty() { Ok(()) } else { Err(in_one_line(refused)) }
+    }
+}
+
+/// A topic, or one of its channels.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Queue {
+    pub(super) topic: String,
+    pub(super) channel: Option<String>,
+}
+
+impl Queue {
+    /// Reads the words of a command line.
+    pub(super) fn named(names: &[String]) -> Result<Self, String> {
+        let ([topic] | [topic, _]) = names else {
+            return Err("name a topic, or a topic and its channel".to_owned());
+        };
+        TopicName::new(topic).map_err(|error| format!("{topic:?}: {error}"))?;
+        if let Some(channel) = names.get(1) {
+            ChannelName::new(channel).map_err(|error| format!("{channel:?}: {error}"))?;
+        }
+        Ok(Self { topic: topic.clone(), channel: names.get(1).cloned() })
+    }
+
+    /// The same for a command that needs a channel.
+    pub(super) fn channel(names: &[String]) -> Result<Self, String> {
+        if names.len() == 2 {
+            Self::named(names)
+        } else {
+            Err("name a topic and its channel".to_owned())
+        }
+    }
+
+    pub(super) fn query(&self) -> String {
+        query_of(&[
+            ("topic", &self.topic),
+            ("channel", self.channel.as_deref().unwrap_or_default()),
+        ])
+    }
+}
+
+/// The first of `words`, which is one of the `known` ones, and the others.
+pub(super) fn verb<'a>(
+    words: &'a [String],
+    known: &[&'static str],
+) -> Result<(&'static str, &'a [String]), String> {
+    let say = format!("say {}", known.join(" or "));
+    let (first, rest) = words.split_first().ok_or(&say)?;
+    let hint = || did_you_mean(first, &Vec::from_iter(known.iter().map(ToString::to_string)));
+    match known.iter().find(|it| *it == first) {
+        Some(verb) => Ok((verb, rest)),
+        None => Err(format!("{say}, not {first:?}{}", hint())),
+    }
+}

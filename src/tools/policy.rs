@@ -1,0 +1,190 @@
+//! `grapevine policy` shows and changes the policies of all nodes.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Parser;
+use grapevine_admin::words::{counted, listed};
+use grapevine_protocol::documents::PolicyDocument;
+use http::Method;
+
+use super::any_node::{in_one_line, nodes_up};
+use super::command_line::{Checked, json_line, run};
+use super::plan::{Consent, verb};
+use super::servers::Servers;
+use super::table::plain;
+use crate::cli::terminal;
+use crate::config::{POLICY_BYTES_MAX, check_new_policies, read_text};
+
+const DOCUMENT: &str = "/config/policy?format=json";
+
+/// Longest wait for all nodes to have new policies, and the time between two looks.
+const SPREAD: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(100));
+
+/// Words of the settings that drop waiting messages.
+const DROPPING: [&str; 2] = ["message_ttl", "drop_oldest"];
+
+#[derive(Clone, Debug, Parser)]
+#[command(name = "grapevine policy get|set FILE|edit|remove [flags]")]
+pub(super) struct PolicyFlags {
+    #[command(flatten)]
+    consent: Consent,
+    #[arg(skip)]
+    verb: &'static str,
+    #[arg(skip)]
+    file: String,
+}
+
+impl Checked for PolicyFlags {
+    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
+        (self.verb, self.file) = match verb(&rest, &["get", "set", "edit", "remove"])? {
+            ("set", [file]) => ("set", if file == "-" { "/dev/stdin" } else { file }.to_owned()),
+            ("set", _) => return Err("name one file with policies; - is stdin".to_owned()),
+            (verb, []) => (verb, String::new()),
+            (_, [word, ..]) => return Err(format!("there is nothing to do with {word:?}")),
+        };
+        self.consent.node.check()
+    }
+}
+
+/// The nodes that are up.
+struct Nodes {
+    servers: Servers,
+    names: Vec<String>,
+}
+
+/// Runs the command. Exit code 1 if it fails.
+pub(super) fn main(PolicyFlags { consent, verb, file }: PolicyFlags) -> ExitCode {
+    run("policy", async {
+        let (servers, members) = consent.node.members().await?;
+        let nodes = Nodes { servers, names: nodes_up(&members) };
+        let (_, old) = nodes.newest().await?;
+        match verb {
+            "get" => terminal::out(&if consent.node.json { json_line(&old) } else { old.text }),
+            "set" => nodes.replace(&consent, &old, read(Path::new(&file))?).await?,
+            "edit" => edit(&nodes, &consent, &old).await?,
+            _ => nodes.replace(&consent, &old, String::new()).await?,
+        }
+        Ok(())
+    })
+}
+
+fn read(file: &Path) -> Result<String, String> {
+    let text = read_text(file, POLICY_BYTES_MAX as u64).and_then(|text| match text.trim() {
+        "" => Err("it is empty; `grapevine policy remove` removes all policies".to_owned()),
+        _ => check_new_policies(&text).map(|()| text),
+    });
+    text.map_err(|why| format!("{}: {why}", file.display()))
+}
+
+/// Opens the user's editor. A text that is not saved on the nodes stays in its file.
+async fn edit(nodes: &Nodes, consent: &Consent, old: &PolicyDocument) -> Result<(), String> {
+    let made = tempfile::Builder::new()
+        .prefix("policies-")
+        .suffix(".toml")
+        .disable_cleanup(true)
+        .tempfile();
+    let written =
+        made.and_then(|mut it| it.write_all(old.text.as_bytes()).map(|()| it.path().to_owned()));
+    let file = written.map_err(|error| format!("a file for the editor: {error}"))?;
+    let named = ["VISUAL", "EDITOR"].into_iter().flat_map(std::env::var).find(|it| !it.is_empty());
+    let editor = named.unwrap_or_else(|| "vi".to_owned());
+    // The variable may have arguments, as for git.
+    let ended =
+        Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(&file).status();
+    let saved = async {
+        if !ended.is_ok_and(|status| status.success()) {
+            return Err(format!("{editor} has failed; EDITOR names another editor"));
+        }
+        let is_same = std::fs::read(&file).is_ok_and(|text| text == old.text.as_bytes());
+        nodes.replace(consent, old, if is_same { old.text.clone() } else { read(&file)? }).await
+    };
+    saved.await.map_err(|why| format!("{why}; your text is in {}", file.display()))?;
+    let _ = std::fs::remove_file(&file); // the nodes have the text
+    Ok(())
+}
+
+impl Nodes {
+    /// The newest policies, and a node that has them.
+    async fn newest(&self) -> Result<(&String, PolicyDocument), String> {
+        let answers = self.servers.get_all::<PolicyDocument>(&self.names, DOCUMENT, |_| {}).await;
+        let refused = Vec::from_iter(answers.iter().filter_map(|it| it.clone().err()));
+        let found = self.names.iter().zip(answers).filter_map(|(node, it)| Some((node, it.ok()?)));
+        found.max_by_key(|(_, it)| it.version).ok_or_else(|| match refused.is_empty() {
+            true => "no node is up".to_owned(),
+            false => in_one_line(&refused),
+        })
+    }
+
+    /// Shows what changes, asks if that can cost something, and waits until all nodes have `new`.
+    async fn replace(
+        &self,
+        consent: &Consent,
+        old: &PolicyDocument,
+        new: String,
+    ) -> Result<(), String> {
+        if new == old.text {
+            consent.say("The nodes have these policies already.\n");
+            return consent.end(&[], &[]);
+        }
+        let (gone, come) = (lacking(&old.text, &new), lacking(&new, &old.text));
+        for (sign, lines) in [('-', &gone), ('+', &come)] {
+            lines.iter().for_each(|line| consent.say(&format!("{sign} {}\n", plain(line))));
+        }
+        let nodes = counted(self.names.len(), "node");
+        if let Some(word) =
+            DROPPING.iter().find(|word| come.iter().any(|line| line.contains(**word)))
+        {
+            consent.confirm("", &format!("{word} may drop waiting messages on {nodes} at once"))?;
+        } else if !gone.is_empty() {
+            consent.confirm(
+                "",
+                &format!("this takes away {} on {nodes}", counted(gone.len(), "line")),
+            )?;
+        }
+        if consent.dry_run {
+            consent.say(&format!("would be saved on {nodes}\n"));
+            return consent.end(&Vec::from_iter(&self.names), &[]);
+        }
+        let (node, now) = self.newest().await?;
+        if now.version != old.version {
+            return Err(format!("not saved: {} has changed the policies meanwhile", now.origin));
+        }
+        let method = if new.is_empty() { Method::DELETE } else { Method::PUT };
+        let sent = self.servers.send(method, node, "/config/policy", Bytes::from(new)).await;
+        sent.map_err(|error| error.to_string())?;
+        let late = self.late(old.version).await;
+        let saved = Vec::from_iter(self.names.iter().filter(|node| !late.contains(node)));
+        consent.say(&format!("saved on {}\n", counted(saved.len(), "node")));
+        consent.end(&saved, &[])?;
+        if late.is_empty() { Ok(()) } else { Err(format!("not yet on {}", listed(&late, 5))) }
+    }
+
+    /// Waits for all nodes to have a version after `old`. Returns those that do not get it in time.
+    async fn late(&self, old: u64) -> Vec<String> {
+        let (end, mut late) = (Instant::now() + SPREAD.0, self.names.clone());
+        loop {
+            let answers = self.servers.get_all::<PolicyDocument>(&late, DOCUMENT, |_| {}).await;
+            let mut answers = answers.into_iter();
+            late.retain(|_| answers.next().and_then(Result::ok).is_none_or(|it| it.version <= old));
+            if late.is_empty() || Instant::now() >= end {
+                return late;
+            }
+            tokio::time::sleep(SPREAD.1).await;
+        }
+    }
+}
+
+/// The lines of `text` that `other` does not have as often.
+fn lacking<'a>(text: &'a str, other: &str) -> Vec<&'a str> {
+    let mut others = BTreeMap::<&str, usize>::new();
+    other.lines().for_each(|line| *others.entry(line.trim()).or_default() += 1);
+    let mut is_there = |line: &str| {
+        others.get_mut(line).filter(|left| **left > 0).map(|left| *left -= 1).is_some()
+    };
+    text.lines().map(str::trim).filter(|line| !line.is_empty() && !is_there(line)).collect()
+}

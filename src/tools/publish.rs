@@ -1,0 +1,85 @@
+//! `grapevine pub` publishes one message at a node that takes it.
+
+use std::io::{IsTerminal as _, Read as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Parser;
+use grapevine_admin::words::counted;
+use grapevine_protocol::documents::NodesDocument;
+
+use super::any_node::{AnyNode, in_one_line};
+use super::command_line::{Checked, json_line, run};
+use super::plan::Queue;
+use crate::cli::terminal;
+use crate::config::values::duration;
+
+/// Longest message on stdin. Nodes have their own limit, `-max-msg-size`.
+const BODY_BYTES_MAX: u64 = 1 << 30;
+
+#[derive(Clone, Debug, Parser)]
+#[command(name = "grapevine pub [flags] TOPIC [BODY]")]
+pub(super) struct PubFlags {
+    #[command(flatten)]
+    node: AnyNode,
+    /// time before consumers get the message
+    #[arg(long, value_name = "duration", default_value = "0s", value_parser = duration)]
+    defer: Duration,
+    #[arg(skip)]
+    queue: Queue,
+    #[arg(skip)]
+    body: Option<String>,
+}
+
+impl Checked for PubFlags {
+    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
+        if !matches!(rest.len(), 1 | 2) || rest.len() == 1 && std::io::stdin().is_terminal() {
+            return Err("name a topic and one message in quotes, or pipe the message in".to_owned());
+        }
+        (self.queue, self.body) = (Queue::named(&rest[..1])?, rest.get(1).cloned());
+        self.node.check()
+    }
+}
+
+/// Publishes the message. Exit code 1 if no node takes it.
+pub(super) fn main(PubFlags { node: any, defer, queue, body }: PubFlags) -> ExitCode {
+    run("pub", async {
+        let body = body.map_or_else(stdin, |body| Ok(Bytes::from(body)))?;
+        let servers = any.servers();
+        let (asked, listed) = match any.ask::<NodesDocument>(&servers, "/nodes").await {
+            Ok(found) => found,
+            Err(refused) => return Err(in_one_line(&refused)),
+        };
+        let mut nodes = listed.producers;
+        nodes.sort_by_key(|it| !it.topics.contains(&queue.topic));
+        let mut nodes = Vec::from_iter(nodes.iter().map(|it| it.producer.http_address()));
+        // The node that was named comes first. A lookup has no `/stats`, and takes no messages.
+        if servers.get::<serde::de::IgnoredAny>(&asked, "/stats?format=json&topics=").await.is_ok()
+        {
+            nodes.retain(|node| *node != asked);
+            nodes.insert(0, asked);
+        }
+        let mut query = queue.query();
+        if !defer.is_zero() {
+            query += &format!("&defer={}", defer.as_millis());
+        }
+        let bytes = counted(body.len(), "byte");
+        match servers.publish(&nodes, &query, body).await {
+            Ok(node) if any.json => terminal::out(&json_line(&[node])),
+            Ok(node) => terminal::out(&format!("{node}: published: {bytes}\n")),
+            Err(refused) if refused.is_empty() => return Err("no node takes messages".to_owned()),
+            Err(refused) => return Err(in_one_line(&refused)),
+        }
+        Ok(())
+    })
+}
+
+fn stdin() -> Result<Bytes, String> {
+    let mut body = Vec::new();
+    match std::io::stdin().take(BODY_BYTES_MAX + 1).read_to_end(&mut body) {
+        Ok(bytes) if bytes as u64 <= BODY_BYTES_MAX => Ok(body.into()),
+        Ok(_) => Err(format!("stdin has more than {BODY_BYTES_MAX} bytes")),
+        Err(error) => Err(format!("stdin: {error}")),
+    }
+}

@@ -1,0 +1,144 @@
+//! The first line of `grapevine status` and the admin's first page name the cause of a trouble.
+//!
+//! `cargo test --test it troubles:: -- --nocapture` shows how soon. `split.rs` has the cut network.
+
+use std::time::{Duration, Instant};
+
+use crate::support::{Cluster, Nsqd, Trouble, command, eventually_ok, set_policy, tool};
+
+/// A bound for a debug build beside other tests. On a quiet machine all take less than 5 s.
+const NAMED_MAX: Duration = Duration::from_secs(30);
+
+/// Waits until `node` names a trouble of this `kind` with all these `words`. `meanwhile` keeps the
+/// trouble going.
+#[track_caller]
+fn named_while(node: &Nsqd, kind: &str, words: &[&str], mut meanwhile: impl FnMut()) {
+    let started = Instant::now();
+    let line = eventually_ok(NAMED_MAX, kind, || {
+        meanwhile();
+        let (code, text) = tool(node, "status");
+        let line = text.lines().next().unwrap_or_default().to_owned();
+        let (page, probe) = (node.get("/admin").text(), node.get("/health/cluster"));
+        let is_said = words.iter().all(|word| line.contains(word) && page.contains(word));
+        let is_first = probe.status == 503 && probe.json()["troubles"][0]["kind"] == kind;
+        if code == Some(1) && is_said && is_first { Ok(line) } else { Err(text + &probe.text()) }
+    });
+    eprintln!("{:.1?}: {line}", started.elapsed());
+}
+
+#[track_caller]
+fn named(node: &Nsqd, kind: &str, words: &[&str]) {
+    named_while(node, kind, words, || {});
+}
+
+fn with_channel() -> Nsqd {
+    let node = Nsqd::start(&[]);
+    node.create_channel("t", "c");
+    node
+}
+
+#[test]
+fn a_node_without_a_consumer_is_named() {
+    let cluster = Cluster::of(2);
+    let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
+    assert_eq!(first.get("/health/cluster").json()["well"], true);
+    let _consumer = first.consumer("t", "c", 1);
+    second.create_channel("t", "c");
+    second.post_ok("/mpub?topic=t", b"1\n2\n3");
+    named(first, "no_consumer", &[&format!("t/c: 3 wait at {}, where no consumer", second.http())]);
+    let metric = r#"grapevine_troubles{kind="no_consumer",topic="t",channel="c"} 1"#;
+    assert!(second.get("/metrics").text().contains(metric));
+}
+
+#[test]
+fn a_slow_consumer_is_named() {
+    let node = with_channel();
+    let mut consumer = node.consumer("t", "c", 1);
+    named_while(&node, "slow", &["t/c: grows by ", "consumers finish "], || {
+        node.post_ok("/mpub?topic=t", &b"x\n".repeat(20));
+        consumer.take();
+    });
+}
+
+#[test]
+fn a_dead_node_is_named_with_its_backlog_and_can_be_forgotten() {
+    let mut cluster = Cluster::of(2);
+    let dead = cluster.nodes[1].http();
+    cluster.nodes[1].post_ok("/mpub?topic=t", b"1\n2\n3");
+    eventually_ok(NAMED_MAX, "the neighbour knows the backlog", || {
+        let report = cluster.nodes[0].get("/health/report").json();
+        let is_told = report["neighbours"][0]["backlog"]["only_here"] == 3;
+        if is_told { Ok(()) } else { Err(report.to_string()) }
+    });
+    cluster.nodes[1].kill();
+    let node = &cluster.nodes[0];
+    let (_, at_once) = tool(node, "status");
+    assert!(at_once.starts_with(&dead) && at_once.contains("3 messages wait there"), "{at_once}");
+    named(node, "down", &[&format!("{dead} is down since "), "; 3 messages wait there"]);
+    let (code, refusal) = tool(node, &format!("members forget {dead}"));
+    assert!(code == Some(1) && refusal.contains("it alone has 3 messages"), "{refusal}");
+    assert_eq!(tool(node, &format!("members forget -yes {dead}")).0, Some(0));
+    assert!(tool(node, "status").1.starts_with("1 node, all well"));
+}
+
+#[test]
+fn a_full_disk_is_named() {
+    let disk = Trouble::new("DISK_FULL");
+    let node = disk.node();
+    node.create_channel("t", "c");
+    disk.begin();
+    named_while(&node, "storage", &["the disk is full"], || drop(node.post("/pub?topic=t", b"x")));
+}
+
+#[test]
+fn a_message_that_fails_is_named() {
+    let node = with_channel();
+    node.post_ok("/pub?topic=t", b"poison");
+    let mut consumer = node.consumer("t", "c", 1);
+    let mut requeue = || {
+        let (id, ..) = consumer.message();
+        consumer.send(&command(&format!("REQ {id} 0"), None));
+        id
+    };
+    let id = Vec::from_iter((0..5).map(|_| requeue())).remove(0);
+    named(&node, "failing", &[&format!("t/c: message {id} has had 6 attempts")]);
+}
+
+#[test]
+fn a_bound_that_is_reached_is_named() {
+    let node = with_channel();
+    set_policy(&node, "max_messages = 2");
+    node.post_ok("/mpub?topic=t", b"1\n2");
+    named(&node, "full", &["t/c: full at ", "publishers are refused"]);
+}
+
+#[test]
+fn missing_copies_are_named() {
+    let node = Nsqd::start(&["-replicas=2", "-min-replicas=1"]);
+    let _consumer = node.consumer("t", "c", 1);
+    node.post_ok("/pub?topic=t", b"x");
+    named(&node, "copies", &["1 message with fewer copies"]);
+}
+
+#[test]
+fn a_wrong_key_is_named_at_both_ends() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let key = |digit: &str| {
+        let file = folder.path().join(digit);
+        let text = format!("[[key]]\nid = 1\nkey = \"{}\"\nuse = true\n", digit.repeat(64));
+        std::fs::write(&file, text).expect("a file");
+        format!("-gossip-key-file={}", file.display())
+    };
+    let first = Nsqd::start(&[&key("1")]);
+    let second = Nsqd::start(&[&key("2"), &format!("-gossip-seed-address={}", first.gossip())]);
+    named(&second, "seeds", &["-gossip-key-file"]);
+    named(&first, "wrong_key", &["-gossip-key-file"]);
+}
+
+#[test]
+fn a_wrong_clock_is_named() {
+    let (first, clock) = (Nsqd::start(&[]), Trouble::new("CLOCK_AHEAD=90"));
+    let second = clock.node_with(&[&format!("-gossip-seed-address={}", first.gossip())]);
+    clock.begin();
+    named(&first, "clock", &[&format!("the clock of {} is 1 min 30 s ahead", second.http())]);
+}
