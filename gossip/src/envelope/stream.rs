@@ -53,6 +53,13 @@ impl Greeting {
         (Self { key, bytes }, bytes.to_vec())
     }
 
+    /// The last frame for an acceptor that has another key with the same id. It cannot open the
+    /// frame, and so learns why the stream ends.
+    pub fn refusal(&self, mark: Mark, (node, epoch): (NodeId, u64)) -> Vec<u8> {
+        let header = header_of(self.key, Sender { node, epoch, counter: 1 }, mark);
+        [&header[..], &[0; KEY_BYTES]].concat()
+    }
+
     /// Checks the acceptor's first frame.
     ///
     /// # Errors

@@ -48,7 +48,7 @@ const PAGES: [(&str, &str); 10] = [
     ("/nodes/NODE", "1,000 topics"),
     ("/cluster", "All 100 members see each other"),
     ("/counter", "data-n=\"700000\""),
-    ("/lookup", "no topics without a node"),
+    ("/lookup", "Topics without a node: 0"),
 ];
 
 /// Requests every page. Returns one line of figures for each.

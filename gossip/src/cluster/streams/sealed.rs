@@ -63,8 +63,9 @@ impl Cluster {
             StreamSeal::Greeted(greeting) => {
                 let stream = greeting.finish(sealer.ring(), mark, bytes);
                 if matches!(stream, Err(OpenError::Forged)) {
-                    // Two keys have one id. A frame that the other end cannot open tells it so.
-                    self.outputs.push_back(Output::Write(id, bytes.to_vec()));
+                    let me = self.membership.me();
+                    let refusal = greeting.refusal(mark, (me.node, me.epoch));
+                    self.outputs.push_back(Output::Write(id, refusal));
                 }
                 conn.seal = StreamSeal::Sealed(stream?);
                 self.begin(id);
