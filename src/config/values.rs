@@ -43,6 +43,9 @@ pub(crate) fn integer(text: &str) -> Result<i64, String> {
         std::num::IntErrorKind::PosOverflow | std::num::IntErrorKind::NegOverflow => {
             "value out of range".to_owned()
         }
+        _ if radix == 10 && ["kb", "mb", "gb", "ib"].iter().any(|it| lower.ends_with(it)) => {
+            "parse error; write a number without a unit, such as 1048576".to_owned()
+        }
         _ => "parse error".to_owned(),
     })
 }

@@ -65,7 +65,7 @@ impl AnyNode {
             }
         }
         if let Some(error) = refused.last_mut().filter(|error| error.status.is_none()) {
-            error.reason += "; -nsqd-http-address names a node";
+            error.reason += "; -nsqd-http-address names the HTTP port of a node, usually 4151";
         }
         Err(refused)
     }

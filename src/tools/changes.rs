@@ -127,8 +127,8 @@ impl Change {
             topic.channels.iter().map(|it| it.depth + it.in_flight_count + it.deferred_count);
         let count = match (&self.queue.channel, action) {
             (Some(_), _) => channels.next()?,
-            (None, "delete") => topic.depth + channels.sum::<i64>(),
-            (None, _) => topic.depth,
+            (None, "empty") => topic.depth,
+            (None, _) => topic.depth + channels.sum::<i64>(),
         };
         Some(count.unsigned_abs())
     }

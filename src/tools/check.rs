@@ -199,7 +199,8 @@ fn options() -> LogOptions {
 
 fn describe(damage: &Damage) -> String {
     let Damage { segment, offset, bytes, messages, reason } = damage;
-    format!("{segment}: {bytes} bytes at {offset} cannot be read ({reason}): {messages} messages")
+    let messages = grapevine_admin::words::counted(*messages, "message");
+    format!("{segment}: {bytes} bytes at {offset} cannot be read ({reason}): {messages}")
 }
 
 /// What a start reports, one line each.

@@ -62,12 +62,13 @@ pub(super) fn read<T: Parser + Checked>(args: Vec<String>) -> Result<T, ExitCode
             return Err(ExitCode::SUCCESS);
         }
     }
-    flags.check(words.rest).map_err(|why| fail(&why))?;
+    let unread = words.rest.first().filter(|_| words.rest.iter().any(|it| it.starts_with('-')));
+    let hint = unread.map(|word| format!("; flags after the word {word:?} are not read"));
+    flags.check(words.rest).map_err(|why| fail(&(why + &hint.unwrap_or_default())))?;
     Ok(flags)
 }
 
-/// Reads the flags of a tool that NSQ does not have, before and after its words. There is no
-/// `-version`.
+/// Reads the flags of a tool that NSQ does not have, before and after its words.
 ///
 /// # Errors
 ///
@@ -75,6 +76,11 @@ pub(super) fn read<T: Parser + Checked>(args: Vec<String>) -> Result<T, ExitCode
 pub(crate) fn read_own<T: Parser + Checked>(args: Vec<String>) -> Result<T, ExitCode> {
     let command = T::command();
     let mistake = mistake(&command);
+    if matches!(&args[..], [flag] if flag.trim_start_matches('-') == "version" && flag.starts_with('-'))
+    {
+        terminal::out(&format!("grapevine v{}\n", env!("CARGO_PKG_VERSION")));
+        return Err(ExitCode::SUCCESS);
+    }
     let (mut flags, mut words, mut rest) = (Vec::new(), Vec::new(), args);
     loop {
         let split = Words::split(&command, rest).map_err(|error| mistake(&error.0))?;

@@ -26,11 +26,11 @@ pub(super) struct DeadFlags {
     #[arg(long = "id", value_name = "string")]
     ids: Vec<String>,
     /// only letters with this reason, such as max_attempts
-    #[arg(long, value_name = "string", default_value = "")]
-    reason: String,
+    #[arg(long, value_name = "string")]
+    reason: Option<String>,
     /// only letters whose body has this text
-    #[arg(long, value_name = "string", default_value = "")]
-    contains: String,
+    #[arg(long, value_name = "string")]
+    contains: Option<String>,
     #[arg(skip)]
     verb: &'static str,
     #[arg(skip)]
@@ -42,6 +42,9 @@ impl Checked for DeadFlags {
         let (verb, names) = verb(&rest, &["list", "return", "drop"])?;
         (self.verb, self.queue) = (verb, Queue::channel(names)?);
         // An empty variable of a script must not select all letters.
+        if [&self.reason, &self.contains].iter().any(|text| text.as_deref() == Some("")) {
+            return Err("-reason or -contains is empty; leave it out for all letters".to_owned());
+        }
         match self.ids.iter().find(|id| id.len() != 16) {
             Some(bad) => Err(format!("-id={bad:?}: an id has 16 hexadecimal digits")),
             None => self.consent.node.check(),
@@ -62,6 +65,7 @@ pub(super) fn main(flags: DeadFlags) -> ExitCode {
     run("dead", async {
         let DeadFlags { consent, ids, reason, contains, verb, queue } = &flags;
         let (servers, members) = consent.node.members().await?;
+        let [reason, contains] = [reason, contains].map(|it| it.as_deref().unwrap_or_default());
         let filter =
             query_of(&[("id", &ids.join(",")), ("reason", reason), ("contains", contains)]);
         let (nodes, query) = (nodes_up(&members), format!("{}&{filter}", queue.query()));

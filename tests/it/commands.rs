@@ -99,6 +99,7 @@ fn some_dead_letters_are_returned_or_dropped_and_the_others_stay() {
     assert_says(node, "dead return -contains back t c", 0, "returned: 1 dead letter");
     assert_says(node, "dead drop -contains gone t c", 1, "drops 2 dead letters for good");
     assert_says(node, "dead drop -id= t c", 2, "16 hexadecimal digits");
+    assert_says(node, "dead drop -yes -contains= t c", 2, "is empty");
     assert_says(node, "dead drop -yes -contains gone t c", 0, "dropped: 1 dead letter");
     assert_says(node, "dead list -reason other t c", 0, "no such dead letters");
     let node = &mut cluster.nodes[1];

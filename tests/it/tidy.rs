@@ -251,7 +251,7 @@ fn nothing_unfinished_is_left_in_the_product() {
 #[test]
 fn pages_name_tests_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let pages = ["compatibility", "security"]
+    let pages = ["compatibility", "internals"]
         .map(|name| std::fs::read_to_string(root.join(format!("docs/{name}.md"))).expect("a page"));
     let page = pages.join("\n");
     let sources = sources();

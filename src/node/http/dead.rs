@@ -54,6 +54,9 @@ impl Letters {
         if ids.iter().any(|id| MessageId::from_bytes(id.as_bytes()).is_none()) {
             return Err(ApiError::bad_request("INVALID_ARG_ID"));
         }
+        if ["reason", "contains"].iter().any(|name| query.first(name) == Some("")) {
+            return Err(ApiError::bad_request("EMPTY_FILTER"));
+        }
         let [reason, contains] =
             ["reason", "contains"].map(|name| query.first(name).unwrap_or_default().to_owned());
         blocking(move || {

@@ -27,6 +27,10 @@ const REMEMBERED_MAX: usize = 16;
 /// Time after which a number that has not changed is told again, to members that may be new.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// After a member has come or gone, the number is told so many times at this interval. A member
+/// that starts listens a little later than it joins.
+const AFTER_MOVE: (u32, Duration) = (5, Duration::from_secs(1));
+
 /// The backlog of this node, and those that other members have told.
 #[derive(Debug, Default)]
 pub(crate) struct Neighbours {
@@ -65,17 +69,22 @@ impl Neighbours {
 pub(in crate::node) async fn run(registry: Arc<Registry>) {
     let mut streams = registry.cluster.handle().take_streams(side::BACKLOG);
     let (mut own, mut calls) = (registry.neighbours.own.subscribe(), Tasks::default());
+    let (mut moved_at, mut repeats) = (0, 0_u32);
     loop {
+        let interval = if repeats > 0 { AFTER_MOVE.1 } else { REPEAT_INTERVAL };
         tokio::select! {
             Some(stream) = streams.recv() => {
                 task::spawn(listen(Arc::clone(&registry), stream));
                 continue;
             }
-            _ = tokio::time::timeout(REPEAT_INTERVAL, own.changed()) => {}
+            _ = tokio::time::timeout(interval, own.changed()) => {}
         }
         // A call that hangs has an old number.
         calls.shutdown().await;
-        let frame = serde_json::to_vec(&own.borrow_and_update().0).unwrap_or_default();
+        let (backlog, moved) = *own.borrow_and_update();
+        let is_new = std::mem::replace(&mut moved_at, moved) != moved;
+        repeats = if is_new { AFTER_MOVE.0 } else { repeats.saturating_sub(1) };
+        let frame = serde_json::to_vec(&backlog).unwrap_or_default();
         for to in neighbours(registry.cluster.handle().members()) {
             let (gossip, frame) = (registry.cluster.handle().clone(), frame.clone());
             calls.spawn(async move {

@@ -46,7 +46,7 @@ pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
     page.metric("grapevine_lookup_watches", help).add(&[], figures.watches);
     let help = "Datagrams that came.";
     page.metric("grapevine_gossip_datagrams_total", help).add(&[], figures.datagrams_in);
-    let help = "What gossip met, by the name that docs/operations.md explains.";
+    let help = "What gossip met, by the name that docs/internals.md explains.";
     let mut events = page.metric("grapevine_gossip_events_total", help);
     for (event, count) in figures.counters {
         events.add(&[("event", event)], count);
