@@ -2,7 +2,7 @@
 
 use grapevine_protocol::documents::SeekDocument;
 
-use crate::words::counted;
+use crate::words::{count, counted};
 
 /// Declares each action with its name in forms, its words in a heading, and the notice after it.
 macro_rules! actions {
@@ -35,7 +35,7 @@ actions! {
     Pause "pause" "Pause" "Paused on every node.";
     Unpause "unpause" "Resume" "Delivers again on every node.";
     Empty "empty" "Empty" "Emptied on every node.";
-    Seek "seek" "Replay" "Moved on every node.";
+    Seek "seek" "Replay" "The channel is at its new position on every node.";
     Return "return" "Return the dead letters of" "Returned to the channel:";
     Drop "drop" "Drop the dead letters of" "Dropped for good:";
     Tombstone "tombstone" "Remove from a node:" "Deleted on that node.";
@@ -58,6 +58,14 @@ impl Action {
         self.texts()[1]
     }
 
+    /// Whether each node must be asked for it. A node that is away misses such a change.
+    pub(super) const fn asks_each_node(self) -> bool {
+        matches!(
+            self,
+            Self::Pause | Self::Unpause | Self::Empty | Self::Seek | Self::Return | Self::Drop
+        )
+    }
+
     /// What it has done, with the `counts` of messages.
     pub(super) fn notice(self, counts: &SeekDocument) -> String {
         let notice = self.texts()[2];
@@ -65,9 +73,13 @@ impl Action {
             Self::Return | Self::Drop => {
                 format!("{notice} {}.", counted(counts.again + counts.dropped, "letter"))
             }
-            _ if self == Self::Seek || counts.dropped > 0 => {
-                format!("{notice} Messages: {counts}.")
-            }
+            Self::Seek => format!(
+                "{notice} Again: {}. Dropped: {}. Waiting: {}.",
+                count(counts.again),
+                count(counts.dropped),
+                count(counts.waiting)
+            ),
+            _ if counts.dropped > 0 => format!("{notice} Messages: {counts}."),
             _ => notice.to_owned(),
         }
     }

@@ -19,7 +19,8 @@ pub(super) fn body(
     let is_cut = (shown as u64) < bytes;
     let json = (!is_base64).then(|| laid_out(text)).flatten();
     html! {
-        pre class=[filter.id.is_empty().then_some("short")] tabindex="0" {
+        pre class=[filter.id.is_empty().then_some("short")] tabindex="0" role="group"
+            aria-label={ "Body of " (id) } {
             (json.as_deref().unwrap_or(text)) @if is_cut { "\u{2026}" }
         }
         p class="small" {

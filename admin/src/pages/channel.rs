@@ -13,7 +13,7 @@ use super::outcome::unknown;
 use super::replay::replay_form;
 use super::topic::{CHANNEL, latencies, settings};
 use super::troubles::About;
-use crate::health::{Kind, Queue};
+use crate::health::Queue;
 use crate::nsqadmin::{ChannelSums, Figure, Figured, Key, row};
 use crate::words::{count, counted};
 
@@ -86,8 +86,9 @@ fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Want
     let columns = columns(&[text("Node"), text("Host")], &CHANNEL, None);
     html! {
         h1 { (sums.channel_name) (paused(sums.paused)) }
-        @if frame.may_change { (actions(frame, sums)) }
+        @if frame.may_change { (actions(frame, sums, queue.map_or(0, |it| it.dead))) }
         (head_with(frame, &HEAD, sums, &flow))
+        (frame.left_out())
         div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
         (consumers(frame, &sums.clients, wanted))
         section {
@@ -104,15 +105,14 @@ fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Want
     }
 }
 
-fn actions(frame: &Frame, sums: &ChannelSums) -> Markup {
+fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Markup {
     let (topic, name) = (&sums.topic_name, &sums.channel_name);
     let to = &frame.link(&["topics", topic, name]);
-    let dead = frame.troubles_of(topic, Some(name)).find(|it| it.kind == Kind::DeadLetters);
     html! {
         section class="actions" aria-label="Actions on all nodes" {
             a class="button" href=(format!("{to}/messages")) { "Look at messages" }
             a class="button" href=(format!("{to}/dead")) {
-                "Dead letters (" (count(dead.map_or(0, |it| it.messages))) ")"
+                "Dead letters (" (count(dead)) ")"
             }
             @if sums.paused { (button(to, "unpause", "Resume")) }
             @else { (button(to, "pause", "Pause")) }

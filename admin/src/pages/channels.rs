@@ -3,12 +3,12 @@
 use maud::{Markup, html};
 
 use super::form::paused;
-use super::frame::{Frame, Tab};
+use super::frame::{Frame, Tab, headline};
 use super::list::Wanted;
 use super::numbers::{Column, number, numbers, text};
 use super::troubles::{About, tag};
 use crate::health::{ChannelRow, Queue};
-use crate::words::{count, counted, lasted, rate};
+use crate::words::{count, lasted, rate};
 
 /// The figures of [`flow`].
 pub(super) const FLOW: [Column; 4] = [
@@ -38,10 +38,14 @@ pub(super) fn channels(
     columns.extend(FLOW);
     columns.extend(["In flight", "Deferred", "Consumers", "Dead letters"].map(number));
     let body = html! {
-        h1 { @if is_cut { "More than " } (counted(rows.len(), "channel")) }
+        h1 {
+            @if is_cut { "More than " } (headline(rows.len(), "channel"))
+            @if !wanted.search.is_empty() { " found" }
+        }
+        (frame.left_out())
         @if rows.is_empty() && wanted.search.is_empty() {
-            p { "A consumer makes a channel when it subscribes to a topic. Each channel gets a copy \
-                 of every message." }
+            p { "A consumer makes a channel when it subscribes to a topic. Each channel gets a \
+                 copy of every message." }
         } @else {
             @let drawn = wanted.part(rows).iter().map(|it| row(frame, it));
             (wanted.found(("channel", &columns), rows.len(), drawn))
@@ -59,7 +63,10 @@ fn row(frame: &Frame, ChannelRow { queue, trouble }: &ChannelRow) -> Markup {
     let path = if queue.channel.is_empty() { &path[..2] } else { &path };
     html! { tr data-row=(queue.name()) {
         th scope="row" {
-            a href=(frame.link(path)) { (queue.name()) } (paused(queue.paused)) (tag(*trouble))
+            a href=(frame.link(path)) {
+                (queue.topic) @if !queue.channel.is_empty() { "/" wbr; (queue.channel) }
+            }
+            (paused(queue.paused)) (tag(*trouble))
         }
         (numbers([count(queue.waiting)]))
         (numbers(flow(queue)))

@@ -6,6 +6,7 @@ use super::frame::{Frame, Tab};
 use super::list::Wanted;
 use super::numbers::{number, numbers, table, text};
 use super::troubles::About;
+use crate::health::NodeState;
 use crate::nsqadmin::{Cluster, Disagreement, MemberRow, Sight};
 use crate::words::{count, counted, lasted, listed};
 
@@ -32,7 +33,7 @@ pub(super) fn cluster(frame: &Frame, found: &Cluster, wanted: &Wanted) -> String
             p { "None of the servers that were asked tells of a cluster: they are NSQ's own, which \
                  know nothing of each other. Nodes of Grapevine do." }
         } @else {
-            (verdict(members))
+            (verdict(frame, members))
             (frame.views_of_nodes("cluster"))
             (open_gossip(members))
             div class="views" {
@@ -71,17 +72,27 @@ fn is_gone(members: &[MemberRow], column: usize) -> bool {
         && views.all(|member| member.sights.get(column) == Some(&Sight::Gone))
 }
 
-fn verdict(members: &[MemberRow]) -> Markup {
+/// Whether a member that gossip regards as down answers over HTTP.
+fn is_cut_off(frame: &Frame, member: &MemberRow) -> bool {
+    let node = frame.health.as_ref().and_then(|health| health.node(&member.name));
+    node.is_some_and(|node| node.state == NodeState::CutOff)
+}
+
+fn verdict(frame: &Frame, members: &[MemberRow]) -> Markup {
     let mut rows: Vec<usize> = blind(members).map(|(row, _)| row).collect();
     rows.dedup();
-    let gone = (0..members.len()).filter(|column| is_gone(members, *column)).count();
+    let gone = Vec::from_iter((0..members.len()).filter(|column| is_gone(members, *column)));
+    let cut = gone.iter().filter(|column| is_cut_off(frame, &members[**column])).count();
     html! {
         h1 {
             @if !rows.is_empty() {
                 (count(rows.len())) " of " (counted(members.len(), "member"))
                 " do not see all others"
-            } @else if gone > 0 {
-                (count(gone)) " of " (counted(members.len(), "member")) " down"
+            } @else if !gone.is_empty() {
+                (count(gone.len())) " of " (counted(members.len(), "member"))
+                @if cut == 0 { " down" }
+                @else if cut == gone.len() { " cut off" }
+                @else { " down or cut off" }
             } @else if members.len() == 1 { "One member, which is alone" }
             @else { "All " (counted(members.len(), "member")) " see each other" }
         }
@@ -109,7 +120,7 @@ fn picture(members: &[MemberRow]) -> Markup {
     let cell = (SIDE_PX_MAX / len.max(1)).clamp(5, CELL_PX_MAX);
     let margin = if len <= NUMBERED_MAX { 24 } else { 0 };
     let longest = members.iter().map(|member| member.name.chars().count()).max().unwrap_or(0);
-    let left = if margin > 0 { margin + longest.min(NAME_CHARS_MAX) * CHAR_PX } else { 0 };
+    let left = if margin > 0 { 2 * margin + longest.min(NAME_CHARS_MAX) * CHAR_PX } else { 0 };
     let (width, height) = (cell * len + left, cell * len + margin);
     let (x, at) = (|index: usize| left + index * cell, |index: usize| margin + index * cell);
     let class = |sight: Sight| match sight {
@@ -121,12 +132,13 @@ fn picture(members: &[MemberRow]) -> Markup {
     };
     html! {
         div {
-            svg class="matrix" width=(width) height=(height) viewBox=(format!("0 0 {width} {height}"))
-                role="img" aria-label="Rows see columns. The text beside and below says the same." {
+            svg class="matrix" width=(width) height=(height) role="img"
+                viewBox=(format!("0 0 {width} {height}"))
+                aria-label="Rows see columns. The text beside and below says the same." {
                 @for (row, member) in members.iter().enumerate() {
                     @if margin > 0 {
                         text x=(left - 6) y=(at(row) + cell / 2) class="row" {
-                            (member.name) "\u{a0}" (row + 1)
+                            (member.name) " (" (row + 1) ")"
                         }
                         text x=(x(row) + cell / 2) y=(margin - 8) class="column" { (row + 1) }
                     }
@@ -154,7 +166,7 @@ fn key() -> Markup {
         ("behind", "has not heard of its latest change yet"),
         ("suspect", "gets no answer from it at the moment"),
         ("missing", "does not see it, though others do"),
-        ("gone", "down, and all agree"),
+        ("gone", "does not see it, like all that answered"),
         ("silent", "did not answer here"),
     ];
     html! {
@@ -164,6 +176,7 @@ fn key() -> Markup {
 
 fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup {
     let views = members.iter().filter(|member| !member.sights.is_empty()).count();
+    let are_all_open = members.iter().all(|member| member.is_open);
     let numbered: Vec<(usize, &MemberRow)> = members.iter().enumerate().collect();
     let seen_by = |column: usize| {
         let sees = |member: &&MemberRow| {
@@ -189,12 +202,15 @@ fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup
         html! { tr {
             td class="n" { (index + 1) }
             th scope="row" {
-                @if is_gone(members, index) {
-                    (member.name) " " span class="tag error" { "down" }
-                } @else if member.is_node {
+                @if member.is_node {
                     a href=(frame.link(&["nodes", &member.name])) { (member.name) }
                 } @else { (member.name) " " span class="tag" { "no messages" } }
-                @if member.is_open { " " span class="tag" { "no key" } }
+                @if is_gone(members, index) {
+                    " " span class="tag error" {
+                        @if is_cut_off(frame, member) { "cut off" } @else { "down" }
+                    }
+                }
+                @if member.is_open && !are_all_open { " " span class="tag" { "no key" } }
                 @if member.is_draining {
                     " " span class="tag paused" {
                         "draining" @if let Some(left) = member.left { ", " (count(left)) " left" }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::frame::Frame;
+use super::frame::{Frame, headline};
 use super::list::{Listed, Wanted};
 use super::numbers::{Column, number, numbers, table, text};
 use crate::nsqadmin::{ClientRow, Figure, Key, Process, processes, signed};
@@ -50,7 +50,8 @@ pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -
         Row(process, rate)
     });
     let mut rows = Vec::from_iter(rows);
-    rows.sort_by(|a, b| a.1.total_cmp(&b.1));
+    let finished = |row: &Row<'_>| row.0.counts()[2];
+    rows.sort_by(|a, b| a.1.total_cmp(&b.1).then_with(|| finished(a).cmp(&finished(b))));
     let mut columns = vec![
         text("Consumer")
             .means("all connections with one name, host and library; the slowest first"),
@@ -62,7 +63,12 @@ pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -
         html! { tr data-row=(process.name()) {
             th scope="row" {
                 (stats.client_id)
-                div class="small" { (stats.hostname) " " (process.host) " " (stats.user_agent) }
+                div class="small" {
+                    @for word in [&stats.hostname, &stats.user_agent] {
+                        @if !word.is_empty() { bdi { (word) } " \u{b7} " }
+                    }
+                    (process.host)
+                }
             }
             (numbers([rate(*per_second)]))
             (numbers(process.counts().map(count)))
@@ -70,7 +76,7 @@ pub(super) fn consumers(frame: &Frame, clients: &[ClientRow], wanted: &Wanted) -
         } }
     };
     html! { section {
-        h2 { (counted(rows.len(), "consumer")) }
+        h2 { (headline(rows.len(), "consumer")) }
         @if rows.is_empty() { p { "Nothing is delivered until a consumer subscribes." } }
         @else {
             (wanted.list(("consumer", &columns), &rows, draw))

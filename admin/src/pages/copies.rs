@@ -44,7 +44,9 @@ pub(super) fn copies(frame: &Frame, found: &Copies, wanted: &Wanted) -> String {
     let body = html! {
         (verdict(found))
         (frame.views_of_nodes("copies"))
-        @if !rows.is_empty() { (wanted.list(("topic", &COLUMNS), rows, |row| table_row(frame, row))) }
+        @if !rows.is_empty() {
+            (wanted.list(("topic", &COLUMNS), rows, |row| table_row(frame, row)))
+        }
     };
     frame.page((Tab::Nodes, About::Nodes), "Copies", &body)
 }
@@ -66,8 +68,8 @@ fn verdict(found: &Copies) -> Markup {
         }
         @if old > 0 {
             p class="bad" {
-                "Messages that wait for you: " (count(old)) ". Their topic was deleted, or their node \
-                 was away for so long that it cannot tell which are finished. POST \
+                "Messages that wait for you: " (count(old)) ". Their topic was deleted, or their \
+                 node was away for so long that it cannot tell which are finished. POST \
                  /replicas/serve?node=ID at such a node, with its own id, delivers them all."
             }
         }

@@ -12,7 +12,7 @@ use super::login::User;
 use super::troubles::About;
 use crate::health::Health;
 use crate::nsqadmin::Past;
-use crate::words::{Clock, escaped};
+use crate::words::{Clock, counted, escaped};
 
 /// Most servers that are named because they did not answer; more are only counted.
 const MISSING_MAX: usize = 10;
@@ -156,21 +156,29 @@ impl Frame {
                             "Buttons will be refused: the proxy in front of this page hides its \
                              name. In nginx, add " code { "proxy_set_header Host $http_host;" }
                         }
-                        @if let Some(done) = self.done {
-                            p class="notice good" role="status" { (done.notice(&self.counts)) }
-                        }
+                        (self.done())
                         (body)
                     }
                     footer {
                         "nsqadmin v" (VERSION)
                         @if let Some(json) = &self.json {
-                            " \u{b7} " a href=(format!("{}{json}", self.base)) { "this page as JSON" }
+                            " \u{b7} "
+                            a href=(format!("{}{json}", self.base)) { "this page as JSON" }
                         }
                     }
                 }
             }
         };
         page.into_string()
+    }
+
+    /// A notice about the action that the visitor has just done.
+    fn done(&self) -> Markup {
+        let Some(done) = self.done else { return html! {} };
+        html! { p class="notice good" role="status" {
+            (done.notice(&self.counts))
+            @if done.asks_each_node() { " " b { (self.without_away("This leaves out")) } }
+        } }
     }
 
     /// A notice that names the servers without an answer.
@@ -188,6 +196,11 @@ impl Frame {
             }
         }
     }
+}
+
+/// `3 nodes` as a heading; `No nodes` for none.
+pub(super) fn headline(number: usize, what: &str) -> String {
+    if number == 0 { format!("No {what}s") } else { counted(number, what) }
 }
 
 /// A word whose meaning appears when it is pointed at, tapped or focused.

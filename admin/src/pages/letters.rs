@@ -4,9 +4,9 @@ use grapevine_protocol::documents::{LetterView, LettersDocument};
 use maud::{Markup, html};
 
 use super::body::body;
-use super::form::{Question, hidden};
+use super::form::{Question, folded, hidden};
 use super::frame::{Frame, Tab};
-use super::messages::{Filter, SHOWN_MAX};
+use super::messages::{Filter, SHOWN_MAX, some_of};
 use crate::words::{count, counted};
 
 /// The page with the dead letters of channel `name` of `topic`, by node.
@@ -31,17 +31,21 @@ pub fn letters(
                 a href=(frame.link(&["topics", &of.topic])) { (of.topic) } "." }
         }
         (filter.form("reason", &["max_attempts"]))
-        @if all == 0 { p { "There are no such letters." } } @else {
+        @if all == 0 {
+            p { @if filter.is_empty() { "This channel has none." } @else { "None matches." } }
+        } @else {
             section {
-                h2 { (count(found.len())) " of " (counted(all, "letter")) ", the oldest first" }
+                h2 { (some_of(found.len(), all, "letter")) ", the oldest first" }
                 (for_all(&to, all, filter))
                 form method="post" action=(to) {
                     (hidden(&[("only", "ticked")]))
                     div class="actions sticky" {
-                        button name="action" value="return" { "Return the ticked ones" }
-                        button name="action" value="drop" { "Drop the ticked ones\u{2026}" }
+                        button name="action" value="return" { "Return ticked" }
+                        button name="action" value="drop" { "Drop ticked\u{2026}" }
                     }
-                    ol class="cards" { @for (node, it) in found { (card(frame, node, it, filter)) } }
+                    ol class="cards" {
+                        @for (node, it) in found { (card(frame, node, it, filter)) }
+                    }
                 }
             }
         }
@@ -52,18 +56,24 @@ pub fn letters(
 /// The buttons for all letters that match the filter.
 fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Markup {
     let letters = counted(all, "letter");
-    let ask = |action, label: &str, consequence: &str, yes| {
-        let Filter { contains, kind, id } = *filter;
-        let fields = &[("action", action), ("contains", contains), ("reason", kind), ("id", id)];
-        let label = &format!("{label} all {}", count(all));
-        Question { to, fields, label, of: "", consequence, yes }.ask()
+    let Filter { contains, kind, id } = *filter;
+    let fields = &[("action", "drop"), ("contains", contains), ("reason", kind), ("id", id)];
+    let returning = html! {
+        p { "The channel gets " (letters) " again, with new attempts. Other channels do not." }
+        (hidden(&fields[1..]))
     };
+    let label = format!("Return all {}", count(all));
     html! {
         div class="actions" {
-            (ask("return", "Return", &format!(
-                "The channel gets {letters} again, with new attempts. Other channels do not."
-            ), "Return them"))
-            (ask("drop", "Drop", &format!("Deletes {letters}. This cannot be undone."), "Drop them"))
+            (folded(to, ("return", &label, "Return them"), &returning))
+            (Question {
+                to,
+                fields,
+                label: &format!("Drop all {}", count(all)),
+                of: "",
+                consequence: &format!("Deletes {letters}. This cannot be undone."),
+                yes: "Drop them",
+            }.ask())
         }
     }
 }

@@ -49,16 +49,16 @@ pub(super) fn lookup(
 
 fn row(frame: &Frame, topic: &str) -> Markup {
     html! {
-           a href=(frame.link(&["topics", topic])) { (topic) } " "
-           @if frame.may_change {
-               (Question {
-                   to: &frame.link(&["topics", topic]),
-                   fields: &[("action", "delete")],
-                   label: "Forget",
-    of: topic,
-                   consequence: &format!("Lookups forget {topic} and its channels."),
-                   yes: "Forget it",
-               }.ask())
-           }
-       }
+        a href=(frame.link(&["topics", topic])) { (topic) } " "
+        @if frame.may_change {
+            (Question {
+                to: &frame.link(&["topics", topic]),
+                fields: &[("action", "delete")],
+                label: "Forget",
+                of: topic,
+                consequence: &format!("Lookups forget {topic} and its channels."),
+                yes: "Forget it",
+            }.ask())
+        }
+    }
 }

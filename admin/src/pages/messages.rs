@@ -4,7 +4,7 @@ use grapevine_protocol::documents::{MessageView, MessagesDocument};
 use maud::{Markup, html};
 
 use super::body::body;
-use super::frame::{Frame, Tab};
+use super::frame::{Frame, Tab, headline};
 use crate::words::{count, counted};
 
 /// Most messages on a page.
@@ -22,6 +22,11 @@ pub struct Filter<'a> {
 }
 
 impl Filter<'_> {
+    /// Whether it selects all.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.contains.is_empty() && self.kind.is_empty() && self.id.is_empty()
+    }
+
     /// The form for the filter. `field` is the name of `kind`, and `kinds` are its values.
     pub(super) fn form(&self, field: &str, kinds: &[&str]) -> Markup {
         html! {
@@ -32,7 +37,9 @@ impl Filter<'_> {
                 select id="kind" name=(field) {
                     option value="" { "any" }
                     @for kind in kinds {
-                        option value=(kind) selected[*kind == self.kind] { (kind.replace('_', " ")) }
+                        option value=(kind) selected[*kind == self.kind] {
+                            (kind.replace('_', " "))
+                        }
                     }
                 }
                 button type="submit" { "Filter" }
@@ -59,11 +66,19 @@ pub fn messages(
         p { "The first ones of each state on each node. Looking leaves them where they are." }
         (filter.form("state", &["waiting", "in_flight", "deferred"]))
         section {
-            h2 { (count(found.len())) " of " (counted(all.max(found.len() as i64), "message")) }
-            ol class="cards" { @for (node, message) in found { (card(frame, node, message, filter)) } }
+            h2 { (some_of(found.len(), all, "message")) }
+            ol class="cards" { @for (node, it) in found { (card(frame, node, it, filter)) } }
         }
     };
     frame.still_page(Some(Tab::Channels), &format!("Messages of {topic} / {name}"), &page)
+}
+
+/// `100 of 1,500 letters`, or `6 letters` if all are shown.
+pub(super) fn some_of(shown: usize, all: impl TryInto<usize>, what: &str) -> String {
+    match all.try_into() {
+        Ok(all) if all > shown => format!("{} of {}", count(shown), counted(all, what)),
+        _ => headline(shown, what),
+    }
 }
 
 fn card(frame: &Frame, node: &str, message: &MessageView, filter: &Filter<'_>) -> Markup {
@@ -71,12 +86,12 @@ fn card(frame: &Frame, node: &str, message: &MessageView, filter: &Filter<'_>) -
     html! { li {
         p {
             b { (message.id) } " " span class="tag" { (message.state.replace('_', " ")) }
-            " " (counted(message.attempts, "attempt"))
+            @if message.attempts > 0 { " " (counted(message.attempts, "attempt")) }
         }
         p class="small" {
             "published " (frame.clock.time(message.timestamp)) " at " (node)
             @if message.due != 0 { ", " (due) (frame.clock.time(message.due)) }
-            @if !message.client.is_empty() { ", with " (message.client) }
+            @if !message.client.is_empty() { ", held by the consumer at " (message.client) }
         }
         (body((&message.body, &message.encoding, message.bytes), &message.id, filter))
     } }

@@ -4,7 +4,7 @@ use grapevine_protocol::documents::StatsTotals;
 use maud::{Markup, html};
 
 use super::form::paused;
-use super::frame::{Frame, Tab};
+use super::frame::{Frame, Tab, headline};
 use super::list::{Listed, Wanted};
 use super::nodes::{actions, facts, state};
 use super::numbers::{ACTION, cells, columns, head, text};
@@ -59,8 +59,13 @@ pub(super) fn node(
                 "On " (producer.hostname) ", version " (producer.version) ". Clients connect to "
                 (producer.tcp_address()) ". "
             }
-            @if let Some([_, only_here, disk, up]) = health.map(facts) {
-                "Up for: " (up) ". Disk free: " (disk) ". Lost with its disk: " (only_here) "."
+            @if let Some(health) = health {
+                @let [_, _, disk, up] = facts(health);
+                @if health.uptime.is_some() { "Up for " (up) ". " }
+                @if health.disk.is_some() { (disk) " are free. " }
+                @if let Some(backlog) = health.backlog {
+                    "Losing its disk would cost " (counted(backlog.only_here, "message")) "."
+                }
             }
         }
         div class="actions" {
@@ -70,11 +75,11 @@ pub(super) fn node(
             Some((topics, totals)) => {
                 (head(frame, &HEAD, totals))
                 section {
-                    h2 { (counted(topics.len(), "topic")) }
+                    h2 { (headline(topics.len(), "topic")) }
                     @if !topics.is_empty() { (queues(frame, &row.address, topics, wanted)) }
                 }
             }
-            None => p { "It has sent no figures." }
+            None => p { "Its topics are shown when it answers." }
         }
     };
     frame.page((Tab::Nodes, About::Node(&row.address)), &row.address, &body)

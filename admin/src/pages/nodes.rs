@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::form::{Question, button};
-use super::frame::{Frame, Tab};
+use super::frame::{Frame, Tab, headline};
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, number, numbers, past_cell, text};
 use super::troubles::About;
@@ -61,7 +61,7 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
     let old = rows.iter().filter(|it| it.row.out_of_date).count();
     let body = html! {
         h1 {
-            (counted(rows.len(), "node"))
+            (headline(rows.len(), "node"))
             @if unwell > 0 { ", " (count(unwell)) " not well" }
             @if old > 0 { ", " (count(old)) " with an old version" }
         }
@@ -77,6 +77,8 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
     let (row, producer) = (&node.row, &node.row.producer);
     let [unfinished, others @ ..] = facts(node);
     let known = row.remote_addresses.len();
+    // Lookups name no topics for such a node, though it has some.
+    let is_hidden = node.is_draining || matches!(node.state, NodeState::Down | NodeState::CutOff);
     html! { tr data-row=(row.address) {
         th scope="row" {
             a href=(frame.link(&["nodes", &row.address])) { (row.address) } (state(node))
@@ -86,7 +88,7 @@ fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
         }
         (past_cell(frame, &row.address, Figure::Waiting, &unfinished))
         (numbers(others))
-        (numbers([count(row.live_topics().count())]))
+        td class="n" { @if is_hidden { "\u{2013}" } @else { (count(row.live_topics().count())) } }
         @if lookups > 0 {
             @let is_missed = known < lookups && node.state == NodeState::Ok;
             td class=(if is_missed { "n bad" } else { "n" }) { (known) " of " (lookups) }
@@ -117,7 +119,10 @@ pub(super) fn state(node: &NodeHealth) -> Markup {
         }
         @if node.is_draining {
             " " span class="tag paused" {
-                "draining, " (count(node.backlog.unwrap_or_default().unfinished)) " left"
+                @match node.backlog.unwrap_or_default().unfinished {
+                    0 => "drained, nothing left",
+                    left => { "draining, " (count(left)) " left" }
+                }
             }
         }
     }

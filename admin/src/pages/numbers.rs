@@ -41,7 +41,7 @@ pub(super) fn head_with(
                     }
                 }
                 @for (Column(label, _, meaning), value) in more.iter().filter(|_| index == 0) {
-                    div { dt { (term(label, meaning)) } dd { (value) svg class="curve" aria-hidden="true" {} } }
+                    div { dt { (term(label, meaning)) } dd { (value) } }
                 }
             }
         }
@@ -104,8 +104,11 @@ pub(super) fn headed_table(
         html! { th scope="col" class=[is_number.then_some("n")] aria-sort=[order] { (words) } }
     };
     html! {
-        div class="scroll" { table {
-            thead { tr { @for (index, column) in columns.iter().enumerate() { (head(index, column)) } } }
+        // Without links in it, a wide table needs the focus itself to scroll by keyboard.
+        @let is_plain = wanted.is_none();
+        div class="scroll" tabindex=[is_plain.then_some("0")] role=[is_plain.then_some("group")]
+            aria-label=[is_plain.then_some("Table")] { table {
+            thead { tr { @for (index, it) in columns.iter().enumerate() { (head(index, it)) } } }
             tbody { @for row in rows { (row) } }
         } }
         @if !explained.is_empty() {
@@ -125,7 +128,7 @@ pub(super) fn row_head(frame: &Frame, path: &[&str], is_paused: bool) -> Markup 
 
 /// The figures of one row, as cells. `row` is the row's name in `frame.past`.
 pub(super) fn cells(frame: &Frame, row: &str, figures: &[Figure], of: &impl Figured) -> Markup {
-    html! { @for figure in figures { (past_cell(frame, row, *figure, &count(of.figure(*figure)))) } }
+    html! { @for it in figures { (past_cell(frame, row, *it, &count(of.figure(*it)))) } }
 }
 
 /// A cell with `value`, and below it the curve and the rate of its figure.
@@ -198,8 +201,8 @@ mod tests {
         let text = cells(&frame, "t", &figures, &at(16)).into_string();
         let expected = "<td class=\"n\">16<div class=\"past\">\
             <svg class=\"curve\" viewBox=\"0 0 60 12\" preserveAspectRatio=\"none\" \
-            aria-hidden=\"true\"><path d=\"M0 9.9L20 6.8L40 3.6L60 0.5\"></path></svg>4/s</div></td>\
-            <td class=\"n\">3</td>";
+            aria-hidden=\"true\"><path d=\"M0 9.9L20 6.8L40 3.6L60 0.5\"></path></svg>\
+            4/s</div></td><td class=\"n\">3</td>";
         assert_eq!(text, expected);
     }
 

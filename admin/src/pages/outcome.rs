@@ -63,11 +63,13 @@ pub fn drop_letters(frame: &Frame, (topic, channel): (&str, &str), ids: &[&str])
     let title = format!("Drop {} of {topic} / {channel}?", counted(ids.len(), "dead letter"));
     let fields = &[("action", "drop"), ("id", &ids.join(","))];
     let consequence = &format!("Deletes {}. This cannot be undone.", ids.join(", "));
-    let question = Question { to, fields, label: "", of: "", consequence, yes: "Drop them" };
+    let (yes, no) =
+        if ids.len() == 1 { ("Drop it", "Keep it") } else { ("Drop them", "Keep them") };
+    let question = Question { to, fields, label: "", of: "", consequence, yes };
     let body = html! {
         h1 { (title) }
         (question.form())
-        p { a href=(format!("{to}/dead")) { "Keep them" } }
+        p { a href=(format!("{to}/dead")) { (no) } }
     };
     frame.still_page(Some(Tab::Channels), &title, &body)
 }

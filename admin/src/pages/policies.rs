@@ -32,28 +32,31 @@ pub fn policies(
         let having = nodes.iter().filter(|(_, of)| of == document);
         having.map(|(node, _)| node.as_str()).collect::<Vec<_>>()
     };
+    // The editor has the text already.
+    let is_repeated = frame.may_change && draft.is_none() && versions.len() == 1;
     let body = html! {
         h1 { "Policies" }
-        p { "Bounds, expiry, retention, copies and dead letters of topics and channels. A queue takes \
-             each setting from the first policy that matches and has it." }
+        p { "Bounds, expiry, retention, copies and dead letters of topics and channels. A queue \
+             takes each setting from the first policy that matches and has it." }
         @if let Some(newest) = versions.first().filter(|_| frame.may_change) {
             (editor(frame, newest, draft))
         }
-        @if versions.len() > 1 {
+        @if versions.len() > 1 && frame.done.is_none() {
             p class="notice bad" role="status" {
-                "The nodes do not have the same policies yet. That takes some seconds after a change."
+                "The nodes do not have the same policies yet. That takes some seconds after a \
+                 change."
             }
         }
         @for document in versions {
             @let nodes = having(document);
             section {
                 h2 { "On " (counted(nodes.len(), "node")) }
-                @if document.text.is_empty() { p { "There are none." } }
-                @else {
-                    p { "From " (document.origin) }
-                    pre tabindex="0" { (document.text) }
+                @if document.text.is_empty() { p { "There are no policies." } }
+                @else if !is_repeated { pre { (document.text) } }
+                p class="small" {
+                    (nodes.join(", ")) "."
+                    @if !document.text.is_empty() { " Set by " (document.origin) "." }
                 }
-                p class="small" { (nodes.join(", ")) }
             }
         }
     };
@@ -69,13 +72,16 @@ fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> M
             (hidden(fields))
             label for="text" { "The policies, in TOML" }
             // Browsers drop a line break at the start of a text area.
-            textarea id="text" name="text" rows="14" required spellcheck="false" placeholder=(EXAMPLE) {
+            textarea id="text" name="text" rows="14" required spellcheck="false"
+                placeholder=(EXAMPLE) {
                 "\n" (draft.map_or(&*newest.text, |draft| draft.text))
             }
             p class="small" {
-                "topic and channel are patterns with *. Settings: max_messages, max_bytes, overflow \
-                 (\"reject\" or \"drop_oldest\"), message_ttl, retention, replicas, max_attempts. \
-                 drop_oldest and message_ttl drop waiting messages at once."
+                code { "topic" } " and " code { "channel" } " are patterns with *. Settings: "
+                code { "max_messages, max_bytes, overflow, message_ttl, retention, replicas, \
+                        max_attempts" }
+                ". " code { "overflow" } " is \"reject\" or \"drop_oldest\". The second drops \
+                waiting messages at once, and so does " code { "message_ttl" } "."
             }
             button type="submit" { "Save on all nodes" }
         }
@@ -86,7 +92,8 @@ fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> M
                 label: "Remove all policies",
                 of: "",
                 consequence: &format!(
-                    "Removes {} on all nodes. Finished messages that a retention keeps are deleted.",
+                    "Removes {} on all nodes. Finished messages that a retention keeps are \
+                     deleted.",
                     counted(newest.text.matches("[[policy]]").count(), "policy block")
                 ),
                 yes: "Remove them",

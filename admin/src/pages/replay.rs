@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::form::hidden;
 use super::frame::{Frame, Tab};
-use crate::words::count;
+use crate::words::{count, counted};
 
 /// The form that asks for a place. `place`: the last input.
 pub(super) fn replay_form(to: &str, place: &str) -> Markup {
@@ -16,10 +16,11 @@ pub(super) fn replay_form(to: &str, place: &str) -> Markup {
                  before anything changes." }
             p { label { "Replay from " input name="to" value=(place) required placeholder="90m"; } }
             p class="small" {
-                "How long ago (90m, 2d), yesterday, a time (2026-01-15 08:00), oldest, or the id \
-                 of a message. newest drops all that waits."
+                "How long ago (" code { "90m" } ", " code { "2d" } ", " code { "yesterday" }
+                "), a time (" code { "2026-01-15 08:00" } "), " code { "oldest" }
+                ", or the id of a message. " code { "newest" } " drops all that waits."
             }
-            button type="submit" { "Count first" }
+            button type="submit" { "Preview" }
         }
     }
 }
@@ -41,14 +42,20 @@ pub fn replay(
         @match preview {
             Err(why) => p class="notice bad" role="alert" { (why) },
             Ok(counts) => {
-                p { "Finished messages that come again: " (count(counts.again)) }
-                p { "Unfinished messages that are dropped for good: " (count(counts.dropped)) }
-                p { "Messages that wait afterwards: " (count(counts.waiting)) }
-                form method="post" action=(back) {
+                ul {
+                    li { "Finished messages that come again: " (count(counts.again)) }
+                    li class=[(counts.dropped > 0).then_some("bad")] {
+                        "Unfinished messages that are dropped for good: " (count(counts.dropped))
+                    }
+                    li { "Messages that wait afterwards: " (count(counts.waiting)) }
+                }
+                form class="actions" method="post" action=(back) {
                     (hidden(&[("action", "seek"), ("to", place)]))
                     button type="submit" class=[(counts.dropped > 0).then_some("danger")] {
-                        @if counts.dropped > 0 { "Drop them" } @else { "Replay" }
+                        @if counts.dropped == 0 { "Replay" }
+                        @else { "Drop " (counted(counts.dropped, "message")) " and go on" }
                     }
+                    a class="button" href=(back) { "Cancel" }
                 }
             }
         }
@@ -60,7 +67,6 @@ pub fn replay(
             "A policy with retention keeps finished ones."
         }
         section { h2 { "From another point" } (replay_form(&back, place)) }
-        p { a href=(back) { "Leave the channel where it is" } }
     };
     frame.still_page(Some(Tab::Channels), &title, &body)
 }

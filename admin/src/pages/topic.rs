@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::form::{Question, button, folded, name_field, paused};
-use super::frame::{Frame, Tab};
+use super::frame::{Frame, Tab, headline};
 use super::graphs::{Kind, graphs};
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, cells, columns, head, row_head, text};
@@ -73,7 +73,9 @@ pub(super) fn topic(frame: &Frame, page: &TopicPage, wanted: &Wanted) -> String 
             (None, Some(channels)) => {
                 h1 { (name) }
                 @if frame.may_change {
-                    div class="actions" { (publish(&to)) (new_channel(&to)) (delete(&to, name, None)) }
+                    div class="actions" {
+                        (publish(&to)) (new_channel(&to)) (delete(&to, name, None))
+                    }
                 }
                 p {
                     "This topic is ready, with " (counted(channels.len(), "channel"))
@@ -99,9 +101,10 @@ fn found(
         h1 { (name) (paused(sums.paused)) }
         @if frame.may_change { (actions(to, sums, queue.is_some())) }
         (head(frame, &HEAD, sums))
+        (frame.left_out())
         div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
         section {
-            h2 { (counted(sums.channels.len(), "channel")) }
+            h2 { (headline(sums.channels.len(), "channel")) }
             @if sums.channels.is_empty() {
                 p { "The topic keeps its messages for its first channel, which a consumer makes." }
             } @else { (channel_table(frame, sums, wanted)) }
@@ -149,7 +152,8 @@ pub(super) fn settings(frame: &Frame, queue: Option<&Queue>) -> Markup {
     html! {
         @if let Some(queue) = queue {
             p class="small" {
-                a href=(frame.link(&["policies"])) { "Policies" } ": " (queue.settings.join(", ")) "."
+                a href=(frame.link(&["policies"])) { "Policies" } ": "
+                (queue.settings.join(", ")) "."
             }
         }
     }
@@ -164,7 +168,8 @@ pub(super) fn tombstone(frame: &Frame, sums: &TopicSums, node: &str) -> Markup {
         label: "Delete here",
         of: &format!("({topic} on {node})"),
         consequence: &format!(
-            "Deletes {topic} on {node} alone, with {}. The next publish there brings the topic back.",
+            "Deletes {topic} on {node} alone, with {}. The next publish there brings the topic \
+             back.",
             counted(unfinished(sums), "unfinished message")
         ),
         yes: "Delete it on this node",

@@ -22,10 +22,11 @@ const COLUMNS: [Figure; 4] =
 
 /// The page of all topics, or of those that match the search.
 pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String {
+    let away = frame.away().len();
     let body = html! {
         h1 {
             @if list.all == 0 { "No topics yet" } @else { (counted(list.all, "topic")) }
-            " on " (counted(list.nodes, "node"))
+            " on " @if away > 0 { (count(list.nodes)) " of " } (counted(list.nodes + away, "node"))
         }
         div class="actions" { @if frame.may_change { (new_topic(frame)) } }
         div {
@@ -33,9 +34,12 @@ pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String
                 (head(frame, &HEAD, totals))
             }
         }
+        (frame.left_out())
         @if list.all == 0 {
             p { "The first message makes a topic:" }
-            pre tabindex="0" { "curl -d 'hello' 'http://" (any_node(frame)) "/pub?topic=greetings'" }
+            pre {
+                "curl -d 'hello' 'http://" (any_node(frame)) "/pub?topic=greetings'"
+            }
         } @else { (topic_table(frame, list, wanted)) }
         p class="small" {
             a href=(frame.link(&["lookup"])) { "Topics without a node" } " \u{b7} "

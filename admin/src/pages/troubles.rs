@@ -3,11 +3,14 @@
 use maud::{Markup, html};
 
 use super::frame::Frame;
-use crate::health::{Kind, Level, Trouble};
-use crate::words::{count, counted};
+use crate::health::{Kind, Level, NodeState, Trouble};
+use crate::words::{counted, listed};
 
 /// Most troubles in a list. The pages of channels and nodes have the others.
 const SHOWN_MAX: usize = 12;
+
+/// Most nodes that a sentence names.
+const NODES_MAX: usize = 5;
 
 /// The troubles that a page lists. Of the others it names the worst.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +68,29 @@ impl Frame {
         tag(self.troubles_of(topic, channel).next().map(|it| it.kind))
     }
 
+    /// The nodes that are down or cut off. Figures and changes leave them out.
+    pub(super) fn away(&self) -> Vec<&String> {
+        let nodes = self.health.iter().flat_map(|health| &health.nodes);
+        let away = nodes.filter(|it| matches!(it.state, NodeState::Down | NodeState::CutOff));
+        away.map(|it| &it.row.address).collect()
+    }
+
+    /// A sentence that begins with `start` and names the nodes that are away; empty without any.
+    pub(super) fn without_away(&self, start: &str) -> String {
+        match &self.away()[..] {
+            [] => String::new(),
+            [one] => format!("{start} {one}, which is away."),
+            many => format!("{start} {}, which are away.", listed(many.iter().copied(), NODES_MAX)),
+        }
+    }
+
+    /// Says which nodes the sums of a page lack.
+    pub(super) fn left_out(&self) -> Markup {
+        let text = self.without_away("These figures leave out");
+        // An element of its own, so that the others keep their places when a node goes.
+        html! { div { @if !text.is_empty() { p class="small" { (text) } } } }
+    }
+
     /// The health of the cluster. Its first line is always the worst trouble.
     pub(super) fn troubles(&self, about: About<'_>) -> Markup {
         let Some(health) = &self.health else { return html! {} };
@@ -85,10 +111,10 @@ impl Frame {
                 @if more > 0 {
                     li class="more" {
                         @if matches!(about, About::All) {
-                            (count(more)) " more: see "
+                            (counted(more, "more trouble")) ": see "
                             a href=(self.link(&["channels"])) { "channels" } " and "
                             a href=(self.link(&["nodes"])) { "nodes" }
-                        } @else { a href=(self.home()) { (count(more)) " more" } }
+                        } @else { a href=(self.home()) { (counted(more, "more trouble")) } }
                     }
                 }
             }

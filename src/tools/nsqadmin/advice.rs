@@ -18,16 +18,16 @@ const ADVICE: &[(&str, &str, &str)] = &[
         "Nothing was changed. If you have pressed a button of these pages, the proxy in front of \
          them must pass on the header Host, or send X-Forwarded-Host.",
     ),
-    ("INVALID_TOPIC", "That is no name of a topic", NAMES),
-    ("INVALID_CHANNEL", "That is no name of a channel", NAMES),
+    ("INVALID_TOPIC", "That is not a valid name for a topic", NAMES),
+    ("INVALID_CHANNEL", "That is not a valid name for a channel", NAMES),
     (
         "INVALID_PLACE",
-        "That is no place in a topic",
+        "That is neither a time nor the id of a message",
         "Write how long ago (90m, 2d), yesterday, a time (2026-01-15 08:00), oldest, newest, or \
          the id of a message.",
     ),
-    ("INVALID_ARG_ID", "That is no id of a message", "An id has 16 hexadecimal digits."),
-    ("INVALID_ARG_N", "That is no number of nodes for a message", UNCHANGED),
+    ("INVALID_ARG_ID", "That is not the id of a message", "An id has 16 hexadecimal digits."),
+    ("INVALID_ARG_N", "That is not a valid number of copies", UNCHANGED),
     ("INVALID_BODY", "That is too much for a form", "The command line takes more."),
     ("MESSAGE_NOT_FOUND", "No node has a message with this id", UNCHANGED),
     ("TIME_IS_IN_THE_FUTURE", "That time is still to come", "Z at its end means UTC."),
@@ -48,7 +48,8 @@ const ADVICE: &[(&str, &str, &str)] = &[
     ("TOPIC_NOT_FOUND", "There is no such topic", DELETED),
     ("CHANNEL_NOT_FOUND", "There is no such channel", DELETED),
     ("NODE_NOT_FOUND", "There is no such node", "It has left, or it was forgotten."),
-    ("NOT_FOUND", "There is no such page", "A stock nsqd also lacks copies, policies and drains."),
+    ("NO_PAGE", "There is no such page", "Check the address, or search for what you need."),
+    ("NOT_FOUND", "These nodes cannot do that", "A stock nsqd lacks copies, policies and drains."),
 ];
 
 /// The meaning of an error code for a person, and advice. An unknown code stands for itself.

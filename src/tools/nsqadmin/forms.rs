@@ -98,7 +98,8 @@ impl<'a> Form<'a> {
         }
         let [reason, contains] = ["reason", "contains"].map(|name| (name, self.field(name)));
         let more = &query_of(&[reason, contains, ("id", &ids.join(","))]);
-        self.make(Change { more, ..Change::of(self.action, topic, Some(channel)) }, back).await
+        let change = Change { more, ..Change::of(self.action, topic, Some(channel)) };
+        self.make(change, &format!("{back}/dead")).await
     }
 
     /// The page with what a replay would do.

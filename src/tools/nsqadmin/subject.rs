@@ -258,7 +258,7 @@ impl Admin {
         let nodes = self.upstreams.roll(Patience::Page).await?;
         let found = nodes.value.into_iter().find(|it| it.row.address == address);
         let Heard { row, is_down, .. } = found.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
-        if is_down || row.producer.http_port == 0 {
+        if row.producer.http_port == 0 {
             let value = Content::Node { row, own: None };
             return Ok(Found::plain(Answers { value, missing: nodes.missing }));
         }
@@ -269,6 +269,8 @@ impl Admin {
                 let topics = stats.value.iter().flat_map(|host| nsqadmin::node(host, wall_ns()));
                 Some((topics.collect(), totals(&stats.value)))
             }
+            // A node that gossip regards as down answers if it is only cut off.
+            Err(Failure::Upstream { .. }) if is_down => None,
             Err(Failure::Upstream { errors, .. }) => {
                 missing.extend(errors);
                 None

@@ -174,7 +174,7 @@ pub(super) async fn show(mut visit: Visit, subject: Subject) -> Response {
 
 /// The page for an address that has none.
 pub(super) async fn lost(visit: Visit) -> Response {
-    visit.problem(&ApiError::not_found("NOT_FOUND").into()).await
+    visit.problem(&ApiError::not_found("NO_PAGE").into()).await
 }
 
 /// `GET /channels`
