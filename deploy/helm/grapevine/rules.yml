@@ -1,0 +1,1 @@
+../../prometheus/grapevine.rules.yml

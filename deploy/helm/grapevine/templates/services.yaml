@@ -1,0 +1,77 @@
+{{- $nodes := include "grapevine.selector" (list . "nsqd") }}
+# Names for the nodes, and the seed of their gossip.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "grapevine.name" (list . "nsqd") }}-headless
+  labels: {{- include "grapevine.labels" (list . "headless") | nindent 4 }}
+spec:
+  clusterIP: None
+  selector: {{- $nodes | nindent 4 }}
+  # Nodes look for each other before they are ready, and consumers come to those that drain.
+  publishNotReadyAddresses: true
+  ports:
+    - { name: tcp, port: 4150 }
+    - { name: http, port: 4151 }
+    - { name: gossip, port: 4162 }
+    - { name: gossip-udp, port: 4162, protocol: UDP }
+---
+# For consumers. Headless, as in NSQ's chart, because clients may ask each of its addresses.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "grapevine.name" (list . "nsqlookupd") }}
+  labels: {{- include "grapevine.labels" (list . "nsqlookupd") | nindent 4 }}
+spec:
+  clusterIP: None
+  selector: {{- $nodes | nindent 4 }}
+  # A node that drains still answers lookups.
+  publishNotReadyAddresses: true
+  ports:
+    - { name: tcp, port: 4160 }
+    - { name: http, port: 4161 }
+{{- if ne .Values.nsqd.service.type "headless" }}
+---
+# Any node that takes messages.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "grapevine.name" (list . "nsqd") }}
+  labels: {{- include "grapevine.labels" (list . "nsqd") | nindent 4 }}
+  {{- with .Values.nsqd.service.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ .Values.nsqd.service.type }}
+  selector: {{- $nodes | nindent 4 }}
+  ports:
+    - { name: tcp, port: 4150 }
+    - { name: http, port: 4151 }
+{{- end }}
+{{- if .Values.gateway.enabled }}
+{{- $service := .Values.gateway.service }}
+---
+# The messages of all nodes at one address.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "grapevine.name" (list . "gateway") }}
+  labels: {{- include "grapevine.labels" (list . "gateway") | nindent 4 }}
+  {{- with $service.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $service.type }}
+  selector: {{- $nodes | nindent 4 }}
+  ports:
+    - name: tcp
+      port: 4155
+      {{- if eq $service.type "NodePort" }}
+      nodePort: {{ $service.tcpNodePort }}
+      {{- end }}
+    - name: http
+      port: 4156
+      {{- if and (eq $service.type "NodePort") $service.httpNodePort }}
+      nodePort: {{ $service.httpNodePort }}
+      {{- end }}
+{{- end }}
