@@ -1,0 +1,108 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+var web = http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+
+// A node has an address of its own, with the usual ports, and the same flags for both programs.
+type node struct {
+	host, data string
+	flags      []string
+	process    *exec.Cmd
+	// It runs the last release with copies: see heldMax.
+	mayHold atomic.Bool
+}
+
+type cluster []*node
+
+func newCluster(program string, replicas int) (nodes cluster) {
+	keys := filepath.Join(folder, "keys.toml")
+	must(os.WriteFile(keys, run(program, "key", "new"), 0o600))
+	for number := 1; number <= 3; number++ {
+		host := fmt.Sprintf("127.0.0.%d", number)
+		data := filepath.Join(folder, host)
+		must(os.Mkdir(data, 0o700))
+		nodes = append(nodes, &node{host: host, data: data, flags: []string{
+			"nsqd", "-data-path=" + data, "-broadcast-address=" + host, "-cluster-name=upgrade",
+			"-tcp-address=" + host + ":4150", "-http-address=" + host + ":4151", "-lookup-tcp-address=",
+			"-lookup-http-address=" + host + ":4161", "-gossip-address=" + host + ":4162",
+			"-gossip-seed-address=127.0.0.1:4162", "-gossip-seed-address=127.0.0.2:4162", "-gossip-key-file=" + keys,
+			fmt.Sprint("-node-id=", number), fmt.Sprint("-replicas=", replicas),
+			// So that each program reads several files of the other.
+			"-max-bytes-per-file=65536",
+		}})
+	}
+	return nodes
+}
+
+func run(program string, arguments ...string) []byte {
+	output, err := exec.Command(program, arguments...).CombinedOutput()
+	if err != nil {
+		fail("%s %v: %v\n%s", program, arguments, err, output)
+	}
+	return output
+}
+
+func (n *node) start(program string) {
+	log, err := os.OpenFile(n.data+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	must(err)
+	defer log.Close()
+	fmt.Fprintln(log, "====", program)
+	n.process = exec.Command(program, n.flags...)
+	n.process.Stdout, n.process.Stderr = log, log
+	must(n.process.Start())
+	eventually(func() error { return n.request("GET", "4151/health/ready", nil) })
+}
+
+// Stops the node as systemd does.
+func (n *node) stop() {
+	must(n.process.Process.Signal(syscall.SIGTERM))
+	late := time.AfterFunc(waitMax, func() { fail("%s does not stop", n.host) })
+	defer late.Stop()
+	if err := n.process.Wait(); err != nil {
+		fail("%s ended with %v", n.host, err)
+	}
+}
+
+func (n *node) post(path string) { must(n.request("POST", "4151"+path, nil)) }
+
+func (n *node) request(method, portAndPath string, answer any) error {
+	request, err := http.NewRequest(method, "http://"+n.host+":"+portAndPath, nil)
+	must(err)
+	response, err := web.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s", request.URL, response.Status)
+	}
+	if answer == nil {
+		return nil
+	}
+	return json.NewDecoder(response.Body).Decode(answer)
+}
+
+// Each node names all nodes in its lookup.
+func (nodes cluster) agree() error {
+	for _, node := range nodes {
+		var lookup struct{ Producers []any }
+		if err := node.request("GET", "4161/lookup?topic="+topic, &lookup); err != nil {
+			return err
+		}
+		if len(lookup.Producers) != len(nodes) {
+			return fmt.Errorf("the lookup of %s has %d nodes", node.host, len(lookup.Producers))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,238 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nsqio/go-nsq"
+)
+
+const (
+	topic = "orders"
+	// This channel has consumers all the time.
+	working = "working"
+	// This one gets its consumer at the end, so all its messages go through both changes of the format.
+	waiting = "waiting"
+	// Of deferred messages: longer than a restart.
+	delay = 2 * time.Second
+)
+
+// A publisher repeats a message until it is acknowledged, so in the end all of them are.
+type message struct {
+	notBefore time.Time
+	// How often it was finished in each channel.
+	finished map[string]int
+}
+
+// Clients of go-nsq, and what they have seen.
+type load struct {
+	nodes      cluster
+	stopping   atomic.Bool
+	publishers sync.WaitGroup
+	consumers  []*nsq.Consumer
+
+	sync.Mutex
+	messages       []*message
+	acknowledgedBy map[*node]int
+	deliveredBy    map[string]int
+	longestPublish time.Duration
+	longestHold    time.Duration
+}
+
+func startLoad(nodes cluster) *load {
+	l := &load{nodes: nodes, acknowledgedBy: map[*node]int{}, deliveredBy: map[string]int{}}
+	l.consume(working)
+	l.consume(working)
+	for home := range nodes {
+		l.publishers.Add(1)
+		go l.publish(home)
+	}
+	return l
+}
+
+// Output is the log of go-nsq, which is the only place where a consumer tells of an error frame.
+func (l *load) Output(_ int, line string) error {
+	if strings.Contains(line, "protocol error") {
+		fail("a client has logged: %s", line)
+	}
+	return nil
+}
+
+func body(number int) string {
+	return fmt.Sprintf("%d %s", number, strings.Repeat(strconv.Itoa(number), number%50))
+}
+
+func (l *load) compose(count int, notBefore time.Time) (bodies [][]byte) {
+	l.Lock()
+	defer l.Unlock()
+	for len(bodies) < count {
+		bodies = append(bodies, []byte(body(len(l.messages))))
+		l.messages = append(l.messages, &message{notBefore: notBefore, finished: map[string]int{}})
+	}
+	return bodies
+}
+
+// Sends PUB, MPUB and DPUB in turn to one node, and to the next one while the connection fails.
+func (l *load) publish(home int) {
+	defer l.publishers.Done()
+	var producers []*nsq.Producer
+	for _, node := range l.nodes {
+		producer, err := nsq.NewProducer(node.host+":4150", nsq.NewConfig())
+		must(err)
+		producer.SetLogger(nil, nsq.LogLevelError)
+		defer producer.Stop()
+		producers = append(producers, producer)
+	}
+	for turn := 0; !l.stopping.Load(); turn++ {
+		count, send := l.command(turn, time.Now())
+		l.deliver(producers, home, count, send)
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+func (l *load) deliver(producers []*nsq.Producer, first, count int, send func(*nsq.Producer) error) {
+	began := time.Now()
+	hangs := time.AfterFunc(waitMax, func() { fail("a publish has no answer after %v", waitMax) })
+	defer hangs.Stop()
+	var tries strings.Builder
+	var waited time.Duration
+	for at := first; ; at = (at + 1) % len(producers) {
+		node, asked := l.nodes[at], time.Now()
+		mayHold := node.mayHold.Load()
+		err := send(producers[at])
+		var held time.Duration
+		if mayHold && err == nil {
+			held = time.Since(asked)
+		} else {
+			waited += time.Since(asked)
+		}
+		fmt.Fprintf(&tries, "\n  %s after %v, error: %v", node.host, time.Since(began), err)
+		if waited > refusedMax || held > heldMax {
+			fail("the publish of %s has waited too long:%s", began.Format("15:04:05.000"), &tries)
+		}
+		// A node that stops says "exiting" before it closes the connection, as nsqd does.
+		if errors.As(err, &nsq.ErrProtocol{}) && !strings.HasSuffix(err.Error(), " failed exiting") {
+			fail("%s has answered a publish with %v", node.host, err)
+		}
+		if err == nil {
+			l.acknowledge(count, node, waited, held)
+			return
+		}
+	}
+}
+
+func (l *load) command(turn int, now time.Time) (count int, send func(*nsq.Producer) error) {
+	switch turn % 3 {
+	case 0:
+		bodies := l.compose(1, now)
+		return len(bodies), func(p *nsq.Producer) error { return p.Publish(topic, bodies[0]) }
+	case 1:
+		bodies := l.compose(5, now)
+		return len(bodies), func(p *nsq.Producer) error { return p.MultiPublish(topic, bodies) }
+	default:
+		// The clock of a node may lag by some milliseconds.
+		bodies := l.compose(1, now.Add(delay-100*time.Millisecond))
+		return len(bodies), func(p *nsq.Producer) error { return p.DeferredPublish(topic, delay, bodies[0]) }
+	}
+}
+
+func (l *load) acknowledge(count int, by *node, waited, held time.Duration) {
+	l.Lock()
+	defer l.Unlock()
+	l.acknowledgedBy[by] += count
+	l.longestPublish, l.longestHold = longer(l.longestPublish, waited), longer(l.longestHold, held)
+}
+
+func (l *load) consume(channel string) {
+	config := nsq.NewConfig()
+	config.MaxInFlight, config.MaxAttempts, config.LookupdPollInterval = 300, 0, 200*time.Millisecond
+	consumer, err := nsq.NewConsumer(topic, channel, config)
+	must(err)
+	consumer.SetLogger(l, nsq.LogLevelError)
+	consumer.AddHandler(nsq.HandlerFunc(func(m *nsq.Message) error {
+		l.receive(channel, m)
+		return nil
+	}))
+	for _, node := range l.nodes {
+		must(consumer.ConnectToNSQLookupd(node.host + ":4161"))
+	}
+	l.consumers = append(l.consumers, consumer)
+}
+
+func (l *load) receive(channel string, m *nsq.Message) {
+	first, _, _ := strings.Cut(string(m.Body), " ")
+	number, err := strconv.Atoi(first)
+	if err != nil || string(m.Body) != body(number) {
+		fail("a message is damaged: %q", m.Body)
+	}
+	if channel == working && number%20 == 0 && m.Attempts == 1 {
+		m.RequeueWithoutBackoff(delay)
+		return
+	}
+	l.Lock()
+	defer l.Unlock()
+	if early := time.Until(l.messages[number].notBefore); early > 0 {
+		fail("message %d has come %v early from %s", number, early, m.NSQDAddress)
+	}
+	l.messages[number].finished[channel]++
+	l.deliveredBy[m.NSQDAddress]++
+}
+
+// Waits until each node has acknowledged and delivered further messages.
+func (l *load) flows() {
+	l.Lock()
+	l.acknowledgedBy, l.deliveredBy = map[*node]int{}, map[string]int{}
+	l.Unlock()
+	eventually(func() error {
+		l.Lock()
+		defer l.Unlock()
+		for _, node := range l.nodes {
+			in, out := l.acknowledgedBy[node], l.deliveredBy[node.host+":4150"]
+			if in < messagesPerStep || out < messagesPerStep/2 {
+				return fmt.Errorf("%s has acknowledged %d messages and delivered %d", node.host, in, out)
+			}
+		}
+		return nil
+	})
+}
+
+// Ends the load when both channels have had every acknowledged message.
+func (l *load) finish() (summary string) {
+	l.stopping.Store(true)
+	l.publishers.Wait()
+	l.consume(waiting)
+	eventually(func() error {
+		l.Lock()
+		defer l.Unlock()
+		twice := 0
+		for _, channel := range []string{working, waiting} {
+			var missing []int
+			for number, message := range l.messages {
+				if count := message.finished[channel]; count == 0 {
+					missing = append(missing, number)
+				} else if count > 1 {
+					twice++
+				}
+			}
+			if len(missing) != 0 {
+				return fmt.Errorf("channel %s misses %d messages; the first is %d", channel, len(missing), missing[0])
+			}
+		}
+		summary = fmt.Sprintf("%d messages, none missing, %d twice; the longest publish took %d ms",
+			len(l.messages), twice, l.longestPublish.Milliseconds())
+		if l.longestHold != 0 {
+			summary += fmt.Sprintf(", at the last release %d ms", l.longestHold.Milliseconds())
+		}
+		return nil
+	})
+	for _, consumer := range l.consumers {
+		consumer.Stop()
+		<-consumer.StopChan
+	}
+	return summary
+}

@@ -1,0 +1,108 @@
+// Replaces three nodes of the last release with the present build under load, and goes back. See README.md.
+package main
+
+import (
+	"fmt"
+	"os"
+	"time"
+)
+
+const (
+	// The longest time from the first try of a publish to its acknowledgement.
+	refusedMax = time.Second
+	// A fault of 0f9d746: it may hold a publish for 10 s if the node with its copies stops. Only its own answers get
+	// this long. Take this out when it is not the last release any more.
+	heldMax = 11 * time.Second
+	// How long a condition may take to come true.
+	waitMax = 60 * time.Second
+	// Messages that each node acknowledges between two steps.
+	messagesPerStep = 300
+)
+
+// The folder of the nodes' files and logs. It stays after a failure.
+var folder string
+
+// The nodes end with this process, because it is the first one of its namespace.
+func fail(format string, arguments ...any) {
+	fmt.Printf("FAILED: %s\nFiles and logs are in %s\n", fmt.Sprintf(format, arguments...), folder)
+	os.Exit(1)
+}
+
+func must(err error) {
+	if err != nil {
+		fail("%v", err)
+	}
+}
+
+func longer(a, b time.Duration) time.Duration {
+	if a > b {
+		return a
+	}
+	return b
+}
+
+// Waits until `check` has no objection.
+func eventually(check func() error) {
+	deadline := time.Now().Add(waitMax)
+	for err := check(); err != nil; err = check() {
+		if time.Now().After(deadline) {
+			fail("after %v: %v", waitMax, err)
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+func thereAndBack(last, present string, replicas int) {
+	var err error
+	folder, err = os.MkdirTemp("", "grapevine-upgrade-")
+	must(err)
+	nodes := newCluster(present, replicas)
+	start := func(node *node, program string) {
+		node.mayHold.Store(program == last && last != present && replicas > 1)
+		node.start(program)
+	}
+	for _, node := range nodes {
+		start(node, last)
+		node.post("/topic/create?topic=" + topic)
+		node.post("/channel/create?topic=" + topic + "&channel=" + working)
+		node.post("/channel/create?topic=" + topic + "&channel=" + waiting)
+	}
+	eventually(nodes.agree)
+
+	load := startLoad(nodes)
+	load.flows()
+	var longestStop time.Duration
+	replace := func(node *node, program string, between func()) {
+		began := time.Now()
+		node.stop()
+		between()
+		start(node, program)
+		longestStop = longer(longestStop, time.Since(began))
+		eventually(nodes.agree)
+		load.flows()
+	}
+	for _, node := range nodes {
+		replace(node, present, func() {})
+	}
+	for _, node := range nodes {
+		// The way back of docs/upgrading.md. It changes with the last release.
+		replace(node, last, func() { run(present, "check", "-write-format=1", node.data) })
+	}
+
+	summary := load.finish()
+	for _, node := range nodes {
+		node.stop()
+	}
+	fmt.Printf("replicas=%d: %s; a node was away for at most %d ms\n", replicas, summary, longestStop.Milliseconds())
+	must(os.RemoveAll(folder))
+}
+
+func main() {
+	if len(os.Args) != 3 {
+		fmt.Println("Use tests/upgrade/run.")
+		os.Exit(2)
+	}
+	for _, replicas := range []int{1, 2} {
+		thereAndBack(os.Args[1], os.Args[2], replicas)
+	}
+}
