@@ -1,8 +1,9 @@
 """What holds for every page, whatever it shows."""
 
 from itertools import pairwise
+from pathlib import Path
 
-from chromium import PHONE
+from chromium import DESKTOP, PHONE
 from selenium.webdriver.common.keys import Keys
 from selenium_axe_python import Axe
 
@@ -24,17 +25,38 @@ document.addEventListener("focusin", ({ target }) => {
 });
 """
 CONTROLS = """
-return [...document.querySelectorAll("a[href], button, summary, input:not([type=hidden]), [tabindex='0']")]
-  .filter(element => element.checkVisibility()).length
+const controls = "a[href], button, summary, input:not([type=hidden]), select, textarea, [tabindex='0']";
+return [...document.querySelectorAll(controls)].filter(element => element.checkVisibility()).length
 """
-OPEN_ALL = "for (const one of document.querySelectorAll('details')) one.open = true"
+# Fresh figures would add and remove controls in the middle of a check.
+PRESS_UPDATES = "document.querySelector('#hands button')?.click()"
+SET_OPEN = "for (const one of document.querySelectorAll('details')) one.open = arguments[0]"
 # A phone's window grows with what is too wide for it, so its own width is of no use here.
-TOO_WIDE = """
+MISFITS = """
 const [width] = arguments;
-return [...document.querySelectorAll("body *")]
-  .filter(one => one.getBoundingClientRect().right > width && !one.parentElement.closest(".scroll"))
-  .map(one => one.outerHTML.slice(0, 200));
+const box = one => one.getBoundingClientRect();
+const wide = [...document.querySelectorAll("body *")]
+  .filter(one => box(one).right > width && !one.parentElement.closest(".scroll"));
+const narrow = [...document.querySelectorAll(".ask > form, pre")].filter(one => box(one).width < 300);
+const edges = [".brand", "h1", "footer"].map(name => {
+  const one = document.querySelector(name);
+  return box(one).left + parseFloat(getComputedStyle(one).paddingLeft);
+});
+return [...wide, ...narrow].map(one => one.outerHTML.slice(0, 200))
+  .concat(new Set(edges).size > 1 ? [`left edges: ${edges}`] : []);
 """
+AXE = Path(Axe(None).script_url).read_text()
+RUN_AXE = """
+const [options, done] = arguments;
+axe.run({ resultTypes: ["violations"], ...options }).then(found => done(found.violations));
+"""
+# Size, colours, and axe's options. The structure is the same in each look, so it is checked in the first alone.
+LOOKS = [
+    (DESKTOP, "light", {"rules": {"label-content-name-mismatch": {"enabled": True}}}),
+    (DESKTOP, "dark", {"runOnly": ["color-contrast", "link-in-text-block"]}),
+    (PHONE, "dark", {"runOnly": ["color-contrast", "scrollable-region-focusable"]}),
+    (PHONE, "light", {"runOnly": ["color-contrast"]}),
+]
 
 
 def has_names(browser):
@@ -45,16 +67,18 @@ def has_names(browser):
     assert not nameless, f"no accessible name: {nameless}"
 
 
-def is_accessible(browser):
-    """Axe's rules hold, also for what is folded away: contrast, labels, headings, landmarks, tables."""
-    axe = Axe(browser.driver)
-    axe.inject()
-    browser.run(OPEN_ALL)
-    found = axe.run(options={"resultTypes": ["violations"]})["violations"]
-    browser.look(scheme="dark")
-    found += axe.run(options={"runOnly": ["color-contrast"]})["violations"]
+def looks_right(browser):
+    """In each look, also for what is folded away: axe's rules hold, and only tables are wider than the window."""
+    browser.load(AXE)
+    browser.run(SET_OPEN, True)
+    for size, scheme, options in LOOKS:
+        browser.look(size, scheme)
+        found = browser.driver.execute_async_script(RUN_AXE, options)
+        assert not found, f"{size}, {scheme}: {Axe.report(found)}"
+        misfits = browser.run(MISFITS, size[0])
+        assert not misfits, "\n".join([f"{size}:", *misfits])
+    browser.run(SET_OPEN, False)
     browser.look()
-    assert not found, axe.report(found)
 
 
 def goes_by_keyboard(browser):
@@ -71,18 +95,12 @@ def goes_by_keyboard(browser):
         assert after["order"] > before["order"] and not is_back, f"{after['name']!r} after {before['name']!r}"
 
 
-def fits_a_phone(browser):
-    """Only tables are wider than the window, and they scroll by themselves."""
-    browser.look(PHONE)
-    browser.run(OPEN_ALL)
-    wide = browser.run(TOO_WIDE, PHONE[0])
-    assert not wide, "\n".join(wide)
-    browser.look()
-
-
 def all_hold(browser):
     """All of this for the page that is open."""
-    has_names(browser)
-    goes_by_keyboard(browser)
-    fits_a_phone(browser)
-    is_accessible(browser)
+    browser.run(PRESS_UPDATES)
+    try:
+        has_names(browser)
+        goes_by_keyboard(browser)
+        looks_right(browser)
+    finally:
+        browser.run(PRESS_UPDATES)

@@ -6,19 +6,24 @@ import shutil
 from urllib.parse import urlsplit
 
 from cluster import ANSWER_SECONDS, wait
+from network import SUBNET
 from selenium import webdriver
 from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.keys import Keys
 
-DESKTOP = (1280, 900)
-PHONE = (360, 740)
+DESKTOP = (1440, 900)
+PHONE = (390, 844)
+
+# A name of this machine. Browsers trust it less than a loopback address, as they do any site without HTTPS.
+PROXY_NAME = "proxy.test"
+OWN_HOSTS = ("127.0.0.", SUBNET, PROXY_NAME)
 
 # Gives the keyboard to a control. It looks and acts in one step, since fresh figures replace what was found before,
 # and leave a page alone that is in use.
 FOCUS = """
-const name = element => (element.getAttribute("aria-label") ?? element.labels?.[0]?.textContent
-  ?? element.textContent).trim();
-const found = [...document.querySelectorAll("a, button, input, summary")]
+const label = element => element.labels?.[0]?.innerText;
+const name = element => (element.getAttribute("aria-label") ?? label(element) ?? element.textContent).trim();
+const found = [...document.querySelectorAll("a, button, input, select, textarea, summary")]
   .filter(element => name(element) === arguments[0] && element.checkVisibility());
 if (found.length > 1) throw new Error(`${found.length} controls are called ${arguments[0]}`);
 found[0]?.focus();
@@ -29,6 +34,14 @@ FIGURE = """
 const terms = [...document.querySelectorAll(".figures dt")];
 return terms.find(term => term.innerText.trim() === arguments[0])?.nextElementSibling.firstChild.data.trim() ?? "";
 """
+TEXTS = "return [...document.querySelectorAll(arguments[0])].map(one => one.innerText)"
+ROWS = "return [...document.querySelector('tbody')?.rows ?? []].map(row => row.dataset.row)"
+CELLS = """
+const row = [...document.querySelectorAll("tr")].find(one => one.dataset.row === arguments[0]);
+const heads = row?.closest("table").tHead.rows[0].cells;
+const cell = (one, index) => [heads[index].textContent, one.innerText.split("\\n")[0].trim()];
+return Object.fromEntries([...row?.cells ?? []].map(cell));
+"""
 
 
 class Browser:
@@ -36,10 +49,17 @@ class Browser:
 
     def __init__(self):
         options = webdriver.ChromeOptions()
-        options.binary_location = _program("chromium", "chromium-browser", "google-chrome")
+        # The shell loads a page in a third of the time, because it has no window around it.
+        options.binary_location = _program("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
         options.add_argument("--headless=new")
+        # All pages share one process, and none is kept after it is left.
+        options.add_argument("--disable-gpu")
+        options.add_argument("--disable-site-isolation-trials")
+        options.add_argument("--disable-features=RenderDocument,BackForwardCache,ProactivelySwapBrowsingInstance")
         # Nothing but the nodes is asked for anything.
-        options.add_argument("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*")
+        options.add_argument(
+            f"--host-resolver-rules=MAP {PROXY_NAME} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.*, EXCLUDE {SUBNET}*")
+        options.add_argument("--no-proxy-server")
         options.add_argument("--disable-background-networking")
         options.add_argument("--hide-scrollbars")
         if os.geteuid() == 0:
@@ -70,10 +90,22 @@ class Browser:
         self.origin = f"http://{node.http}"
         self.driver.get(f"{self.origin}/admin{path}")
 
+    def log_in(self, node, name, path=""):
+        """Opens a page that leads to the login, and types the secret of this user."""
+        self.open(node, path)
+        self.wait(lambda: self.run("return document.activeElement?.id") == "secret", "offers the field of the secret")
+        self.fill("Secret", f"{name}'s secret", Keys.ENTER)
+
     def leave(self):
-        """Ends what its pages do, and every session."""
+        """Ends what its pages do."""
         self.driver.get("about:blank")
+
+    def end_sessions(self):
         self._tell("Network.clearBrowserCookies")
+
+    def load(self, source):
+        """Runs a library in the page."""
+        self._tell("Runtime.evaluate", expression=source)
 
     def run(self, script, *arguments):
         return self.driver.execute_script(script, *arguments)
@@ -85,6 +117,22 @@ class Browser:
     def figure(self, name):
         """The number of this name in the page's head."""
         return self.run(FIGURE, name)
+
+    def all(self, selector):
+        """The texts of all elements of this kind, each on one line."""
+        return [" ".join(text.split()) for text in self.run(TEXTS, selector)]
+
+    def troubles(self):
+        """The lines about the health of the cluster."""
+        return self.all(".health li")
+
+    def rows(self):
+        """The names of the rows of the first table."""
+        return self.run(ROWS)
+
+    def row(self, name):
+        """The cells of a row, by the heads of their columns; none if there is no such row."""
+        return self.run(CELLS, name)
 
     def heading(self):
         return self.run("return document.querySelector('h1')?.innerText")
@@ -104,6 +152,14 @@ class Browser:
 
     def focus(self, name):
         self.wait(lambda: self.run(FOCUS, name), f"has {name!r}")
+
+    def fill(self, name, text, *keys):
+        """Replaces the text of the field of this name, then presses `keys`."""
+        self.focus(name)
+        self.run("document.activeElement.select()")
+        self._tell("Input.insertText", text=text)
+        if keys:
+            self.type(*keys)
 
     def type(self, *keys):
         """Keys for what has the focus."""
@@ -130,7 +186,7 @@ class Browser:
             event = json.loads(entry["message"])["message"]
             if event["method"] == "Network.requestWillBeSent":
                 url = event["params"]["request"]["url"]
-                if not url.startswith("data:") and not urlsplit(url).hostname.startswith("127.0.0."):
+                if not url.startswith("data:") and not urlsplit(url).hostname.startswith(OWN_HOSTS):
                     found.append(f"a request to {url}")
         return found
 

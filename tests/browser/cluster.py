@@ -14,6 +14,8 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
+from network import GOSSIP_PORT, Machine
+
 PROGRAM = Path(os.environ.get("GRAPEVINE", Path(__file__).parents[2] / "target/debug/grapevine"))
 
 # A node that is not up by then has failed.
@@ -22,6 +24,24 @@ ANSWER_SECONDS = 20
 POLL_SECONDS = 0.02
 
 PR_SET_PDEATHSIG = 1
+
+PORTS = {"tcp": 4150, "http": 4151, "lookup-tcp": 4160, "lookup-http": 4161, "gossip": GOSSIP_PORT}
+
+# With `-http-auth`, joe may read and ann may do everything. Tests are ann, unless they use the browser.
+SECRET = "ann's secret"
+CLIENTS = f"""
+[[client]]
+identity = "joe"
+secret = "joe's secret"
+http = ["read"]
+[[client]]
+identity = "ann"
+secret = "{SECRET}"
+http = ["admin"]
+permit = [{{ topic = ".*", channels = [".*"], permissions = ["subscribe", "publish"] }}]
+"""
+
+MESSAGE = 2
 
 
 def wait(condition, what, seconds=ANSWER_SECONDS, state=str):
@@ -41,15 +61,19 @@ def _end_with_parent():
 class Node:
     """A node. `http`, `tcp` and `gossip` are its addresses, `host:port`."""
 
-    def __init__(self, folder, seed=None, host="127.0.0.1", ports=None, flags=(), wrap=()):
+    def __init__(self, folder, seed=None, host="127.0.0.1", ports=None, wrap=(), auth_file=None):
         """The system chooses the ports that `ports` does not name. `wrap` is a command that starts another."""
         self._log = folder / "log"
         folder.mkdir()
         ports = dict.fromkeys(("tcp", "http", "lookup-http", "lookup-tcp", "gossip"), 0) | (ports or {})
         command = [
             *wrap, PROGRAM, "nsqd", "-log-format=json", f"-data-path={folder}", f"-broadcast-address={host}",
-            "-https-address=", *(f"-{name}-address={host}:{port}" for name, port in ports.items()), *flags,
+            "-https-address=", "-max-heartbeat-interval=15m",
+            *(f"-{name}-address={host}:{port}" for name, port in ports.items()),
         ]
+        self.secret = auth_file and SECRET
+        if auth_file:
+            command += ["-http-auth", f"-auth-file={auth_file}"]
         if seed:
             command.append(f"-gossip-seed-address={seed.gossip}")
         with open(self._log, "wb") as log:
@@ -68,16 +92,17 @@ class Node:
                     return json.loads(line)[field]
         return wait(look, f"{message} in {self._log}", START_SECONDS)
 
-    def ask(self, path, body=None, **query):
+    def ask(self, path, body=None, method=None, **query):
         """The answer to GET, or to POST if there is a body."""
         url = f"http://{self.http}{path}?{urllib.parse.urlencode(query)}"
-        with urllib.request.urlopen(url, body, timeout=ANSWER_SECONDS) as answer:
+        headers = {"Authorization": f"Bearer {self.secret}"} if self.secret else {}
+        request = urllib.request.Request(url, body, headers, method=method)
+        with urllib.request.urlopen(request, timeout=ANSWER_SECONDS) as answer:
             return answer.read()
 
-    def producers(self, topic=None):
-        """The nodes that it lists, or those that have a topic."""
-        path, query = ("/lookup", {"topic": topic}) if topic else ("/nodes", {})
-        return json.loads(self.ask(path, **query))["producers"]
+    def producers(self):
+        """The nodes that it lists."""
+        return json.loads(self.ask("/nodes"))["producers"]
 
     def topics(self):
         """Its topics by name, each with its channels by name, as `/stats` has them."""
@@ -85,6 +110,17 @@ class Node:
         for topic in topics:
             topic["channels"] = {channel["channel_name"]: channel for channel in topic["channels"]}
         return {topic["topic_name"]: topic for topic in topics}
+
+    def channel(self, topic, name):
+        return self.topics()[topic]["channels"][name]
+
+    def create(self, topic, *channels):
+        self.ask("/topic/create", b"", topic=topic)
+        for channel in channels:
+            self.ask("/channel/create", b"", topic=topic, channel=channel)
+
+    def policies(self):
+        return json.loads(self.ask("/config/policy", format="json"))["text"]
 
     def publish(self, topic, *messages):
         self.ask("/mpub", "\n".join(messages).encode(), topic=topic)
@@ -98,17 +134,24 @@ class Node:
 class Cluster:
     """Nodes that know each other."""
 
-    def __init__(self, count=3, **options):
-        """`options` are those of Node, for all of them."""
+    def __init__(self, count=3, has_login=False, has_machines=False):
+        """With `has_machines`, each node has a machine of its own, and can be cut off."""
         self._folder = Path(tempfile.mkdtemp(prefix="grapevine-browser-"))
         self.nodes = []
-        for _ in range(count):
-            self.add(**options)
+        self.consumers = []
+        self._machines = [Machine() for _ in range(count)] if has_machines else []
+        self._auth_file = self._folder / "auth.toml" if has_login else None
+        if has_login:
+            self._auth_file.write_text(CLIENTS)
+        for machine in self._machines:
+            self.add(host=machine.address, ports=PORTS, wrap=machine.wrap)
+        while len(self.nodes) < count:
+            self.add()
 
     def add(self, **options):
         """One node more, with the options of Node; all others know it when this returns."""
         seed = self.nodes[0] if self.nodes else None
-        node = Node(self._folder / f"node{len(self.nodes) + 1}", seed, **options)
+        node = Node(self._folder / f"node{len(self.nodes) + 1}", seed, auth_file=self._auth_file, **options)
         self.nodes.append(node)
         self.wait_for_all()
         return node
@@ -123,28 +166,55 @@ class Cluster:
 
     def publish(self, topic, count=1):
         """`count` messages through each node; when this returns, each knows that all have the topic."""
-        living = self.living()
-        for node in living:
+        for node in self.living():
             node.publish(topic, *(f"message {number}" for number in range(count)))
-        wait(lambda: all(len(node.producers(topic)) == len(living) for node in living), f"all list {topic}")
+        self.wait_for_topic(topic)
+
+    def wait_for_topic(self, topic):
+        """Waits until each living node knows that all of them have the topic."""
+        living = self.living()
+        wait(lambda: all(sum(topic in one["topics"] for one in node.producers()) == len(living) for node in living),
+             f"all list {topic}")
+
+    def set_policies(self, text):
+        self.nodes[0].ask("/config/policy", text.encode(), "PUT")
+        wait(lambda: all(node.policies() == text for node in self.living()), "all nodes have the policies")
+
+    def cut(self, only_gossip=False):
+        """Cuts the network between the last node and the others."""
+        *others, last = self._machines
+        last.ignore(others, only_gossip)
+        for machine in others:
+            machine.ignore([last], only_gossip)
+
+    def mend(self):
+        for machine in self._machines:
+            machine.listen()
 
     def close(self):
+        for consumer in self.consumers:
+            consumer.close()
         for node in self.nodes:
             node.kill()
+        for machine in self._machines:
+            machine.close()
         shutil.rmtree(self._folder)
 
 
 class Consumer:
-    """A connection that is subscribed. It takes up to `ready` messages and answers none."""
+    """A connection that is subscribed. It takes up to `ready` messages, and answers only in `take`."""
 
     def __init__(self, node, topic, channel, ready=0, **identity):
         host, port = node.tcp.split(":")
         self._socket = socket.create_connection((host, int(port)), ANSWER_SECONDS)
         self._frames = self._socket.makefile("rb")
-        # The longest there is: no test that has one lasts until a second one is missed.
-        identity = json.dumps({"heartbeat_interval": 60_000, **identity}).encode()
+        # No test lasts until a heartbeat is due, or a message times out.
+        identity = json.dumps({"heartbeat_interval": 900_000, "msg_timeout": 900_000, **identity}).encode()
         self.send(b"  V2IDENTIFY\n" + struct.pack(">I", len(identity)) + identity)
         self._expect_ok()
+        if node.secret:
+            self.send(b"AUTH\n" + struct.pack(">I", len(node.secret)) + node.secret.encode())
+            assert self.read()[0] == 0, "the node takes the secret"
         self.send(f"SUB {topic} {channel}\n".encode())
         self._expect_ok()
         self.send(f"RDY {ready}\n".encode())
@@ -157,6 +227,16 @@ class Consumer:
         """Kind and content of the next frame."""
         size, kind = struct.unpack(">II", self._frames.read(8))
         return kind, self._frames.read(size - 4)
+
+    def take(self, count, answer="FIN {}"):
+        """The bodies of the next messages. Each gets `answer`, with its id."""
+        bodies = []
+        while len(bodies) < count:
+            kind, frame = self.read()
+            if kind == MESSAGE:
+                self.send(f"{answer}\n".format(frame[10:26].decode()).encode())
+                bodies.append(frame[26:])
+        return bodies
 
     def send(self, command):
         self._socket.sendall(command)

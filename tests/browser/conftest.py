@@ -5,12 +5,21 @@
     target/ci/browser/bin/pip install -r tests/browser/requirements.txt
     target/ci/browser/bin/pytest tests/browser
 
-They need `chromium` and `chromedriver`. GRAPEVINE names another program than target/debug/grapevine.
+They need `chromium-headless-shell` or the slower `chromium`, and `chromedriver`, `ip` and `nft`. They run in a network
+namespace of their own. GRAPEVINE names another program than target/debug/grapevine.
 """
 
+from contextlib import ExitStack, closing
+
+import network
 import pytest
+import shop
 from chromium import Browser
 from cluster import Cluster
+
+
+def pytest_sessionstart():
+    network.enter()
 
 
 @pytest.fixture(scope="session")
@@ -36,3 +45,22 @@ def cluster():
     cluster = Cluster()
     yield cluster
     cluster.close()
+
+
+@pytest.fixture(scope="session")
+def shops():
+    """Three clusters with a login and the queues of shop.py. In the last one, gossip is cut."""
+    with ExitStack() as stack:
+        clusters = [stack.enter_context(closing(Cluster(has_login=True, has_machines=has_machines)))
+                    for has_machines in (False, False, True)]
+        for cluster in clusters:
+            shop.fill(cluster)
+        clusters[-1].cut(only_gossip=True)
+        yield clusters
+
+
+@pytest.fixture(scope="session", autouse=True)
+def early_shops(request):
+    """Waiting messages and a cut take seconds to become troubles. These pass while other tests run."""
+    if any("shops" in test.fixturenames for test in request.session.items):
+        request.getfixturevalue("shops")

@@ -15,20 +15,15 @@ import threading
 import time
 from pathlib import Path
 
-from chromium import DESKTOP, PHONE, Browser
-from cluster import Cluster, Consumer
+from chromium import Browser
+from cluster import MESSAGE, PORTS, Cluster, Consumer
 
 IMAGES = Path(__file__).parents[2] / "docs/images"
 HOSTS = {f"queue-{number}": f"127.0.0.1{number}" for number in range(1, 5)}
-PORTS = {"tcp": 4150, "http": 4151, "lookup-tcp": 4160, "lookup-http": 4161, "gossip": 4162}
 
 PICTURES = [
     # File, page, size of the window, colours.
-    ("admin-topics", "", DESKTOP, "light"),
-    ("admin", "/topics/orders", DESKTOP, "light"),
-    ("admin-channel", "/topics/orders/billing", DESKTOP, "dark"),
-    ("admin-cluster", "/cluster", DESKTOP, "light"),
-    ("admin-phone", "", PHONE, "light"),
+    ("admin", "/topics/orders", (1280, 900), "light"),
 ]
 
 BUSY_SECONDS = 90
@@ -47,7 +42,7 @@ LIBRARIES = ("go-nsq/1.1.0", "pynsq/0.9.1", "nsqjs/0.13.0")
 # One message of so many is given back once.
 REQUEUED_OF = 50
 
-RESPONSE, MESSAGE = 0, 2
+RESPONSE = 0
 
 
 class Worker(Consumer, threading.Thread):

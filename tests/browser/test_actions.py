@@ -4,6 +4,7 @@ import re
 
 import pytest
 from cluster import Consumer, wait
+from selenium.webdriver.common.keys import Keys
 
 
 @pytest.fixture
@@ -11,9 +12,7 @@ def topic(cluster, request):
     """A topic of this test alone, with 5 messages in each of two channels on every node."""
     name = re.sub(r"\W", "-", request.node.name)
     for node in cluster.nodes:
-        node.ask("/topic/create", b"", topic=name)
-        node.ask("/channel/create", b"", topic=name, channel="billing")
-        node.ask("/channel/create", b"", topic=name, channel="audit")
+        node.create(name, "billing", "audit")
     cluster.publish(name, 5)
     return name
 
@@ -24,28 +23,31 @@ def everywhere(cluster, topic, is_so, what):
 
 
 def test_create(cluster, browser):
-    browser.open(cluster.nodes[0], "/lookup")
-    browser.focus("Topic")
-    browser.type("new.topic")
-    browser.focus("Channel, if it needs one")
-    browser.type("first")
+    browser.open(cluster.nodes[0])
+    browser.shows("All is well on 3 nodes.")
+    browser.press("New topic…")
+    browser.fill("Name of the topic", "new.topic")
+    browser.fill("Its first channel, if you know it", "first")
     browser.press("Create")
-    browser.shows("new.topic", "Created.")
+    browser.shows("new.topic", "Created.", "with 1 channel: first")
     # A topic comes to a node with its first message, and finds its channels there.
     cluster.publish("new.topic")
     everywhere(cluster, "new.topic", lambda found: set(found["channels"]) == {"first"}, "has the channel")
-    browser.open(cluster.nodes[0], "/topics/new.topic")
-    browser.focus("New channel")
-    browser.type("second_2#ephemeral")
+
+
+def test_create_channel(cluster, topic, browser):
+    browser.open(cluster.nodes[0], f"/topics/{topic}")
+    browser.press("New channel…")
+    browser.fill("Name of the channel", "second_2#ephemeral")
     browser.press("Create")
-    browser.shows("Created.", "second_2#ephemeral")
-    everywhere(cluster, "new.topic", lambda found: len(found["channels"]) == 2, "has both channels")
+    browser.shows("Created.", "3 channels", "second_2#ephemeral")
+    everywhere(cluster, topic, lambda found: "second_2#ephemeral" in found["channels"], "has the new channel")
 
 
 def test_a_wrong_name_goes_nowhere(cluster, browser):
     browser.open(cluster.nodes[0], "/lookup")
-    browser.focus("Topic")
-    browser.type("no spaces")
+    browser.press("New topic…")
+    browser.fill("Name of the topic", "no spaces")
     browser.press("Create")
     assert browser.run("return document.querySelector('#topic:invalid').validity.patternMismatch")
     assert browser.heading() == "Every node is a lookup"
@@ -60,7 +62,7 @@ def test_pause(cluster, topic, browser, channel):
     browser.press("Pause")
     browser.shows("Paused on every node.", "paused")
     everywhere(cluster, topic, is_paused, "is paused")
-    browser.press("End the pause")
+    browser.press("Resume")
     browser.shows("Delivers again on every node.")
     everywhere(cluster, topic, lambda found: not is_paused(found), "is not paused")
 
@@ -69,8 +71,9 @@ def test_empty_topic(cluster, browser):
     # Without a channel the topic itself holds messages.
     cluster.publish("held", 5)
     browser.open(cluster.nodes[0], "/topics/held")
-    browser.press("Empty the topic\N{HORIZONTAL ELLIPSIS}")
-    browser.shows("Drops the 15 messages that the topic holds.")
+    assert browser.figure("Waiting") == "15"
+    browser.press("Empty the topic…")
+    browser.shows("Drops 15 messages that the topic holds.")
     browser.press("Empty it")
     browser.shows("Emptied on every node.")
     everywhere(cluster, "held", lambda found: found["depth"] == 0, "is empty")
@@ -78,8 +81,8 @@ def test_empty_topic(cluster, browser):
 
 def test_empty_channel(cluster, topic, browser):
     browser.open(cluster.nodes[0], f"/topics/{topic}/billing")
-    browser.press("Empty the channel\N{HORIZONTAL ELLIPSIS}")
-    browser.shows("Drops the 15 messages that wait")
+    browser.press("Empty the channel…")
+    browser.shows("Drops 15 waiting")
     browser.press("Empty it")
     browser.shows("Emptied on every node.")
     everywhere(cluster, topic, lambda found: [found["channels"][name]["depth"] for name in ("billing", "audit")]
@@ -88,7 +91,7 @@ def test_empty_channel(cluster, topic, browser):
 
 def test_delete_channel(cluster, topic, browser):
     browser.open(cluster.nodes[0], f"/topics/{topic}/billing")
-    browser.press("Delete the channel\N{HORIZONTAL ELLIPSIS}")
+    browser.press("Delete the channel…")
     browser.press("Delete it")
     browser.shows(topic, "Deleted on every node that had it.", "1 channel")
     everywhere(cluster, topic, lambda found: set(found["channels"]) == {"audit"}, "has one channel")
@@ -96,20 +99,21 @@ def test_delete_channel(cluster, topic, browser):
 
 def test_delete_topic(cluster, topic, browser):
     browser.open(cluster.nodes[0], f"/topics/{topic}")
-    browser.press("Delete the topic\N{HORIZONTAL ELLIPSIS}")
+    browser.press("Delete the topic…")
+    browser.shows("30 unfinished messages")
     browser.press("Delete it")
     browser.shows("Deleted on every node that had it.")
-    assert topic not in browser.text()
+    assert topic not in browser.rows()
     everywhere(cluster, topic, lambda found: found is None, "is gone")
 
 
 def test_tombstone(cluster, topic, browser):
     loser, *others = cluster.nodes
     browser.open(cluster.nodes[1], f"/topics/{topic}")
-    browser.press(f"Take {topic} off {loser.http}\N{HORIZONTAL ELLIPSIS}")
-    browser.press("Take it off")
-    browser.shows("Taken from the node.")
-    assert topic not in browser.text()
+    browser.press(f"Delete here ({topic} on {loser.http})…")
+    browser.press("Delete it on this node")
+    browser.shows("Deleted on that node.")
+    assert topic not in browser.rows()
     wait(lambda: topic not in loser.topics(), "the topic is gone from the node")
     assert all(topic in node.topics() for node in others)
     browser.open(cluster.nodes[1], f"/topics/{topic}")
@@ -118,10 +122,15 @@ def test_tombstone(cluster, topic, browser):
 
 def test_a_question_can_be_left_without_an_answer(cluster, topic, browser):
     browser.open(cluster.nodes[0], f"/topics/{topic}")
-    browser.press("Delete the topic\N{HORIZONTAL ELLIPSIS}")
+    browser.press("Delete the topic…")
     browser.shows("This cannot be undone.")
-    browser.press("Delete the topic\N{HORIZONTAL ELLIPSIS}")
-    browser.wait(lambda: "This cannot be undone." not in browser.text(), "folds the question")
+    browser.press("Delete the topic…")
+    assert "This cannot be undone." not in browser.text()
+    browser.press("Delete the topic…")
+    browser.press("Empty the topic…")
+    assert browser.all("details[open] > summary") == ["Empty…"]
+    browser.type(Keys.ESCAPE)
+    assert not browser.all("details[open]")
     assert all(topic in node.topics() for node in cluster.nodes)
 
 
@@ -132,3 +141,73 @@ def test_what_a_client_calls_itself_stays_text(cluster, topic, browser):
     assert browser.text().count(odd) == 3
     assert "run" not in browser.run("return document.title")
     consumer.close()
+
+
+def test_replay_says_what_it_would_drop_and_keeps_a_wrong_input(cluster, topic, browser):
+    def preview(place, *texts):
+        browser.fill("Replay from", place, Keys.ENTER)
+        browser.shows(f"from {place}?", *texts)
+        assert browser.run("return document.querySelector('label [name=to]').value") == place
+
+    browser.open(cluster.nodes[0], f"/topics/{topic}/billing")
+    browser.press("Replay…")
+    preview("soon", "neither a time nor the id")
+    preview("2200-01-01 08:00", "still to come")
+    assert not browser.complaints()
+    preview("yesterday", "dropped for good: 0", "wait afterwards: 15")
+    preview("0s", "dropped for good: 0", "wait afterwards: 15")
+    preview("newest", "dropped for good: 15")
+    assert all(node.channel(topic, "billing")["depth"] == 5 for node in cluster.nodes)
+    browser.press("Drop 15 messages and go on")
+    browser.shows("Dropped: 15.")
+    assert all(node.channel(topic, "billing")["depth"] == 0 for node in cluster.nodes)
+
+
+def test_a_long_body_is_cut_and_can_be_read_whole(cluster, topic, browser):
+    node = cluster.nodes[0]
+    node.publish(topic, f"long {'x' * 20_000} end")
+    browser.open(node, f"/topics/{topic}/billing/messages?contains=long")
+    browser.shows("20 kB, cut.")
+    assert " end" not in browser.text()
+    browser.press(*browser.all(".cards a"))
+    browser.shows("x end")
+
+
+def test_dead_letters_by_reason(cluster, topic, browser):
+    node = cluster.nodes[0]
+    cluster.set_policies(f'[[policy]]\ntopic = "{topic}"\nchannel = "billing"\nmax_attempts = 1\n')
+    node.publish(topic, *["poison"] * 295)
+    consumer = Consumer(node, topic, "billing", 300)
+    consumer.take(300, "REQ {} 0")
+    letters = f"{topic}.billing.dead"
+    wait(lambda: node.topics().get(letters, {}).get("depth") == 300, "all are dead")
+    browser.open(node, f"/topics/{topic}/billing/dead")
+    browser.shows("100 of 300 letters")
+    browser.fill("Body contains", "poison", Keys.TAB, "m", Keys.TAB, Keys.ENTER)
+    browser.press("Drop all 295…")
+    assert "reason=max_attempts" in browser.driver.current_url
+    browser.press("Drop them")
+    browser.shows("Dropped for good: 295 letters.", "5 letters, the oldest first")
+    browser.press("Return all 5…")
+    browser.press("Return them")
+    browser.shows("Returned to the channel: 5 letters.", "This channel has none.")
+    assert sorted(consumer.take(5)) == [b"message %d" % number for number in range(5)]
+    consumer.close()
+
+
+def test_policies_that_are_wrong_or_outdated_stay_in_the_editor(cluster, browser):
+    def save(text, notice):
+        browser.fill("The policies, in TOML", text)
+        browser.press("Save on all nodes")
+        browser.shows(notice)
+        assert browser.run("return document.getElementById('text').value") == text
+
+    browser.open(cluster.nodes[0], "/policies")
+    save('[[policy]]\ntopic = "a"\nmax_mesages = 5\n', "max_mesages")
+    cluster.set_policies('[[policy]]\ntopic = "of.another.user"\nmax_messages = 1\n')
+    save('[[policy]]\ntopic = "a"\nmax_messages = 5\n', "have changed since you opened this page")
+    browser.shows("of.another.user")
+    browser.press("Remove all policies…")
+    browser.press("Remove them")
+    browser.shows("There are no policies.")
+    wait(lambda: not any(node.policies() for node in cluster.nodes), "no node has policies")

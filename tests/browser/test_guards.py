@@ -4,6 +4,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
+from proxy import Proxy
 
 
 @pytest.fixture
@@ -23,7 +24,7 @@ def other_site():
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         server.url = f"http://127.0.0.1:{server.server_port}/"
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server
         server.shutdown()
 
@@ -49,3 +50,13 @@ def test_no_other_site_shows_the_pages_as_its_own(cluster, browser, other_site):
     browser.driver.switch_to.default_content()
     refusal, = browser.complaints()
     assert "frame-ancestors" in refusal
+
+
+def test_a_proxy_that_hides_its_name_is_told_before_a_button_is_refused(cluster, browser):
+    cluster.publish("kept")
+    with Proxy(cluster.nodes[0], hides_host=True) as proxy:
+        browser.open(proxy, "/topics/kept")
+        browser.shows("Buttons will be refused")
+        browser.press("Pause")
+        browser.shows("Another site has sent this")
+    assert not any(node.topics()["kept"]["paused"] for node in cluster.nodes)

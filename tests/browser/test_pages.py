@@ -1,44 +1,65 @@
-"""Every page, with something on it."""
+"""The pages of a cluster that is well. Those with troubles on them are checked in test_troubles.py."""
 
 import checks
 import pytest
 from cluster import Consumer
+from selenium.webdriver.common.keys import Keys
 
-ODD = "<script>document.title = 'run'</script><img src=x onerror=alert(1)> \"' &amp; \u202e"
+CHANNELS = 250
+LONGEST_NAME = "w" * 64
 
-# What each page is about, where it is, and something that it says.
+# What each page is about, where it is, something that it says, and its entry in the navigation.
 PAGES = {
-    "topics": ("", "orders.old-2_x#ephemeral"),
-    "topics that a search finds": ("?q=order&sort=depth", "orders"),
-    "a search that finds none": ("?q=%3Cscript%3E", "No topic has <script> in its name."),
-    "topic": ("/topics/orders", "billing"),
-    "topic that no node has": ("/topics/none", "No node has this topic."),
-    "channel": ("/topics/orders/billing", ODD),
-    "channel that no node has": ("/topics/orders/none", "No node has this channel."),
-    "nodes": ("/nodes", "3 nodes"),
-    "node": ("/nodes/{node}", "billing"),
-    "node that does not exist": ("/nodes/nowhere:1", "There is no such node"),
-    "cluster": ("/cluster", "All 3 members see each other"),
-    "copies": ("/copies", "No messages with copies"),
-    "counter": ("/counter", "Messages of all channels"),
-    "lookup": ("/lookup", "New topic"),
+    "a search that finds none": ("?q=%3Cscript%3E", "No topic matches <script>.", "Topics"),
+    "channel that no node has": (f"/topics/{LONGEST_NAME}/none", "No node has this channel.", "Channels"),
+    "counter": ("/counter", "Messages of all channels", "Topics"),
+    "lookup": ("/lookup", "New topic", "Topics"),
+}
+# These are made of the same parts as one of the above.
+ALIKE_PAGES = {
+    "topics": ("", "orders.old-2_x#ephemeral", "Topics"),
+    "topic that no node has": ("/topics/none", "No node has this topic.", "Topics"),
+    "messages of such a channel": ("/topics/orders/none/messages", "There is no such channel", "Topics"),
+    "node that does not exist": ("/nodes/nowhere:1", "There is no such node", "Topics"),
+    "page that does not exist": ("/nothing", "Find a topic or channel", "Topics"),
+    "cluster": ("/cluster", "All 3 members see each other", "Nodes"),
+    "copies": ("/copies", "No messages with copies", "Nodes"),
 }
 
 
 @pytest.fixture(scope="module")
 def busy(cluster):
-    """Topics, channels and consumers, on all nodes."""
+    """Topics on all nodes."""
     cluster.publish("orders", 20)
     cluster.publish("orders.old-2_x#ephemeral")
-    consumers = [Consumer(node, "orders", "billing", 3, client_id=ODD, user_agent=ODD, hostname=ODD)
-                 for node in cluster.nodes]
-    yield cluster
-    for consumer in consumers:
-        consumer.close()
+    cluster.consumers += [Consumer(node, "orders", "billing", 20) for node in cluster.nodes]
+    return cluster
 
 
-@pytest.mark.parametrize("path, text", PAGES.values(), ids=PAGES.keys())
-def test_page(busy, browser, path, text):
-    browser.open(busy.nodes[0], path.format(node=busy.nodes[1].http))
+@pytest.mark.parametrize("page", PAGES | ALIKE_PAGES)
+def test_page(busy, browser, page):
+    path, text, tab = (PAGES | ALIKE_PAGES)[page]
+    browser.open(busy.nodes[0], path)
     browser.shows(text)
-    checks.all_hold(browser)
+    assert browser.all(".top [aria-current]") == [tab]
+    assert "Delete" not in browser.text()
+    if page in PAGES:
+        checks.all_hold(browser)
+
+
+def test_one_of_many_channels_is_found(busy, browser):
+    node = busy.nodes[0]
+    node.create("wide", "deep-one")
+    node.publish("wide", "for the first channel alone")
+    node.create("wide", *(f"channel-{number:03}" for number in range(CHANNELS)))
+    browser.open(node, "/topics/wide")
+    browser.shows(f"1–100 of {CHANNELS + 1}")
+    assert browser.run("return document.querySelector('footer a').pathname") == "/admin/api/topics/wide"
+    browser.type("/", "24 chan")
+    found = [f"channel-{number:03}" for number in range(CHANNELS) if "24" in str(number)]
+    browser.wait(lambda: browser.rows() == found, "has the channels with both words")
+    browser.open(node, "/channels?q=wide&sort=waiting")
+    browser.shows(f"1–100 of {CHANNELS + 1}")
+    assert browser.rows()[0] == "wide/deep-one"
+    browser.fill("Find a channel", "wide e-", Keys.ENTER)
+    browser.wait(lambda: browser.driver.current_url.endswith("?q=wide+e-&sort=waiting"), "keeps the order")
