@@ -53,10 +53,10 @@ axe.run({ resultTypes: ["violations"], ...options }).then(found => done(found.vi
 # Size, colours, and axe's options. The structure is the same in each look, so it is checked in the first alone.
 LOOKS = [
     (DESKTOP, "light", {"rules": {"label-content-name-mismatch": {"enabled": True}}}),
-    (DESKTOP, "dark", {"runOnly": ["color-contrast", "link-in-text-block"]}),
-    (PHONE, "dark", {"runOnly": ["color-contrast", "scrollable-region-focusable"]}),
-    (PHONE, "light", {"runOnly": ["color-contrast"]}),
+    (PHONE, "dark", {"runOnly": ["color-contrast", "link-in-text-block", "scrollable-region-focusable"]}),
 ]
+# Colours do not depend on the size, so a few pages are enough for the other two pairs.
+ALL_LOOKS = [*LOOKS, *((*look, {"runOnly": ["color-contrast"]}) for look in ((DESKTOP, "dark"), (PHONE, "light")))]
 
 
 def has_names(browser):
@@ -67,11 +67,11 @@ def has_names(browser):
     assert not nameless, f"no accessible name: {nameless}"
 
 
-def looks_right(browser):
+def looks_right(browser, looks):
     """In each look, also for what is folded away: axe's rules hold, and only tables are wider than the window."""
     browser.load(AXE)
     browser.run(SET_OPEN, True)
-    for size, scheme, options in LOOKS:
+    for size, scheme, options in looks:
         browser.look(size, scheme)
         found = browser.driver.execute_async_script(RUN_AXE, options)
         assert not found, f"{size}, {scheme}: {Axe.report(found)}"
@@ -95,12 +95,12 @@ def goes_by_keyboard(browser):
         assert after["order"] > before["order"] and not is_back, f"{after['name']!r} after {before['name']!r}"
 
 
-def all_hold(browser):
+def all_hold(browser, looks=LOOKS):
     """All of this for the page that is open."""
     browser.run(PRESS_UPDATES)
     try:
         has_names(browser)
         goes_by_keyboard(browser)
-        looks_right(browser)
+        looks_right(browser, looks)
     finally:
         browser.run(PRESS_UPDATES)

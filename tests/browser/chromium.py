@@ -3,11 +3,13 @@
 import json
 import os
 import shutil
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 from cluster import ANSWER_SECONDS, wait
 from network import SUBNET
 from selenium import webdriver
+from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.keys import Keys
 
@@ -73,6 +75,9 @@ class Browser:
         self.look()
 
     def close(self):
+        # Debian starts the shell from a script, and the driver would end only that script.
+        with suppress(WebDriverException):
+            self._tell("Browser.close")
         self.driver.quit()
 
     def look(self, size=DESKTOP, scheme="light", scale=1):

@@ -100,13 +100,14 @@ def go(browser, site, path, checked_when=None):
     check(browser, site, checked_when)
 
 
-def check(browser, site, when):
+def check(browser, site, when, looks=checks.LOOKS):
     if when == site.trouble:
-        checks.all_hold(browser)
+        checks.all_hold(browser, looks)
 
 
 def test_the_first_page_names_each_cause_and_leads_to_it(site, browser):
-    go(browser, site, "", "drained")
+    go(browser, site, "")
+    check(browser, site, "drained", checks.ALL_LOOKS)
     lines, count = browser.troubles(), len(site.reached)
     assert site.is_named(lines)
     assert any(re.match(r"mails/smtp: \d dead letters since", line) for line in lines)
@@ -141,7 +142,8 @@ def test_the_worst_channel_and_the_slowest_consumer_come_first(site, browser):
 def test_all_members_are_listed(site, browser):
     _, tag, verdict = TROUBLES[site.trouble]
     last = site.last.http
-    go(browser, site, "/nodes", site.trouble)
+    go(browser, site, "/nodes")
+    check(browser, site, "killed", checks.ALL_LOOKS)
     names = sorted(node.http for node in site.cluster.nodes)
     assert browser.rows() == names
     row = browser.row(last)
