@@ -9,6 +9,7 @@ They need `chromium-headless-shell` or the slower `chromium`, and `chromedriver`
 namespace of their own. GRAPEVINE names another program than target/debug/grapevine.
 """
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import network
@@ -53,8 +54,8 @@ def shops():
     with ExitStack() as stack:
         clusters = [stack.enter_context(closing(Cluster(has_login=True, has_machines=has_machines)))
                     for has_machines in (False, False, True)]
-        for cluster in clusters:
-            shop.fill(cluster)
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(shop.fill, clusters))
         clusters[-1].cut(only_gossip=True)
         yield clusters
 

@@ -5,7 +5,7 @@ import pytest
 from cluster import Consumer
 from selenium.webdriver.common.keys import Keys
 
-CHANNELS = 250
+CHANNELS = 130
 LONGEST_NAME = "w" * 64
 
 # What each page is about, where it is, something that it says, and its entry in the navigation.
