@@ -19,8 +19,10 @@ from chromium import Browser
 from cluster import Cluster
 
 
-def pytest_sessionstart():
-    network.enter()
+def pytest_configure(config):
+    # The workers inherit the network.
+    if not hasattr(config, "workerinput"):
+        network.enter()
 
 
 @pytest.fixture(scope="session")
@@ -58,10 +60,3 @@ def shops():
             list(threads.map(shop.fill, clusters))
         clusters[-1].cut(only_gossip=True)
         yield clusters
-
-
-@pytest.fixture(scope="session", autouse=True)
-def early_shops(request):
-    """Waiting messages and a cut take seconds to become troubles. These pass while other tests run."""
-    if any("shops" in test.fixturenames for test in request.session.items):
-        request.getfixturevalue("shops")
