@@ -4,6 +4,7 @@
 //! node draws the id when all its seeds are members. Digests carry the id to the other members. A
 //! node that was always alone has no id, so it can join a cluster later with its topics.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
@@ -28,12 +29,15 @@ pub(super) struct Belonging {
     /// Whether there are topics on disk. The section lists them only after they are loaded.
     has_topics: bool,
     draw_at: Moment,
+    /// The members, with their epochs, that have not shown the id since this node took it. A cut
+    /// may have kept it from them, so that they have drawn another.
+    unconfirmed: BTreeMap<NodeId, u64>,
 }
 
 impl Belonging {
     pub(super) fn new(node: NodeId, now: Moment) -> Self {
         let draw_at = now + DRAW_AFTER + Duration::from_millis(node.0 % DRAW_WITHIN_MS);
-        Self { id: ClusterId::NONE, has_topics: false, draw_at }
+        Self { id: ClusterId::NONE, has_topics: false, draw_at, unconfirmed: BTreeMap::new() }
     }
 }
 
@@ -59,16 +63,21 @@ impl Cluster {
     }
 
     /// Takes a member's id if this node has none. If two members drew ids, the smaller one wins.
-    pub(super) fn share_id(&mut self, theirs: ClusterId) {
+    pub(super) fn share_id(&mut self, member: NodeId, theirs: ClusterId) {
         let own = self.id();
         if theirs.is_drawn() && (!own.is_drawn() || theirs < own) {
             self.take_id(theirs);
+        }
+        if theirs == self.id() {
+            self.belonging.unconfirmed.remove(&member);
         }
     }
 
     fn take_id(&mut self, id: ClusterId) {
         tracing::info!(cluster = %id, before = %self.id(), "this node belongs to a cluster");
         self.belonging.id = id;
+        let members = self.membership.active().values().copied().chain(self.membership.down());
+        self.belonging.unconfirmed = members.map(|member| (member.node, member.epoch)).collect();
         self.outputs.push_back(Output::PersistCluster(id));
     }
 
@@ -81,7 +90,8 @@ impl Cluster {
         theirs: ClusterId,
     ) -> bool {
         let own = self.id();
-        let is_member = self.membership.active().contains_key(&other.node);
+        let is_member = self.membership.active().contains_key(&other.node)
+            || self.belonging.unconfirmed.get(&other.node) == Some(&other.epoch);
         if own == theirs || !own.is_drawn() || !theirs.is_drawn() || is_member {
             return false;
         }
@@ -92,6 +102,7 @@ impl Cluster {
         };
         if is_by_seed && self.has_nothing() {
             self.take_id(theirs);
+            self.belonging.unconfirmed.clear(); // those are of the former cluster
             return false;
         }
         true

@@ -129,7 +129,7 @@ impl Cluster {
                 }
             }
             Message::Digest { view, buckets, cluster } => {
-                self.share_id(cluster);
+                self.share_id(peer.node, cluster);
                 let values: Vec<u32> = buckets.into_iter().map(u32::from_le_bytes).collect();
                 self.compare_digest(now, peer, view, &values);
             }

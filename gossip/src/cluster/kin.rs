@@ -56,7 +56,7 @@ impl Cluster {
         }
         if purpose != Purpose::Pull {
             let theirs = self.streams.conn(id).map(|conn| conn.cluster);
-            self.share_id(theirs.unwrap_or_default());
+            self.share_id(identity.node, theirs.unwrap_or_default());
             let alive = MemberState { identity, incarnation: 0, liveness: Liveness::Alive };
             self.membership.apply(now, &[alive], true);
         }

@@ -57,6 +57,26 @@ fn nodes_that_start_together_agree_on_one_id() {
 }
 
 #[test]
+fn a_cut_while_the_id_is_drawn_does_not_split_a_cluster_for_good() {
+    let mut split = 0;
+    for millis in (55_000..62_000).step_by(500) {
+        let mut net = Net::default();
+        for number in 1..=3 {
+            let node = start(&mut net, number, &[1], ClusterId::NONE, true);
+            make_topic(&mut net, node);
+        }
+        net.run(Duration::from_millis(millis));
+        net.rejected.extend([(1, 3), (2, 3), (3, 1), (3, 2)].map(|(a, b)| (addr(a), addr(b))));
+        net.run(Duration::from_secs(30));
+        split += u32::from(id(&net, 2).is_drawn() && id(&net, 2) != id(&net, 0));
+        net.rejected.clear();
+        net.run(DRAWN);
+        assert_eq!((net.members(2).len(), id(&net, 2)), (3, id(&net, 0)), "cut at {millis} ms");
+    }
+    assert!(split > 0, "both sides drew an id in some run");
+}
+
+#[test]
 fn no_id_is_drawn_while_a_seed_is_missing() {
     let mut net = Net::default();
     let node = start(&mut net, 1, &[1, 9], ClusterId::NONE, false);
