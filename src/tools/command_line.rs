@@ -76,8 +76,7 @@ pub(super) fn read<T: Parser + Checked>(args: Vec<String>) -> Result<T, ExitCode
 pub(crate) fn read_own<T: Parser + Checked>(args: Vec<String>) -> Result<T, ExitCode> {
     let command = T::command();
     let mistake = mistake(&command);
-    if matches!(&args[..], [flag] if flag.trim_start_matches('-') == "version" && flag.starts_with('-'))
-    {
+    if args == ["-version"] || args == ["--version"] {
         terminal::out(&format!("grapevine v{}\n", env!("CARGO_PKG_VERSION")));
         return Err(ExitCode::SUCCESS);
     }
@@ -337,7 +336,11 @@ mod tests {
         let args = ["a", "-count=5", "b", "-nsqd-tcp-address=a:1"].map(str::to_owned);
         let flags: Flags = read_own(args.to_vec()).unwrap();
         assert_eq!((flags.count, &*flags.sources.nsqd_tcp_addresses), (7, &["a:1".to_owned()][..]));
-        for (word, code) in [("-h", ExitCode::SUCCESS), ("-version", ExitCode::from(EXIT_USAGE))] {
+        for (word, code) in [
+            ("-h", ExitCode::SUCCESS),
+            ("-version", ExitCode::SUCCESS),
+            ("-x", ExitCode::from(EXIT_USAGE)),
+        ] {
             assert_eq!(read_own::<Flags>(vec![word.to_owned()]).err(), Some(code), "{word}");
         }
     }

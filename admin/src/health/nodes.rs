@@ -256,7 +256,8 @@ fn sides<'a>(heard: &[&'a Heard]) -> Vec<Vec<&'a Heard>> {
 
 fn split(sides: &[Vec<&Heard>], since: &str, why: &str) -> Trouble {
     let names = |side: &Vec<&Heard>| Vec::from_iter(side.iter().map(|it| it.row.address.clone()));
-    let lists = sides.iter().take(NODES_MAX).map(|side| listed(&names(side), NODES_MAX));
+    let lists =
+        sides.iter().take(NODES_MAX).map(|side| format!("[{}]", listed(&names(side), NODES_MAX)));
     let parts = match sides.len() {
         2 => "two halves".to_owned(),
         many => format!("{many} parts"),

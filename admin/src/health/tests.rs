@@ -109,10 +109,10 @@ fn a_dead_node_is_named_with_what_it_has_last_told() {
 #[test]
 fn a_cut_is_told_from_above_and_from_one_side() {
     let both = [missing("a", &["b"]), missing("b", &["a", "c"]), missing("c", &["b"])];
-    assert_eq!(texts(&both), ["two halves since 07:57 UTC: a, c and b"]);
+    assert_eq!(texts(&both), ["two halves since 07:57 UTC: [a, c] and [b]"]);
     assert_eq!(health(&both).nodes[1].state, NodeState::CutOff);
     let one = [silent("a", false), missing("b", &["a", "c"]), silent("c", false)];
-    assert!(texts(&one)[0].starts_with("two halves since 07:57 UTC: b and a, c, which fell"));
+    assert!(texts(&one)[0].starts_with("two halves since 07:57 UTC: [b] and [a, c], which fell"));
     let dead = [silent("a", true), missing("b", &["a", "c"]), silent("c", true)];
     assert_eq!(texts(&dead), ["a is down since 07:57 UTC", "c is down since 07:57 UTC"]);
 }

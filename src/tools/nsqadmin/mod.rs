@@ -258,7 +258,7 @@ fn routes(admin: Arc<Admin>) -> Api {
             .get(at("/config/{opt}"), settings::show)
             .put(at("/config/{opt}"), settings::change);
     } else {
-        routes = routes.get("/health/cluster", api::probe);
+        routes = routes.probe("/health/cluster", api::probe);
     }
     if admin.options.proxy_graphite {
         routes = routes.get(at("/render"), graphite::proxy);
