@@ -18,7 +18,7 @@ use serde::Serialize;
 pub use self::channels::{ChannelRow, Selection, channel_rows};
 pub use self::kind::{Kind, Level};
 pub use self::nodes::{Heard, NodeHealth, NodeState, Silence};
-pub use self::report::{Backlog, Disk, Down, Failing, OwnTrouble, Queue, Report, Told};
+pub use self::report::{Backlog, Blocking, Disk, Down, Failing, OwnTrouble, Queue, Report, Told};
 use crate::words::Clock;
 
 /// One thing that an operator should know.

@@ -3,6 +3,7 @@
 //! Text from users, such as names of clients, is escaped and never markup.
 
 mod action;
+mod blocking;
 mod body;
 mod channel;
 mod channels;

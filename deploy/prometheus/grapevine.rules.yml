@@ -133,14 +133,14 @@ groups:
             It has reached the bound of a policy, so publishers are refused or old messages are dropped.
 
       - alert: GrapevineMessageFails
-        expr: grapevine_troubles{kind="failing"}
+        expr: grapevine_troubles{kind=~"failing|blocked"}
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.topic }}/{{ $labels.channel }} repeats a message on {{ $labels.instance }}"
           description: >-
-            A message comes again and again. `grapevine status` has its id; max_attempts of a policy ends this.
+            A message comes again and again, or blocks its key. `grapevine status` has its id; max_attempts of a policy ends this.
 
       - alert: GrapevineDeadLetters
         expr: grapevine_troubles{kind="dead_letters"}

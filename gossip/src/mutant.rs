@@ -47,6 +47,8 @@ pub enum Set {
     Brokers,
     /// Bugs of policies, found by scenarios with a `policy`.
     Policies,
+    /// Bugs of `in_order` and `once`, found by the scenario `order`.
+    Order,
     /// Bugs of copies on other nodes, found by scenarios with `replicas` and by the tests of
     /// `grapevine-replication`.
     Copies,
@@ -111,6 +113,15 @@ mutants! {
     P03 Policies "a message that is too old comes all the same",
     P04 Policies "finished messages go at once, whatever their retention",
     P05 Policies "a message that failed too often comes once more",
+
+    P06 Order "a requeue with a delay frees the key",
+    P07 Order "a restart forgets busy keys",
+    P08 Order "a dead letter frees its key before it is stored",
+    P09 Order "a deferred publish ignores its key",
+    P10 Order "no consumer is woken when a key is free",
+    P11 Order "a message is lost when too many wait behind busy keys",
+    P12 Order "an id is noted before its message is stored",
+    P13 Order "a repeat gets OK before the first is safe",
 
     C01 Copies "what was sent to a keeper counts as stored there",
     C02 Copies "who takes over a chapter serves it before the others have answered",

@@ -136,7 +136,7 @@ impl Decoder {
                     line.publish_params(Verb::Pub, 1)?;
                     let topic = line.topic(Verb::Pub)?;
                     return self.with_body(input, line_len, Verb::Pub, limits, |body| {
-                        Command::Pub { topic, body }
+                        Command::Pub { topic, words: line.params.unwrap_or_default(), body }
                     });
                 }
                 b"RDY" => line.rdy(gate, limits)?,
@@ -234,7 +234,8 @@ impl Decoder {
                 let line = &input[..line_len - 1];
                 let mut line = Line::new(line.strip_suffix(b"\r").unwrap_or(line));
                 let topic = line.topic(Verb::Mpub)?;
-                let command = Command::Mpub { topic, messages };
+                let command =
+                    Command::Mpub { topic, words: line.params.unwrap_or_default(), messages };
                 Ok(Decoded::Command { command, consumed: content_at + consumed })
             }
             Checked::Incomplete { content_len } => {

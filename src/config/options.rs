@@ -285,6 +285,10 @@ pub struct Options {
     /// counted
     #[arg(long, value_name = "int", default_value = "2000", value_parser = count)]
     pub max_metrics_names: u64,
+    /// number of ids that a topic with the policy once remembers; beyond it the oldest are
+    /// forgotten early
+    #[arg(long, value_name = "int", default_value = "1000000", value_parser = count)]
+    pub max_once_ids: u64,
     /// how a line of the log is written: text (as nsqd), or json (one object a line)
     #[arg(long, value_name = "string", default_value = "text")]
     pub log_format: LogFormat,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use grapevine_broker::{Overflow, Pattern, Policies, Policy, Rules};
+use grapevine_broker::{Fields, Overflow, Pattern, Pointer, Policies, Policy, Rules};
 use grapevine_protocol::go_duration;
 use grapevine_replication::REPLICAS_MAX;
 use serde::de::{Deserialize, Deserializer, Error as _};
@@ -35,6 +35,20 @@ struct Entry {
     retention: Option<Time>,
     max_attempts: Option<u16>,
     replicas: Option<u8>,
+    in_order: Option<bool>,
+    key: Option<Field>,
+    once: Option<Time>,
+    id: Option<Field>,
+}
+
+struct Field(Pointer);
+
+impl<'de> Deserialize<'de> for Field {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let why = || format!("{text:?} is no JSON pointer such as \"/customer/id\"");
+        Pointer::new(&text).map(Self).ok_or_else(|| D::Error::custom(why()))
+    }
 }
 
 struct Names(Pattern);
@@ -98,8 +112,14 @@ pub(crate) fn check_new_policies(text: &str) -> Result<(), String> {
     if text.trim().is_empty() {
         return Err("the text is empty; DELETE /config/policy removes all policies".to_owned());
     }
+    let policies = parse_policies(text)?;
+    let has_once = policies.iter().any(|it| it.rules.once.is_some());
+    if let Some(index) = policies.iter().position(|it| it.fields.id.is_some() && !has_once) {
+        return Err(format!("policy {}: id needs a time, such as once = \"10m\"", index + 1));
+    }
     let has_zero = |it: &Policy| [it.rules.max_messages, it.rules.max_bytes].contains(&Some(0));
-    match parse_policies(text)?.iter().position(has_zero) {
+    let zero = policies.iter().position(has_zero);
+    match zero {
         Some(index) => Err(format!(
             "policy {}: max_messages and max_bytes must be at least 1; leave them out for no bound",
             index + 1
@@ -108,8 +128,8 @@ pub(crate) fn check_new_policies(text: &str) -> Result<(), String> {
     }
 }
 
-/// The settings that `rules` has, as a file writes them.
-pub(crate) fn settings_of(rules: &Rules) -> Vec<(&'static str, String)> {
+/// The settings that a policy has, as a file writes them.
+pub(crate) fn settings_of(Policy { rules, fields, .. }: &Policy) -> Vec<(&'static str, String)> {
     let time = |time: Duration| go_duration(time.as_nanos().try_into().unwrap_or(i64::MAX));
     let overflow = |overflow| match overflow {
         Overflow::Reject => "reject".to_owned(),
@@ -123,6 +143,10 @@ pub(crate) fn settings_of(rules: &Rules) -> Vec<(&'static str, String)> {
         ("retention", rules.retention.map(time)),
         ("max_attempts", rules.max_attempts.map(|it| it.to_string())),
         ("replicas", rules.replicas.map(|it| it.to_string())),
+        ("in_order", rules.in_order.map(|it| it.to_string())),
+        ("key", fields.key.as_ref().map(|it| it.text().to_owned())),
+        ("once", rules.once.map(time)),
+        ("id", fields.id.as_ref().map(|it| it.text().to_owned())),
     ];
     all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
@@ -143,7 +167,18 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
     if entry.max_attempts == Some(0) {
         return Err("max_attempts must be at least 1");
     }
+    if entry.channel.is_none() && entry.in_order.is_some() {
+        return Err("in_order is for channels; add channel = \"*\" for all of them");
+    }
+    if entry.channel.is_some()
+        && (entry.key.is_some() || entry.once.is_some() || entry.id.is_some())
+    {
+        return Err("key, once and id are for topics; put them into a policy without channel");
+    }
+    let fields = Fields { key: entry.key.map(|it| it.0), id: entry.id.map(|it| it.0) };
     let rules = Rules {
+        in_order: entry.in_order,
+        once: entry.once.map(|time| time.0),
         max_bytes: entry.max_bytes,
         max_messages: entry.max_messages,
         overflow: entry.overflow.map(|beyond| match beyond {
@@ -155,10 +190,10 @@ fn policy(entry: Entry) -> Result<Policy, &'static str> {
         max_attempts: entry.max_attempts,
         replicas: entry.replicas,
     };
-    if rules == Rules::default() {
+    if rules == Rules::default() && fields == Fields::default() {
         return Err("it sets nothing");
     }
-    Ok(Policy { topic: entry.topic.0, channel: entry.channel.map(|names| names.0), rules })
+    Ok(Policy { topic: entry.topic.0, channel: entry.channel.map(|names| names.0), rules, fields })
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ const OUR_FLAGS: [&str; 30] = [
     "max-defer-timeout",
     "max-disk-bytes",
     "max-metrics-names",
+    "max-once-ids",
     "min-replicas",
     "policy-file",
     "repair-after",

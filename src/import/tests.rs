@@ -51,6 +51,7 @@ fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, SavedTopic) {
         channel_consumers_max: 0,
         latency_window: None,
         clock_steps: Default::default(),
+        order: Default::default(),
     };
     let (name, now) = (TopicName::new(name).unwrap(), Clock::start().now());
     let topic = Topic::recover(name, log, None, found, Arc::new(settings), now).unwrap();

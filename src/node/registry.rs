@@ -466,11 +466,11 @@ impl Registry {
         let (options, settings) = (self.file_options(name), Arc::clone(&self.settings));
         let (now, owner) = (self.clock.now(), Owner { name, registry: self });
         let loaded = StoredTopic::load(name.clone(), dir.files(), options, settings, now, &owner);
-        let (core, highest_id) = loaded.map_err(|error| {
-            let dir = dir.path().display();
-            io::Error::new(error.kind(), format!("topic {name} in {dir}: {error}"))
-        })?;
+        let place = format!("topic {name} in {}", dir.path().display());
+        let in_place = |error: io::Error| io::Error::new(error.kind(), format!("{place}: {error}"));
+        let (core, highest_id) = loaded.map_err(in_place)?;
         let topic = Topic::new(name.clone(), core, Some(dir), Arc::clone(self));
+        topic.recall_ids().map_err(in_place)?;
         Ok((Arc::new(topic), highest_id))
     }
 }

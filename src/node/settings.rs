@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_broker::Settings;
+use grapevine_broker::{OrderLimits, Settings};
 use grapevine_protocol::{Limits, ServerSettings};
 use rustls::ServerConfig;
 
@@ -27,6 +27,12 @@ pub(super) fn registry_options(options: &Options) -> RegistryOptions {
                 .unwrap_or(usize::MAX),
             latency_window: has_percentiles.then_some(options.e2e_processing_latency_window_time),
             clock_steps: Default::default(),
+            order: OrderLimits {
+                ids_max: usize::try_from(options.max_once_ids)
+                    .unwrap_or(usize::MAX)
+                    .min(usize::MAX / 4),
+                ..OrderLimits::default()
+            },
         },
         durability: options.durability,
         segment_bytes_max: options.max_bytes_per_file,

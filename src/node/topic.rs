@@ -20,12 +20,14 @@ mod copies;
 mod files;
 mod gauges;
 mod letters;
+mod marks;
 mod owner;
 mod parts;
 mod replay;
 
 pub(crate) use self::replay::SeekError;
 pub use copies::Stored;
+pub(crate) use marks::push_marked;
 pub(crate) use owner::Owner;
 
 /// The broker's topic, under its lock.
@@ -66,6 +68,7 @@ pub struct Topic {
     synced: files::Synced,
     copies: copies::Copies,
     gauges: gauges::Gauges,
+    marks: marks::Marking,
     /// Held while dead letters are taken out of this topic.
     letters: tokio::sync::Mutex<()>,
     registry: Arc<Registry>,
@@ -84,6 +87,7 @@ impl Topic {
             core.lock().set_policies(&policies);
         }
         let (replicas, _) = registry.replicas_of(&name);
+        let marks = marks::Marking::new(core.lock().marker());
         Self {
             name,
             number: registry.next_number(),
@@ -93,6 +97,7 @@ impl Topic {
             synced: Arc::default(),
             copies: copies::Copies::new(replicas),
             gauges: Default::default(),
+            marks,
             letters: Default::default(),
             registry,
         }
@@ -133,6 +138,7 @@ impl Topic {
         let (result, due) = {
             let mut core = self.core.lock();
             let result = work(&mut core, now, &mut wakes);
+            core.wake_for_free_keys(&mut wakes);
             (result, core.next_due())
         };
         self.copies.touch();
@@ -180,6 +186,9 @@ impl Topic {
     ) -> Result<Stored, StoreError> {
         let count = batch.len() as u64;
         let registry = &self.registry;
+        if with_copies && batch.has_marks() && source == Source::Publisher {
+            self.check_marks(batch);
+        }
         let mut copier = with_copies.then(|| self.copier(now));
         let result = self.with_at(now, |core, now, wakes| {
             // Checked under the lock: once a draining node has found a topic empty, no publish that
@@ -196,11 +205,14 @@ impl Topic {
             if registry.reserve.is_given_up() && core.needs_disk(batch) {
                 return Err(PublishError::Disk(full()).into());
             }
-            let Some(copier) = &mut copier else {
-                let end = core.publish(batch, &registry.ids, now, wakes)?;
-                return Ok(Stored::without_copies(PartId::OWN, end));
+            let stored = match &mut copier {
+                Some(copier) => copier.publish(core, batch, wakes)?,
+                None => Stored::without_copies(
+                    PartId::OWN,
+                    core.publish(batch, &registry.ids, now, wakes)?,
+                ),
             };
-            Ok(copier.publish(core, batch, wakes)?)
+            Ok(if batch.repeats().is_empty() { stored } else { stored.with_repeats(batch, core) })
         });
         drop(copier);
         match &result {

@@ -183,6 +183,7 @@ fn start<D: Disk>(name: &str, files: TopicFiles<D>, findings: &Findings) -> io::
         channel_consumers_max: 0,
         latency_window: None,
         clock_steps: Default::default(),
+        order: Default::default(),
     };
     let now = Clock::start().now();
     let (topic, _) = StoredTopic::load(name, files, options, Arc::new(settings), now, findings)?;

@@ -4,19 +4,19 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use grapevine_admin::words::counted;
-use grapevine_protocol::documents::{LettersDocument, SeekDocument};
+use grapevine_protocol::documents::{LettersDocument, MessagesDocument, SeekDocument};
 use serde::Serialize;
 
 use super::any_node::{in_one_line, nodes_up};
 use super::command_line::{Checked, json_line, run};
 use super::peek::{BODY_CHARS_MAX, nodes_of, time};
 use super::plan::{Consent, Deed, Queue, Step, verb};
-use super::servers::{Unanswered, query_of};
+use super::servers::{Unanswered, escaped, query_of};
 use super::table::table;
 use crate::cli::terminal;
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine dead list|return|drop [flags] TOPIC CHANNEL")]
+#[command(name = "grapevine dead list|return|drop|make [flags] TOPIC CHANNEL")]
 // A node rewrites all letters to take some of them.
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("5m")))]
 pub(super) struct DeadFlags {
@@ -39,8 +39,13 @@ pub(super) struct DeadFlags {
 
 impl Checked for DeadFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        let (verb, names) = verb(&rest, &["list", "return", "drop"])?;
+        let (verb, names) = verb(&rest, &["list", "return", "drop", "make"])?;
         (self.verb, self.queue) = (verb, Queue::channel(names)?);
+        if verb == "make"
+            && (self.ids.len() != 1 || self.reason.is_some() || self.contains.is_some())
+        {
+            return Err("make takes one -id: that of the message which blocks its key".to_owned());
+        }
         // An empty variable of a script must not select all letters.
         if [&self.reason, &self.contains].iter().any(|text| text.as_deref() == Some("")) {
             return Err("-reason or -contains is empty; leave it out for all letters".to_owned());
@@ -64,6 +69,9 @@ struct OfNode {
 pub(super) fn main(flags: DeadFlags) -> ExitCode {
     run("dead", async {
         let DeadFlags { consent, ids, reason, contains, verb, queue } = &flags;
+        if *verb == "make" {
+            return make(consent, queue, &ids[0]).await;
+        }
         let (servers, members) = consent.node.members().await?;
         let [reason, contains] = [reason, contains].map(|it| it.as_deref().unwrap_or_default());
         let filter =
@@ -99,6 +107,26 @@ pub(super) fn main(flags: DeadFlags) -> ExitCode {
         });
         consent.make(&servers, &Vec::from_iter(steps), deed).await
     })
+}
+
+/// Makes a dead letter of a message, at the node that has it.
+async fn make(consent: &Consent, queue: &Queue, id: &str) -> Result<(), String> {
+    let (servers, query) =
+        (consent.node.servers(), format!("{}&id={}", queue.query(), escaped(id)));
+    let nodes = nodes_of(&consent.node, &servers, &queue.topic).await?;
+    let found = servers
+        .get_all::<MessagesDocument>(&nodes, &format!("/channel/peek?{query}"), |_| {})
+        .await;
+    let steps = nodes.into_iter().zip(found).filter_map(|(node, found)| {
+        let has_it = found.map(|it| (!it.messages.is_empty()).then(SeekDocument::default));
+        let preview =
+            has_it.transpose().filter(|it| !it.as_ref().is_err_and(Unanswered::is_refusal))?;
+        Some(Step { node, path: format!("/dead/make?{query}"), preview })
+    });
+    match &Vec::from_iter(steps)[..] {
+        [] => Err(format!("no node has message {id} in this channel")),
+        steps => consent.make(&servers, steps, Deed::Plain("made a dead letter")).await,
+    }
 }
 
 fn list(

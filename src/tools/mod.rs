@@ -108,7 +108,7 @@ pub(crate) const OWN: &[Tool] = tools! { read_own, command:
     "delete" changes::DeleteFlags, changes::delete,
         "delete a topic or channel on all nodes, after counting its messages";
     "dead" dead::DeadFlags, dead::main,
-        "show, return or drop the dead letters of a channel (dead list, return, drop)";
+        "handle the dead letters of a channel (dead list, return, drop, make)";
     "policy" policy::PolicyFlags, policy::main,
         "show or change the policies of all nodes (policy get, set, edit, remove)";
     "check" check::CheckFlags, check::main,

@@ -43,11 +43,14 @@ pub(super) enum Deed {
     Keeping(&'static str),
     /// Dead letters are returned or dropped.
     Letters(&'static str),
+    /// There is nothing to count.
+    Plain(&'static str),
 }
 
 impl Deed {
     fn line(self, node: &str, would: &str, preview: &SeekDocument, made: &SeekDocument) -> String {
         match self {
+            Self::Plain(done) => format!("{node}: {would}{done}\n"),
             Self::Moving(done) => format!("{node}: {would}{done}: {made}\n"),
             Self::Keeping(done) => {
                 format!("{node}: {would}{done}: {} unfinished\n", preview.waiting)

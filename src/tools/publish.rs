@@ -12,6 +12,7 @@ use grapevine_protocol::documents::NodesDocument;
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Checked, json_line, run};
 use super::plan::Queue;
+use super::servers::query_of;
 use crate::cli::terminal;
 use crate::config::values::duration;
 
@@ -26,6 +27,12 @@ pub(super) struct PubFlags {
     /// time before consumers get the message
     #[arg(long, value_name = "duration", default_value = "0s", value_parser = duration)]
     defer: Duration,
+    /// the message's key, for the policy in_order
+    #[arg(long, value_name = "string", default_value = "")]
+    key: String,
+    /// the message's id, for the policy once
+    #[arg(long, value_name = "string", default_value = "")]
+    id: String,
     #[arg(skip)]
     queue: Queue,
     #[arg(skip)]
@@ -43,7 +50,7 @@ impl Checked for PubFlags {
 }
 
 /// Publishes the message. Exit code 1 if no node takes it.
-pub(super) fn main(PubFlags { node: any, defer, queue, body }: PubFlags) -> ExitCode {
+pub(super) fn main(PubFlags { node: any, defer, key, id, queue, body }: PubFlags) -> ExitCode {
     run("pub", async {
         let body = body.map_or_else(stdin, |body| Ok(Bytes::from(body)))?;
         let servers = any.servers();
@@ -60,7 +67,7 @@ pub(super) fn main(PubFlags { node: any, defer, queue, body }: PubFlags) -> Exit
             nodes.retain(|node| *node != asked);
             nodes.insert(0, asked);
         }
-        let mut query = queue.query();
+        let mut query = query_of(&[("topic", &queue.topic), ("key", &key), ("id", &id)]);
         if !defer.is_zero() {
             query += &format!("&defer={}", defer.as_millis());
         }

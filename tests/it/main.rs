@@ -23,6 +23,7 @@ mod import;
 mod interop;
 mod lookupd;
 mod nsqadmin;
+mod order;
 mod parts;
 mod queues;
 mod restart;

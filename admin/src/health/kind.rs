@@ -58,6 +58,7 @@ kinds! {
     Clock "clock" Warning "wrong clock";
     Copies "copies" Warning "copies missing";
     Overflow "overflow" Warning "drops messages";
+    Blocked "blocked" Warning "a key is blocked";
     Failing "failing" Warning "a message fails";
     NoConsumer "no_consumer" Warning "no consumer";
     NoChannel "no_channel" Warning "no channel";

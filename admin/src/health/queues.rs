@@ -28,6 +28,9 @@ const TIME_TO_EMPTY_MAX: u64 = 600;
 /// Most nodes that a sentence names.
 const NODES_MAX: usize = 3;
 
+/// Most blocked keys of a channel that are named.
+const BLOCKING_MAX: usize = 10;
+
 impl Queue {
     /// What is wrong with one node's part of a queue, the worst first.
     pub fn troubles(&self) -> impl Iterator<Item = Kind> + use<> {
@@ -36,7 +39,8 @@ impl Queue {
         let kinds = [
             self.full.then_some(Kind::Full),
             (self.overflow > 0.0 && is_lasting).then_some(Kind::Overflow),
-            self.failing.as_ref().map(|_| Kind::Failing),
+            (!self.blocking.is_empty()).then_some(Kind::Blocked),
+            self.failing.as_ref().filter(|_| self.blocking.is_empty()).map(|_| Kind::Failing),
             self.why_late().filter(|_| is_lasting),
             (self.dead > 0).then_some(Kind::DeadLetters),
         ];
@@ -51,6 +55,7 @@ impl Queue {
             () if self.lag < LAG_MIN => return None,
             () if self.channel.is_empty() => Kind::NoChannel,
             () if self.consumers == 0 => Kind::NoConsumer,
+            () if !self.blocking.is_empty() => return None,
             () if self.in_flight == 0 && self.standstill >= LAG_MIN => Kind::NotAsking,
             () if self.standstill >= STANDSTILL_MIN => Kind::Stuck,
             () if self.waiting >= BACKLOG_MIN && (self.grows() || is_far) => Kind::Slow,
@@ -85,6 +90,10 @@ impl Queue {
         self.paused |= other.paused;
         self.failing = self.failing.take().max(other.failing.clone());
         self.dead += other.dead;
+        self.blocks_all |= other.blocks_all;
+        self.blocking.extend_from_slice(&other.blocking);
+        self.blocking.sort_by_key(|it| std::cmp::Reverse(it.behind));
+        self.blocking.truncate(BLOCKING_MAX);
     }
 
     /// `topic/channel`, or the topic alone.
@@ -133,6 +142,17 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
         Kind::Failing => {
             let super::Failing { attempts, id } = sum.failing.clone().unwrap_or_default();
             format!("message {id} has had {} attempts at {at}, and fails", count(attempts))
+        }
+        Kind::Blocked => {
+            let first = sum.blocking.first().cloned().unwrap_or_default();
+            let (key, attempts) = (first.key_in_words(), counted(first.attempts, "attempt"));
+            let others = if sum.blocks_all { ", and other keys wait too" } else { "" };
+            format!(
+                "message {} ({attempts}) holds back {} of {key} at {at}{others}; finish it, or \
+                 make it a dead letter",
+                first.id,
+                count(first.behind)
+            )
         }
         Kind::NoConsumer => format!("{wait} at {at}, where no consumer is connected"),
         Kind::NoChannel => format!("{wait} at {at}; no consumer has made a channel there"),

@@ -94,6 +94,29 @@ pub struct Failing {
     pub id: String,
 }
 
+/// A message of a channel with `in_order` that has held back others of its key for a while.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Blocking {
+    /// Its id.
+    pub id: String,
+    /// The beginning of its key; empty if the body does not have it.
+    pub key: String,
+    /// Its deliveries.
+    pub attempts: u16,
+    /// For how long it has had its turn.
+    pub seconds: u64,
+    /// The messages behind it.
+    pub behind: u64,
+}
+
+impl Blocking {
+    /// `key "42"`, or other words if the key's text is not known.
+    pub fn key_in_words(&self) -> String {
+        if self.key.is_empty() { "its key".to_owned() } else { format!("key {:?}", self.key) }
+    }
+}
+
 /// A channel, the messages that a topic keeps back, or the dead letters of a channel.
 ///
 /// JSON leaves out what is 0. Rates are messages a second, over the last ten seconds.
@@ -146,6 +169,12 @@ pub struct Queue {
     /// A message that fails.
     #[serde(skip_serializing_if = "is_default")]
     pub failing: Option<Failing>,
+    /// Up to ten messages that block their keys, the one with the most behind it first.
+    #[serde(skip_serializing_if = "is_default")]
+    pub blocking: Vec<Blocking>,
+    /// Whether so many wait behind busy keys that other keys wait too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub blocks_all: bool,
     /// Number of dead letters. They have a row of their own, in which `oldest` is about them.
     #[serde(skip_serializing_if = "is_default")]
     pub dead: u64,

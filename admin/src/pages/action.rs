@@ -38,6 +38,7 @@ actions! {
     Seek "seek" "Replay" "The channel is at its new position on every node.";
     Return "return" "Return the dead letters of" "Returned to the channel:";
     Drop "drop" "Drop the dead letters of" "Dropped for good:";
+    Make "make" "Make a dead letter in" "The message is a dead letter, and its key goes on.";
     Tombstone "tombstone" "Remove from a node:" "Deleted on that node.";
     Publish "publish" "Publish to" "Published.";
     Copies "copies" "Set the copies of" "New messages get this number of copies.";

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 
+use super::blocking::blocking;
 use super::channels::{FLOW, flow};
 use super::consumers::{self, consumers};
 use super::form::{Question, button, paused};
@@ -90,6 +91,7 @@ fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Want
         (head_with(frame, &HEAD, sums, &flow))
         (frame.left_out())
         div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
+        div { (blocking(frame, queue)) }
         (consumers(frame, &sums.clients, wanted))
         section {
             h2 { (counted(sums.nodes.len(), "node")) }

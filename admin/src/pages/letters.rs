@@ -30,7 +30,7 @@ pub fn letters(
             p { "Consumers take them from "
                 a href=(frame.link(&["topics", &of.topic])) { (of.topic) } "." }
         }
-        (filter.form("reason", &["max_attempts"]))
+        (filter.form("reason", &["max_attempts", "given_up"]))
         @if all == 0 {
             p { @if filter.is_empty() { "This channel has none." } @else { "None matches." } }
         } @else {

@@ -8,6 +8,7 @@
 //! | `clients` | consumers and their connections |
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
+//! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
 //! | `copies`, `wires` | with `replicas`: the rules R1 to R9, and the streams between brokers |
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
@@ -16,6 +17,7 @@ pub(crate) mod clients;
 pub(crate) mod copies;
 pub(crate) mod ledger;
 pub(crate) mod names;
+pub(crate) mod order;
 pub(crate) mod policies;
 pub(crate) mod shell;
 pub(crate) mod store;
@@ -53,6 +55,8 @@ pub(crate) struct Figures {
     /// Messages dropped by policies.
     pub(crate) dropped: u64,
     pub(crate) dead_letters: u64,
+    /// Messages that were not stored, because their ids were known.
+    pub(crate) repeats: u64,
     pub(crate) delivered: u64,
     pub(crate) finished: u64,
     pub(crate) requeued: u64,
@@ -255,6 +259,7 @@ pub(crate) const ANSWER: u64 = 3;
 pub(crate) const POWER: u64 = 4;
 pub(crate) const ROOM: u64 = 5;
 pub(crate) const TURN: u64 = 6;
+pub(crate) const REPEAT: u64 = 7;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

@@ -313,6 +313,8 @@ pub enum SetName {
     Copies,
     /// Bugs of policies, for the scenario policies
     Policies,
+    /// Bugs of in_order and once, for the scenario order
+    Order,
     /// All that need no brokers
     All,
 }

@@ -79,6 +79,7 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Brokers => &[Set::Brokers],
             SetName::Copies => &[Set::Copies],
             SetName::Policies => &[Set::Policies],
+            SetName::Order => &[Set::Order],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };
         return Ok(sets.iter().flat_map(|&set| Mutant::on(set)).collect());

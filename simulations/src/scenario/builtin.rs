@@ -38,6 +38,7 @@ builtins! {
     "swarm"
     "broker"
     "policies"
+    "order"
     "copies"
 }
 

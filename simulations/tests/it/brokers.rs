@@ -67,9 +67,17 @@ fn policies_keep_their_rules_and_do_something() {
 }
 
 #[test]
+fn keys_keep_their_order_and_repeats_are_stored_once() {
+    let sums = run_all("order", 0..30);
+    for name in ["finished", "repeats", "dead_letters"] {
+        assert!(sums[name] > 30, "{sums:?}");
+    }
+}
+
+#[test]
 fn what_policies_take_from_messages_with_copies_is_finished_everywhere() {
     let scenario = builtin::find("copies").expect("it is built in");
-    for (seed, policy) in (0..20).zip(POLICIES.iter().cycle()) {
+    for (seed, policy) in (0..20).zip(POLICIES.iter().chain(&["order"]).cycle()) {
         let mut plan = scenario.plan(seed);
         plan.broker.as_mut().expect("it has brokers").policy = (*policy).to_owned();
         let outcome = execute(&plan, None);
@@ -106,15 +114,18 @@ fn each_planted_bug_breaks_its_rule() {
 
     let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1"];
     let of_policies = ["Q1", "Q2", "Q2", "Q3", "Q4"];
-    for (shelf, name, rules) in
-        [(Set::Brokers, "broker", &of_brokers[..]), (Set::Policies, "policies", &of_policies[..])]
-    {
+    let of_order = ["Q6", "Q6", "Q6", "Q5", "Q7", "M1", "Q8", "Q8"];
+    for (shelf, name, rules) in [
+        (Set::Brokers, "broker", &of_brokers[..]),
+        (Set::Policies, "policies", &of_policies[..]),
+        (Set::Order, "order", &of_order[..]),
+    ] {
         let scenario = builtin::find(name).expect("it is built in");
         assert_eq!(Mutant::on(shelf).count(), rules.len());
         for (mutant, rule) in Mutant::on(shelf).zip(rules) {
             let run = |seed| plant(Some(mutant), || execute(&scenario.plan(seed), None)).violation;
-            let found: Vec<String> = (0..40).filter_map(run).map(|it| it.rule).collect();
-            assert!(found.iter().any(|it| it == rule), "{mutant}: {found:?}");
+            let mut found = (0..100).filter_map(run);
+            assert!(found.any(|it| it.rule == *rule), "{mutant} breaks no {rule}");
         }
     }
 }

@@ -14,7 +14,7 @@ use grapevine_storage::{Batch, Cursor, Disk, Record};
 use crate::clock::{ClockSteps, Stamp};
 use crate::part::Part;
 use crate::policy::{Overflow, Policies, Rules};
-use crate::{Now, PublishError, Topic};
+use crate::{Marker, Now, PublishError, Topic};
 
 /// Most bytes of messages that one call drops. Bounds the time the topic's lock is held.
 const DROPPED_BYTES_MAX: usize = 4 << 20;
@@ -61,6 +61,9 @@ pub(crate) type Oldest = Option<(u64, Stamp)>;
 pub(crate) struct Bounds {
     pub(crate) policies: Arc<Policies>,
     pub(crate) rules: Rules,
+    pub(crate) marker: Option<Arc<Marker>>,
+    /// Messages that were stored without the key, and without the id, that a policy names.
+    pub(crate) unmarked: [u64; 2],
     /// Whether any of the topic's queues has bounds.
     pub(crate) is_used: bool,
     rejected: u64,
@@ -87,15 +90,19 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Gives every queue its rules.
-    fn apply_policies(&mut self) {
+    pub(crate) fn apply_policies(&mut self) {
         let policies = &self.bounds.policies;
-        let rules = policies.rules(&self.name, None);
+        let (rules, is_held_up) = (policies.rules(&self.name, None), !self.awaited.is_empty());
         let mut is_used = rules.is_bounded();
         for (name, channel) in &mut self.channels {
-            channel.set_rules(policies.rules(&self.name, Some(name)));
+            let was_ordered = channel.is_ordered();
+            channel.set_rules(policies.rules(&self.name, Some(name)), &self.settings, is_held_up);
             is_used |= channel.rules().is_bounded();
+            self.freed.extend((was_ordered || channel.is_ordered()).then(|| name.clone()));
         }
+        self.bounds.marker = policies.marker(&self.name).map(Arc::new);
         (self.bounds.rules, self.bounds.is_used) = (rules, is_used);
+        self.set_once(rules.once);
     }
 
     /// The rules of a new channel.
@@ -105,6 +112,11 @@ impl<D: Disk> Topic<D> {
         rules
     }
 
+    /// What marks the topic's messages, if a policy does.
+    pub fn marker(&self) -> Option<Arc<Marker>> {
+        self.bounds.marker.clone()
+    }
+
     /// Whether any of the topic's queues has bounds.
     pub const fn is_bounded(&self) -> bool {
         self.bounds.is_used
@@ -112,7 +124,7 @@ impl<D: Disk> Topic<D> {
 
     /// Whether messages or files of the topic may become too old.
     pub(crate) const fn ages(&self) -> bool {
-        self.bounds.is_used || self.bounds.rules.retention.is_some()
+        self.bounds.is_used || self.bounds.rules.retention.is_some() || self.once.is_some()
     }
 
     /// Checks that `batch` fits into every queue that refuses publishes when full. A divisible
@@ -148,7 +160,7 @@ impl<D: Disk> Topic<D> {
                 lacks_room(&self.bounds.rules, waiting).then(|| format!("topic {}", self.name))
             }
             false => self.channels.iter().find_map(|(name, channel)| {
-                let waiting = channel.readings().unread();
+                let waiting = channel.bounded();
                 lacks_room(channel.rules(), waiting).then(|| format!("channel {name}"))
             }),
         }
@@ -272,6 +284,10 @@ impl Waiting {
         Self { messages, bytes: to.offset.saturating_sub(from.offset) }
     }
 
+    pub(crate) const fn one(bytes: u64) -> Self {
+        Self { messages: 1, bytes }
+    }
+
     pub(crate) const fn and(self, more: Self) -> Self {
         Self { messages: self.messages + more.messages, bytes: self.bytes + more.bytes }
     }
@@ -322,6 +338,17 @@ impl<'a> Cut<'a> {
         }
     }
 
+    /// A cut that only knows which messages are too old.
+    pub(crate) fn by_age(rules: Rules, now: Now, steps: &'a ClockSteps) -> Self {
+        Self::new(
+            Rules { overflow: None, ..rules },
+            Default::default(),
+            Cursor::default(),
+            now,
+            steps,
+        )
+    }
+
     /// Whether a queue that begins at `next` has more messages or bytes than its maximum.
     pub(crate) const fn is_too_long(&self, next: Cursor) -> bool {
         self.excess > 0 || next.offset < self.below
@@ -333,7 +360,7 @@ impl<'a> Cut<'a> {
         self.expired_before > i64::MIN && !oldest.is_some_and(is_young)
     }
 
-    fn is_expired(&self, stamp: Stamp) -> bool {
+    pub(crate) fn is_expired(&self, stamp: Stamp) -> bool {
         self.expired_before > i64::MIN
             && self.steps.published(stamp, self.now) < self.expired_before
     }
@@ -385,7 +412,12 @@ mod tests {
     /// A topic with the channel `c`, all of whose queues have `rules`.
     fn topic_with(rules: Rules) -> Topic<MemoryDisk> {
         let mut topic = topic_named("t", &MemoryDisk::default(), 100);
-        let policy = Policy { topic: Pattern::new("t").expect("valid"), channel: None, rules };
+        let policy = Policy {
+            topic: Pattern::new("t").expect("valid"),
+            channel: None,
+            rules,
+            fields: Default::default(),
+        };
         topic.set_policies(&Arc::new(Policies::new(vec![policy])));
         channel(&mut topic, "c");
         topic

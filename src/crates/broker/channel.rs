@@ -1,9 +1,11 @@
 //! A channel: a reader of the topic's parts, its unfinished messages, and its consumers.
 //!
 //! Only this module changes a channel. This file has the answers of consumers and the timeouts.
-//! `delivery` hands messages out, `parts` follows the topic's parts, `saved` is for the journal.
+//! `delivery` hands messages out, `parts` follows the topic's parts, `saved` is for the journal,
+//! `order` has what `in_order` adds.
 
 mod delivery;
+mod order;
 mod parts;
 mod saved;
 
@@ -18,6 +20,7 @@ use crate::clock::{Due, Now, Stamp};
 use crate::gauge::{Gauge, first_at};
 use crate::holdings::Holdings;
 use crate::in_flight::Held;
+use crate::lines::Lines;
 use crate::part::Parts;
 use crate::reading::Readings;
 use crate::roster::Roster;
@@ -55,6 +58,8 @@ pub struct Channel {
     /// Whether the last pull began with messages never handed out.
     is_turn_of_new: bool,
     rules: Rules,
+    /// `None` without `in_order`.
+    order: Option<Box<order::Order>>,
     /// Ids of messages that are set aside as dead letters.
     dying: BTreeSet<u64>,
     roster: Roster,
@@ -79,6 +84,7 @@ impl Channel {
             side_ids: BTreeSet::new(),
             is_turn_of_new: false,
             rules: Rules::default(),
+            order: None,
             dying: BTreeSet::new(),
             roster: Roster::default(),
             is_paused: false,
@@ -114,10 +120,6 @@ impl Channel {
         self.next_due
     }
 
-    pub(crate) const fn set_rules(&mut self, rules: Rules) {
-        self.rules = rules;
-    }
-
     /// Stops or resumes deliveries. Consumers wake up: to flush what is buffered, or to pull.
     pub(crate) fn set_paused(&mut self, is_paused: bool, wakes: &mut Wakes) {
         self.is_dirty |= std::mem::replace(&mut self.is_paused, is_paused) != is_paused;
@@ -126,25 +128,31 @@ impl Channel {
 
     /// Whether consumers have messages, or can get some before `end`.
     pub(crate) fn has_work_until(&self, end: Moment) -> bool {
-        let has_work = self.unfinished() > self.held.deferred_len() as u64
+        let has_work = self.unfinished()
+            > (self.held.deferred_len() + self.held.behind_len()) as u64
+            || self.has_free_key()
             || self.held.next_due().is_some_and(|due| due < end);
         has_work && !self.is_paused && self.roster.len() > 0
     }
 
     /// Messages waiting: not yet handed out, or ready again.
     pub(crate) fn depth(&self) -> u64 {
-        self.readings.depth() + self.held.ready_len() as u64
+        self.readings.depth() + (self.held.ready_len() + self.held.behind_len()) as u64
     }
 
     /// Messages that wait, are in flight or deferred.
     pub(crate) fn unfinished(&self) -> u64 {
-        self.depth() + (self.held.len() - self.held.ready_len()) as u64
+        self.readings.depth() + self.held.len() as u64
     }
 
     /// As [`depth`](Self::depth), but at least 1 while a log has unread messages.
     ///
     /// Damaged or lost deferred publishes still count as deferred, which makes `depth` too small.
+    /// With `in_order` these are only the messages that a pull can go on with.
     pub(crate) fn waiting(&self) -> u64 {
+        if self.order.is_some() {
+            return self.waiting_in_order();
+        }
         self.depth().max(u64::from(self.readings.first_unread().is_some()))
     }
 
@@ -197,7 +205,7 @@ impl Channel {
             self.held.give_back(id, consumer)?;
         } else {
             let held = self.held.take(id, consumer)?;
-            self.defer(held, now.after(delay));
+            self.defer(order::requeued(held), now.after(delay));
         }
         self.roster.requeued(consumer, self.held.in_flight());
         self.counters.requeues += 1;
@@ -357,6 +365,7 @@ impl Channel {
             finished: self.counters.finishes,
             overflowed: self.counters.dropped.overflow,
             failing: self.held.failing(),
+            behind: self.held.behind_len() as u64,
             is_paused: self.is_paused,
             ..Gauge::default()
         }
@@ -369,7 +378,9 @@ impl Channel {
             let log = &mut parts.get_mut(id)?.log;
             self.readings.change(id, |it| first_at(log, it.next, &mut it.oldest))?
         });
-        let again = self.held.first_ready().map(|held| (held.id, held.timestamp));
+        let again =
+            self.held.first_ready().into_iter().chain(self.held.lines().and_then(Lines::oldest));
+        let again = again.map(|held| (held.id, held.timestamp));
         new.into_iter().chain(again).min_by_key(|(_, published)| *published)
     }
 
@@ -385,6 +396,12 @@ impl Channel {
         assert_eq!(with_consumers + self.dying.len() as u64, in_flight, "each has one owner");
         let records = BTreeSet::from_iter(self.held.iter().map(|(_, it)| (it.part, it.cursor.seq)));
         assert_eq!(records.len(), self.held.len(), "no record is held twice");
+        if let Some(lines) = self.held.lines() {
+            let turns = self.held.iter().filter(|(_, it)| it.turn == crate::in_flight::Turn::Has);
+            let mut keys = BTreeMap::<u32, u32>::new();
+            turns.for_each(|(_, it)| *keys.entry(it.key).or_default() += 1);
+            assert!(keys.iter().all(|(key, turns)| lines.turns(*key) == *turns), "turns add up");
+        }
         assert!(self.resting.keys().all(|&part| self.readings.get(part).is_none()));
     }
 }

@@ -159,6 +159,8 @@ pub(crate) enum Slot {
     Ready(u64),
     /// Deferred. Holds the due time, the part and the seq.
     Deferred(Moment, PartId, u64),
+    /// In the line of its key. Holds the key, the message id and the part.
+    Behind(u32, u64, PartId),
 }
 
 /// Places recorded before the next sweep, beyond twice those that the last sweep kept.

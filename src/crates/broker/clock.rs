@@ -205,6 +205,7 @@ mod tests {
                 topic: all,
                 channel: None,
                 rules,
+                fields: Default::default(),
             }])));
             let (at, from, to) = (NOW.mono, NOW.wall, NOW.wall + by);
             topic.settings.clock_steps.add(ClockStep {

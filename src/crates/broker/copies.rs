@@ -111,7 +111,7 @@ impl<D: Disk> Topic<D> {
         wakes: &mut Wakes,
         copier: &mut dyn Copier<D>,
     ) -> Result<Stored, PublishError> {
-        self.accept(batch)?;
+        self.accept(batch, now)?;
         let part = self.open_part(false, copier)?;
         let end = self.store(part, batch, ids, now, wakes)?;
         Ok(self.ship(part, end, copier))
@@ -240,6 +240,13 @@ impl<D: Disk> Topic<D> {
             return Ok((end, Vec::new()));
         }
         part.deferred.extend(DeferredPublish::all_from((id, &mut part.log), first, now)?);
+        if let Some(once) = &mut self.once {
+            once.recall(
+                Some(name),
+                crate::once::ids_from(&mut part.log, first, once.ids_max)?,
+                now,
+            );
+        }
         Ok((end, self.give_to_listed(id, now, wakes)))
     }
 

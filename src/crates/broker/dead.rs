@@ -10,9 +10,9 @@ use std::ops::ControlFlow;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Cursor, Disk, PartId, Record};
 
-use crate::ConsumerId;
 use crate::in_flight::Held;
 use crate::topic::Topic;
+use crate::{ConsumerId, Wakes};
 
 /// Stands for the consumer of messages that are set aside. No connection has this id.
 pub(crate) const NO_CONSUMER: ConsumerId = ConsumerId(u64::MAX);
@@ -40,6 +40,10 @@ pub struct DeadLetter {
     pub timestamp: i64,
     /// The body, as it was published.
     pub body: Vec<u8>,
+    /// The hash of its key.
+    pub key: Option<u32>,
+    /// Whether it was given up on request, before its last attempt.
+    pub is_given_up: bool,
 }
 
 /// The topic for the dead letters of a channel: `<topic>.<channel>.dead`.
@@ -88,15 +92,28 @@ impl<D: Disk> Topic<D> {
                 }
                 let Held { id, attempts, timestamp, .. } = held;
                 let mut body = None;
-                self.parts.body_of(&held, &mut |found| body = Some(found.to_vec()))?;
+                self.parts
+                    .keyed_body_of(&held, &mut |found, key| body = Some((found.to_vec(), key)))?;
+                let is_given_up = channel.rules().max_attempts.is_none_or(|max| attempts < max);
                 match body {
-                    Some(body) => {
+                    Some((body, key)) => {
                         bytes += body.len();
                         let channel = name.clone();
-                        letters.push(DeadLetter { channel, id, attempts, timestamp, body });
+                        letters.push(DeadLetter {
+                            channel,
+                            id,
+                            attempts,
+                            timestamp,
+                            body,
+                            key,
+                            is_given_up,
+                        });
                     }
                     // The record is damaged, so the message could not be delivered either.
-                    None => channel.bury(id),
+                    None => {
+                        channel.bury(id);
+                        self.freed.push(name.clone());
+                    }
                 }
             }
         }
@@ -105,9 +122,16 @@ impl<D: Disk> Topic<D> {
 
     /// Finishes a message that is stored as a dead letter.
     pub fn bury(&mut self, channel: &str, id: u64) {
-        if let Some(channel) = self.channels.get_mut(channel) {
-            channel.bury(id);
+        if let Some(found) = self.channels.get_mut(channel) {
+            found.bury(id);
+            self.note_free_key(channel);
         }
+    }
+
+    /// Makes a dead letter of a message that a channel with `in_order` has read. Returns whether
+    /// it has one.
+    pub fn give_up(&mut self, channel: &str, id: u64, wakes: &mut Wakes) -> bool {
+        self.channels.get_mut(channel).is_some_and(|it| it.is_ordered() && it.give_up(id, wakes))
     }
 
     /// Reads the oldest messages that the topic keeps back, of one part. Returns them, and where
@@ -139,7 +163,14 @@ impl<D: Disk> Topic<D> {
             let first = if end.part == id { end.cursor.max(part.released) } else { part.released };
             part.log.read(first, u64::MAX, &mut |record: Record<'_>| {
                 let (body, origin) = (record.body.to_vec(), record.origin.to_vec());
-                letters.push(Letter { id: record.id, timestamp: record.timestamp, body, origin });
+                let key = record.marks().key;
+                letters.push(Letter {
+                    id: record.id,
+                    timestamp: record.timestamp,
+                    body,
+                    origin,
+                    key,
+                });
                 bytes += record.body.len();
                 end = KeptEnd { part: id, cursor: record.next };
                 match letters.len() < count.min(LETTERS_MAX) && bytes < LETTER_BYTES_MAX {
@@ -174,6 +205,8 @@ pub struct Letter {
     pub body: Vec<u8>,
     /// Where it comes from, if its record says so.
     pub origin: Vec<u8>,
+    /// The hash of its key.
+    pub key: Option<u32>,
 }
 
 /// The place after some messages that a topic keeps back.
@@ -199,7 +232,12 @@ mod tests {
     fn policies(max_attempts: u16) -> Arc<Policies> {
         let any = || Pattern::new("*").expect("valid");
         let rules = Rules { max_attempts: Some(max_attempts), ..Rules::default() };
-        Arc::new(Policies::new(vec![Policy { topic: any(), channel: Some(any()), rules }]))
+        Arc::new(Policies::new(vec![Policy {
+            topic: any(),
+            channel: Some(any()),
+            rules,
+            fields: Default::default(),
+        }]))
     }
 
     /// Pulls one message and gives it back. `None`: there was none.

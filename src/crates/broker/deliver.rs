@@ -70,8 +70,13 @@ impl<D: Disk> Topic<D> {
         let Some(channel) = self.channels.get_mut(channel) else {
             return Ok(Pulled::default());
         };
-        let pulled =
-            channel.pull((&mut self.parts, keeps_bodies), (consumer, limits), now, wakes, deliver);
+        let pulled = channel.pull(
+            (&mut self.parts, keeps_bodies, &self.settings.clock_steps),
+            (consumer, limits),
+            now,
+            wakes,
+            deliver,
+        );
         self.next_due = self.next_due.min(channel.next_due());
         pulled
     }
@@ -142,6 +147,7 @@ mod tests {
             channel_consumers_max: 0,
             latency_window: None,
             clock_steps: Default::default(),
+            order: Default::default(),
         };
         let log = Log::open(MemoryDisk::default(), options).expect("a memory disk opens").0;
         let name = TopicName::new("t").expect("valid");

@@ -47,6 +47,7 @@ pub(crate) fn settings(mem_queue_size: u64) -> Arc<Settings> {
         channel_consumers_max: 0,
         latency_window: None,
         clock_steps: Default::default(),
+        order: Default::default(),
     })
 }
 

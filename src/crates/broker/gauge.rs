@@ -7,6 +7,7 @@ use grapevine_storage::{Cursor, Disk, Log, Record};
 
 use crate::bounds::Oldest;
 use crate::clock::{Now, Stamp};
+use crate::order::{Blocked, blocked};
 use crate::topic::Topic;
 
 /// One queue at one moment: a channel, or the messages that its topic keeps back.
@@ -34,6 +35,12 @@ pub struct Gauge {
     pub oldest: Option<i64>,
     /// An unfinished message that was delivered again and again: its id and its attempts.
     pub failing: Option<(u64, u16)>,
+    /// Waiting messages that `in_order` has read, and holds behind others of their keys.
+    pub behind: u64,
+    /// The messages that hold back the most others.
+    pub blocked: Vec<Blocked>,
+    /// Whether so many are held back that other keys wait too.
+    pub reads_no_further: bool,
     /// Whether its bound refuses the next message, or has no room for the last refused one.
     pub is_full: bool,
     /// Whether it is paused.
@@ -63,7 +70,9 @@ impl<D: Disk> Topic<D> {
         let channels = self.channels.iter_mut().map(|(name, channel)| Gauge {
             channel: Some(name.clone()),
             oldest: channel.first_waiting(&mut self.parts).map(|it| steps.published(it, now)),
-            is_full: self.bounds.refuses(channel.rules(), channel.readings().unread()),
+            is_full: self.bounds.refuses(channel.rules(), channel.bounded()),
+            blocked: blocked(channel, &mut self.parts, &self.bounds.marker),
+            reads_no_further: channel.reads_no_further(),
             ..channel.gauge()
         });
         std::iter::once(own).chain(channels).collect()
@@ -143,7 +152,12 @@ mod tests {
     fn a_queue_is_full_while_the_refused_batch_does_not_fit() {
         let mut topic = topic_named("t", &MemoryDisk::default(), 100);
         let rules = Rules { max_bytes: Some(500), ..Rules::default() };
-        let policy = Policy { topic: Pattern::new("*").expect("valid"), channel: None, rules };
+        let policy = Policy {
+            topic: Pattern::new("*").expect("valid"),
+            channel: None,
+            rules,
+            fields: Default::default(),
+        };
         topic.set_policies(&Arc::new(Policies::new(vec![policy])));
         let ids = IdSource::new(1, 0);
         publish(&mut topic, &ids, &[&"x".repeat(300)], 0);

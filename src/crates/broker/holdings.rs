@@ -1,5 +1,7 @@
 //! The unfinished messages of a channel that it has handed out or deferred.
 
+mod turns;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use grapevine_protocol::Moment;
@@ -8,7 +10,8 @@ use grapevine_storage::{Cursor, PartId};
 use crate::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
 use crate::copies::News;
-use crate::in_flight::{Held, InFlight, InFlightEntry};
+use crate::in_flight::{Held, InFlight, InFlightEntry, Turn};
+use crate::lines::Lines;
 use crate::places::Places;
 use crate::{ConsumerId, Unanswered};
 
@@ -22,6 +25,7 @@ const FAILING_ATTEMPTS_MIN: u16 = 5;
 const FAILING_MAX: usize = 16;
 
 /// Unfinished messages, each in exactly one of three places: ready again, deferred, or in flight.
+/// With `in_order` there is a fourth: behind another message of the same key.
 ///
 /// Every step costs the same for any number of messages. That includes finding the part of the log
 /// that is needed, and the changes for a checkpoint.
@@ -32,6 +36,7 @@ pub(crate) struct Holdings {
     /// By due time, part and seq. Two parts may have the same id.
     deferred: BTreeMap<(Moment, PartId, u64), (Held, Due)>,
     in_flight: InFlight,
+    lines: Option<Box<Lines>>,
     /// The records that are needed.
     places: Places,
     /// The attempts of some failing messages, by id.
@@ -43,6 +48,9 @@ pub(crate) struct Holdings {
 impl Holdings {
     /// Adds a message that is ready.
     pub(crate) fn add_ready(&mut self, held: Held) {
+        if self.lines.is_some() {
+            return self.add_behind(held);
+        }
         self.enter(&held);
         self.news.tried(&held, 0);
         let number = self.ready.push(held);
@@ -131,6 +139,7 @@ impl Holdings {
                 }
             }
         }
+        taken.extend(self.lines.iter_mut().flat_map(|lines| lines.take_all(&is_taken)));
         taken.into_iter().map(|held| self.left(held)).collect()
     }
 
@@ -158,6 +167,7 @@ impl Holdings {
         self.ready.clear();
         self.deferred.clear();
         self.in_flight.clear();
+        self.lines.iter_mut().for_each(|lines| **lines = Lines::default());
         self.places.clear();
         self.failing.clear();
         self.changes.write_all();
@@ -189,7 +199,7 @@ impl Holdings {
 
     /// All messages.
     pub(crate) fn len(&self) -> usize {
-        self.ready.len() + self.deferred.len() + self.in_flight.len()
+        self.ready.len() + self.deferred.len() + self.in_flight.len() + self.behind_len()
     }
 
     /// The id and the attempts of the message that has failed most often, among those noted.
@@ -211,7 +221,9 @@ impl Holdings {
             .deferred
             .iter()
             .map(|(&(due, part, seq), (held, _))| (Slot::Deferred(due, part, seq), held));
-        in_flight.chain(ready).chain(deferred)
+        let behind = self.lines.iter().flat_map(|lines| lines.iter());
+        let behind = behind.map(|held| (Slot::Behind(held.key, held.id, held.part), held));
+        in_flight.chain(ready).chain(behind).chain(deferred)
     }
 
     /// Points the message at `place` to its new record. It is finished in its old place.
@@ -221,6 +233,12 @@ impl Holdings {
             let held = self.left(held);
             self.news.finish_one(&held);
             return self.add_deferred(Held { part, cursor, ..held }, due);
+        }
+        if let (Slot::Behind(key, id, old), Some(lines)) = (place, &mut self.lines) {
+            let Some(held) = lines.take(key, id, old) else { return };
+            let held = self.left(held);
+            self.news.finish_one(&held);
+            return self.add_behind(Held { part, cursor, ..held });
         }
         let Some(held) = self.get_mut(place) else { return };
         let moved = Held { part, cursor, is_saved: false, ..held.clone() };
@@ -240,11 +258,16 @@ impl Holdings {
             Slot::Deferred(due, part, seq) => {
                 self.deferred.get_mut(&(due, part, seq)).map(|(held, _)| held)
             }
+            Slot::Behind(key, id, part) => self.lines.as_mut()?.get_mut(key, id, part),
         }
     }
 
     /// Makes a message ready that was in flight or deferred. A checkpoint need not record that.
     fn is_ready_again(&mut self, held: Held) {
+        if self.must_stand_in_line(&held) {
+            let held = self.left(held);
+            return self.add_behind(held);
+        }
         let is_saved = held.is_saved;
         let number = self.ready.push(held);
         if !is_saved {
@@ -253,6 +276,9 @@ impl Holdings {
     }
 
     fn enter(&mut self, held: &Held) {
+        if let Some(lines) = self.lines.as_mut().filter(|_| held.turn == Turn::Has) {
+            lines.begin_turn(held);
+        }
         if held.body.is_none() {
             self.places.add(held.part, held.cursor);
         }
@@ -262,6 +288,9 @@ impl Holdings {
     }
 
     fn left(&mut self, mut held: Held) -> Held {
+        if let Some(lines) = self.lines.as_mut().filter(|_| held.turn == Turn::Has) {
+            lines.end_turn(held.key);
+        }
         if held.body.is_none() {
             self.places.remove(held.part, held.cursor);
         }
@@ -283,6 +312,7 @@ impl Holdings {
         self.in_flight.for_each_held(|held| held.is_saved = true);
         self.ready.iter_mut().for_each(|held| held.is_saved = true);
         self.deferred.values_mut().for_each(|(held, _)| held.is_saved = true);
+        self.lines.iter_mut().flat_map(|it| it.iter_mut()).for_each(|held| held.is_saved = true);
         self.changes.begin();
     }
 

@@ -1,11 +1,14 @@
 //! Messages handed to a consumer and not yet answered.
 
-use bytes::Bytes;
+use std::sync::Arc;
+
 use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, PartId, Record, SavedMessage};
 use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
+use crate::bounds::Waiting;
+use crate::lines::{NO_KEY, UNKNOWN_KEY};
 
 /// Why a FIN, REQ or TOUCH did nothing. `Display` is the end of the error frame's text.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -34,12 +37,30 @@ pub(crate) struct Held {
     /// Whether the journal has this state. Valid only while changes are recorded.
     pub(crate) is_saved: bool,
     /// The body, only when the log cannot be read again (ephemeral topics).
-    pub(crate) body: Option<Bytes>,
+    pub(crate) body: Option<Arc<[u8]>>,
+    /// For `in_order`: the hash of its key, its standing there, and the size of its record.
+    pub(crate) key: u32,
+    pub(crate) turn: Turn,
+    pub(crate) bytes: u32,
+}
+
+/// The standing of a message among those of its key. It means nothing without `in_order`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Turn {
+    /// It keeps its key busy.
+    Has,
+    /// It does not.
+    Waits,
+    /// It does not, and the channel holds it only because it has read on past it.
+    Passed,
+    /// The same, and it is no replay. So the bounds of policies count it, and it may expire.
+    Fresh,
 }
 
 impl Held {
     /// A message that no consumer has had.
-    pub(crate) const fn new(part: PartId, record: &Record<'_>) -> Self {
+    #[inline] // for each delivery
+    pub(crate) fn new(part: PartId, record: &Record<'_>) -> Self {
         Self {
             cursor: record.cursor,
             part,
@@ -48,13 +69,33 @@ impl Held {
             timestamp: record.timestamp,
             is_saved: false,
             body: None,
+            key: record.marks().key.unwrap_or(NO_KEY),
+            turn: Turn::Waits,
+            bytes: (record.next.offset - record.cursor.offset) as u32,
         }
     }
 
     /// A message as the journal has it.
     pub(crate) const fn saved(saved: &SavedMessage) -> Self {
         let SavedMessage { part, cursor, id, attempts, timestamp, .. } = *saved;
-        Self { part, cursor, id, attempts, timestamp, is_saved: false, body: None }
+        let (key, turn) = (UNKNOWN_KEY, Turn::Waits);
+        Self {
+            part,
+            cursor,
+            id,
+            attempts,
+            timestamp,
+            is_saved: false,
+            body: None,
+            key,
+            turn,
+            bytes: 0,
+        }
+    }
+
+    /// What it counts for bounds while it stands in a line.
+    pub(crate) fn counted(&self) -> Waiting {
+        if self.turn == Turn::Fresh { Waiting::one(self.bytes.into()) } else { Waiting::default() }
     }
 }
 
@@ -140,7 +181,7 @@ impl InFlight {
     }
 
     /// Applies `change` to every message.
-    pub(crate) fn for_each_held(&mut self, change: impl Fn(&mut Held)) {
+    pub(crate) fn for_each_held(&mut self, mut change: impl FnMut(&mut Held)) {
         self.entries.values_mut().for_each(|entry| change(&mut entry.held));
     }
 

@@ -30,9 +30,15 @@ mod holdings;
 mod ids;
 mod in_flight;
 mod kept;
+mod lines;
+mod marker;
 #[cfg(test)]
 mod model_tests;
 mod moving;
+mod once;
+mod order;
+#[cfg(test)]
+mod order_tests;
 mod part;
 mod peek;
 mod places;
@@ -71,7 +77,10 @@ pub use gauge::Gauge;
 pub use ids::IdSource;
 pub use in_flight::Unanswered;
 pub use kept::KeptCopy;
+pub use marker::{Fields, Marker, Named, Pointer};
 pub use moving::OpenSide;
+pub use once::OnceFigures;
+pub use order::{Blocked, OrderLimits};
 pub use peek::{MessageState, PeekLimits, Seen, Wants};
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules};
 pub use seek::{Moved, Seek, Target};

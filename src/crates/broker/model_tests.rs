@@ -144,6 +144,7 @@ fn settings() -> Arc<Settings> {
         channel_consumers_max: 0,
         latency_window: None,
         clock_steps: Default::default(),
+        order: Default::default(),
     })
 }
 

@@ -187,7 +187,7 @@ impl<D: Disk> Topic<D> {
         };
         let Some(part) = self.parts.get_mut(id) else { return Ok(None) };
         let mut batch = Batch::new();
-        letters.iter().for_each(|it| batch.push_stored(&it.body, it.id, it.timestamp, 0));
+        letters.iter().for_each(|it| batch.push_keyed(&it.body, (it.id, it.timestamp), 0, it.key));
         let (first, mut all) = (part.log.append(&mut batch, 0, 0, 0)?, Vec::new());
         let end = part.log.end();
         part.log.read(first, end.seq, &mut |record: Record<'_>| {
@@ -371,9 +371,10 @@ impl Cargo {
             if self.bytes + bytes >= MOVED_BYTES_MAX {
                 break;
             }
-            log.read_one(spot.1, &mut |Record { id, timestamp, deliver_at, body, .. }| {
+            log.read_one(spot.1, &mut |record| {
+                let Record { id, timestamp, deliver_at, body, .. } = record;
                 let mut batch = Batch::new();
-                batch.push_stored(body, id, timestamp, deliver_at);
+                batch.push_keyed(body, (id, timestamp), deliver_at, record.marks().key);
                 records.push((spot, batch));
                 bytes += body.len() as u64;
             })?;

@@ -11,6 +11,7 @@ use crate::bounds::Oldest;
 use crate::clock::{Due, Now};
 use crate::copied::{Copied, Role};
 use crate::in_flight::Held;
+use crate::lines::NO_KEY;
 use crate::moving::Emptying;
 use crate::retention::Retention;
 
@@ -172,12 +173,21 @@ impl<D: Disk> Parts<D> {
         held: &Held,
         visit: &mut dyn FnMut(&[u8]),
     ) -> io::Result<bool> {
+        self.keyed_body_of(held, &mut |body, _| visit(body))
+    }
+
+    /// The same, with the message's key.
+    pub(crate) fn keyed_body_of(
+        &mut self,
+        held: &Held,
+        visit: &mut dyn FnMut(&[u8], Option<u32>),
+    ) -> io::Result<bool> {
         if let Some(body) = &held.body {
-            visit(body);
+            visit(body, Some(held.key).filter(|key| *key > NO_KEY));
             return Ok(true);
         }
         let Some(part) = self.get_mut(held.part) else { return Ok(false) };
-        part.log.read_one(held.cursor, &mut |record| visit(record.body))
+        part.log.read_one(held.cursor, &mut |record| visit(record.body, record.marks().key))
     }
 }
 

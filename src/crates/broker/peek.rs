@@ -182,7 +182,7 @@ impl Seen {
 /// The messages that the channel holds in `state`, without their bodies.
 fn held_in(all: &Holdings, state: MessageState, now: Now) -> impl Iterator<Item = (&Held, Seen)> {
     let in_state = all.iter().filter(move |(place, _)| match place {
-        Slot::Ready(_) => state == MessageState::Waiting,
+        Slot::Ready(_) | Slot::Behind(..) => state == MessageState::Waiting,
         Slot::InFlight(_) => state == MessageState::InFlight,
         Slot::Deferred(..) => state == MessageState::Deferred,
     });
@@ -190,7 +190,7 @@ fn held_in(all: &Holdings, state: MessageState, now: Now) -> impl Iterator<Item 
         let mut seen = Seen::of(held.id, held.timestamp);
         seen.attempts = held.attempts;
         match place {
-            Slot::Ready(_) => {}
+            Slot::Ready(_) | Slot::Behind(..) => {}
             Slot::Deferred(due, ..) => seen.due = now.wall_of(due),
             Slot::InFlight(id) => {
                 let entry = all.in_flight().get(id);

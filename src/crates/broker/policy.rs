@@ -1,4 +1,4 @@
-//! Policies: bounds, expiry, retention, copies and dead letters of topics and channels.
+//! Policies: bounds, expiry, retention, copies, dead letters and order of topics and channels.
 //!
 //! A policy has patterns for names, and some settings. A queue takes each setting from the first
 //! matching policy that has it. So exceptions come first, and a policy names only the settings that
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, TopicName};
 
-use crate::DEAD_SUFFIX;
+use crate::{DEAD_SUFFIX, Fields, Marker};
 
 /// What happens to a publish when the queue is full.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -37,6 +37,10 @@ pub struct Rules {
     pub max_attempts: Option<u16>,
     /// Number of nodes that have each message; only for topics.
     pub replicas: Option<u8>,
+    /// Whether messages of one key come one at a time; only for channels.
+    pub in_order: Option<bool>,
+    /// Time within which a repeated publish is not stored; only for topics.
+    pub once: Option<Duration>,
 }
 
 impl Rules {
@@ -50,6 +54,8 @@ impl Rules {
             retention: self.retention.or(other.retention),
             max_attempts: self.max_attempts.or(other.max_attempts),
             replicas: self.replicas.or(other.replicas),
+            in_order: self.in_order.or(other.in_order),
+            once: self.once.or(other.once),
         }
     }
 
@@ -74,6 +80,8 @@ pub struct Policy {
     pub channel: Option<Pattern>,
     /// The settings.
     pub rules: Rules,
+    /// The settings that name fields of a message; only for topics.
+    pub fields: Fields,
 }
 
 /// All policies, in order.
@@ -88,7 +96,9 @@ impl Policies {
 
     /// Whether any channel can have dead letters.
     pub fn has_dead_letters(&self) -> bool {
-        self.0.iter().any(|policy| policy.rules.max_attempts.is_some())
+        self.0
+            .iter()
+            .any(|policy| policy.rules.max_attempts.is_some() || policy.rules.in_order.is_some())
     }
 
     /// Whether any topic can have copies.
@@ -125,6 +135,17 @@ impl Policies {
                 }
         };
         (1..).zip(&self.0).filter(fits).collect()
+    }
+
+    /// What marks the messages of a topic; `None` if no policy does.
+    pub fn marker(&self, topic: &TopicName) -> Option<Marker> {
+        let all = self.matching(topic, None);
+        let first = |field: fn(&Fields) -> &Option<_>| {
+            all.iter().find_map(|(_, it)| field(&it.fields).clone())
+        };
+        let fields = Fields { key: first(|it| &it.key), id: first(|it| &it.id) };
+        let has_ids = all.iter().any(|(_, policy)| policy.rules.once.is_some());
+        (has_ids || fields.key.is_some()).then_some(Marker { fields, has_ids })
     }
 
     /// The rules of a topic, or of one of its channels.
@@ -187,7 +208,12 @@ mod tests {
 
     fn policy(topic: &str, channel: Option<&str>, rules: Rules) -> Policy {
         let pattern = |text| Pattern::new(text).expect("valid");
-        Policy { topic: pattern(topic), channel: channel.map(pattern), rules }
+        Policy {
+            topic: pattern(topic),
+            channel: channel.map(pattern),
+            rules,
+            fields: Default::default(),
+        }
     }
 
     #[test]
@@ -244,8 +270,12 @@ mod tests {
     #[test]
     fn ephemeral_queues_refuse_no_publisher() {
         let rules = Rules { max_messages: Some(1), ..Rules::default() };
-        let all =
-            Policies::new(vec![Policy { topic: Pattern::new("*").unwrap(), channel: None, rules }]);
+        let all = Policies::new(vec![Policy {
+            topic: Pattern::new("*").unwrap(),
+            channel: None,
+            rules,
+            fields: Default::default(),
+        }]);
         let rejects = |topic, channel| {
             all.rules(&TopicName::new(topic).unwrap(), ChannelName::new(channel).ok().as_ref())
                 .rejects()

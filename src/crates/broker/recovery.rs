@@ -121,10 +121,10 @@ impl<D: Disk> Topic<D> {
     fn bring_back_moved(&mut self) -> io::Result<()> {
         for moved in self.only_in_side(Cursor::default())? {
             let (held, mut batch) = (Held::saved(&moved), Batch::new());
-            let mut push = |body: &[u8]| {
-                batch.push_stored(body, moved.id, moved.timestamp, moved.deliver_at);
-            };
-            self.parts.body_of(&held, &mut push)?;
+            let stamp = (moved.id, moved.timestamp);
+            self.parts.keyed_body_of(&held, &mut |body, key| {
+                batch.push_keyed(body, stamp, moved.deliver_at, key)
+            })?;
             self.parts.own.log.append(&mut batch, 0, 0, 0)?;
         }
         self.parts.own.log.flush()

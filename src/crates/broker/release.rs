@@ -65,8 +65,9 @@ impl<D: Disk> Topic<D> {
         self.is_dirty = true;
     }
 
-    /// Drops the messages not yet released to channels.
+    /// Drops the messages not yet released to channels, and forgets the ids of all.
     pub fn empty(&mut self) {
+        self.forget_ids();
         for id in self.parts.with_backlog() {
             let end = self.parts.get(id).map(|part| part.log.end());
             self.drop_backlog(id, end.unwrap_or_default());

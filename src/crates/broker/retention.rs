@@ -141,7 +141,7 @@ mod tests {
         let mut topic = topic_named("t", disk, 100);
         let rules = Rules { retention: Some(10 * MINUTE), ..Rules::default() };
         let pattern = Pattern::new("*").expect("valid");
-        let policy = Policy { topic: pattern, channel: None, rules };
+        let policy = Policy { topic: pattern, channel: None, rules, fields: Default::default() };
         topic.set_policies(&Arc::new(Policies::new(vec![policy])));
         channel(&mut topic, "c");
         consumer(&mut topic, "c", BY, 10);

@@ -3,13 +3,15 @@
 //! `load` reads the files at a start, `device` syncs them. Nodes and simulated brokers run this
 //! code, on real and on simulated disks.
 
+mod marks;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    CHAPTER_STATE_FILE, Damage, Disk, Flaw, Frame, Journal, Lock, Log, LogOptions, PartId,
+    CHAPTER_STATE_FILE, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, Log, LogOptions, PartId,
     PartName, Recovery, TopicFiles,
 };
 use parking_lot::MutexGuard;
@@ -68,6 +70,7 @@ pub struct StoredTopic<D: Disk> {
 struct Files<D> {
     /// `None` for an ephemeral topic.
     journal: Option<Journal<D>>,
+    ids: IdFiles<D>,
     is_gone: bool,
 }
 
@@ -137,11 +140,12 @@ impl<D: Disk> StoredTopic<D> {
     ) -> Self {
         let is_doubtful = AtomicBool::new(core.is_doubtful());
         let (journal, side) = files.unzip();
+        let ids = IdFiles::new(core.parts.own.log.disk().clone());
         Self {
             core: Lock::new(core),
             side,
             options,
-            files: Lock::new(Files { journal, is_gone: false }),
+            files: Lock::new(Files { journal, ids, is_gone: false }),
             is_deleted: AtomicBool::new(false),
             lacks_channels: AtomicBool::new(false),
             is_doubtful,
@@ -227,7 +231,11 @@ impl<D: Disk> StoredTopic<D> {
             files.journal.iter_mut().for_each(Journal::miss_frame);
             self.touch(); // the next round tries again
         }
-        owner.tell(Notice::Tried(FileTask::Checkpoint, &written));
+        let ids = self.save_ids(&mut files.ids, now);
+        owner.tell(Notice::Tried(
+            FileTask::Checkpoint,
+            if written.is_ok() { &ids } else { &written },
+        ));
         let forgotten = self.lock().checkpointed(&checkpoint, written.is_ok());
         forgotten.iter().for_each(|forgotten| remove_segments(forgotten, owner));
         written.is_ok()
@@ -290,7 +298,7 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     fn sync_journal(&self) -> io::Result<()> {
-        let Files { journal: Some(journal), is_gone: false } = &mut *self.files.lock() else {
+        let Files { journal: Some(journal), is_gone: false, .. } = &mut *self.files.lock() else {
             return Ok(());
         };
         journal.sync().inspect_err(|_| self.touch()) // the next round writes it anew
@@ -318,6 +326,7 @@ impl<D: Disk> StoredTopic<D> {
         }
         self.lock().lacks_room = lacks_room;
         self.drop_excess(now, owner);
+        self.sweep_lines(now);
         let mut is_written = self.save(now, owner);
         let damaged = self.lock().take_damage();
         owner.tell(Notice::Damaged(&damaged));
@@ -404,12 +413,14 @@ impl<D: Disk> StoredTopic<D> {
         wakes: &mut Wakes,
         owner: &dyn TopicOwner,
     ) -> io::Result<(Vec<ChannelName>, u64)> {
-        let (log, recovery) = crate::kept::open_copy(disk, self.options.log.clone())?;
+        let (mut log, recovery) = crate::kept::open_copy(disk, self.options.log.clone())?;
         owner.tell(Notice::Opened(&recovery));
+        self.recall_part(name, &mut log, now)?;
         let from = self.lock().search_from(name, &known);
         let searched = Searched::new(log, from, &known, now)?;
         let mut core = self.lock();
         let created = core.add_part(name, (searched, known), now, wakes)?;
+        core.wake_for_free_keys(wakes);
         self.is_doubtful.fetch_or(core.is_doubtful(), Ordering::Relaxed);
         self.touch();
         Ok((created, recovery.highest_id))
@@ -626,6 +637,7 @@ mod tests {
             channel_consumers_max: 0,
             latency_window: None,
             clock_steps: Default::default(),
+            order: Default::default(),
         })
     }
 

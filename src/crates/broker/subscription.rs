@@ -93,7 +93,12 @@ impl<D: Disk> Topic<D> {
         id: u64,
         now: Now,
     ) -> Result<(), Unanswered> {
-        self.channel(channel)?.finish(consumer, id, now)
+        let found = self.channel(channel)?;
+        found.finish(consumer, id, now)?;
+        if found.is_ordered() {
+            self.note_free_key(channel);
+        }
+        Ok(())
     }
 
     /// REQ: makes the message ready again, after `delay` if that is not zero.

@@ -98,11 +98,14 @@ impl<D: Disk> Topic<D> {
 
     /// The resting parts, and for each whether the other nodes have forgotten it.
     pub fn resting_parts(&self) -> Vec<(PartName, bool)> {
-        self.resting.values().map(|part| (part.name, part.is_alone)).collect()
+        let unsaved = self.awaited.iter().filter(|name| self.resting_id(**name).is_none());
+        let resting = self.resting.values().map(|part| (part.name, part.is_alone));
+        resting.chain(unsaved.map(|name| (*name, false))).collect()
     }
 
     /// Forgets a resting part: it is gone, or another node delivers it.
     pub fn drop_resting(&mut self, name: PartName) {
+        self.stop_awaiting(name);
         let Some(id) = self.resting_id(name) else { return };
         self.resting.remove(&id);
         self.has_new_parts = true;
@@ -170,6 +173,7 @@ impl<D: Disk> Topic<D> {
         }
         let id = self.resting_id(name).unwrap_or_else(|| self.next_part_id(false));
         let saved = self.resting.remove(&id);
+        self.stop_awaiting(name);
         searched.deferred.iter_mut().for_each(|publish| publish.held.part = id);
         let Searched { log, from, mut deferred, places } = searched;
         let (start, end) = (log.start(), log.end());

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Batch, Cursor, Damage, Disk, Log, PartId, SavedPart};
+use grapevine_storage::{Batch, Cursor, Damage, Disk, Log, PartId, PartName, SavedPart};
 
 use crate::bounds::Bounds;
 use crate::checkpoint::WHOLE_BYTES_MAX;
 use crate::clock::{ClockSteps, Now};
-use crate::in_flight::Held;
+use crate::in_flight::{Held, Turn};
+use crate::lines::NO_KEY;
 use crate::moving::Move;
+use crate::once::Once;
 use crate::part::{DeferredPublish, Parts};
-use crate::{Channel, IdSource, Signal};
+use crate::{Channel, IdSource, OrderLimits, Signal};
 
 /// Settings shared by all topics of a node.
 #[derive(Clone, Debug)]
@@ -28,6 +30,8 @@ pub struct Settings {
     pub latency_window: Option<Duration>,
     /// The steps of the node's wall clock, for the ages of messages.
     pub clock_steps: ClockSteps,
+    /// The bounds of `in_order` and `once`.
+    pub order: OrderLimits,
 }
 
 /// Signals to send after all locks are released.
@@ -87,6 +91,14 @@ pub struct Topic<D: Disk> {
     pub(crate) moving: Option<Move>,
     /// Parts of the last process that the topic does not deliver yet (see `take_over`).
     pub(crate) resting: BTreeMap<PartId, SavedPart>,
+    /// Parts of the last process that channels with `in_order` wait for.
+    pub(crate) awaited: BTreeSet<PartName>,
+    /// Channels with `in_order` that may be able to go on.
+    pub(crate) freed: Vec<ChannelName>,
+    /// The ids of the last messages; `None` without the policy `once`.
+    pub(crate) once: Option<Box<Once>>,
+    /// Whether the ids in the topic's files must go.
+    pub(crate) has_void_ids: bool,
     /// The highest number of any part.
     pub(crate) last_part: PartId,
     pub(crate) channels: BTreeMap<ChannelName, Channel>,
@@ -126,6 +138,10 @@ impl<D: Disk> Topic<D> {
             moved_to: None,
             moving: None,
             resting: BTreeMap::new(),
+            awaited: BTreeSet::new(),
+            freed: Vec::new(),
+            once: None,
+            has_void_ids: false,
             last_part: PartId::SIDE,
             channels: BTreeMap::new(),
             is_paused: false,
@@ -160,16 +176,19 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<Cursor, PublishError> {
-        self.accept(batch)?;
+        self.accept(batch, now)?;
         self.store(PartId::OWN, batch, ids, now, wakes)
     }
 
-    /// Checks that the topic takes a batch. Cuts a divisible one to what fits.
-    pub(crate) fn accept(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
+    /// Checks that the topic takes a batch. Drops repeats. Cuts a divisible one to what fits.
+    pub(crate) fn accept(&mut self, batch: &mut Batch, now: Now) -> Result<(), PublishError> {
         if self.is_exiting {
             return Err(PublishError::Exiting);
         }
-        if self.bounds.is_used { self.check_room(batch) } else { Ok(()) }
+        if let Some(once) = self.once.as_mut().filter(|_| batch.has_marks()) {
+            once.drop_repeats(batch, now);
+        }
+        if self.bounds.is_used && !batch.is_empty() { self.check_room(batch) } else { Ok(()) }
     }
 
     /// Appends a batch to an open part, and releases it. Returns the new end of the part.
@@ -196,6 +215,9 @@ impl<D: Disk> Topic<D> {
         }
         let end = part.log.end();
         part.retention.last = Some(now.mono);
+        if self.bounds.marker.is_some() {
+            self.note_marks(id, batch, now);
+        }
         self.message_count += count;
         self.message_bytes += bytes;
         self.release(id, now, wakes);
@@ -277,7 +299,7 @@ impl<D: Disk> Topic<D> {
     /// Adds a channel, and releases nothing.
     pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
         let mut created = Channel::new(self.parts.own.released, &self.settings, now);
-        created.set_rules(self.rules_for(name));
+        created.set_rules(self.rules_for(name), &self.settings, !self.awaited.is_empty());
         self.channels.insert(name.clone(), created);
         self.is_dirty = true;
         if !name.is_ephemeral() {
@@ -432,7 +454,10 @@ fn deferred(
             attempts: 0,
             timestamp: message.timestamp,
             is_saved: false,
-            body: keeps_bodies.then(|| bytes::Bytes::copy_from_slice(message.body)),
+            body: keeps_bodies.then(|| message.body.into()),
+            key: message.marks.key.unwrap_or(NO_KEY),
+            turn: Turn::Waits,
+            bytes: 0,
         };
         DeferredPublish { held, due: now.due(message.deliver_at, message.timestamp) }
     })

@@ -98,7 +98,12 @@ fn policies(kind: Kind) -> Arc<Policies> {
         Kind::Replays => Rules { retention: Some(600 * MINUTE), ..Rules::default() },
     };
     let topic = Pattern::new("*").expect("valid");
-    Arc::new(Policies::new(vec![Policy { topic, channel: None, rules }]))
+    Arc::new(Policies::new(vec![Policy {
+        topic,
+        channel: None,
+        rules,
+        fields: Default::default(),
+    }]))
 }
 
 /// A delivery: the message's number and its attempts.

@@ -1,7 +1,8 @@
 //! Messages to append to a log.
 
 use crate::record::{
-    HEADER_BYTES, Header, ORIGIN_BYTES_MAX, encode, mark_origin, seal, set_stamp, u32_at,
+    HEADER_BYTES, Header, Marks, ORIGIN_BYTES_MAX, encode, encode_marked, mark_origin, seal,
+    set_stamp, u32_at,
 };
 
 /// Messages encoded as records before the topic's lock is taken.
@@ -19,6 +20,9 @@ pub struct Batch {
     is_stored: bool,
     is_divisible: bool,
     is_exempt: bool,
+    has_marks: bool,
+    /// The places that repeats had among all messages, ascending.
+    repeats: Vec<usize>,
 }
 
 impl Batch {
@@ -40,6 +44,19 @@ impl Batch {
     pub fn push(&mut self, body: &[u8], deliver_at: i64) {
         let at = self.buffer.len();
         encode(&mut self.buffer, body, deliver_at);
+        self.pushed(at, body, deliver_at);
+    }
+
+    /// As [`push`](Self::push), with a key or the publisher's id.
+    pub fn push_marked(&mut self, body: &[u8], deliver_at: i64, marks: Marks) {
+        let at = self.buffer.len();
+        encode_marked(&mut self.buffer, body, deliver_at, marks);
+        self.has_marks |= marks != Marks::default();
+        self.pushed(at, body, deliver_at);
+    }
+
+    #[inline] // for each publish
+    fn pushed(&mut self, at: usize, body: &[u8], deliver_at: i64) {
         self.body_crcs.push(u32_at(&self.buffer, at + 4));
         self.body_bytes += body.len() as u64;
         self.has_deferred |= deliver_at != 0;
@@ -52,19 +69,30 @@ impl Batch {
     ///
     /// As [`push`](Self::push).
     pub fn push_stored(&mut self, body: &[u8], id: u64, timestamp: i64, deliver_at: i64) {
+        self.push_keyed(body, (id, timestamp), deliver_at, None);
+    }
+
+    /// As [`push_stored`](Self::push_stored), for a message that may have a key.
+    pub fn push_keyed(
+        &mut self,
+        body: &[u8],
+        (id, timestamp): (u64, i64),
+        deliver_at: i64,
+        key: Option<u32>,
+    ) {
         debug_assert!(self.is_stored || self.is_empty(), "a batch is of one kind or the other");
         let at = self.buffer.len();
-        self.push(body, deliver_at);
+        self.push_marked(body, deliver_at, Marks { key, id: None });
         set_stamp(&mut self.buffer[at..], id, timestamp);
         self.is_stored = true;
     }
 
-    /// As [`push_stored`](Self::push_stored), for a dead letter. Its record has `origin` too, or
+    /// As [`push_keyed`](Self::push_keyed), for a dead letter. Its record has `origin` too, or
     /// the first [`ORIGIN_BYTES_MAX`] bytes of it.
-    pub fn push_letter(&mut self, body: &[u8], id: u64, timestamp: i64, origin: &[u8]) {
+    pub fn push_letter(&mut self, body: &[u8], stamp: (u64, i64), origin: &[u8], key: Option<u32>) {
         let (at, origin) = (self.buffer.len(), &origin[..origin.len().min(ORIGIN_BYTES_MAX)]);
         let len = (origin.len() as u16).to_le_bytes();
-        self.push_stored(&[body, origin, &len].concat(), id, timestamp, 0);
+        self.push_keyed(&[body, origin, &len].concat(), stamp, 0, key);
         mark_origin(&mut self.buffer[at..]);
         self.body_bytes -= (origin.len() + len.len()) as u64;
     }
@@ -96,18 +124,60 @@ impl Batch {
 
     /// The messages that have a `deliver_at`, in order. Call it after the batch was appended, which
     /// sets their ids.
-    pub fn deferred(&self) -> impl Iterator<Item = DeferredMessage<'_>> {
-        let mut offset = 0;
-        let all = (0..self.len()).map_while(move |index| {
-            let header = Header::decode(self.buffer.get(offset..)?)?;
-            let at = offset + HEADER_BYTES;
-            let body = self.buffer.get(at..at + header.len as usize)?;
-            let Header { id, timestamp, deliver_at, .. } = header;
-            let message = DeferredMessage { index, offset, id, timestamp, deliver_at, body };
-            offset = at + body.len();
-            Some(message)
-        });
-        all.filter(|message| message.deliver_at != 0)
+    pub fn deferred(&self) -> impl Iterator<Item = BatchedMessage<'_>> {
+        self.messages().filter(|message| message.deliver_at != 0)
+    }
+
+    /// All messages, in order.
+    pub fn messages(&self) -> impl Iterator<Item = BatchedMessage<'_>> {
+        let mut next = 0;
+        (0..self.len()).map_while(move |index| {
+            let (offset, header) = (next, Header::decode(self.buffer.get(next..)?)?);
+            next += HEADER_BYTES + header.len as usize;
+            let (prefix, body, _) = header.split(self.buffer.get(offset + HEADER_BYTES..next)?);
+            let (Header { id, timestamp, deliver_at, .. }, marks) = (header, Marks::decode(prefix));
+            Some(BatchedMessage { index, offset, id, timestamp, deliver_at, body, marks })
+        })
+    }
+
+    /// Whether any message has a key or the publisher's id.
+    pub fn has_marks(&self) -> bool {
+        self.has_marks
+    }
+
+    /// Takes the keys and ids out of new messages.
+    pub fn drop_marks(&mut self) {
+        self.rebuild(|_| Some(Marks::default()));
+    }
+
+    /// Takes out the new messages at these places, which are ascending.
+    pub fn drop_repeats(&mut self, repeats: Vec<usize>) {
+        if !repeats.is_empty() {
+            self.rebuild(|it| repeats.binary_search(&it.index).is_err().then_some(it.marks));
+        }
+        self.repeats = repeats;
+    }
+
+    /// The places that [`drop_repeats`](Self::drop_repeats) has got.
+    pub fn repeats(&self) -> &[usize] {
+        &self.repeats
+    }
+
+    /// Number of the first messages that are still there, or were repeats. The others were cut.
+    pub fn taken(&self) -> usize {
+        self.repeats.iter().fold(self.len(), |taken, &at| taken + usize::from(at <= taken))
+    }
+
+    /// Keeps the messages for which `marks` returns some.
+    fn rebuild(&mut self, marks: impl Fn(&BatchedMessage<'_>) -> Option<Marks>) {
+        let Self { is_divisible, is_exempt, .. } = *self;
+        let mut new = Self { is_divisible, is_exempt, ..Self::with_capacity(self.bytes()) };
+        for message in self.messages() {
+            if let Some(marks) = marks(&message) {
+                new.push_marked(message.body, message.deliver_at, marks);
+            }
+        }
+        *self = new;
     }
 
     /// Notes that each message is a publish of its own, so that a queue may take the first ones
@@ -137,13 +207,8 @@ impl Batch {
 
     /// Keeps the first `len` messages.
     pub fn truncate(&mut self, len: usize) {
-        let mut at = 0;
-        let mut body_bytes = 0;
-        for _ in 0..len.min(self.len()) {
-            let body_len = u32_at(&self.buffer, at) as usize;
-            at += HEADER_BYTES + body_len;
-            body_bytes += body_len as u64;
-        }
+        let Some(at) = self.messages().nth(len).map(|first| first.offset) else { return };
+        let body_bytes = self.messages().take(len).map(|it| it.body.len() as u64).sum();
         self.buffer.truncate(at);
         self.body_crcs.truncate(len);
         self.body_bytes = body_bytes;
@@ -162,6 +227,8 @@ impl Batch {
         self.is_stored = false;
         self.is_divisible = false;
         self.is_exempt = false;
+        self.has_marks = false;
+        self.repeats.clear();
     }
 
     /// Completes every record: indexes count from `first_index`, ids from `first_id` by `id_step`.
@@ -187,9 +254,9 @@ impl Batch {
     }
 }
 
-/// A message of a [`Batch`] with a later delivery time.
+/// A message of a [`Batch`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct DeferredMessage<'a> {
+pub struct BatchedMessage<'a> {
     /// Its place in the batch, from 0.
     pub index: usize,
     /// Bytes of the batch before it.
@@ -202,6 +269,8 @@ pub struct DeferredMessage<'a> {
     pub deliver_at: i64,
     /// The message itself.
     pub body: &'a [u8],
+    /// Its key and the publisher's id.
+    pub marks: Marks,
 }
 
 /// A publisher's buffer above this is freed: a rare large MPUB must not pin memory for ever.

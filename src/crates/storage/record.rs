@@ -47,7 +47,39 @@ pub struct Record<'a> {
     pub body: &'a [u8],
     /// Where a dead letter comes from. Empty for all other messages.
     pub origin: &'a [u8],
+    /// The key and the publisher's id, as they are stored. See [`marks`](Self::marks).
+    pub(crate) prefix: &'a [u8],
 }
+
+impl Record<'_> {
+    /// The key and the publisher's id.
+    #[inline]
+    pub fn marks(&self) -> Marks {
+        Marks::decode(self.prefix)
+    }
+}
+
+/// What a record has for the policies `in_order` and `once`.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Marks {
+    /// The hash of the message's key.
+    pub key: Option<u32>,
+    /// The hash of the publisher's id for the message.
+    pub id: Option<u128>,
+}
+
+impl Marks {
+    /// The length of `prefix` tells which of the two it has.
+    #[inline]
+    pub(crate) fn decode(prefix: &[u8]) -> Self {
+        let key = prefix.first_chunk().filter(|_| !prefix.len().is_multiple_of(ID_BYTES));
+        let id = prefix.last_chunk().copied().map(u128::from_le_bytes);
+        Self { key: key.copied().map(u32::from_le_bytes), id }
+    }
+}
+
+const KEY_BYTES: usize = 4;
+const ID_BYTES: usize = 16;
 
 const HAS_ORIGIN: u32 = 1;
 const HAS_KEY: u32 = 2;
@@ -88,10 +120,10 @@ impl Header {
         self.flags <= HAS_ORIGIN | HAS_KEY | HAS_ID
     }
 
-    /// Splits the bytes after the header into the body and the origin.
+    /// Splits the bytes after the header into the marks, the body and the origin.
     #[inline]
-    pub(crate) fn split<'a>(&self, content: &'a [u8]) -> (&'a [u8], &'a [u8]) {
-        if self.flags == 0 { (content, &[]) } else { split_by(self.flags, content) }
+    pub(crate) fn split<'a>(&self, content: &'a [u8]) -> (&'a [u8], &'a [u8], &'a [u8]) {
+        if self.flags == 0 { (&[], content, &[]) } else { split_by(self.flags, content) }
     }
 
     /// Bytes of the whole record, header and body.
@@ -116,21 +148,44 @@ pub(crate) fn encode(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64) {
     buffer.extend_from_slice(body);
 }
 
-#[cold]
-fn split_by(flags: u32, content: &[u8]) -> (&[u8], &[u8]) {
+/// As [`encode`], with `marks` before the body.
+pub(crate) fn encode_marked(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64, marks: Marks) {
+    let (at, mut flags) = (buffer.len(), 0);
+    buffer.extend_from_slice(&[0; HEADER_BYTES]);
+    if let Some(key) = marks.key {
+        flags |= HAS_KEY;
+        buffer.extend_from_slice(&key.to_le_bytes());
+    }
+    if let Some(id) = marks.id {
+        flags |= HAS_ID;
+        buffer.extend_from_slice(&id.to_le_bytes());
+    }
+    buffer.extend_from_slice(body);
+    let (header, content) = buffer[at..].split_at_mut(HEADER_BYTES);
+    let len = u32::try_from(content.len()).expect("a body's length on the wire is a signed 32-bit");
+    header[0..4].copy_from_slice(&len.to_le_bytes());
+    header[4..8].copy_from_slice(&crc32c(content).to_le_bytes());
+    header[12..16].copy_from_slice(&flags.to_le_bytes());
+    header[32..40].copy_from_slice(&deliver_at.to_le_bytes());
+}
+
+fn split_by(flags: u32, content: &[u8]) -> (&[u8], &[u8], &[u8]) {
     let bytes_of = |flag: u32, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
-    let content = content.get(bytes_of(HAS_KEY, 4) + bytes_of(HAS_ID, 16)..).unwrap_or_default();
-    match content.split_last_chunk() {
+    let marks = bytes_of(HAS_KEY, KEY_BYTES) + bytes_of(HAS_ID, ID_BYTES);
+    let (prefix, content) = content.split_at_checked(marks).unwrap_or_default();
+    let (body, origin) = match content.split_last_chunk() {
         Some((both, len)) if flags & HAS_ORIGIN != 0 => {
             both.split_at(both.len().saturating_sub(u16::from_le_bytes(*len).into()))
         }
-        Some(_) | None => (content, &[]),
-    }
+        Some(_) | None => (content, &[][..]),
+    };
+    (prefix, body, origin)
 }
 
 /// Notes in an encoded record that its body ends with an origin and the length of that.
 pub(crate) fn mark_origin(record: &mut [u8]) {
-    record[12..16].copy_from_slice(&HAS_ORIGIN.to_le_bytes());
+    let flags = u32_at(record, 12) | HAS_ORIGIN;
+    record[12..16].copy_from_slice(&flags.to_le_bytes());
 }
 
 /// Notes the id and the timestamp of an encoded record before it is sealed.

@@ -72,7 +72,7 @@ impl Run {
         {
             let next =
                 Cursor { seq: cursor.seq + 1, offset: cursor.offset + header.record_bytes() };
-            let (body, origin) = header.split(content);
+            let (prefix, body, origin) = header.split(content);
             let record = Record {
                 cursor,
                 next,
@@ -81,6 +81,7 @@ impl Run {
                 deliver_at: header.deliver_at,
                 body,
                 origin,
+                prefix,
             };
             let is_wanted = cursor.seq >= seqs.start;
             cursor = next;

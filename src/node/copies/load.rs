@@ -48,6 +48,9 @@ impl Registry {
     pub(crate) fn load_chapters(&self) -> io::Result<()> {
         let mut has_copies = self.replication.has_wishes() || self.policies.policies().has_copies();
         let is_old = self.time_away()? >= self.replication.options.forget_after;
+        if !is_old {
+            self.find_own_chapters()?;
+        }
         for (topic, folder) in self.data_path().chapters()? {
             let Ok(topic) = TopicName::new(&topic) else { continue };
             let Some(chapter) = Chapter::in_folder(&topic, &folder) else {
@@ -90,6 +93,23 @@ impl Registry {
                 "this node was away for longer than -forget-after; its copies wait for a node that \
                  knows them, or for an operator (GET /replicas)"
             );
+        }
+        Ok(())
+    }
+
+    /// Tells topics with `in_order` or `once` which chapters this node delivered. Their journals
+    /// may lack the last one.
+    fn find_own_chapters(&self) -> io::Result<()> {
+        for (topic, folder) in self.data_path().chapters()? {
+            let topic = self.existing_topic(&topic).filter(|topic| topic.minds_parts());
+            let Some(topic) = topic else { continue };
+            let state = self.data_path().chapter_dir(topic.name(), &folder).read_state()?;
+            let state = state.and_then(|bytes| ChapterState::decode(&bytes));
+            if let Some(chapter) = Chapter::in_folder(topic.name(), &folder)
+                && state.is_some_and(|state| state.claim.node == self.replication.me)
+            {
+                topic.found_part(chapter.name())?;
+            }
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ use tracing::{error, info};
 use super::replay::{contains, readable};
 use super::topics::CHANNEL_NOT_FOUND;
 use crate::node::lookup::api::topic_and_channel;
+use crate::node::upkeep::dead_letters;
 use crate::node::{Node, Topic, wall_ns};
 
 /// Bytes shown of each body, unless the request names one letter.
@@ -160,12 +161,8 @@ impl Letters {
         let mut batch = Batch::new();
         for (letter, place) in letters.iter().zip(0..) {
             let origin = serde_json::to_vec(&self.origin(letter)).unwrap_or_default();
-            batch.push_letter(
-                &letter.body,
-                first + place * IdSource::STEP,
-                letter.timestamp,
-                &origin,
-            );
+            let stamp = (first + place * IdSource::STEP, letter.timestamp);
+            batch.push_letter(&letter.body, stamp, &origin, letter.key);
         }
         batch.make_exempt();
         self.dead.keep_letters(&mut batch).await.map_err(failed)
@@ -219,6 +216,26 @@ pub(super) async fn discard(
     let Letters { topic, channel, .. } = &*wanted;
     info!(%topic, %channel, count, "dead letters dropped on request");
     Ok(json(&serde_json::json!({ "dropped": count })))
+}
+
+/// `POST /dead/make?topic=T&channel=C&id=ID`: gives up a message that holds back others of its key.
+pub(super) async fn make(
+    State(node): State<Arc<Node>>,
+    query: Query,
+) -> Result<Response, ApiError> {
+    let (topic, channel) = topic_and_channel(&query)?;
+    let id = MessageId::from_bytes(query.require("id", "MISSING_ARG_ID")?.as_bytes());
+    let id = id.and_then(|id| id.as_u64()).ok_or(ApiError::bad_request("INVALID_ARG_ID"))?;
+    let topic =
+        node.registry.existing_topic(&topic).ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
+    if node.registry.policies.policies().rules(topic.name(), Some(&channel)).in_order != Some(true)
+    {
+        return Err(ApiError::bad_request("CHANNEL_IS_NOT_IN_ORDER"));
+    } else if !topic.give_up(&channel, id) {
+        return Err(ApiError::not_found("MESSAGE_NOT_FOUND"));
+    }
+    dead_letters::move_letters(&node.registry, &topic).await.map_err(failed)?;
+    Ok(json(&serde_json::json!({ "made": 1 })))
 }
 
 /// Takes letters in a task of its own. A caller that hangs up would leave some in two places.

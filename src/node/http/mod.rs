@@ -155,6 +155,7 @@ fn nsqd_routes() -> Routes<Arc<Node>> {
         .get("/dead", dead::show)
         .for_admins()
         .post("/dead/return", dead::give_back)
+        .post("/dead/make", dead::make)
         .post("/dead/drop", dead::discard)
         .get("/drain", drain::show)
         .post("/drain", drain::begin)

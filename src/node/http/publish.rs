@@ -2,20 +2,21 @@
 //!
 //! The order in which a request is checked is nsqd's (nsqd/http.go `doPUB`, `doMPUB`, nsq
 //! 3103474b): `/pub` reads its body before it looks at the query, `/mpub` after.
-//! `defer` of `/mpub` is an extension, which a stock nsqd ignores.
+//! `key`, `id`, and `defer` of `/mpub` are extensions, which a stock nsqd ignores.
 
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use grapevine_broker::PublishError;
+use grapevine_broker::{Named, PublishError};
 use grapevine_http::{ApiError, BodyError, Query, content_length, discard, read_body, text};
 use grapevine_protocol::{parse_mpub, split_mpub_lines};
 use grapevine_storage::Batch;
 use http::{HeaderValue, StatusCode, header};
 
 use super::topics::topic_name;
+use crate::node::topic::push_marked;
 use crate::node::{Node, StoreError, Topic, wall_ns};
 
 const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
@@ -76,7 +77,7 @@ pub(super) async fn store_one(
     let topic = topic(node, &query).await?;
     let deliver_at = deliver_at(node, &query)?;
     let mut batch = Batch::with_capacity(message.len() + RECORD_BYTES);
-    batch.push(&message, deliver_at);
+    push_marked(&mut batch, (&message, deliver_at), topic.marker().as_deref(), named(&query));
     topic.publish_durably(&mut batch).await.map_err(|error| refusal(&error))
 }
 
@@ -98,9 +99,16 @@ pub(super) async fn store_many(
     })?;
     let is_binary = !matches!(query.first("binary"), None | Some("false" | "0"));
     let deliver_at = deliver_at(node, &query)?;
+    let (marker, named) = (topic.marker(), named(&query));
+    if marker.as_ref().is_some_and(|it| it.has_ids) && !named.id.is_empty() {
+        return Err(ApiError::bad_request("ONE_ID_FOR_SEVERAL_MESSAGES"));
+    }
+    let push = |batch: &mut Batch, body: &[u8]| {
+        push_marked(batch, (body, deliver_at), marker.as_deref(), named)
+    };
     let mut batch = match is_binary {
-        true => binary_batch(node, &content, deliver_at)?,
-        false => text_batch(node, &content, deliver_at)?,
+        true => binary_batch(node, &content, push)?,
+        false => text_batch(node, &content, push)?,
     };
     if batch.is_empty() {
         return Ok(());
@@ -109,26 +117,40 @@ pub(super) async fn store_many(
 }
 
 /// Parses the content of an `MPUB` without its length. Errors have its codes without `E_`, and 413.
-fn binary_batch(node: &Node, content: &[u8], deliver_at: i64) -> Result<Batch, ApiError> {
+fn binary_batch(
+    node: &Node,
+    content: &[u8],
+    push: impl Fn(&mut Batch, &[u8]),
+) -> Result<Batch, ApiError> {
     let limit = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
     let (msg_max, body_max) = (limit(node.options.max_msg_size), limit(node.options.max_body_size));
     let messages = parse_mpub(content, msg_max, body_max)
         .map_err(|error| ApiError::too_large(error.code.http_message()))?;
     let mut batch = Batch::with_capacity(content.len() + messages.len() * RECORD_BYTES);
-    messages.for_each(|message| batch.push(message, deliver_at));
+    messages.for_each(|message| push(&mut batch, message));
     Ok(batch)
 }
 
 /// Makes a message of each line. One line that is too long refuses the whole request.
-fn text_batch(node: &Node, content: &[u8], deliver_at: i64) -> Result<Batch, ApiError> {
+fn text_batch(
+    node: &Node,
+    content: &[u8],
+    push: impl Fn(&mut Batch, &[u8]),
+) -> Result<Batch, ApiError> {
     let mut batch = Batch::with_capacity(content.len() + RECORD_BYTES);
     for line in split_mpub_lines(content) {
         if line.len() as u64 > node.options.max_msg_size {
             return Err(MSG_TOO_BIG);
         }
-        batch.push(line, deliver_at);
+        push(&mut batch, line);
     }
     Ok(batch)
+}
+
+/// The parameters `key` and `id`.
+fn named(query: &Query) -> Named<'_> {
+    let [key, id] = ["key", "id"].map(|name| query.first(name).unwrap_or_default().as_bytes());
+    Named { key, id }
 }
 
 /// The topic of the query, created if it does not exist.

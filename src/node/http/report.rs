@@ -75,7 +75,7 @@ fn settings(registry: &Registry, topic: &str, channel: &str) -> Vec<String> {
     let policies = registry.policies.policies();
     let (mut names, mut settings) = (vec!["replicas"], Vec::new());
     for (number, policy) in policies.matching(topic, Some(channel).filter(|it| !it.is_empty())) {
-        for (name, value) in settings_of(&policy.rules) {
+        for (name, value) in settings_of(policy) {
             if !names.contains(&name) {
                 names.push(name);
                 settings.push(format!("{name} = {value} (policy {number})"));

@@ -57,6 +57,7 @@ impl Bench {
                 channel_consumers_max: 0,
                 latency_window: None,
                 clock_steps: Default::default(),
+                order: Default::default(),
             },
             durability: Durability::Os,
             segment_bytes_max: options.max_bytes_per_file,

@@ -19,11 +19,21 @@ pub struct Stored {
     end: Cursor,
     /// `None`: the batch has no copies.
     awaited: Option<Arc<Awaited>>,
+    /// If the batch had repeats: where the first messages with their ids may be.
+    firsts: Vec<grapevine_broker::Stored>,
 }
 
 impl Stored {
     pub(super) const fn without_copies(part: PartId, end: Cursor) -> Self {
-        Self { part, end, awaited: None }
+        Self { part, end, awaited: None, firsts: Vec::new() }
+    }
+
+    /// The same for a batch that had repeats.
+    pub(super) fn with_repeats(self, batch: &Batch, core: &Core) -> Self {
+        // The side log stands for nothing to wait for.
+        let own =
+            if batch.is_empty() { Self::without_copies(PartId::SIDE, self.end) } else { self };
+        Self { firsts: core.firsts_of_repeats(), ..own }
     }
 }
 
@@ -122,7 +132,7 @@ impl NodeCopier<'_> {
     /// What to wait for after the last append.
     pub(super) fn awaited(&self, stored: grapevine_broker::Stored) -> Stored {
         let awaited = self.appended.as_ref().and_then(|(_, _, awaited)| awaited.clone());
-        Stored { part: stored.part, end: stored.end, awaited }
+        Stored { part: stored.part, end: stored.end, awaited, firsts: Vec::new() }
     }
 }
 
@@ -140,7 +150,7 @@ impl Topic {
     }
 
     /// The wanted and the smallest number of copies of a publish.
-    fn wanted(&self) -> Wanted {
+    pub(super) fn wanted(&self) -> Wanted {
         self.registry.replication.wanted(self.copies.replicas.load(Ordering::Relaxed))
     }
 
@@ -170,7 +180,9 @@ impl Topic {
 
     /// Whether an acknowledgement must wait for [`kept`](Self::kept).
     pub(crate) fn must_wait(&self, stored: &Stored) -> bool {
-        self.registry.is_fsync || stored.awaited.is_some()
+        self.registry.is_fsync
+            || stored.awaited.is_some()
+            || stored.firsts.iter().any(|it| it.name.is_some())
     }
 
     /// Waits until a publish may be answered with `OK`. With `--durability=fsync` the batch must be
@@ -180,7 +192,10 @@ impl Topic {
     ///
     /// The sync fails, or there are fewer copies than `-min-replicas`.
     pub async fn kept(self: &Arc<Self>, stored: Stored) -> Result<(), StoreError> {
-        let Stored { part, end, awaited } = stored;
+        let Stored { part, end, awaited, firsts } = stored;
+        for first in firsts {
+            Box::pin(self.first_is_kept(first)).await?;
+        }
         let syncing = async {
             // The side log is synced when it is written.
             if !self.registry.is_fsync || part == PartId::SIDE {

@@ -81,6 +81,9 @@ impl Topic {
         let has_worked = self.core.round(lacks_room, self.now(), &self.owner()).is_some();
         self.round_of_copies(has_worked);
         self.measure(has_worked);
+        if has_worked {
+            self.tell_of_marks();
+        }
     }
 }
 
@@ -145,6 +148,7 @@ mod tests {
                 channel_consumers_max: 0,
                 latency_window: None,
                 clock_steps: Default::default(),
+                order: Default::default(),
             },
             durability: Durability::Os,
             segment_bytes_max: 100_000,

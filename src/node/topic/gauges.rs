@@ -6,11 +6,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use grapevine_admin::health::{Backlog, Failing, Queue};
+use grapevine_admin::health::{Backlog, Blocking, Failing, Queue};
 use grapevine_broker::{DEAD_SUFFIX, Gauge, Now};
 use grapevine_protocol::documents::LetterView;
-use grapevine_protocol::{MessageId, Moment};
+use grapevine_protocol::{ChannelName, MessageId, Moment};
 use parking_lot::Mutex;
+use tracing::warn;
 
 use super::Topic;
 
@@ -19,6 +20,13 @@ const RATE_OVER: Duration = Duration::from_secs(10);
 
 /// Time between two rounds. A quiet queue has not changed until the round before.
 const ROUND: Duration = Duration::from_secs(1);
+
+/// A message blocks its key if it keeps its turn so long: with a second attempt, and with the
+/// first, which is the usual message timeout.
+const BLOCKS_AFTER: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(60)];
+
+/// Shortest time between two log lines about the blocked keys of a channel.
+const TELL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The queues of one topic; empty until it is measured.
 #[derive(Debug, Default)]
@@ -32,6 +40,8 @@ struct Measured {
     backlog: Backlog,
     /// Whether all rates are 0.
     is_still: bool,
+    /// Whether messages wait behind others of their keys.
+    has_lines: bool,
 }
 
 /// One queue, and its last seconds.
@@ -43,6 +53,10 @@ struct Watched {
     stands_since: Moment,
     /// The counters of the last rounds; empty if they are all equal.
     past: VecDeque<(Moment, Counters)>,
+    /// Since when each of `gauge.blocked` has had its turn.
+    turns_since: Vec<Moment>,
+    /// The last blocking message in the log, and the time of that line.
+    told: Option<(String, Moment)>,
 }
 
 /// Messages received, finished, waiting, and dropped by a bound.
@@ -53,12 +67,59 @@ const fn counters(gauge: &Gauge) -> Counters {
 }
 
 impl Watched {
-    const fn new(gauge: Gauge, now: Moment) -> Self {
-        Self { gauge, waits_since: now, stands_since: now, past: VecDeque::new() }
+    fn new(gauge: Gauge, now: Moment) -> Self {
+        let (past, turns_since) = (VecDeque::new(), vec![now; gauge.blocked.len()]);
+        Self { gauge, waits_since: now, stands_since: now, past, turns_since, told: None }
+    }
+
+    /// The messages that have held back others for a while, although consumers are there.
+    fn blocking(&self, now: Moment) -> Vec<Blocking> {
+        let has_consumers = self.gauge.consumers > 0 && !self.gauge.is_paused;
+        let all = self.gauge.blocked.iter().zip(&self.turns_since).filter(|(it, since)| {
+            has_consumers && now.since(**since) >= BLOCKS_AFTER[usize::from(it.attempts < 2)]
+        });
+        let all = all.map(|(it, since)| Blocking {
+            id: MessageId::from_u64(it.id).to_string(),
+            key: it.key.clone(),
+            attempts: it.attempts,
+            seconds: now.since(*since).as_secs(),
+            behind: it.behind,
+        });
+        all.collect()
+    }
+
+    /// Logs the first of them, unless the log has it.
+    fn tell(&mut self, topic: &str, now: Moment) {
+        let Some(Blocking { id, key, attempts, behind, .. }) =
+            self.blocking(now).into_iter().next()
+        else {
+            return;
+        };
+        if self
+            .told
+            .as_ref()
+            .is_none_or(|(told, at)| *told != id && now.since(*at) >= TELL_INTERVAL)
+        {
+            warn!(
+                topic,
+                channel = self.gauge.channel.as_deref(),
+                key,
+                id,
+                attempts,
+                behind,
+                blocks_all = self.gauge.reads_no_further,
+                "a message blocks its key (policy in_order); finish it, or use grapevine dead make"
+            );
+            self.told = Some((id, now));
+        }
     }
 
     fn update(mut self, gauge: Gauge, now: Moment) -> Self {
         let before = std::mem::replace(&mut self.gauge, gauge);
+        let since =
+            |id| before.blocked.iter().position(|it| it.id == id).map(|at| self.turns_since[at]);
+        self.turns_since =
+            self.gauge.blocked.iter().map(|it| since(it.id).unwrap_or(now)).collect();
         if before.waiting == 0 {
             self.waits_since = now;
         }
@@ -93,6 +154,7 @@ impl Watched {
         let (gauge, [rate_in, rate_out, growth, overflow]) = (&self.gauge, self.rates());
         let since = |moment| if gauge.waiting > 0 { now.mono.since(moment).as_secs() } else { 0 };
         let oldest = gauge.oldest.map_or(0, |at| age(at, now));
+        let blocking = self.blocking(now.mono);
         let failing =
             |(id, attempts)| Failing { id: MessageId::from_u64(id).to_string(), attempts };
         Queue {
@@ -112,6 +174,8 @@ impl Watched {
             full: gauge.is_full,
             paused: gauge.is_paused,
             failing: gauge.failing.map(failing),
+            blocks_all: gauge.reads_no_further && !blocking.is_empty(),
+            blocking,
             ..Queue::default()
         }
     }
@@ -125,10 +189,16 @@ fn age(at: i64, now: Now) -> u64 {
 impl Topic {
     /// Measures the queues if the topic `has_worked`, or until its rates are 0. May read files.
     pub(crate) fn measure(&self, has_worked: bool) {
-        if !has_worked && self.gauges.0.lock().is_still {
-            return;
-        }
         let now = self.now();
+        {
+            let mut measured = self.gauges.0.lock();
+            if measured.has_lines {
+                measured.queues.iter_mut().for_each(|it| it.tell(&self.name, now.mono));
+            }
+            if !has_worked && measured.is_still {
+                return;
+            }
+        }
         let gauges = self.core.lock().gauges(now);
         let has_letters = self.name.ends_with(DEAD_SUFFIX) && gauges.len() == 1;
         let first = has_letters.then(|| self.kept_letters(None, 1).ok()?.0.pop()).flatten();
@@ -147,7 +217,15 @@ impl Topic {
                 None => Watched::new(gauge, now.mono),
             }
         }));
+        measured.has_lines = measured.queues.iter().any(|it| it.gauge.behind > 0);
         measured.is_still = measured.queues.iter().all(|it| it.past.is_empty());
+    }
+
+    /// The channels with messages behind others of their keys, and the number of these.
+    pub(crate) fn behind(&self) -> Vec<(ChannelName, u64)> {
+        let measured = self.gauges.0.lock();
+        let gauges = measured.queues.iter().map(|it| &it.gauge).filter(|it| it.behind > 0);
+        gauges.filter_map(|it| Some((it.channel.clone()?, it.behind))).collect()
     }
 
     /// Unfinished messages, and those of them in parts without copies.

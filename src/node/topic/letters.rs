@@ -29,6 +29,12 @@ impl Topic {
         self.core.lock().dead_letters()
     }
 
+    /// Sets a message of a channel with `in_order` aside as a dead letter. Returns whether the
+    /// channel has read such a message.
+    pub(crate) fn give_up(self: &Arc<Self>, channel: &str, id: u64) -> bool {
+        self.with(|core, _, wakes| core.give_up(channel, id, wakes))
+    }
+
     /// Finishes messages that are stored as dead letters.
     pub(crate) fn bury(self: &Arc<Self>, letters: &[&DeadLetter]) {
         self.with(|core, _, _| letters.iter().for_each(|it| core.bury(&it.channel, it.id)));

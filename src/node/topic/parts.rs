@@ -203,9 +203,8 @@ impl Topic {
     }
 
     /// Forgets a resting part.
-    pub(crate) fn drop_resting(&self, name: PartName) {
-        self.core.lock().drop_resting(name);
-        self.core.touch();
+    pub(crate) fn drop_resting(self: &Arc<Self>, name: PartName) {
+        self.with(|core, _, _| core.drop_resting(name));
     }
 
     /// Takes over what files of format 1 say of a part. Returns whether that is on the device.

@@ -35,7 +35,12 @@ pub(crate) enum SeekError {
 impl Topic {
     /// Sets the policies of the topic and its channels.
     pub(crate) fn set_policies(&self, policies: &Arc<Policies>) {
-        self.core.lock().set_policies(policies);
+        let (mut core, mut wakes) = (self.core.lock(), grapevine_broker::Wakes::default());
+        core.set_policies(policies);
+        core.wake_for_free_keys(&mut wakes);
+        self.marks.set(core.marker());
+        drop(core);
+        wakes.wake();
         self.core.touch();
     }
 

@@ -45,7 +45,8 @@ pub(crate) async fn run(registry: Arc<Registry>) {
 }
 
 /// Moves all dead letters of a topic. Each is stored before its channel forgets it.
-async fn move_letters(registry: &Arc<Registry>, topic: &Arc<Topic>) -> io::Result<()> {
+pub(crate) async fn move_letters(registry: &Arc<Registry>, topic: &Arc<Topic>) -> io::Result<()> {
+    let _one_at_a_time = topic.lock_letters().await;
     loop {
         let looked = Arc::clone(topic);
         let letters = task::blocking(move || looked.dead_letters());
@@ -107,7 +108,7 @@ async fn store(
         let id = first + place * grapevine_broker::IdSource::STEP;
         let origin = LetterView {
             was: MessageId::from_u64(letter.id).to_string(),
-            reason: "max_attempts".to_owned(),
+            reason: if letter.is_given_up { "given_up" } else { "max_attempts" }.to_owned(),
             attempts: letter.attempts,
             topic: topic.name().to_string(),
             channel: letter.channel.to_string(),
@@ -115,7 +116,7 @@ async fn store(
             ..LetterView::default()
         };
         let origin = serde_json::to_vec(&origin).unwrap_or_default();
-        batch.push_letter(&letter.body, id, letter.timestamp, &origin);
+        batch.push_letter(&letter.body, (id, letter.timestamp), &origin, letter.key);
     }
     dead.keep_letters(&mut batch).await?;
     topic.bury(letters);

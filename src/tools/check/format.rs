@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use grapevine_replication::ChapterState;
 use grapevine_storage::{
-    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, PartId, SavedTopic,
-    format_1,
+    BACKLOG, ChapterDir, DataPath, DirDisk, DryDisk, Found, Journal, Log, Marks, PartId, Record,
+    SavedTopic, format_1,
 };
 
 /// Writes all topics in format 1, and lets older builds in. Each step can be repeated: while a
@@ -14,15 +14,24 @@ use grapevine_storage::{
 ///
 /// # Errors
 ///
-/// The disk fails, or there are dead letters that older builds cannot read. These are found before
+/// The disk fails, or there are records that older builds cannot read. These are found before
 /// anything changes.
 pub(super) fn write_format_1(data_path: &DataPath) -> Result<(), String> {
-    let with_letters = topics_with_letters(data_path).map_err(|error| error.to_string())?;
+    let is_dead = |topic: &str| topic.ends_with(grapevine_broker::DEAD_SUFFIX);
+    let with_letters = topics_with(data_path, is_dead, |record| !record.origin.is_empty());
+    let with_letters = with_letters.map_err(|error| error.to_string())?;
     if !with_letters.is_empty() {
         return Err(format!(
             "older builds cannot read the dead letters in {}; give them back (POST /dead/return) \
              or consume them, delete these topics, and stop the node again",
             with_letters.join(", ")
+        ));
+    }
+    let with_marks = topics_with(data_path, |_| true, |it| it.marks() != Marks::default());
+    if let [first, ..] = &with_marks.map_err(|error| error.to_string())?[..] {
+        return Err(format!(
+            "older builds cannot read the keys and ids in topic {first}; take key, once, id and \
+             in_order out of the policies, consume and delete the topic, and stop the node again"
         ));
     }
     let write_all = || {
@@ -37,15 +46,22 @@ pub(super) fn write_format_1(data_path: &DataPath) -> Result<(), String> {
     write_all().map_err(|error| error.to_string())
 }
 
-/// The topics that have a record with an origin, in their own log or in a copy.
-fn topics_with_letters(data_path: &DataPath) -> io::Result<Vec<String>> {
-    let own = data_path.topics()?.into_iter().map(|it| (data_path.topic_dir(&it).disk(), it));
+/// The topics that have such a record in any of their logs, among those that `is_wanted` selects.
+fn topics_with(
+    data_path: &DataPath,
+    is_wanted: impl Fn(&str) -> bool,
+    is_such: fn(&Record<'_>) -> bool,
+) -> io::Result<Vec<String>> {
+    let own = data_path.topics()?.into_iter().flat_map(|topic| {
+        let files = data_path.topic_dir(&topic).files();
+        [(files.log, topic.clone()), (files.side, topic)]
+    });
     let copies = data_path.chapters()?.into_iter();
     let copies =
         copies.map(|(topic, folder)| (data_path.chapter_dir(&topic, &folder).disk(), topic));
     let mut topics = Vec::new();
     for (disk, topic) in own.chain(copies) {
-        if topic.ends_with(grapevine_broker::DEAD_SUFFIX) && has_origin(disk)? {
+        if is_wanted(&topic) && has_record(disk, is_such)? {
             topics.push(topic);
         }
     }
@@ -54,14 +70,14 @@ fn topics_with_letters(data_path: &DataPath) -> io::Result<Vec<String>> {
     Ok(topics)
 }
 
-fn has_origin(disk: DirDisk) -> io::Result<bool> {
+fn has_record(disk: DirDisk, is_such: fn(&Record<'_>) -> bool) -> io::Result<bool> {
     let (mut log, _) = Log::open(DryDisk(disk), super::options())?;
-    let mut has_origin = false;
+    let mut is_found = false;
     log.read(log.start(), u64::MAX, &mut |record| {
-        has_origin = !record.origin.is_empty();
-        if has_origin { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        is_found = is_such(&record);
+        if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    Ok(has_origin)
+    Ok(is_found)
 }
 
 fn write_topic(data_path: &DataPath, name: &str) -> io::Result<()> {

@@ -107,7 +107,7 @@ impl<'a> Change<'a> {
     /// The path of the request to a server.
     fn path(&self, action: &str) -> String {
         let kind = match (self.action, self.channel) {
-            (Action::Return | Action::Drop, _) => "dead",
+            (Action::Return | Action::Drop | Action::Make, _) => "dead",
             (_, Some(_)) => "channel",
             (_, None) => "topic",
         };
@@ -129,6 +129,7 @@ impl<'a> Change<'a> {
             Action::Seek => self.seek(upstreams, false).await,
             Action::Pause | Action::Unpause | Action::Empty => self.act(upstreams).await,
             Action::Return | Action::Drop => self.take_letters(upstreams).await,
+            Action::Make => self.make_letter(upstreams).await,
             Action::Tombstone => self.tombstone(upstreams).await,
             Action::Publish => self.publish(upstreams).await,
             Action::Copies => self.set_copies(upstreams).await,
@@ -185,6 +186,15 @@ impl<'a> Change<'a> {
         let answers = upstreams.post(&nodes.value, &self.path(self.action.name())).await;
         report.add(answers, &["NO_DEAD_LETTERS"]);
         report.or_failure("nsqd", "NO_DEAD_LETTERS")
+    }
+
+    /// One node has the message.
+    async fn make_letter(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let mut report = Report::default();
+        let nodes = self.nodes(upstreams, &mut report).await?;
+        let answers = upstreams.post(&nodes, &self.path(self.action.name())).await;
+        report.add(answers, &["TOPIC_NOT_FOUND", "MESSAGE_NOT_FOUND"]);
+        report.or_failure("nsqd", "MESSAGE_NOT_FOUND")
     }
 
     /// The nodes of the topic, then all others.

@@ -132,15 +132,17 @@ impl<'a> Form<'a> {
 
 /// `POST /topics/<topic>[/<channel>]`
 pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) -> Response {
-    use Action::{Copies, Create, Delete, Drop, Empty, Pause, Publish, Return, Seek, Unpause};
+    use Action::{
+        Copies, Create, Delete, Drop, Empty, Make, Pause, Publish, Return, Seek, Unpause,
+    };
     let (topic, of_path) = (&*names.topic, names.channel.as_deref());
     visit
         .page(async {
-            let allowed = match of_path {
-                None => [Create, Delete, Pause, Unpause, Empty, Publish, Copies],
-                Some(_) => [Delete, Pause, Unpause, Empty, Seek, Return, Drop],
+            let allowed: &[Action] = match of_path {
+                None => &[Create, Delete, Pause, Unpause, Empty, Publish, Copies],
+                Some(_) => &[Delete, Pause, Unpause, Empty, Seek, Return, Drop, Make],
             };
-            let form = Form::read(&visit, body, &allowed).await?;
+            let form = Form::read(&visit, body, allowed).await?;
             let action = form.action;
             let back = match (of_path, action) {
                 (None, Delete) => "/".to_owned(),
@@ -150,7 +152,7 @@ pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) ->
             let channel = of_path.or(form.fields.first("channel").filter(|_| action == Create));
             let (to, body) =
                 (form.fields.first("to").filter(|_| action == Seek), &form.text("body"));
-            let more = &query_of(&[("n", form.field("n"))]);
+            let more = &query_of(&[("n", form.field("n")), ("id", form.field("id"))]);
             let change = Change { to, more, body, ..Change::of(action, topic, channel) };
             match (action, channel) {
                 (Return | Drop, Some(channel)) => form.letters(topic, channel, &back).await,

@@ -16,6 +16,7 @@ use crate::outcome::Violation;
 
 mod copied;
 mod faults;
+mod order;
 mod policies;
 mod settle;
 
@@ -104,6 +105,8 @@ pub(crate) struct Ledger {
     pub(super) ids: FxHashMap<(usize, u64), u64>,
     /// When each message was stored. Only the rules of policies use it.
     pub(super) stored: FxHashMap<u64, policies::Stored>,
+    /// The ids of the policy `once`.
+    ids_once: order::Ids,
     /// When a channel was first created at any node (ns of the run).
     pub(super) channels_since: BTreeMap<(u32, u32), u64>,
     /// Acknowledged copies that faults were allowed to lose.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use grapevine_broker::{
     DeadLetter, MessageState, Now, Overflow, Pattern, PeekLimits, Policies, Policy, Rules, Topic,
+    Wakes,
 };
 use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 
@@ -14,7 +15,7 @@ use super::names;
 use super::shell::Shell;
 use super::store::Store;
 
-/// The names of policies in scenarios.
+/// The policies among which `any` chooses.
 pub const NAMES: [&str; 5] = ["reject", "drop_oldest", "message_ttl", "retention", "max_attempts"];
 
 /// The rules of all queues under the policy with this name. Bounds are low and times short, so that
@@ -29,6 +30,12 @@ pub(crate) fn rules(policy: &str) -> Rules {
         "message_ttl" => Rules { message_ttl: Some(Duration::from_millis(800)), ..none },
         "retention" => Rules { retention: Some(Duration::from_secs(10)), ..none },
         "max_attempts" => Rules { max_attempts: Some(3), ..none },
+        "order" => Rules {
+            in_order: Some(true),
+            once: Some(super::order::WINDOW),
+            max_attempts: Some(3),
+            ..none
+        },
         _ => none,
     }
 }
@@ -39,7 +46,12 @@ pub(crate) fn policies(rules: Rules) -> Arc<Policies> {
         return Arc::default();
     }
     let any = || Pattern::new("*").expect("a star is a pattern");
-    Arc::new(Policies::new(vec![Policy { topic: any(), channel: None, rules }]))
+    Arc::new(Policies::new(vec![Policy {
+        topic: any(),
+        channel: None,
+        rules,
+        fields: Default::default(),
+    }]))
 }
 
 /// Messages that policies have dropped from one queue since the last look.
@@ -97,16 +109,19 @@ impl Shell {
         }
         let mut core = hosted.stored.lock();
         stored.iter().for_each(|letter| core.bury(&letter.channel, letter.id));
-        let next = core.dead_letters()?;
+        let (next, mut wakes) = (core.dead_letters()?, Wakes::default());
+        core.wake_for_free_keys(&mut wakes);
+        wakes.wake();
         self.letters.insert(topic, next.clone());
         Ok((stored, next))
     }
 
-    /// The messages of a channel that wait to become dead letters.
-    pub(crate) fn set_aside(&self, topic: u32, channel: u32) -> io::Result<Vec<u64>> {
+    /// Ends and returns the messages of a channel that wait to become dead letters.
+    pub(crate) fn end_set_aside(&self, topic: u32, channel: u32) -> io::Result<Vec<u64>> {
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Vec::new()) };
         let (letters, name) = (hosted.stored.lock().dead_letters()?, names::channel(channel));
         let of_channel = letters.iter().filter(|letter| letter.channel == name);
+        of_channel.clone().for_each(|letter| hosted.stored.lock().bury(&name, letter.id));
         Ok(of_channel.filter_map(|letter| number(&letter.body)).collect())
     }
 }

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, DeadLetter, FileOptions, IdSource, Locality, Now, Policies,
-    PublishError, PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered, Waited,
-    Wakes,
+    ConsumerId, ConsumerSettings, DeadLetter, FileOptions, IdSource, Locality, Now, OrderLimits,
+    Policies, PublishError, PullLimits, Pulled, Settings, Signal, StoredTopic, Topic, Unanswered,
+    Waited, Wakes,
 };
 use grapevine_gossip::mutant;
 use grapevine_protocol::{ChannelName, Moment};
@@ -169,6 +169,7 @@ impl Shell {
             channel_consumers_max: 0,
             latency_window: None,
             clock_steps: Default::default(),
+            order: OrderLimits { channel_max: super::order::BEHIND_MAX, ..OrderLimits::default() },
         };
         Self {
             topics: BTreeMap::new(),
@@ -282,6 +283,12 @@ impl Shell {
         let Some(hosted) = self.topics.get_mut(&topic) else { return false };
         hosted.waiting.push((end.offset, numbers));
         hosted.begin_sync()
+    }
+
+    /// Whether the publisher of a message waits for a sync.
+    pub(crate) fn waits_for_device(&self, topic: u32, number: u64) -> bool {
+        let waiting = self.topics.get(&topic).into_iter().flat_map(|hosted| &hosted.waiting);
+        waiting.flat_map(|(_, numbers)| numbers).any(|it| *it == number)
     }
 
     /// Ends a sync. Returns the acknowledged messages, the refused ones, and whether the next sync
@@ -410,6 +417,7 @@ impl Shell {
         stored.touch();
         let mut wakes = Wakes::default();
         let result = work(&mut stored.lock(), &mut wakes);
+        stored.lock().wake_for_free_keys(&mut wakes);
         wakes.wake();
         Some(result)
     }

@@ -7,11 +7,12 @@ use grapevine_broker::{Now, PublishError};
 use grapevine_gossip::cluster::Cluster;
 use grapevine_gossip::{ProducerId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::Batch;
+use grapevine_storage::{Batch, Cursor, Marks};
 
 use super::queue::Event;
 use super::{Deed, World, nanos};
 use crate::broker::clients::Reply;
+use crate::broker::order::key_of;
 use crate::broker::shell::WaitingRequest;
 use crate::broker::{Brokers, KNOWN_AFTER, PUBLISH, names};
 use crate::outcome::Violation;
@@ -20,6 +21,7 @@ use crate::trace::What;
 mod copies;
 mod delivery;
 mod lives;
+mod order;
 mod policies;
 
 /// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
@@ -259,14 +261,14 @@ impl World<'_> {
         };
         let count = if draw.chance(5, BATCH_SHARE) { BATCH_MAX } else { 1 };
         let numbers: Vec<u64> = (0..count).map(|at| number * BATCH_MAX + at).collect();
-        let mut batch = Batch::new();
+        let (mut batch, ids) = (Batch::new(), order::ids(b, (index, topic), &numbers));
         let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
-        for number in &numbers {
+        for (at, number) in numbers.iter().enumerate() {
             body[..8].copy_from_slice(&number.to_le_bytes());
-            batch.push(&body, if mutant!(Y07) { 0 } else { deliver_at });
+            let id = ids.get(at).map(|id| u128::from(*id));
+            let marks = Marks { key: id.map(|_| key_of(*number)), id };
+            batch.push_marked(&body, if mutant!(Y07) { 0 } else { deliver_at }, marks);
         }
-        let is_written = b.is_written();
-        let is_fsync = b.is_fsync();
         b.figures.published += count;
         if b.has_copies() {
             self.publish_with_copies(b, (index, topic), (&mut batch, numbers), deliver_at)?;
@@ -283,19 +285,38 @@ impl World<'_> {
                 }
             }
             Ok(end) => {
-                b.ledger.stored(index, topic, &numbers, (deliver_at, due), is_written);
-                b.ledger.stored_at(&numbers, now);
-                self.record_broker(index, "publish", numbers[0]);
-                if !is_fsync || mutant!(Y10) {
-                    self.acknowledge(b, &numbers);
-                } else if shell.wait_for_device(topic, end, numbers) {
-                    self.sync_began(index, topic);
-                }
+                let (numbers, repeats) =
+                    order::sort_out(b, (index, topic), (&batch, &numbers, &ids), now)?;
+                self.answer_repeats(b, (index, topic), repeats)?;
+                self.stored_at(b, (index, topic), (numbers, end), (deliver_at, due));
             }
         }
         self.see_dropped(b, index, topic)?;
         self.settle_broker(b, index);
         Ok(())
+    }
+
+    /// Notes stored messages, and acknowledges them when they are safe.
+    fn stored_at(
+        &mut self,
+        b: &mut Brokers,
+        (index, topic): (usize, u32),
+        (numbers, end): (Vec<u64>, Cursor),
+        due: (i64, Option<Moment>),
+    ) {
+        let Some(&first) = numbers.first() else { return };
+        b.ledger.stored(index, topic, &numbers, due, b.is_written());
+        b.ledger.stored_at(&numbers, self.broker_now(index));
+        self.record_broker(index, "publish", first);
+        if !b.is_fsync() || mutant!(Y10) {
+            self.acknowledge(b, &numbers);
+        } else if b.hosts[index]
+            .shell
+            .as_mut()
+            .is_some_and(|it| it.wait_for_device(topic, end, numbers))
+        {
+            self.sync_began(index, topic);
+        }
     }
 
     fn acknowledge(&mut self, b: &mut Brokers, numbers: &[u64]) {

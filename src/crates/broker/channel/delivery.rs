@@ -4,7 +4,6 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use bytes::Bytes;
 use grapevine_protocol::Moment;
 use grapevine_storage::{Disk, Log, PartId, Record};
 
@@ -12,7 +11,7 @@ use super::Channel;
 use crate::bounds::Cut;
 use crate::clock::{ClockSteps, Now};
 use crate::dead::{LETTERS_MAX, NO_CONSUMER};
-use crate::in_flight::{Held, InFlightEntry};
+use crate::in_flight::{Held, InFlightEntry, Turn};
 use crate::part::Parts;
 use crate::reading::Reading;
 use crate::roster::Consumer;
@@ -35,13 +34,15 @@ struct Filling<'a> {
     keeps_bodies: bool,
     /// Whether two messages may have one id: they come from two nodes, or from a move.
     has_twins: bool,
+    /// For `in_order`: the id at which the part that is read stops being the oldest.
+    until_id: u64,
 }
 
 impl Channel {
     /// See [`Topic::pull`](crate::Topic::pull). `keeps_bodies`: the topic is ephemeral.
     pub(crate) fn pull<D: Disk>(
         &mut self,
-        (parts, keeps_bodies): (&mut Parts<D>, bool),
+        (parts, keeps_bodies, steps): (&mut Parts<D>, bool, &ClockSteps),
         (consumer, limits): (ConsumerId, PullLimits),
         now: Now,
         wakes: &mut Wakes,
@@ -60,9 +61,13 @@ impl Channel {
             fresh: 0,
             keeps_bodies,
             has_twins: parts.has_others(),
+            until_id: u64::MAX,
             consumer: &mut taker,
         };
-        let result = filling.fill(self, parts, deliver);
+        let result = match self.is_ordered() {
+            true => filling.fill_in_order(self, parts, steps, deliver),
+            false => filling.fill(self, parts, deliver),
+        };
         let (count, fresh) = (filling.count, filling.fresh);
         let is_ready = !self.is_paused && taker.room() > 0;
         let rank = self.roster.end_pull(taker, count);
@@ -141,6 +146,7 @@ impl Channel {
         if record.cursor >= reading.deferred_from {
             // The deferred set has had this message since its release.
             reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
+            self.held.look_again(Held::new(part, record).key);
             return true;
         }
         if record.deliver_at <= now.wall {
@@ -164,7 +170,14 @@ impl Channel {
         if self.held.first_ready().filter(is_due).is_none_or(|held| self.is_elsewhere(held)) {
             return false;
         }
-        let Some(held) = self.held.take_ready() else { return false };
+        self.held.take_ready().map(|held| self.set_aside(held)).is_some()
+    }
+
+    /// Keeps a message until it is stored as a dead letter. Its key stays busy for so long.
+    pub(super) fn set_aside(&mut self, held: Held) {
+        #[cfg(feature = "mutants")]
+        let held =
+            if grapevine_gossip::mutant!(P08) { Held { turn: Turn::Waits, ..held } } else { held };
         self.dying.insert(held.id);
         self.held.add_in_flight(InFlightEntry {
             held,
@@ -173,7 +186,6 @@ impl Channel {
             deadline: Moment::MAX,
         });
         self.is_dirty = true;
-        true
     }
 
     /// Finishes a message that was set aside.
@@ -194,7 +206,7 @@ impl Channel {
         bytes_left: &mut usize,
     ) -> io::Result<()> {
         // The oldest part loses first. Any part may have messages that are too old.
-        let mut newer = self.readings.unread();
+        let mut newer = self.bounded();
         for id in Vec::from_iter(self.readings.with_unread()) {
             let Some(part) = parts.get_mut(id) else { continue };
             let Some(mut reading) = self.readings.take(id) else { continue };
@@ -281,6 +293,48 @@ impl Filling<'_> {
         self.fill_requeued(channel, parts, left, deliver)
     }
 
+    /// As [`fill`](Self::fill). Keys that have become free come before new messages.
+    fn fill_in_order<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        parts: &mut Parts<D>,
+        steps: &ClockSteps,
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<()> {
+        if !self.wants_more() || !channel.learn_keys(parts)? {
+            return Ok(());
+        }
+        while let Some(side) = channel.unread_side() {
+            if !self.wants_more() || !self.read_part(channel, parts, (side, 0), deliver)? {
+                return Ok(());
+            }
+        }
+        // A message that is requeued again and again gets every second pull.
+        channel.is_turn_of_new = !channel.is_turn_of_new;
+        let (cut, all) = (Cut::by_age(channel.rules, self.now, steps), self.left);
+        self.fill_requeued(
+            channel,
+            parts,
+            (all + u64::from(!channel.is_turn_of_new)) / 2,
+            deliver,
+        )?;
+        while self.wants_more() && channel.give_turn(&cut) {
+            channel.is_dirty = true;
+            self.redeliver(channel, parts, deliver)?;
+        }
+        while self.wants_more()
+            && !channel.reads_no_further()
+            && let Some((part, until_id)) = channel.oldest_unread(parts)
+        {
+            self.until_id = until_id;
+            if !self.read_part(channel, parts, (part, 0), deliver)? {
+                break;
+            }
+        }
+        channel.count_behind();
+        self.fill_requeued(channel, parts, all, deliver)
+    }
+
     /// Delivers up to `count` messages that are ready again.
     fn fill_requeued<D: Disk>(
         &mut self,
@@ -305,28 +359,35 @@ impl Filling<'_> {
         count: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        let (stop_at, before) = (self.left.saturating_sub(count), self.count);
+        let stop_at = self.left.saturating_sub(count);
         while self.wants_more()
             && self.left > stop_at
             && let Some(id) = channel.readings.first_unread()
-            && let Some(part) = parts.get_mut(id)
-            && let Some(mut reading) = channel.readings.take(id)
-        {
-            let from = reading.next;
-            let read = self.read(channel, (id, &mut part.log), &mut reading, stop_at, deliver);
-            let is_stuck = reading.next == from;
-            channel.readings.put(id, reading);
-            channel.is_dirty = true;
-            read?;
-            if is_stuck {
-                break;
-            }
-        }
+            && self.read_part(channel, parts, (id, stop_at), deliver)?
+        {}
+        Ok(())
+    }
+
+    /// As [`read`](Self::read). Returns whether the channel has moved.
+    fn read_part<D: Disk>(
+        &mut self,
+        channel: &mut Channel,
+        parts: &mut Parts<D>,
+        (id, stop_at): (PartId, u64),
+        deliver: &mut dyn FnMut(Delivery<'_>),
+    ) -> io::Result<bool> {
+        let Some(part) = parts.get_mut(id) else { return Ok(false) };
+        let Some(mut reading) = channel.readings.take(id) else { return Ok(false) };
+        let (from, before) = (reading.next, self.count);
+        let read = self.read(channel, (id, &mut part.log), &mut reading, stop_at, deliver);
+        let has_moved = reading.next != from;
+        channel.readings.put(id, reading);
+        channel.is_dirty = true;
+        self.fresh += self.count - before;
         if !channel.side_ids.is_empty() && channel.readings.first_unread().is_none() {
             channel.side_ids.clear();
         }
-        self.fresh += self.count - before;
-        Ok(())
+        read.map(|()| has_moved)
     }
 
     /// Delivers from one part, up to the next jump, until only `stop_at` more may be delivered.
@@ -338,16 +399,25 @@ impl Filling<'_> {
         stop_at: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        let until = reading.take_jumps();
-        let after = log.read(reading.next, until, &mut |record: Record<'_>| {
+        let (until, from, mut is_early) = (reading.take_jumps(), reading.next, false);
+        let after = log.read(from, until, &mut |record: Record<'_>| {
+            if channel.is_ordered() && reading.next > from && !id.is_side() {
+                is_early = record.id > self.until_id || channel.reads_no_further();
+                if is_early {
+                    mutant!(P11, reading.next = record.next);
+                    return ControlFlow::Break(());
+                }
+            }
             self.visit(channel, (id, reading), &record, deliver);
             match self.wants_more() && self.left > stop_at {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
         })?;
-        // This passes damaged records too, which will never be readable.
-        reading.next = reading.next.max(after);
+        if !is_early {
+            // This passes damaged records too, which will never be readable.
+            reading.next = reading.next.max(after);
+        }
         reading.take_jumps();
         Ok(())
     }
@@ -375,8 +445,18 @@ impl Filling<'_> {
         let has_tries = !reading.tries.is_empty();
         let tried = has_tries.then(|| reading.tries.remove(&record.cursor.seq));
         let tried = tried.flatten().unwrap_or_default();
-        let body = self.keeps_bodies.then(|| Bytes::copy_from_slice(record.body));
-        let held = Held { attempts: tried.attempts, body, ..Held::new(part, record) };
+        let body = self.keeps_bodies.then(|| record.body.into());
+        let held =
+            Held { attempts: tried.attempts, body, turn: Turn::Has, ..Held::new(part, record) };
+        if channel.held.lines().is_some_and(|it| part.is_side() || it.is_busy(held.key)) {
+            self.bytes_left = self.bytes_left.saturating_sub(held.bytes as usize);
+            let is_fresh =
+                record.deliver_at == 0 && record.cursor >= reading.new_from && !part.is_side();
+            return channel.held.add_behind(Held {
+                turn: if is_fresh { Turn::Fresh } else { Turn::Passed },
+                ..held
+            });
+        }
         if tried.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
             return channel.defer(held, self.now.due(tried.due, record.timestamp));

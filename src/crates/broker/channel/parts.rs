@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use grapevine_storage::{Cursor, Disk, Log, PartId, Ranges, Record, Tries};
 
 use super::Channel;
 use crate::Wakes;
 use crate::clock::Now;
 use crate::copies::News;
-use crate::in_flight::Held;
+use crate::in_flight::{Held, Turn};
 use crate::moving::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
 use crate::part::DeferredPublish;
 use crate::reading::Reading;
@@ -60,6 +59,7 @@ impl Channel {
         }
         if let Some(tried) = reading.tries.remove(&held.cursor.seq) {
             (held.attempts, due) = (tried.attempts, now.due(tried.due, held.timestamp));
+            held.turn = Turn::Has;
         }
         reading.deferred_ahead += u64::from(held.cursor.seq >= reading.next.seq);
         self.defer(held, due);
@@ -225,7 +225,7 @@ impl Channel {
                 bytes_left = bytes_left.saturating_sub(record.body.len() as u64);
                 reading.next = record.next;
                 if record.deliver_at == 0 {
-                    let body = Some(Bytes::copy_from_slice(record.body));
+                    let body = Some(record.body.into());
                     self.held.add_ready(Held { body, ..Held::new(id, &record) });
                 } else {
                     reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);

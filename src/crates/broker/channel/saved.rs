@@ -7,7 +7,7 @@ use grapevine_storage::{ChannelEntry, Disk, Log, PartId, SavedChannel, SavedMess
 use super::Channel;
 use crate::checkpoint::remembered;
 use crate::clock::Now;
-use crate::in_flight::Held;
+use crate::in_flight::{Held, Turn};
 use crate::part::{Age, DeferredPublish, Parts};
 use crate::reading::Reading;
 use crate::recovery::is_in;
@@ -237,7 +237,10 @@ impl Channel {
     fn take_in(&mut self, saved: &SavedMessage, now: Now) {
         match saved.deliver_at {
             0 => self.held.add_ready(Held::saved(saved)),
-            at => self.defer(Held::saved(saved), now.due(at, saved.timestamp)),
+            at => {
+                let turn = if saved.attempts > 0 { Turn::Has } else { Turn::Waits };
+                self.defer(Held { turn, ..Held::saved(saved) }, now.due(at, saved.timestamp));
+            }
         }
     }
 }

@@ -145,6 +145,11 @@ impl<D: Disk> Log<D> {
     pub fn is_doubtful(&self) -> bool {
         self.files.device.check().is_err()
     }
+
+    /// All records below this place are on the device.
+    pub const fn synced(&self) -> Cursor {
+        self.files.device.through
+    }
 }
 
 /// How far a log is synced.

@@ -1,9 +1,11 @@
 //! Metrics of topics and channels: series for named ones, sums for the rest.
 
-use grapevine_broker::{BoundFigures, ChannelStats, TopicStats};
+use std::sync::Arc;
+
+use grapevine_broker::{BoundFigures, ChannelStats, OnceFigures, TopicStats};
 
 use super::exposition::Exposition;
-use crate::node::Registry;
+use crate::node::{Registry, Topic};
 
 /// A metric with one sample for each topic or channel: name, meaning, value.
 type Column<T> = (&'static str, &'static str, fn(&T) -> u64);
@@ -38,6 +40,18 @@ const OF_CHANNELS: [Column<ChannelStats>; 8] = [
     }),
     ("grapevine_channel_consumers", "Connected consumers.", |it| it.consumers.len() as u64),
     ("grapevine_channel_paused", "1 if its consumers get nothing.", |it| it.is_paused.into()),
+];
+
+const OF_MARKS: [Column<OnceFigures>; 5] = [
+    ("grapevine_once_repeats_total", "Repeated publishes that were not stored.", |it| it.repeats),
+    ("grapevine_once_ids", "Ids that the topic remembers.", |it| it.ids),
+    ("grapevine_once_window_seconds", "How far back it knows all ids.", |it| it.window.as_secs()),
+    ("grapevine_messages_without_key_total", "Messages that lack the policy's key.", |it| {
+        it.without_key
+    }),
+    ("grapevine_messages_without_id_total", "Messages that lack the policy's id.", |it| {
+        it.without_id
+    }),
 ];
 
 /// Sums over topics and channels without series of their own.
@@ -126,6 +140,7 @@ pub(super) fn write_policies(page: &mut Exposition, registry: &Registry, names_m
     let names_max = usize::try_from(names_max).unwrap_or(usize::MAX);
     let mut topics = registry.all_topics();
     topics.sort_by_key(|topic| topic.name().is_ephemeral());
+    write_order(page, &topics, names_max);
     let lossy = topics.iter().filter_map(|topic| {
         let figures = topic.bound_figures();
         let may_count = registry.room.figures().is_some() || topic.is_bounded();
@@ -165,5 +180,23 @@ pub(super) fn write_policies(page: &mut Exposition, registry: &Registry, names_m
                 samples.add(&labels, count);
             }
         }
+    }
+}
+
+/// Writes the metrics of `in_order` and `once`.
+fn write_order(page: &mut Exposition, topics: &[Arc<Topic>], names_max: usize) {
+    let marked = topics.iter().filter_map(|topic| Some((topic.name(), topic.once_figures()?)));
+    let marked = Vec::from_iter(marked.take(names_max));
+    for (name, help, value) in OF_MARKS {
+        let mut samples = page.metric(name, help);
+        marked.iter().for_each(|(topic, it)| samples.add(&[("topic", topic)], value(it)));
+    }
+    let help = "Messages that in_order has read, and holds behind others of their keys.";
+    let mut samples = page.metric("grapevine_channel_behind_messages", help);
+    let all = topics
+        .iter()
+        .flat_map(|topic| topic.behind().into_iter().map(move |it| (topic.name(), it)));
+    for (topic, (channel, behind)) in all.take(names_max) {
+        samples.add(&[("topic", topic), ("channel", &channel)], behind);
     }
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use grapevine_broker::PublishError;
-use grapevine_protocol::{ClientError, TopicName, Verb, frame};
+use grapevine_broker::{Marker, Named, PublishError};
+use grapevine_protocol::{ClientError, Messages, TopicName, Verb, frame};
 
 use super::Session;
-use crate::node::topic::Topic;
+use crate::node::topic::{Topic, push_marked};
 use crate::node::upkeep::drain;
 
 /// Size in bytes at which a batch is stored, even if more messages could be added.
@@ -16,6 +16,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 pub(super) struct PendingPublish {
     pub(super) topic: Arc<Topic>,
     pub(super) verb: Verb,
+    marker: Option<Arc<Marker>>,
     /// Number of commands to acknowledge.
     pub(super) commands: usize,
     /// Where the first of them begins in the input.
@@ -28,7 +29,7 @@ impl Session {
     pub(super) async fn publish(
         &mut self,
         verb: Verb,
-        topic: &str,
+        (topic, words): (&str, &[u8]),
         body: &[u8],
         deliver_at: i64,
     ) -> Result<(), ClientError> {
@@ -39,10 +40,39 @@ impl Session {
             Box::pin(self.permit(verb, topic, "")).await?;
         }
         self.aim(verb, topic).await?;
-        self.batch.push(body, deliver_at);
+        self.push(body, deliver_at, words);
         match self.batch.bytes() > BATCH_BYTES_MAX {
             true => self.store_batch(),
             false => Ok(()),
+        }
+    }
+
+    /// Stores the messages of an MPUB.
+    pub(super) async fn publish_many(
+        &mut self,
+        (topic, words): (&str, &[u8]),
+        messages: Messages<'_>,
+    ) -> Result<(), ClientError> {
+        self.aim(Verb::Mpub, topic).await?;
+        let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
+        if marker.is_some_and(|it| it.has_ids) && !Named::in_words(words).id.is_empty() {
+            self.pending = None;
+            return Err(ClientError::publish_failed(
+                Verb::Mpub,
+                "one id= cannot name several messages",
+            ));
+        }
+        messages.for_each(|body| self.push(body, 0, words));
+        self.store_batch()
+    }
+
+    #[inline] // for each publish
+    fn push(&mut self, body: &[u8], deliver_at: i64, words: &[u8]) {
+        match self.pending.as_ref().and_then(|pending| pending.marker.as_deref()) {
+            None if words.is_empty() => self.batch.push(body, deliver_at),
+            marker => {
+                push_marked(&mut self.batch, (body, deliver_at), marker, Named::in_words(words))
+            }
         }
     }
 
@@ -56,7 +86,9 @@ impl Session {
             self.store_batch()?;
         }
         let topic = self.topic(verb, topic).await?;
-        self.pending = Some(PendingPublish { topic, verb, commands: 1, from: self.command_at });
+        let marker = topic.marker();
+        self.pending =
+            Some(PendingPublish { topic, verb, marker, commands: 1, from: self.command_at });
         Ok(())
     }
 
@@ -109,7 +141,7 @@ impl Session {
         let stored = pending.topic.publish(&mut self.batch, now);
         let name = pending.topic.name();
         // An ephemeral topic drops what does not fit, and still says OK.
-        let refused = if name.is_ephemeral() { 0 } else { sent - self.batch.len() };
+        let refused = if name.is_ephemeral() { 0 } else { sent - self.batch.taken() };
         self.batch.clear();
         let stored =
             stored.map_err(|it| self.refused(pending.verb, it.to_string(), pending.from))?;

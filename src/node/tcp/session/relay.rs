@@ -26,16 +26,20 @@ impl Session {
     pub(super) async fn pass_on(&mut self, command: Command<'_>) -> Result<(), ClientError> {
         let mut bytes = BytesMut::new();
         let (verb, topic) = match command {
-            Command::Pub { topic, body } => {
-                request::publish(&mut bytes, topic, body);
+            Command::Pub { topic, words, body } => {
+                request::publish(&mut bytes, &with_words(topic, words), body);
                 (Verb::Pub, topic)
             }
             Command::Dpub { topic, delay_ms, body } => {
                 request::publish_deferred(&mut bytes, topic, delay_ms.into(), body);
                 (Verb::Dpub, topic)
             }
-            Command::Mpub { topic, messages } => {
-                request::publish_many(&mut bytes, topic, &Vec::from_iter(messages));
+            Command::Mpub { topic, words, messages } => {
+                request::publish_many(
+                    &mut bytes,
+                    &with_words(topic, words),
+                    &Vec::from_iter(messages),
+                );
                 (Verb::Mpub, topic)
             }
             _ => return Ok(()),
@@ -54,5 +58,13 @@ impl Session {
         self.relay = Some(relay).filter(|relay| !relay.is_needless());
         self.respond(frame::OK);
         Ok(())
+    }
+}
+
+/// The parameters of a publish, with a key or an id if it has them.
+fn with_words(topic: &str, words: &[u8]) -> String {
+    match words {
+        [] => topic.to_owned(),
+        _ => format!("{topic} {}", String::from_utf8_lossy(words)),
     }
 }

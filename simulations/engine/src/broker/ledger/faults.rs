@@ -34,6 +34,7 @@ impl Ledger {
             lost_allowed += owner.crashed(survival);
         }
         self.lost_allowed += lost_allowed;
+        self.ids_once.crashed(node, survival);
         if survival != Survival::Written {
             // The marks that keep ids apart may be lost as well.
             self.ids.retain(|(at, _), _| *at != node);

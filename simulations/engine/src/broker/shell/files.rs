@@ -34,6 +34,7 @@ impl Shell {
             let (stored, highest_id) = loaded?;
             shell.ids.raise(highest_id);
             stored.lock().set_policies(&shell.options.policies);
+            stored.recall_ids(now)?;
             shell.topics.insert(topic, Hosted::new(stored));
         }
         // On a full disk ids still follow the clock.

@@ -159,6 +159,9 @@ impl World<'_> {
             if b.has_copies() {
                 self.delivered_copy(b, whose, message)?;
             } else {
+                if b.rules.in_order.is_some() {
+                    b.ledger.has_turn((index, topic), channel, message.number, now)?;
+                }
                 b.ledger.may_come((index, topic, channel), message, &b.rules_at(index), now)?;
                 b.ledger.delivered(whose, message, now, b.plan.msg_timeout)?;
             }

@@ -121,7 +121,7 @@ impl World<'_> {
         }
         b.hosts[index].store.remember(self.now);
         self.settle_broker(b, index);
-        Ok(())
+        self.see_free_keys(b, index)
     }
 
     /// Runs the background sync.
@@ -267,7 +267,9 @@ impl World<'_> {
                         })?;
                         // Consumers that got many messages again may still be busy with them.
                         let is_busy = b.ledger.is_busy((index, topic, channel), now);
-                        let is_due = is_due && !(is_busy && left.is_long());
+                        // One key after the other, a few messages may take long too.
+                        let is_long = left.is_long() || b.rules.in_order.is_some();
+                        let is_due = is_due && !(is_busy && is_long);
                         b.ledger.all_delivered(index, topic, channel, &left, is_due)?;
                     }
                 }
@@ -285,10 +287,12 @@ fn drain(shell: &mut Shell, topic: u32, channel: u32, now: Now) -> std::io::Resu
     loop {
         let (got, _) = shell.pull(topic, channel, conn, now)?;
         if got.is_empty() && shell.park(topic, channel, conn, now) {
-            for number in shell.set_aside(topic, channel)? {
-                *left.0.entry(number).or_default() += 1;
+            // Others may wait behind a message that is set aside.
+            let set_aside = shell.end_set_aside(topic, channel)?;
+            if set_aside.is_empty() {
+                return Ok(left);
             }
-            return Ok(left);
+            set_aside.into_iter().for_each(|number| *left.0.entry(number).or_default() += 1);
         }
         for message in got {
             *left.0.entry(message.number).or_default() += 1;

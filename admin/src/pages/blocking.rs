@@ -1,0 +1,49 @@
+//! The messages of a channel with `in_order` that hold back others of their keys.
+
+use maud::{Markup, html};
+
+use super::form::Question;
+use super::frame::Frame;
+use super::numbers::{number, numbers, table, text};
+use crate::health::{Blocking, Queue};
+use crate::words::{count, counted, escaped, lasted};
+
+/// The section about them; empty if there are none.
+pub(super) fn blocking(frame: &Frame, queue: Option<&Queue>) -> Markup {
+    let Some(queue) = queue.filter(|it| !it.blocking.is_empty()) else { return html! {} };
+    let to = &frame.link(&["topics", &queue.topic, &queue.channel]);
+    let mut columns = vec![
+        text("Message"),
+        text("Key"),
+        number("Behind it"),
+        number("Attempts"),
+        number("Blocks for"),
+    ];
+    columns.extend(frame.may_change.then(|| text("Way out")));
+    let row = |it: &Blocking| {
+        let consequence = &format!(
+            "Moves message {} to the dead letters. Then {} of its key can come.",
+            it.id,
+            counted(it.behind, "message")
+        );
+        let fields = &[("action", "make"), ("id", &it.id)];
+        let (label, yes) = ("Make it a dead letter", "Move it");
+        html! { tr data-row=(it.id) {
+            th scope="row" { a href=(format!("{to}/messages?id={}", escaped(&it.id))) { (it.id) } }
+            td { @if it.key.is_empty() { "not in the body" } @else { (it.key) } }
+            (numbers([count(it.behind), count(it.attempts), lasted(it.seconds)]))
+            @if frame.may_change {
+                td { (Question { to, fields, label, of: &it.id, consequence, yes }.ask()) }
+            }
+        } }
+    };
+    html! { section {
+        h2 { "Blocked keys" }
+        p {
+            "The policy in_order gives out one message of a key at a time. A key goes on when \
+             that message is finished, or is a dead letter."
+            @if queue.blocks_all { " So many wait that other keys wait too." }
+        }
+        (table(&columns, queue.blocking.iter().map(row)))
+    } }
+}

@@ -1,0 +1,192 @@
+//! Checks of the policies `in_order` and `once`: the rules Q5 to Q8.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_broker::Now;
+
+use super::{Copy, Ledger, Message, Owner, Survival, Whereabouts};
+use crate::broker::order::{WINDOW, key_of};
+use crate::oracle::violation;
+use crate::outcome::Violation;
+
+type Result = std::result::Result<(), Violation>;
+
+/// A node and a topic.
+type Home = (usize, u32);
+
+/// A repeat takes its id from so many of the last publishes.
+const RECENT: usize = 40;
+
+/// The ids that publishers have sent.
+#[derive(Debug, Default)]
+pub(super) struct Ids {
+    sent: BTreeMap<Home, Vec<u64>>,
+    /// The messages that were stored with each id, the latest last.
+    stored: BTreeMap<(Home, u64), Vec<First>>,
+    /// The id of each repeat that has no answer yet.
+    repeats: BTreeMap<u64, (Home, u64)>,
+    /// Nodes whose disks were replaced or have lied.
+    unknown: BTreeSet<usize>,
+}
+
+#[derive(Debug)]
+struct First {
+    number: u64,
+    wall: i64,
+    /// Whether lost power may have taken the id from the files.
+    may_be_forgotten: bool,
+}
+
+impl Ids {
+    pub(super) fn crashed(&mut self, node: usize, survival: Survival) {
+        if matches!(survival, Survival::Power | Survival::Unknown) {
+            let of_node = self.stored.iter_mut().filter(|(((at, _), _), _)| *at == node);
+            of_node.flat_map(|(_, all)| all).for_each(|first| first.may_be_forgotten = true);
+        }
+        self.unknown.extend((survival == Survival::Unknown).then_some(node));
+    }
+}
+
+fn broken(rule: &str, (node, topic): Home, what: &str) -> Result {
+    let names = [("Q5", "one-at-a-time"), ("Q6", "in-order"), ("Q7", "others-go-on")];
+    let name = names.iter().find(|(id, _)| *id == rule).map_or("stored-once", |(_, name)| name);
+    Err(violation(rule, name, node, format!("topic=m{topic:03} {what}")))
+}
+
+impl Owner {
+    /// The messages of a channel that may be unfinished.
+    fn unfinished(&self, channel: u32) -> impl Iterator<Item = (u64, &Message, &Copy)> {
+        let open =
+            self.open.iter().filter_map(|number| Some((*number, self.messages.get(number)?)));
+        let copies =
+            open.filter_map(move |(number, it)| Some((number, it, it.copies.get(&channel)?)));
+        copies.filter(|(_, _, copy)| copy.place != Whereabouts::Finished)
+    }
+}
+
+impl Ledger {
+    fn place_of(&self, number: u64) -> Option<u64> {
+        self.stored.get(&number).map(|(place, _)| *place)
+    }
+
+    /// Q5 and Q6: checks that it is the turn of a message, before its delivery is noted.
+    pub(crate) fn has_turn(&self, home: Home, channel: u32, number: u64, now: Now) -> Result {
+        let Some(owner) = self.owners.get(&home).filter(|_| self.homes.get(&number) == Some(&home))
+        else {
+            return Ok(());
+        };
+        let others = owner
+            .unfinished(channel)
+            .filter(|(it, ..)| *it != number && key_of(*it) == key_of(number));
+        for (other, message, copy) in others {
+            let what = || format!("channel=c{channel} message={number} other={other}");
+            if matches!(copy.place, Whereabouts::InFlight { deadline, .. } if deadline > now.mono) {
+                return broken("Q5", home, &what());
+            }
+            let is_sure =
+                copy.is_owed && !message.may_be_gone && !self.ids_once.unknown.contains(&home.0);
+            if is_sure && message.deliver_at == 0 && self.place_of(other) < self.place_of(number) {
+                return broken("Q6", home, &what());
+            }
+        }
+        Ok(())
+    }
+
+    /// Q7: checks that a channel has no message with a free key. A consumer with room waits there.
+    pub(crate) fn has_no_free_key(&self, home: Home, channel: u32) -> Result {
+        let Some(owner) = self.owners.get(&home).filter(|it| !it.is_blurred) else { return Ok(()) };
+        let (mut busy, mut waiting) = (BTreeSet::new(), Vec::new());
+        for (number, message, copy) in owner.unfinished(channel) {
+            let is_new = message.deliver_at == 0 && !copy.is_delivered && copy.is_exact;
+            if is_new && copy.is_owed {
+                waiting.push(number);
+            } else if copy.is_delivered || !copy.is_exact {
+                busy.insert(key_of(number));
+            }
+        }
+        match waiting.into_iter().find(|number| !busy.contains(&key_of(*number))) {
+            Some(number) => broken("Q7", home, &format!("channel=c{channel} message={number}")),
+            None => Ok(()),
+        }
+    }
+
+    /// The id for a message: its number, or with `repeated` that of a recent publish.
+    pub(crate) fn id_for(&mut self, home: Home, number: u64, repeated: Option<f64>) -> u64 {
+        let sent = self.ids_once.sent.entry(home).or_default();
+        // The last ones most often, because their syncs may be under way.
+        let back = repeated.map(|luck| (luck.powi(3) * RECENT.min(sent.len()) as f64) as usize);
+        let id = back.and_then(|back| sent.iter().rev().nth(back).copied()).unwrap_or(number);
+        sent.push(id);
+        id
+    }
+
+    /// Q8: checks that a message that was stored has an id that the node need not know.
+    pub(crate) fn stored_once(
+        &mut self,
+        home: Home,
+        (number, id): (u64, u64),
+        now: Now,
+        has_jumps: bool,
+    ) -> Result {
+        let firsts = self.ids_once.stored.entry((home, id)).or_default();
+        let known = firsts.last().filter(|first| {
+            let message = self.owners.get(&home).and_then(|it| it.messages.get(&first.number));
+            // Clocks drift by up to a tenth.
+            let is_young = now.wall - first.wall < WINDOW.as_nanos() as i64 / 10 * 8;
+            is_young
+                && !has_jumps
+                && !first.may_be_forgotten
+                && message.is_some_and(|it| !it.may_be_gone)
+        });
+        let known = known.map(|first| first.number);
+        firsts.push(First { number, wall: now.wall, may_be_forgotten: false });
+        known.map_or(Ok(()), |first| {
+            broken("Q8", home, &format!("message={number} again-after={first}"))
+        })
+    }
+
+    /// Q8: checks that the node has, or has delivered, a message with the id of a repeat. `on_disk`
+    /// returns the messages in the topic's files.
+    pub(crate) fn repeated(
+        &mut self,
+        home: Home,
+        (number, id): (u64, u64),
+        on_disk: impl Fn() -> BTreeSet<u64>,
+    ) -> Result {
+        self.ids_once.repeats.insert(number, (home, id));
+        let is_there = |first: &First| {
+            let message = self.owners.get(&home).and_then(|it| it.messages.get(&first.number));
+            let is_delivered = |it: &Message| it.copies.values().any(|copy| copy.is_delivered);
+            message.is_some_and(|it| !it.may_be_gone || is_delivered(it))
+                || on_disk().contains(&first.number)
+        };
+        let firsts = self.ids_once.stored.get(&(home, id));
+        match self.ids_once.unknown.contains(&home.0)
+            || firsts.is_some_and(|all| all.iter().any(is_there))
+        {
+            true => Ok(()),
+            false => broken("Q8", home, &format!("repeat={number} id={id} has-no-message")),
+        }
+    }
+
+    /// Q8: checks that the first message of a repeat that gets its OK waits for no sync.
+    pub(crate) fn repeat_is_safe(
+        &mut self,
+        number: u64,
+        is_unsynced: impl Fn(u64) -> bool,
+    ) -> Result {
+        let Some((home, id)) = self.ids_once.repeats.remove(&number) else { return Ok(()) };
+        match self
+            .ids_once
+            .stored
+            .get(&(home, id))
+            .and_then(|all| all.last())
+            .filter(|it| is_unsynced(it.number))
+        {
+            Some(first) => {
+                broken("Q8", home, &format!("repeat={number} before-the-sync-of={}", first.number))
+            }
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Publishers that repeat themselves, and the checks of the policy `order`.
+
+use grapevine_broker::Now;
+use grapevine_storage::Batch;
+
+use super::Result;
+use crate::broker::order::REPEAT_SHARE;
+use crate::broker::policies::on_disk;
+use crate::broker::{Brokers, REPEAT, names};
+use crate::world::World;
+
+/// A node and a topic.
+type Home = (usize, u32);
+
+/// The ids for these messages; none without the policy. With copies no id is repeated.
+pub(super) fn ids(b: &mut Brokers, home: Home, numbers: &[u64]) -> Vec<u64> {
+    let (numbers, has_repeats) =
+        (numbers.iter().filter(|_| b.rules.once.is_some()), b.plan.replicas <= 1);
+    let id = |&number| {
+        let draw = b.luck.draw(&[REPEAT, number]);
+        b.ledger.id_for(
+            home,
+            number,
+            (has_repeats && draw.chance(0, REPEAT_SHARE)).then(|| draw.unit(1)),
+        )
+    };
+    numbers.map(id).collect()
+}
+
+/// Checks what a broker has made of a batch. Returns the stored messages and the repeats.
+pub(super) fn sort_out(
+    b: &mut Brokers,
+    home: Home,
+    (batch, numbers, ids): (&Batch, &[u64], &[u64]),
+    now: Now,
+) -> Result<(Vec<u64>, Vec<u64>)> {
+    let (mut stored, mut repeats) = (numbers.to_vec(), Vec::new());
+    let host = &b.hosts[home.0];
+    for (at, (&number, &id)) in numbers.iter().zip(ids).enumerate() {
+        if !batch.repeats().contains(&at) {
+            b.ledger.stored_once(home, (number, id), now, host.has_jumps)?;
+            continue;
+        }
+        // The ledger does not have the messages of this batch yet.
+        if !ids[..at].contains(&id) {
+            b.ledger.repeated(home, (number, id), || {
+                on_disk(&host.store, home.1).unwrap_or_default()
+            })?;
+        }
+        stored.retain(|it| *it != number);
+        repeats.push(number);
+    }
+    b.figures.repeats += repeats.len() as u64;
+    Ok((stored, repeats))
+}
+
+impl World<'_> {
+    /// Gives repeats their OK, after the sync of their first messages.
+    pub(super) fn answer_repeats(
+        &mut self,
+        b: &mut Brokers,
+        (index, topic): Home,
+        repeats: Vec<u64>,
+    ) -> Result {
+        let is_fsync = b.is_fsync();
+        let Some(shell) = b.hosts[index].shell.as_mut().filter(|_| !repeats.is_empty()) else {
+            return Ok(());
+        };
+        if let Some(end) = shell.unsynced_first(topic).filter(|_| is_fsync) {
+            if shell.wait_for_device(topic, end, repeats) {
+                self.sync_began(index, topic);
+            }
+            return Ok(());
+        }
+        for &number in &repeats {
+            b.ledger.repeat_is_safe(number, |first| shell.waits_for_device(topic, first))?;
+        }
+        self.acknowledge(b, &repeats);
+        Ok(())
+    }
+
+    /// Q7: checks the channels of a node in which a consumer has room, and no turn to come.
+    pub(super) fn see_free_keys(&self, b: &Brokers, index: usize) -> Result {
+        let is_checked = b.rules.in_order.is_some() && !b.has_copies();
+        let Some(shell) = b.hosts[index].shell.as_ref().filter(|_| is_checked) else {
+            return Ok(());
+        };
+        let now = self.broker_now(index);
+        for topic in shell.topics() {
+            for (stats, gauge) in
+                shell.counts(topic, now).iter().zip(&shell.gauges(topic, now)[1..])
+            {
+                let Some(channel) = names::channel_number(&stats.name) else { continue };
+                let has_room =
+                    stats.consumers.iter().any(|(_, it)| it.in_flight_count < it.ready_count);
+                let mut conns = b.clients.conns.range((index, 0)..=(index, u64::MAX));
+                let has_turn =
+                    conns.any(|(_, it)| (it.topic, it.channel) == (topic, channel) && it.has_turn);
+                if has_room && !has_turn && !gauge.reads_no_further {
+                    b.ledger.has_no_free_key((index, topic), channel)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,236 @@
+//! What `in_order` adds to a channel: it reads on past busy keys, up to a bound.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use grapevine_storage::{Disk, PartId, Record};
+
+use super::Channel;
+use crate::bounds::{Cut, Waiting};
+use crate::checkpoint::Slot;
+use crate::clock::Now;
+use crate::gauge::first_at;
+use crate::in_flight::{Held, Turn};
+use crate::lines::{Lines, NO_KEY, UNKNOWN_KEY};
+use crate::part::Parts;
+use crate::{OrderLimits, Rules, Settings, Wakes};
+
+/// Most records that one pull reads for their keys.
+const LEARNED_MAX: usize = 256;
+
+#[derive(Debug)]
+pub(super) struct Order {
+    limits: OrderLimits,
+    /// The messages of this channel that the node's count has.
+    counted: u64,
+    /// Whether the topic expects parts with older messages.
+    is_held_up: bool,
+    /// Places of messages whose keys are still to read.
+    unknown: Vec<Slot>,
+}
+
+impl Order {
+    fn count(&mut self, behind: u64) {
+        let more = behind.wrapping_sub(std::mem::replace(&mut self.counted, behind));
+        if more != 0 {
+            self.limits.behind.fetch_add(more, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Order {
+    fn drop(&mut self) {
+        self.count(0);
+    }
+}
+
+/// A message that is requeued with a delay. It keeps its turn.
+pub(super) fn requeued(held: Held) -> Held {
+    mutant!(P06, return Held { turn: Turn::Waits, ..held });
+    held
+}
+
+impl Channel {
+    /// `is_held_up`: the topic expects parts with older messages.
+    pub(crate) fn set_rules(&mut self, rules: Rules, settings: &Settings, is_held_up: bool) {
+        let is_ordered = rules.in_order == Some(true);
+        self.rules = rules;
+        self.held.set_ordered(is_ordered);
+        let limits = settings.order.clone();
+        self.order = is_ordered
+            .then(|| Box::new(Order { limits, counted: 0, is_held_up, unknown: Vec::new() }));
+        self.count_behind();
+    }
+
+    pub(crate) const fn is_ordered(&self) -> bool {
+        self.order.is_some()
+    }
+
+    /// The messages that bounds count.
+    pub(crate) fn bounded(&self) -> Waiting {
+        self.readings.unread().and(self.held.lines().map(Lines::fresh).unwrap_or_default())
+    }
+
+    /// Brings the node's count of messages in lines up to date.
+    pub(super) fn count_behind(&mut self) {
+        if let Some(order) = &mut self.order {
+            order.count(self.held.lines().map_or(0, Lines::passed) as u64);
+        }
+    }
+
+    /// Whether the lines are at their bound. A channel without any is never held up by others.
+    pub(crate) fn reads_no_further(&self) -> bool {
+        let behind = self.held.lines().map_or(0, Lines::passed) as u64;
+        self.order.as_ref().is_some_and(|order| {
+            let OrderLimits { channel_max, node_max, behind: of_node, .. } = &order.limits;
+            let others = of_node.load(Ordering::Relaxed).saturating_sub(order.counted);
+            behind >= *channel_max || behind > 0 && behind + others >= *node_max
+        })
+    }
+
+    pub(super) fn waiting_in_order(&self) -> u64 {
+        let Some((order, lines)) = self.order.as_ref().zip(self.held.lines()) else { return 0 };
+        let may_read = self.readings.first_unread().is_some() && !self.reads_no_further();
+        let unread = if may_read { self.readings.depth().max(1) } else { 0 };
+        let has_chores = lines.is_busy(UNKNOWN_KEY) || self.unread_side().is_some();
+        match order.is_held_up {
+            true => 0,
+            false => {
+                unread + (self.held.ready_len() + lines.free_len()) as u64 + u64::from(has_chores)
+            }
+        }
+    }
+
+    /// Whether a key has become free, and no pull has seen that yet.
+    pub(crate) fn has_free_key(&self) -> bool {
+        self.order.is_some() && self.waiting() > 0
+    }
+
+    /// Wakes consumers for what the channel can go on with, unless one is on its way.
+    pub(crate) fn wake_for_free_keys(&mut self, wakes: &mut Wakes) {
+        mutant!(P10, return);
+        if !self.roster.has_woken() && self.waiting() > 0 {
+            self.wake_for(self.waiting(), wakes);
+        }
+    }
+
+    /// A part with moved messages that is not read yet. These are old, and in no order.
+    pub(super) fn unread_side(&self) -> Option<PartId> {
+        self.readings.with_unread().find(|part| part.is_side())
+    }
+
+    /// The part with the oldest unread message, and the id at which another part is older.
+    pub(super) fn oldest_unread<D: Disk>(&mut self, parts: &mut Parts<D>) -> Option<(PartId, u64)> {
+        if self.readings.with_unread().nth(1).is_none() {
+            return Some((self.readings.first_unread()?, u64::MAX));
+        }
+        let mut firsts = Vec::from_iter(
+            Vec::from_iter(self.readings.with_unread()).into_iter().filter_map(|id| {
+                let log = &mut parts.get_mut(id)?.log;
+                let first =
+                    self.readings.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
+                Some((first.map_or(0, |(message, _)| message), id))
+            }),
+        );
+        firsts.sort_unstable();
+        Some((firsts.first()?.1, firsts.get(1).map_or(u64::MAX, |(message, _)| *message)))
+    }
+
+    /// Reads the keys of some messages from the journal. Returns whether deliveries may go on.
+    pub(super) fn learn_keys<D: Disk>(&mut self, parts: &mut Parts<D>) -> io::Result<bool> {
+        for _ in 0..LEARNED_MAX {
+            let Some(order) = self.order.as_mut().filter(|it| !it.is_held_up) else { break };
+            let Some(lines) = self.held.lines().filter(|it| it.is_busy(UNKNOWN_KEY)) else {
+                return Ok(true);
+            };
+            if lines.turns(UNKNOWN_KEY) > 0 {
+                if order.unknown.is_empty() {
+                    order.unknown = self.held.unknown_turns();
+                }
+                let Some(place) = order.unknown.pop() else { break };
+                let Some(held) = self.held.get_mut(place).cloned() else { continue };
+                self.held.set_key(place, with_key(parts, held)?.key);
+            } else if let Some(held) = self.held.take_behind(UNKNOWN_KEY, |_| true) {
+                self.is_dirty = true;
+                let read = with_key(parts, held.clone());
+                self.held.add_behind(read.as_ref().map_or(held, Held::clone));
+                read?;
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes the first message of a free key ready. Returns whether there was one. Messages that
+    /// are too old by `cut` go instead.
+    pub(super) fn give_turn(&mut self, cut: &Cut<'_>) -> bool {
+        let (readings, mut expired) = (&self.readings, Vec::new());
+        let has_given = self.held.give_turn(|held| {
+            // A deferred publish must not pass older messages that are not read yet.
+            let is_ahead =
+                readings.get(held.part).is_some_and(|it| held.cursor >= it.next && it.has_unread());
+            let is_expired = is_expired(held, cut);
+            expired.extend(is_expired.then_some(held.key));
+            !is_ahead && !is_expired
+        });
+        expired.into_iter().for_each(|key| self.drop_expired(key, cut));
+        has_given
+    }
+
+    fn drop_expired(&mut self, key: u32, cut: &Cut<'_>) {
+        while let Some(held) = self.held.take_behind(key, |held| is_expired(held, cut)) {
+            self.held.news.finish_one(&held);
+            self.counters.dropped.expired += 1;
+            self.is_dirty = true;
+        }
+    }
+
+    /// Drops the messages in lines that are too old, and lets every free key go on.
+    pub(crate) fn sweep_lines(&mut self, now: Now, settings: &Settings) {
+        let cut = Cut::by_age(self.rules, now, &settings.clock_steps);
+        for key in self.held.lines().map(Lines::keys).unwrap_or_default() {
+            self.drop_expired(key, &cut);
+        }
+        self.count_behind();
+    }
+
+    /// Sets a message aside as a dead letter, wherever the channel holds it. Returns whether it has
+    /// such a message.
+    pub(crate) fn give_up(&mut self, id: u64, wakes: &mut Wakes) -> bool {
+        let held = match self.held.in_flight().get(id).map(|entry| entry.consumer) {
+            _ if self.dying.contains(&id) => return true,
+            Some(by) => {
+                let taken = self.held.take(id, by);
+                self.roster.withdrawn(by, self.held.in_flight(), wakes);
+                taken.ok()
+            }
+            None => {
+                let first = self
+                    .held
+                    .iter()
+                    .find(|(_, it)| it.id == id)
+                    .map(|(_, it)| (it.part, it.cursor));
+                self.held.take_waiting(|it| Some((it.part, it.cursor)) == first).pop()
+            }
+        };
+        held.map(|held| self.set_aside(held)).is_some()
+    }
+}
+
+fn is_expired(held: &Held, cut: &Cut<'_>) -> bool {
+    held.turn == Turn::Fresh && cut.is_expired((held.id, held.timestamp))
+}
+
+/// A message from the journal, with what its record adds. A damaged one is dropped at its turn.
+fn with_key<D: Disk>(parts: &mut Parts<D>, mut held: Held) -> io::Result<Held> {
+    held.key = NO_KEY;
+    let Some(part) = parts.get_mut(held.part) else { return Ok(held) };
+    part.log.read_one(held.cursor, &mut |record: Record<'_>| {
+        let Held { key, bytes, .. } = Held::new(held.part, &record);
+        (held.key, held.bytes) = (key, bytes);
+        if held.attempts == 0 && record.deliver_at == 0 {
+            // A side part also has letters that were given back, and these do not expire.
+            held.turn = if held.part.is_side() { Turn::Passed } else { Turn::Fresh };
+        }
+    })?;
+    Ok(held)
+}

@@ -1,0 +1,111 @@
+//! Holdings with `in_order`: which message of a key has the turn, and which stand in its line.
+
+use super::Holdings;
+use crate::checkpoint::Slot;
+use crate::in_flight::{Held, Turn};
+use crate::lines::{Lines, UNKNOWN_KEY};
+
+impl Holdings {
+    /// `None` without `in_order`.
+    pub(crate) fn lines(&self) -> Option<&Lines> {
+        self.lines.as_deref()
+    }
+
+    /// Messages that stand in lines.
+    pub(crate) fn behind_len(&self) -> usize {
+        self.lines().map_or(0, Lines::len)
+    }
+
+    /// Begins or ends the order. Messages that consumers have had keep their keys busy.
+    pub(crate) fn set_ordered(&mut self, is_ordered: bool) {
+        if is_ordered && self.lines.is_none() {
+            self.begin_order();
+        }
+        let Some(mut lines) = self.lines.take_if(|_| !is_ordered) else { return };
+        let mut all = lines.take_all(|_| true);
+        all.sort_by_key(|held| held.id);
+        for held in all {
+            self.ready.push(held);
+        }
+        self.changes.write_all();
+    }
+
+    fn begin_order(&mut self) {
+        let mut lines = Box::<Lines>::default();
+        let mut begin = |held: &mut Held| {
+            held.turn = if held.attempts > 0 { Turn::Has } else { Turn::Waits };
+            mutant!(P07, held.turn = Turn::Waits);
+            if held.turn == Turn::Has {
+                lines.begin_turn(held);
+            }
+        };
+        self.in_flight.for_each_held(&mut begin);
+        self.deferred.values_mut().for_each(|(held, _)| begin(held));
+        let mut ready = Vec::from_iter(std::iter::from_fn(|| self.ready.pop()));
+        ready.sort_by_key(|held| held.id);
+        ready.into_iter().for_each(|held| lines.push(Held { turn: Turn::Waits, ..held }));
+        self.lines = Some(lines);
+        self.changes.write_all();
+    }
+
+    /// Puts a message into the line of its key.
+    pub(crate) fn add_behind(&mut self, mut held: Held) {
+        if held.turn == Turn::Has || held.attempts > 0 {
+            held.turn = Turn::Waits;
+        }
+        self.enter(&held);
+        self.news.tried(&held, 0);
+        let place = Slot::Behind(held.key, held.id, held.part);
+        self.lines.get_or_insert_default().push(held);
+        self.note(place);
+    }
+
+    /// Whether a message that is due, or is given back, may not come at once.
+    pub(super) fn must_stand_in_line(&self, held: &Held) -> bool {
+        mutant!(P09 && held.attempts == 0, return false);
+        let is_alone = |lines: &Lines| held.key != UNKNOWN_KEY && lines.turns(held.key) == 1;
+        self.lines().is_some_and(|lines| held.turn != Turn::Has || !is_alone(lines))
+    }
+
+    /// Makes the first message of a free key ready. Returns whether there was one.
+    pub(crate) fn give_turn(&mut self, is_due: impl FnMut(&Held) -> bool) -> bool {
+        let Some(held) = self.lines.as_mut().and_then(|it| it.take_free(is_due)) else {
+            return false;
+        };
+        self.is_ready_again(held);
+        true
+    }
+
+    /// See [`Lines::look_again`].
+    pub(crate) fn look_again(&mut self, key: u32) {
+        self.lines.iter_mut().for_each(|lines| lines.look_again(key));
+    }
+
+    /// Takes the first message out of the line of a key, if `is_taken` says so.
+    pub(crate) fn take_behind(
+        &mut self,
+        key: u32,
+        is_taken: impl Fn(&Held) -> bool,
+    ) -> Option<Held> {
+        let held = self.lines.as_mut()?.take_first(key, is_taken)?;
+        Some(self.left(held))
+    }
+
+    /// The places of the messages that have the turn of an unknown key.
+    pub(crate) fn unknown_turns(&self) -> Vec<Slot> {
+        let unknown = self.iter().filter(|(_, it)| it.key == UNKNOWN_KEY && it.turn == Turn::Has);
+        unknown.map(|(place, _)| place).collect()
+    }
+
+    /// Notes the key of one of these.
+    pub(crate) fn set_key(&mut self, place: Slot, key: u32) {
+        let is_unknown = |it: &&mut Held| it.key == UNKNOWN_KEY && it.turn == Turn::Has;
+        let Some(held) = self.get_mut(place).filter(is_unknown) else { return };
+        held.key = key;
+        let held = held.clone();
+        if let Some(lines) = &mut self.lines {
+            lines.end_turn(UNKNOWN_KEY);
+            lines.begin_turn(&held);
+        }
+    }
+}

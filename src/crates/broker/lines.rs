@@ -1,0 +1,241 @@
+//! The messages of a channel with `in_order`, by key.
+//!
+//! One message of a key *has the turn*: it is in flight, or will be again. The others stand in the
+//! key's line, by id. [`Holdings`](crate::holdings::Holdings) moves messages in and out.
+
+use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+
+use grapevine_storage::PartId;
+use rustc_hash::FxHashMap;
+
+use crate::bounds::Waiting;
+use crate::in_flight::{Held, Turn};
+
+/// The key of a message from the journal, until its record is read.
+pub(crate) const UNKNOWN_KEY: u32 = 0;
+
+/// The one key of all messages that have none.
+pub(crate) const NO_KEY: u32 = 1;
+
+/// The keys that have a message with the turn, or in their line.
+#[derive(Debug, Default)]
+pub(crate) struct Lines {
+    by_key: FxHashMap<u32, Line>,
+    /// Keys whose first message may get the turn.
+    free: VecDeque<u32>,
+    /// Number of messages in all lines.
+    len: usize,
+    /// Those that the channel has passed. Deferred publishes may wait for it to read on.
+    passed: usize,
+    /// Those that the bounds of policies count.
+    fresh: Waiting,
+}
+
+#[derive(Debug, Default)]
+struct Line {
+    /// Messages with the turn. Several only if they were in flight when the policy came.
+    turns: u32,
+    /// The id and the attempts of the last of them.
+    holder: (u64, u16),
+    /// Whether `free` has the key.
+    is_listed: bool,
+    waiting: VecDeque<Held>,
+}
+
+impl Line {
+    fn place_of(&self, id: u64, part: PartId) -> usize {
+        self.waiting.partition_point(|it| (it.id, it.part) < (id, part))
+    }
+
+    /// Whether the key must go into `free`.
+    fn gets_free(&mut self, key: u32) -> bool {
+        let is_free = self.turns == 0 && !self.waiting.is_empty() && key != UNKNOWN_KEY;
+        is_free && !std::mem::replace(&mut self.is_listed, true)
+    }
+}
+
+impl Lines {
+    pub(crate) const fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The messages in lines that the channel has read, and could not deliver.
+    pub(crate) const fn passed(&self) -> usize {
+        self.passed
+    }
+
+    /// The messages in lines that no consumer has had, and that were not deferred.
+    pub(crate) const fn fresh(&self) -> Waiting {
+        self.fresh
+    }
+
+    /// About the number of keys that can go on.
+    pub(crate) fn free_len(&self) -> usize {
+        self.free.len()
+    }
+
+    /// Whether a new message of this key must wait.
+    pub(crate) fn is_busy(&self, key: u32) -> bool {
+        self.by_key.contains_key(&key)
+    }
+
+    /// Number of messages that have the turn of a key.
+    pub(crate) fn turns(&self, key: u32) -> u32 {
+        self.by_key.get(&key).map_or(0, |line| line.turns)
+    }
+
+    pub(crate) fn begin_turn(&mut self, held: &Held) {
+        let line = self.by_key.entry(held.key).or_default();
+        (line.turns, line.holder) = (line.turns + 1, (held.id, held.attempts));
+    }
+
+    pub(crate) fn end_turn(&mut self, key: u32) {
+        self.change(key, |line| line.turns -= 1);
+    }
+
+    /// Lets a key go on whose first message was not due before.
+    pub(crate) fn look_again(&mut self, key: u32) {
+        self.change(key, |_| ());
+    }
+
+    /// Changes a line. Removes it if it is empty, and lists it if it is free.
+    fn change<R>(&mut self, key: u32, change: impl FnOnce(&mut Line) -> R) -> Option<R> {
+        let Entry::Occupied(mut entry) = self.by_key.entry(key) else { return None };
+        let line = entry.get_mut();
+        let result = change(line);
+        if line.gets_free(key) {
+            self.free.push_back(key);
+        } else if line.turns == 0 && line.waiting.is_empty() {
+            entry.remove();
+        }
+        Some(result)
+    }
+
+    /// Puts a message into the line of its key.
+    pub(crate) fn push(&mut self, held: Held) {
+        (self.len, self.fresh) = (self.len + 1, self.fresh.and(held.counted()));
+        self.passed += usize::from(matches!(held.turn, Turn::Passed | Turn::Fresh));
+        let key = held.key;
+        let line = self.by_key.entry(key).or_default();
+        match line.waiting.back().is_none_or(|last| last.id < held.id) {
+            true => line.waiting.push_back(held),
+            false => line.waiting.insert(line.place_of(held.id, held.part), held),
+        }
+        if line.gets_free(key) {
+            self.free.push_back(key);
+        }
+    }
+
+    /// Takes the first message of a free key. `is_due` may leave it for [`look_again`].
+    ///
+    /// [`look_again`]: Self::look_again
+    pub(crate) fn take_free(&mut self, mut is_due: impl FnMut(&Held) -> bool) -> Option<Held> {
+        while let Some(key) = self.free.pop_front() {
+            let Some(line) = self.by_key.get_mut(&key) else { continue };
+            line.is_listed = false;
+            if line.turns == 0
+                && let Some(mut held) = line.waiting.pop_front_if(|first| is_due(first))
+            {
+                if line.waiting.capacity() > 4 * line.waiting.len() + 16 {
+                    line.waiting.shrink_to(2 * line.waiting.len());
+                }
+                (line.turns, line.holder) = (1, (held.id, held.attempts));
+                self.forget(&held);
+                held.turn = Turn::Has;
+                return Some(held);
+            }
+        }
+        None
+    }
+
+    /// Takes the first message of a line, if `is_taken` says so.
+    pub(crate) fn take_first(
+        &mut self,
+        key: u32,
+        is_taken: impl Fn(&Held) -> bool,
+    ) -> Option<Held> {
+        let held = self.change(key, |line| line.waiting.pop_front_if(|it| is_taken(it)))??;
+        self.forget(&held);
+        Some(held)
+    }
+
+    /// Takes one message out of its line.
+    pub(crate) fn take(&mut self, key: u32, id: u64, part: PartId) -> Option<Held> {
+        self.get_mut(key, id, part)?;
+        let held = self.change(key, |line| line.waiting.remove(line.place_of(id, part)))??;
+        self.forget(&held);
+        Some(held)
+    }
+
+    /// Takes out the messages that `is_taken` selects.
+    pub(crate) fn take_all(&mut self, is_taken: impl Fn(&Held) -> bool) -> Vec<Held> {
+        let mut taken = Vec::new();
+        for key in self.keys() {
+            self.change(key, |line| {
+                if line.waiting.iter().any(&is_taken) {
+                    let (gone, kept): (Vec<_>, Vec<_>) =
+                        line.waiting.drain(..).partition(&is_taken);
+                    line.waiting = kept.into();
+                    taken.extend(gone);
+                }
+            });
+        }
+        taken.iter().for_each(|held| self.forget(held));
+        taken
+    }
+
+    fn forget(&mut self, held: &Held) {
+        (self.len, self.fresh) = (self.len - 1, self.fresh.without(held.counted()));
+        self.passed -= usize::from(matches!(held.turn, Turn::Passed | Turn::Fresh));
+    }
+
+    pub(crate) fn get_mut(&mut self, key: u32, id: u64, part: PartId) -> Option<&mut Held> {
+        let line = self.by_key.get_mut(&key)?;
+        let place = line.place_of(id, part);
+        line.waiting.get_mut(place).filter(|it| (it.id, it.part) == (id, part))
+    }
+
+    /// The keys that have a line. They are sorted, so that nothing depends on the hash.
+    pub(crate) fn keys(&self) -> Vec<u32> {
+        let with_line = self.by_key.iter().filter(|(_, line)| !line.waiting.is_empty());
+        let mut keys = Vec::from_iter(with_line.map(|(key, _)| *key));
+        keys.sort_unstable();
+        keys
+    }
+
+    /// All messages in lines.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Held> {
+        self.keys().into_iter().flat_map(|key| &self.by_key[&key].waiting)
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Held> {
+        self.by_key.values_mut().flat_map(|line| &mut line.waiting)
+    }
+
+    /// The message that was published first.
+    pub(crate) fn oldest(&self) -> Option<&Held> {
+        self.by_key
+            .values()
+            .filter_map(|line| line.waiting.front())
+            .min_by_key(|it| (it.timestamp, it.id))
+    }
+
+    /// Lines behind a message with the turn: its id and attempts, the length, and the first that
+    /// waits. Those behind a second attempt come first, then the longest.
+    pub(crate) fn longest(&self, count: usize) -> Vec<((u64, u16), usize, &Held)> {
+        let busy = self.by_key.values().filter(|line| line.turns > 0);
+        let mut all = Vec::from_iter(
+            busy.filter_map(|it| Some((it.holder, it.waiting.len(), it.waiting.front()?))),
+        );
+        let rank = |((id, attempts), len, _): &((u64, u16), usize, _)| {
+            (*attempts < 2, usize::MAX - len, *id)
+        };
+        if all.len() > count {
+            all.select_nth_unstable_by_key(count, rank);
+            all.truncate(count);
+        }
+        all.sort_unstable_by_key(rank);
+        all
+    }
+}

@@ -1,0 +1,367 @@
+//! The policy `once`: a topic remembers the ids of its last messages, and stores no repeat.
+//!
+//! Each record has its id. An id goes into the topic's [`IdFiles`] only when its message is on the
+//! device, or finished. So no crash leaves an id without its message. A start reads the files, and
+//! from the logs what they do not cover.
+//!
+//! [`IdFiles`]: grapevine_storage::IdFiles
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use grapevine_storage::{Batch, Cursor, Disk, IdLine, Log, PartId, PartName};
+use rustc_hash::FxHashSet;
+
+use crate::gauge::first_at;
+use crate::{Now, Role, Stored, Topic};
+
+/// A set of ids spans at most this share of the window. The oldest set goes whole, so no id needs
+/// a date.
+const SETS_PER_WINDOW: i64 = 4;
+
+/// A set has at most this share of the ids. A fifth of a million fills its table well.
+const SETS_PER_BOUND: usize = 5;
+
+/// A log: a part with copies, or the own one.
+type Source = Option<PartName>;
+
+/// The seq of a record, its wall time, and its id.
+pub(crate) type Noted = (u64, i64, u128);
+
+/// The ids of one topic.
+#[derive(Debug, Default)]
+pub(crate) struct Once {
+    window: i64,
+    pub(crate) ids_max: usize,
+    /// The oldest first.
+    sets: VecDeque<Set>,
+    /// Whether the last set that went was still within the window.
+    is_cut: bool,
+    repeats: u64,
+    /// `None` for a topic without files.
+    files: Option<Unsaved>,
+    /// Where the last message with an id ends, in each log.
+    ends: BTreeMap<Source, u64>,
+}
+
+#[derive(Debug)]
+struct Set {
+    /// Monotonic times of its first and last id, in nanoseconds. Below 0: before the process.
+    times: (i64, i64),
+    ids: FxHashSet<u128>,
+}
+
+/// What the files lack.
+#[derive(Debug, Default)]
+struct Unsaved {
+    ids: BTreeMap<Source, VecDeque<Noted>>,
+    /// For each log: the files have, or need not have, all ids below this place.
+    covered: BTreeMap<Source, Cursor>,
+    /// Whether the files must be told `covered`, although it has not moved.
+    is_new: bool,
+}
+
+/// What the policies `key` and `once` have done, since the start of the process.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct OnceFigures {
+    /// Messages that were not stored, because their ids were known.
+    pub repeats: u64,
+    /// Messages in whose bodies the pointer `key` has led nowhere.
+    pub without_key: u64,
+    /// The same for the pointer `id`.
+    pub without_id: u64,
+    /// Ids in memory.
+    pub ids: u64,
+    /// How far back all ids are known. Less than the policy says if there are too many.
+    pub window: Duration,
+    /// Whether it is less.
+    pub is_cut: bool,
+}
+
+const fn mono(now: Now) -> i64 {
+    now.mono.as_nanos().cast_signed()
+}
+
+impl Once {
+    /// Takes the messages out of a batch whose ids are known, or stand earlier in it.
+    pub(crate) fn drop_repeats(&mut self, batch: &mut Batch, now: Now) {
+        self.expire(now);
+        let (mut seen, has_several) = (FxHashSet::default(), batch.len() > 1);
+        let repeats = Vec::from_iter(batch.messages().filter_map(|message| {
+            let id = message.marks.id?;
+            let is_known = self.sets.iter().any(|set| set.ids.contains(&id));
+            mutant!(P12, self.remember(id, mono(now)));
+            (is_known || has_several && !seen.insert(id)).then_some(message.index)
+        }));
+        batch.drop_repeats(repeats);
+    }
+
+    fn expire(&mut self, now: Now) {
+        let is_old = |set: &mut Set| mono(now).saturating_sub(set.times.1) >= self.window;
+        while self.sets.pop_front_if(is_old).is_some() {
+            self.is_cut = false;
+        }
+    }
+
+    fn remember(&mut self, id: u128, at: i64) {
+        let has_room = |set: &&mut Set| {
+            at - set.times.0 <= self.window / SETS_PER_WINDOW
+                && set.ids.len() < self.ids_max.div_ceil(SETS_PER_BOUND)
+        };
+        if let Some(set) = self.sets.back_mut().filter(has_room) {
+            set.times.1 = set.times.1.max(at);
+            set.ids.insert(id);
+            return;
+        }
+        while self.sets.iter().skip(1).map(|set| set.ids.len()).sum::<usize>() >= self.ids_max {
+            self.sets.pop_front();
+            self.is_cut = true;
+        }
+        self.sets.push_back(Set { times: (at, at), ids: FxHashSet::from_iter([id]) });
+    }
+
+    /// Remembers an id that was published at this wall time, unless that is too long ago.
+    fn remember_from(&mut self, id: u128, wall: i64, now: Now) {
+        let age = now.wall.saturating_sub(wall).max(0);
+        if age < self.window {
+            self.remember(id, mono(now) - age);
+        }
+    }
+
+    /// Notes ids that a log has, and the files do not.
+    pub(crate) fn recall(
+        &mut self,
+        source: Source,
+        noted: impl IntoIterator<Item = Noted>,
+        now: Now,
+    ) {
+        for it @ (seq, wall, id) in noted {
+            self.remember_from(id, wall, now);
+            self.ends.insert(source, seq + 1);
+            if let Some(unsaved) =
+                self.files.as_mut().map(|files| files.ids.entry(source).or_default())
+            {
+                unsaved.push_back(it);
+                if unsaved.len() > self.ids_max {
+                    unsaved.pop_front();
+                }
+            }
+        }
+    }
+}
+
+/// The ids in a log from `from` on, and the last `ids_max` of them at most.
+pub(crate) fn ids_from<D: Disk>(
+    log: &mut Log<D>,
+    from: Cursor,
+    ids_max: usize,
+) -> io::Result<VecDeque<Noted>> {
+    let mut all = VecDeque::new();
+    log.read(from.min(log.end()), u64::MAX, &mut |record| {
+        all.extend(record.marks().id.map(|id| (record.cursor.seq, record.timestamp, id)));
+        if all.len() > ids_max {
+            all.pop_front();
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(all)
+}
+
+/// What a search for ids in one log needs. It runs without the topic's lock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Search {
+    covered: Option<Cursor>,
+    /// The wall time at which the window begins.
+    since: i64,
+    ids_max: usize,
+}
+
+impl Search {
+    pub(crate) fn run<D: Disk>(self, log: &mut Log<D>) -> io::Result<VecDeque<Noted>> {
+        let mut firsts = log.segments().into_iter().map(|segment| segment.first).rev();
+        let is_old =
+            |first: &Cursor| first_at(log, *first, &mut None).is_some_and(|it| it.1 < self.since);
+        let from = self.covered.or_else(|| firsts.find(is_old)).unwrap_or_default();
+        ids_from(log, from, self.ids_max)
+    }
+}
+
+impl<D: Disk> Topic<D> {
+    pub(crate) fn set_once(&mut self, window: Option<Duration>) {
+        let had_ids = self.once.is_some();
+        let Some(window) = window else {
+            self.has_void_ids |= self.once.take().is_some();
+            return;
+        };
+        let once = self.once.get_or_insert_default();
+        once.window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
+        once.ids_max = self.settings.order.ids_max.max(1);
+        if !had_ids {
+            self.forget_ids();
+        }
+    }
+
+    /// Forgets all ids, also those that the logs still have.
+    pub(crate) fn forget_ids(&mut self) {
+        let covered = self.sources().map(|(source, id)| (source, self.end_of(id))).collect();
+        let Some(once) = &mut self.once else { return };
+        once.files = (!self.name.is_ephemeral()).then(|| Unsaved {
+            covered,
+            is_new: true,
+            ..Unsaved::default()
+        });
+        (once.sets, once.is_cut, self.has_void_ids) = (VecDeque::new(), false, true);
+    }
+
+    /// The logs that publishers have written to.
+    fn sources(&self) -> impl Iterator<Item = (Source, PartId)> {
+        let all = self.parts.iter().filter(|(id, _)| !id.is_side());
+        all.map(|(id, part)| (part.copies.as_ref().map(|copied| copied.name), id))
+    }
+
+    /// Notes the ids of a batch that a part has just got, and counts missing fields.
+    pub(crate) fn note_marks(&mut self, id: PartId, batch: &Batch, now: Now) {
+        let Some((part, marker)) = self.parts.get(id).zip(self.bounds.marker.as_ref()) else {
+            return;
+        };
+        let source = part.copies.as_ref().map(|copied| copied.name);
+        let (first, unmarked) =
+            (part.log.end().seq - batch.len() as u64, &mut self.bounds.unmarked);
+        let noted = batch.messages().filter_map(|message| {
+            unmarked[0] += u64::from(marker.fields.key.is_some() && message.marks.key.is_none());
+            unmarked[1] += u64::from(marker.has_ids && message.marks.id.is_none());
+            Some((first + message.index as u64, now.wall, message.marks.id?))
+        });
+        match &mut self.once {
+            Some(once) => {
+                once.repeats += batch.repeats().len() as u64;
+                once.recall(source, noted, now);
+            }
+            None => noted.for_each(drop),
+        }
+    }
+
+    /// Where messages with known ids are. A repeat gets `OK` when these are as safe as any other.
+    /// A part that is not added yet has the number of the own log, and no copies so far.
+    pub fn firsts_of_repeats(&self) -> Vec<Stored> {
+        mutant!(P13, return Vec::new());
+        let ends = self.once.iter().flat_map(|once| &once.ends);
+        let stored = ends.filter_map(|(&name, &seq)| {
+            let Some(found) = name else {
+                return Some(Stored { part: PartId::OWN, name, end: self.end_of(PartId::OWN) });
+            };
+            match self.part(found) {
+                Some((part, Role::Given)) => Some(Stored { part, name, end: self.end_of(part) }),
+                None if self.awaited.contains(&found) => {
+                    Some(Stored { part: PartId::OWN, name, end: Cursor { seq, offset: 0 } })
+                }
+                Some(_) | None => None,
+            }
+        });
+        stored.collect()
+    }
+
+    /// Whether a part is on the device up to `end`.
+    pub fn is_synced(&self, part: PartId, end: Cursor) -> bool {
+        self.parts.get(part).is_none_or(|part| part.log.synced() >= end)
+    }
+
+    /// Takes the ids whose messages are on the device or finished.
+    pub(crate) fn safe_ids(&mut self, now: Now) -> Vec<IdLine> {
+        let safe = |id| {
+            self.parts
+                .get(id)
+                .map_or_else(Cursor::default, |it| it.log.synced())
+                .max(self.floor(id))
+        };
+        let sources = self.sources().filter(|_| self.once.is_some());
+        let mut safe = BTreeMap::from_iter(sources.map(|(source, id)| (source, safe(id))));
+        let Some(once) = &mut self.once else { return Vec::new() };
+        once.expire(now);
+        let is_there = |source: &Source| {
+            safe.contains_key(source) || source.is_some_and(|it| self.awaited.contains(&it))
+        };
+        once.ends.retain(|source, _| is_there(source));
+        let Some(files) = &mut once.files else { return Vec::new() };
+        files.covered.retain(|source, _| is_there(source));
+        // A part that has left the topic is finished, or another node has it.
+        let gone = Vec::from_iter(files.ids.keys().copied().filter(|source| !is_there(source)));
+        safe.extend(gone.into_iter().map(|source| (source, Cursor { seq: u64::MAX, offset: 0 })));
+        let mut lines = Vec::new();
+        for (part, safe) in safe {
+            let covered = files.covered.entry(part).or_default();
+            if safe <= *covered && !files.is_new {
+                continue;
+            }
+            *covered = safe.max(*covered);
+            let unsaved = files.ids.entry(part).or_default();
+            let noted =
+                Vec::from_iter(unsaved.drain(..unsaved.partition_point(|it| it.0 < covered.seq)));
+            let wall = noted.iter().map(|it| it.1).max().unwrap_or(now.wall);
+            let covered = if covered.seq == u64::MAX { Cursor::default() } else { *covered };
+            lines.push(IdLine { part, covered, wall, ids: noted.iter().map(|it| it.2).collect() });
+        }
+        files.is_new = false;
+        files.ids.retain(|_, unsaved| !unsaved.is_empty());
+        lines
+    }
+
+    /// The window and the bound of the files. Without the policy they keep nothing.
+    pub(crate) fn id_limits(&self) -> (Duration, usize) {
+        (self.bounds.rules.once.unwrap_or_default(), self.settings.order.ids_max.max(1))
+    }
+
+    /// Begins to read the files at a start. Without the policy they are void.
+    pub(crate) fn begin_recall(&mut self) {
+        self.has_void_ids = self.once.is_none();
+        self.once.iter_mut().for_each(|once| once.files = Some(Unsaved::default()));
+    }
+
+    /// Takes a line of the files.
+    pub(crate) fn recall_line(&mut self, line: IdLine, now: Now) {
+        // After lost power the log may be shorter than the files say.
+        let end = if line.part.is_none() { self.end_of(PartId::OWN) } else { line.covered };
+        let Some(once) = &mut self.once else { return };
+        line.ids.iter().for_each(|id| once.remember_from(*id, line.wall, now));
+        if let Some(files) = &mut once.files {
+            files.covered.insert(line.part, line.covered.min(end));
+        }
+        if line.part.is_some() && !line.ids.is_empty() {
+            once.ends.insert(line.part, line.covered.seq);
+        }
+    }
+
+    /// The search for the ids that a log has and the files lack. `None` without the policy.
+    pub(crate) fn search_ids(&self, source: Source, now: Now) -> Option<Search> {
+        let once = self.once.as_ref()?;
+        let covered = once.files.as_ref().and_then(|files| files.covered.get(&source)).copied();
+        Some(Search { covered, since: now.wall.saturating_sub(once.window), ids_max: once.ids_max })
+    }
+
+    /// Takes the result of that search, in place of an earlier one.
+    pub(crate) fn recall_log(&mut self, source: Source, noted: VecDeque<Noted>, now: Now) {
+        if let Some(once) = &mut self.once {
+            once.files.iter_mut().for_each(|files| drop(files.ids.remove(&source)));
+            once.recall(source, noted, now);
+        }
+    }
+
+    /// `None` if no policy marks the topic's messages.
+    pub fn once_figures(&self, now: Now) -> Option<OnceFigures> {
+        let [without_key, without_id] = self.bounds.unmarked;
+        let figures = OnceFigures { without_key, without_id, ..OnceFigures::default() };
+        let Some(once) = &self.once else { return self.bounds.marker.as_ref().map(|_| figures) };
+        let first = once.sets.front().filter(|_| once.is_cut);
+        let window =
+            first.map_or(once.window, |set| (mono(now) - set.times.0).clamp(0, once.window));
+        Some(OnceFigures {
+            repeats: once.repeats,
+            ids: once.sets.iter().map(|set| set.ids.len() as u64).sum(),
+            window: Duration::from_nanos(window.unsigned_abs()),
+            is_cut: window < once.window,
+            ..figures
+        })
+    }
+}

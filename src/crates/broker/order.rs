@@ -1,0 +1,122 @@
+//! The policy `in_order`, as a topic and its owner see it. `lines` has the messages.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use grapevine_storage::{Disk, PartName};
+
+use crate::part::Parts;
+use crate::{Channel, Marker, Now, Topic, Wakes};
+
+/// Most keys of a channel that a [`Gauge`](crate::Gauge) names.
+const BLOCKED_MAX: usize = 10;
+
+/// Most characters of a key's text.
+const KEY_CHARS_MAX: usize = 64;
+
+/// The bounds of `in_order` and `once`. Clones share the node's count.
+#[derive(Clone, Debug)]
+pub struct OrderLimits {
+    /// Messages behind busy keys at which a channel reads no further.
+    pub channel_max: u64,
+    /// The same for all channels together.
+    pub node_max: u64,
+    /// Such messages in all channels.
+    pub behind: Arc<AtomicU64>,
+    /// Ids of one topic beyond which the oldest are forgotten.
+    pub ids_max: usize,
+}
+
+impl Default for OrderLimits {
+    fn default() -> Self {
+        Self {
+            channel_max: 100_000,
+            node_max: 1_000_000,
+            behind: Arc::default(),
+            ids_max: 1_000_000,
+        }
+    }
+}
+
+/// A message that holds back later ones of its key.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Blocked {
+    /// Its id.
+    pub id: u64,
+    /// Its deliveries.
+    pub attempts: u16,
+    /// The messages behind it, as far as the channel has read.
+    pub behind: u64,
+    /// The beginning of the key. Empty unless the body has it: records keep only a hash.
+    pub key: String,
+}
+
+/// The longest lines of a channel. Reads one record for each.
+pub(crate) fn blocked<D: Disk>(
+    channel: &Channel,
+    parts: &mut Parts<D>,
+    marker: &Option<Arc<Marker>>,
+) -> Vec<Blocked> {
+    let longest = channel.held().lines().map(|lines| lines.longest(BLOCKED_MAX));
+    let all = longest.into_iter().flatten().map(|((id, attempts), behind, first)| {
+        let mut key = String::new();
+        if let Some((marker, pointer)) =
+            marker.as_ref().and_then(|it| Some((it, it.fields.key.as_ref()?)))
+        {
+            // A delivery reports the errors of a log.
+            let _ = parts.body_of(first, &mut |body| {
+                let text = pointer.find(body).unwrap_or_default();
+                if marker.marks(&[], crate::Named { key: &text, id: &[] }).key == Some(first.key) {
+                    key = String::from_utf8_lossy(&text).chars().take(KEY_CHARS_MAX).collect();
+                }
+            });
+        }
+        Blocked { id, attempts, behind: behind as u64, key }
+    });
+    all.collect()
+}
+
+impl<D: Disk> Topic<D> {
+    /// Whether any channel has `in_order`.
+    pub fn is_ordered(&self) -> bool {
+        self.channels.values().any(Channel::is_ordered)
+    }
+
+    /// Wakes consumers for keys that have become free. The owner calls this at the end of each
+    /// turn: a consumer that finishes a message has usually taken the next one by then.
+    #[inline] // for each turn
+    pub fn wake_for_free_keys(&mut self, wakes: &mut Wakes) {
+        while let Some(name) = self.freed.pop() {
+            self.channels.get_mut(&name).into_iter().for_each(|it| it.wake_for_free_keys(wakes));
+        }
+    }
+
+    pub(crate) fn note_free_key(&mut self, channel: &str) {
+        if self.freed.last().is_none_or(|last| **last != *channel) {
+            let found = self.channels.get_key_value(channel).filter(|(_, it)| it.has_free_key());
+            self.freed.extend(found.map(|(name, _)| name.clone()));
+        }
+    }
+
+    /// The regular look at all lines. It also finds keys that another node has freed.
+    pub(crate) fn sweep_lines(&mut self, now: Now) {
+        for (name, channel) in self.channels.iter_mut().filter(|(_, it)| it.is_ordered()) {
+            channel.sweep_lines(now, &self.settings);
+            self.freed.extend(channel.has_free_key().then(|| name.clone()));
+        }
+    }
+
+    /// Holds up the channels with `in_order` until a part of the last process is added or dropped.
+    /// New messages would pass its older ones.
+    pub fn await_part(&mut self, name: PartName) {
+        if self.awaited.insert(name) && self.awaited.len() == 1 {
+            self.apply_policies();
+        }
+    }
+
+    pub(crate) fn stop_awaiting(&mut self, name: PartName) {
+        if self.awaited.remove(&name) && self.awaited.is_empty() {
+            self.apply_policies();
+        }
+    }
+}

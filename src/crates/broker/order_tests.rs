@@ -1,0 +1,374 @@
+//! The policies `in_order` and `once`, on a topic with its files. The simulator adds bad disks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{Batch, CacheBudget, Disk, LogOptions, MemoryDisk, Mode, TopicFiles};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::*;
+
+const BY: ConsumerId = ConsumerId(1);
+const SECOND: Duration = Duration::from_secs(1);
+const IN_ORDER: Rules = Rules {
+    max_bytes: None,
+    max_messages: None,
+    overflow: None,
+    message_ttl: None,
+    retention: None,
+    max_attempts: None,
+    replicas: None,
+    once: None,
+    in_order: Some(true),
+};
+
+struct Quiet;
+
+impl Signal for Quiet {
+    fn wake(&self) {}
+    fn close(&self) {}
+}
+
+impl TopicOwner for Quiet {
+    fn tell(&self, _: Notice<'_>) {}
+}
+
+/// A topic with the channel `c` and one consumer. A message is `key:text`.
+struct Bench {
+    topic: StoredTopic<MemoryDisk>,
+    disks: [MemoryDisk; 2],
+    ids: IdSource,
+    rules: Rules,
+    limits: OrderLimits,
+    now: Now,
+    /// The ids of delivered messages, by body.
+    got: BTreeMap<String, u64>,
+}
+
+impl Bench {
+    fn new(rules: Rules) -> Self {
+        Self::with(rules, OrderLimits::default())
+    }
+
+    fn with(rules: Rules, limits: OrderLimits) -> Self {
+        let (disks, now) =
+            (Default::default(), Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 });
+        let topic = load(&disks, rules, &limits, now);
+        Self { topic, disks, ids: IdSource::new(1, 0), rules, limits, now, got: BTreeMap::new() }
+    }
+
+    fn crash(&mut self) {
+        self.topic = load(&self.disks, self.rules, &self.limits, self.now);
+    }
+
+    fn set(&mut self, rules: Rules) {
+        self.rules = rules;
+        self.topic.lock().set_policies(&policies(rules));
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.now = Now { mono: self.now.mono + time, wall: self.now.wall + time.as_nanos() as i64 };
+        self.topic.touch();
+        self.topic.round(false, self.now, &Quiet);
+    }
+
+    /// Returns the number of repeats.
+    fn try_publish(&self, bodies: &str, delay: Duration) -> Result<usize, PublishError> {
+        let (mut batch, marker) = (Batch::new(), self.topic.lock().marker().unwrap_or_default());
+        let at = if delay.is_zero() { 0 } else { self.now.wall + delay.as_nanos() as i64 };
+        for body in bodies.split(' ') {
+            let named = Named { key: body.split(':').next().unwrap().as_bytes(), id: &[] };
+            batch.push_marked(body.as_bytes(), at, marker.marks(body.as_bytes(), named));
+        }
+        self.topic.lock().publish(&mut batch, &self.ids, self.now, &mut Wakes::default())?;
+        Ok(batch.repeats().len())
+    }
+
+    fn publish(&self, bodies: &str) -> usize {
+        self.try_publish(bodies, Duration::ZERO).unwrap()
+    }
+
+    /// All that the consumer can get.
+    fn pull(&mut self) -> String {
+        let (mut bodies, mut core) = (Vec::new(), self.topic.lock());
+        let limits = PullLimits { messages_max: 3, bytes_max: 200 };
+        let mut deliver = |it: Delivery<'_>| {
+            bodies.push(String::from_utf8_lossy(it.body).into_owned());
+            self.got.insert(String::from_utf8_lossy(it.body).into_owned(), it.id);
+        };
+        let mut pulls = 0..100_000;
+        while core
+            .pull("c", BY, limits, self.now, &mut Wakes::default(), &mut deliver)
+            .unwrap()
+            .has_more
+        {
+            pulls.next().expect("pulls come to an end");
+        }
+        bodies.join(" ")
+    }
+
+    fn finish(&mut self, body: &str) -> String {
+        self.topic.lock().finish("c", BY, self.got[body], self.now).unwrap();
+        self.pull()
+    }
+
+    fn requeue(&mut self, body: &str, delay: Duration) -> String {
+        self.topic
+            .lock()
+            .requeue("c", BY, self.got[body], delay, self.now, &mut Wakes::default())
+            .unwrap();
+        self.pull()
+    }
+
+    fn gauge(&self) -> Gauge {
+        self.topic.lock().gauges(self.now).remove(1)
+    }
+}
+
+fn policies(rules: Rules) -> Arc<Policies> {
+    let topic = Pattern::new("*").unwrap();
+    Arc::new(Policies::new(vec![Policy { topic, channel: None, rules, fields: Fields::default() }]))
+}
+
+fn load(
+    [log, side]: &[MemoryDisk; 2],
+    rules: Rules,
+    limits: &OrderLimits,
+    now: Now,
+) -> StoredTopic<MemoryDisk> {
+    let options = LogOptions {
+        mode: Mode::WriteThrough,
+        segment_bytes_max: 600,
+        cache: Arc::new(CacheBudget::new(1 << 20)),
+    };
+    let options = FileOptions { log: options.clone(), side: options, is_fsync: false };
+    let settings = Arc::new(Settings {
+        mem_queue_size: 100,
+        msg_timeout_max: Duration::MAX,
+        channel_consumers_max: 0,
+        latency_window: None,
+        clock_steps: ClockSteps::default(),
+        order: limits.clone(),
+    });
+    let files = TopicFiles { log: log.clone(), side: side.clone(), journal: log.clone() };
+    let (topic, _) =
+        StoredTopic::load(TopicName::new("t").unwrap(), files, options, settings, now, &Quiet)
+            .unwrap();
+    topic.lock().set_policies(&policies(rules));
+    topic.recall_ids(now).unwrap();
+    topic.lock().create_channel(&ChannelName::new("c").unwrap(), now, &mut Wakes::default());
+    topic.save(now, &Quiet);
+    let (signal, msg_timeout) = (Arc::new(Quiet), Duration::from_secs(1 << 20));
+    let consumer = ConsumerSettings {
+        id: BY,
+        signal,
+        msg_timeout,
+        sample_rate: 0,
+        locality: Locality::Global,
+        seed: 1,
+    };
+    topic.lock().subscribe("c", consumer).unwrap();
+    topic.lock().set_ready("c", BY, 100);
+    topic
+}
+
+#[test]
+fn a_message_that_fails_holds_back_its_key_only_also_after_a_crash() {
+    let mut bench = Bench::new(IN_ORDER);
+    bench.publish("7:created 7:paid 7:sent 8:created");
+    assert_eq!(bench.pull(), "7:created 8:created");
+    assert_eq!(bench.finish("7:created"), "7:paid");
+    assert_eq!(bench.requeue("7:paid", 10 * SECOND), "");
+    assert_eq!(bench.gauge().blocked[0].id, bench.got["7:paid"]);
+    bench.pass(SECOND);
+    bench.crash();
+    bench.publish("7:lost 9:created");
+    assert_eq!(bench.pull(), "8:created 9:created");
+    bench.pass(10 * SECOND);
+    assert_eq!(
+        [bench.pull(), bench.finish("7:paid"), bench.finish("7:sent")],
+        ["7:paid", "7:sent", "7:lost"]
+    );
+}
+
+#[test]
+fn a_deferred_publish_holds_nothing_back_and_passes_nothing() {
+    let mut bench = Bench::with(IN_ORDER, OrderLimits { channel_max: 1, ..OrderLimits::default() });
+    bench.publish("a:1 a:2 b:1");
+    bench.try_publish("b:late", SECOND).unwrap();
+    assert_eq!(bench.pull(), "a:1");
+    bench.pass(SECOND);
+    assert_eq!(bench.pull(), "", "b:1 is not read yet");
+    assert_eq!(bench.finish("a:1"), "a:2 b:1");
+    assert_eq!(bench.finish("b:1"), "b:late");
+}
+
+#[test]
+fn the_policy_comes_and_goes_while_messages_are_in_flight() {
+    let mut bench = Bench::new(Rules::default());
+    bench.publish("a:1 a:2");
+    assert_eq!(bench.pull(), "a:1 a:2");
+    bench.set(IN_ORDER);
+    bench.publish("a:3 a:4");
+    assert_eq!(bench.requeue("a:2", Duration::ZERO), "");
+    assert_eq!(bench.finish("a:1"), "a:2");
+    bench.set(Rules::default());
+    assert_eq!(bench.pull(), "a:3 a:4");
+}
+
+#[test]
+fn one_key_with_many_messages_takes_bounded_memory() {
+    let limits = OrderLimits { channel_max: 50, ..OrderLimits::default() };
+    let mut bench = Bench::with(IN_ORDER, limits.clone());
+    (0..1_000).for_each(|number| assert_eq!(bench.publish(&format!("a:{number}")), 0));
+    assert_eq!(bench.pull(), "a:0");
+    let gauge = bench.gauge();
+    assert_eq!((gauge.behind, gauge.waiting, gauge.reads_no_further), (50, 999, true));
+    for number in 1..1_000 {
+        assert_eq!(bench.finish(&format!("a:{}", number - 1)), format!("a:{number}"));
+    }
+    assert_eq!(limits.behind.load(std::sync::atomic::Ordering::Relaxed), 0);
+}
+
+#[test]
+fn bounds_count_and_expire_messages_behind_a_key() {
+    let mut bench =
+        Bench::new(Rules { max_messages: Some(2), message_ttl: Some(9 * SECOND), ..IN_ORDER });
+    bench.publish("a:1 a:2");
+    assert_eq!(bench.pull(), "a:1");
+    bench.pass(5 * SECOND);
+    bench.publish("a:3");
+    assert!(matches!(bench.try_publish("b:1", Duration::ZERO), Err(PublishError::Full(_))));
+    bench.pass(5 * SECOND);
+    assert_eq!(bench.finish("a:1"), "a:3");
+}
+
+#[test]
+fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_it() {
+    let mut bench = Bench::new(IN_ORDER);
+    bench.publish("a:1 a:2");
+    bench.pull();
+    assert!(bench.topic.lock().give_up("c", bench.got["a:1"], &mut Wakes::default()));
+    assert_eq!(bench.pull(), "");
+    let DeadLetter { id, body, key, timestamp, .. } =
+        bench.topic.lock().dead_letters().unwrap().remove(0);
+    bench.topic.lock().bury("c", id);
+    assert_eq!(bench.pull(), "a:2");
+    let letter =
+        Letter { id: bench.ids.reserve(1, timestamp), timestamp, body, key, origin: Vec::new() };
+    bench.topic.keep_for(("c", &[letter]), None, bench.now, &mut Wakes::default(), &Quiet).unwrap();
+    assert_eq!([bench.pull(), bench.finish("a:2")], ["", "a:1"]);
+}
+
+/// Requeued messages are moved out of their files here, and crashes go back to a checkpoint.
+#[test]
+fn no_key_skips_a_message_or_has_two_in_flight() {
+    for seed in 0..60 {
+        let mut luck = SmallRng::seed_from_u64(seed);
+        let limits =
+            OrderLimits { channel_max: luck.random_range(2..40), ..OrderLimits::default() };
+        let (mut bench, mut in_flight) = (Bench::with(IN_ORDER, limits), Vec::<String>::new());
+        let (mut published, mut finished) = ([0; 5], [0; 5]);
+        let parts = |body: &str| {
+            (usize::from(body.as_bytes()[0] - b'0'), body[2..].parse::<u32>().unwrap())
+        };
+        for step in 0..20_000 {
+            let (key, at) = (luck.random_range(0..5), luck.random_range(0..in_flight.len().max(1)));
+            let got = match luck.random_range(0..100) {
+                0..40 if step < 400 => {
+                    bench.publish(&format!("{key}:{}", published[key]));
+                    published[key] += 1;
+                    bench.pull()
+                }
+                0..80 if !in_flight.is_empty() => {
+                    let (key, number) = parts(&in_flight[at]);
+                    finished[key] = finished[key].max(number + 1);
+                    bench.finish(&in_flight.remove(at))
+                }
+                80..88 if !in_flight.is_empty() => {
+                    bench.requeue(&in_flight.remove(at), luck.random_range(0..3) * 5 * SECOND)
+                }
+                99 if step < 400 => {
+                    in_flight.clear();
+                    bench.crash();
+                    bench.pull()
+                }
+                _ => {
+                    bench.pass(SECOND);
+                    bench.pull()
+                }
+            };
+            for body in got.split_whitespace() {
+                let (key, number) = parts(body);
+                assert!(number <= finished[key], "seed {seed}: {body} comes early");
+                assert!(in_flight.iter().all(|it| parts(it).0 != key), "seed {seed}: {body}");
+                in_flight.push(body.to_owned());
+            }
+            if step >= 400 && finished == published {
+                break;
+            }
+        }
+        assert_eq!(finished, published, "seed {seed}");
+    }
+}
+
+fn once() -> Rules {
+    Rules { once: Some(100 * SECOND), ..Rules::default() }
+}
+
+#[test]
+fn an_id_is_known_for_its_window_although_its_message_is_gone() {
+    let mut bench = Bench::new(once());
+    assert_eq!([bench.publish("a b a"), bench.publish("b c")], [1, 1]);
+    bench.crash();
+    assert_eq!((bench.publish("a"), &*bench.pull()), (1, "a b c"));
+    ["a", "b", "c"].into_iter().for_each(|body| drop(bench.finish(body)));
+    bench.topic.lock().give_up_last();
+    bench.pass(99 * SECOND);
+    assert_eq!(bench.topic.lock().parts.own.log.start().seq, 3);
+    bench.crash();
+    assert_eq!(bench.publish("a b c"), 3);
+    bench.pass(27 * SECOND);
+    assert_eq!(bench.publish("a"), 0, "repeats do not extend the window");
+}
+
+#[test]
+fn an_emptied_topic_and_a_removed_policy_forget_all_ids() {
+    let mut bench = Bench::new(once());
+    bench.publish("a");
+    bench.topic.lock().empty();
+    bench.pass(SECOND);
+    bench.crash();
+    assert_eq!([bench.publish("a"), bench.publish("a")], [0, 1]);
+    bench.set(Rules::default());
+    bench.pass(SECOND);
+    assert!(bench.disks[0].list().unwrap().iter().all(|file| !file.starts_with("once")));
+}
+
+#[test]
+fn a_refused_id_is_not_known_and_a_full_queue_takes_repeats() {
+    let mut bench = Bench::new(Rules { max_messages: Some(1), ..once() });
+    bench.publish("a");
+    assert!(bench.try_publish("b", Duration::ZERO).is_err());
+    assert_eq!((bench.publish("a"), &*bench.pull(), bench.publish("b")), (1, "a", 0));
+}
+
+#[test]
+fn ids_that_never_repeat_take_bounded_memory() {
+    let mut bench = Bench::with(once(), OrderLimits { ids_max: 100, ..OrderLimits::default() });
+    for number in 0..1_000 {
+        bench.publish(&number.to_string());
+        bench.topic.sync_all(&Quiet).unwrap();
+        bench.pass(SECOND / 100);
+    }
+    let figures = bench.topic.lock().once_figures(bench.now).unwrap();
+    assert!(
+        (100..=140).contains(&figures.ids) && figures.is_cut && figures.window < 2 * SECOND,
+        "{figures:?}"
+    );
+    bench.crash();
+    assert_eq!([bench.publish("900"), bench.publish("800")], [1, 0]);
+}

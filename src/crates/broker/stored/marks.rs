@@ -1,0 +1,86 @@
+//! The file work of the policies `once` and `in_order`.
+
+use std::io;
+
+use grapevine_storage::{Disk, DryDisk, IdFiles, Log, PartName};
+
+use super::StoredTopic;
+use crate::{Now, Wakes};
+
+impl<D: Disk> StoredTopic<D> {
+    /// Reads the ids of the last process. Call it at a start, after the policies are set.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read.
+    pub fn recall_ids(&self, now: Now) -> io::Result<()> {
+        let (mut files, mut core) = (self.files.lock(), self.lock());
+        core.begin_recall();
+        files.ids.read(&mut |line| core.recall_line(line, now))?;
+        if let Some(search) = core.search_ids(None, now) {
+            let noted = search.run(&mut core.parts.own.log)?;
+            core.recall_log(None, noted, now);
+        }
+        Ok(())
+    }
+
+    /// Whether [`found_part`](Self::found_part) has anything to do.
+    pub fn minds_parts(&self) -> bool {
+        let core = self.lock();
+        core.once.is_some() || core.is_ordered()
+    }
+
+    /// Notes at a start that the last process delivered a part. Its ids count at once, and channels
+    /// with `in_order` wait for it.
+    ///
+    /// # Errors
+    ///
+    /// Its log cannot be read.
+    pub fn found_part(&self, name: PartName, disk: D, now: Now) -> io::Result<()> {
+        self.lock().await_part(name);
+        if self.lock().once.is_none() {
+            return Ok(());
+        }
+        self.recall_part(name, &mut Log::open(DryDisk(disk), self.options.log.clone())?.0, now)
+    }
+
+    pub(super) fn recall_part<E: Disk>(
+        &self,
+        name: PartName,
+        log: &mut Log<E>,
+        now: Now,
+    ) -> io::Result<()> {
+        let Some(search) = self.lock().search_ids(Some(name), now) else { return Ok(()) };
+        let noted = search.run(log)?;
+        self.lock().recall_log(Some(name), noted, now);
+        Ok(())
+    }
+
+    /// Writes new ids, before the segments that have them go.
+    pub(super) fn save_ids(&self, files: &mut IdFiles<D>, now: Now) -> io::Result<()> {
+        let mut core = self.lock();
+        let is_void = std::mem::take(&mut core.has_void_ids);
+        if self.side.is_none() || !is_void && core.once.is_none() {
+            return Ok(());
+        }
+        let (lines, limits) = (core.safe_ids(now), core.id_limits());
+        drop(core);
+        if is_void {
+            files.forget();
+        }
+        let written = files.write(lines, limits, (now.wall, self.options.is_fsync));
+        if written.is_err() {
+            self.touch(); // the next round tries again
+        }
+        written
+    }
+
+    /// See [`Topic::sweep_lines`](crate::Topic::sweep_lines).
+    pub(super) fn sweep_lines(&self, now: Now) {
+        let (mut core, mut wakes) = (self.lock(), Wakes::default());
+        core.sweep_lines(now);
+        core.wake_for_free_keys(&mut wakes);
+        drop(core);
+        wakes.wake();
+    }
+}

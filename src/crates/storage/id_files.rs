@@ -1,0 +1,237 @@
+//! The ids that a topic with the policy `once` has stored, in files `once.<number>`.
+//!
+//! ```text
+//! each line   length u32 | crc32c | has part | part | covered | wall | count u32 | ids
+//! ```
+//! Files only grow, and go whole. So no write takes longer than its new ids. Builds without the
+//! policy ignore the files.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use crate::codec::{DecodeError, Decoder, Encoder};
+use crate::disk::{Disk, SyncHandle as _, of_file};
+use crate::part::PartName;
+use crate::record::Cursor;
+
+const PREFIX: &str = "once.";
+
+/// A file has at most this share of the window, and of the ids.
+const FILES_PER_WINDOW: u32 = 4;
+
+/// Ids of one log.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct IdLine {
+    /// The part; `None`: the own log.
+    pub part: Option<PartName>,
+    /// This line and earlier ones have all ids below this place.
+    pub covered: Cursor,
+    /// When the last of these messages was published, wall clock, in nanoseconds since 1970.
+    pub wall: i64,
+    /// The ids.
+    pub ids: Vec<u128>,
+}
+
+impl IdLine {
+    fn encode(&self, bytes: &mut Vec<u8>) {
+        let (mut out, part) = (Encoder::default(), self.part.unwrap_or_default());
+        out.bool(self.part.is_some());
+        out.u64(part.epoch);
+        out.u64(part.writer);
+        out.u32(part.number);
+        out.cursor(self.covered);
+        out.u64(self.wall.cast_unsigned());
+        out.list(self.ids.iter(), |out, id| {
+            [*id, id >> 64].into_iter().for_each(|it| out.u64(it as u64))
+        });
+        let content = out.into_bytes();
+        bytes.extend_from_slice(&(content.len() as u32).to_le_bytes());
+        bytes.extend_from_slice(&crc32c::crc32c(&content).to_le_bytes());
+        bytes.extend_from_slice(&content);
+    }
+
+    /// Takes the first line off `bytes`. `None`: it is cut or damaged.
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let (len, rest) = bytes.split_first_chunk()?;
+        let (crc, rest) = rest.split_first_chunk()?;
+        let (content, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        *bytes = rest;
+        let is_intact = crc32c::crc32c(content) == u32::from_le_bytes(*crc);
+        Self::decode(&mut Decoder::new(content)).ok().filter(|_| is_intact)
+    }
+
+    fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        let has_part = input.bool()?;
+        let part = PartName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
+        let (covered, wall) = (input.cursor()?, input.u64()?.cast_signed());
+        let ids = input
+            .list(16, |input| Ok(u128::from(input.u64()?) | u128::from(input.u64()?) << 64))?;
+        Ok(Self { part: has_part.then_some(part), covered, wall, ids })
+    }
+}
+
+/// The files of one topic.
+#[derive(Debug)]
+pub struct IdFiles<D> {
+    disk: D,
+    /// The oldest first.
+    files: VecDeque<File>,
+    /// The length of the last file, if this process may add to it.
+    bytes: Option<u64>,
+    /// Lines whose write has failed.
+    unwritten: VecDeque<IdLine>,
+}
+
+#[derive(Debug)]
+struct File {
+    number: u64,
+    /// The times of its first line and of its latest. `i64::MIN`: its ids are void.
+    walls: (i64, i64),
+    ids: usize,
+}
+
+impl File {
+    fn name(&self) -> String {
+        format!("{PREFIX}{}", self.number)
+    }
+}
+
+impl<D: Disk> IdFiles<D> {
+    /// The files of a topic that has none. No I/O.
+    pub const fn new(disk: D) -> Self {
+        Self { disk, files: VecDeque::new(), bytes: None, unwritten: VecDeque::new() }
+    }
+
+    /// Passes all lines to `visit`, the oldest first. Damage ends a file.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read.
+    pub fn read(&mut self, visit: &mut dyn FnMut(IdLine)) -> io::Result<()> {
+        let number = |name: &String| name.strip_prefix(PREFIX)?.parse::<u64>().ok();
+        let mut numbers = Vec::from_iter(self.disk.list()?.iter().filter_map(number));
+        numbers.sort_unstable();
+        for number in numbers {
+            let mut file = File { number, walls: (i64::MIN, i64::MIN), ids: 0 };
+            let bytes =
+                self.disk.read(&file.name()).map_err(|error| of_file(&file.name(), error))?;
+            let mut rest = bytes.as_deref().unwrap_or_default();
+            while let Some(line) = IdLine::take(&mut rest) {
+                (file.walls.1, file.ids) = (file.walls.1.max(line.wall), file.ids + line.ids.len());
+                visit(line);
+            }
+            self.files.push_back(file);
+        }
+        self.disk.close_idle();
+        Ok(())
+    }
+
+    /// Lets the next [`write`](Self::write) remove all that is there.
+    pub fn forget(&mut self) {
+        self.files.iter_mut().for_each(|file| file.walls.1 = i64::MIN);
+        (self.bytes, self.unwritten) = (None, VecDeque::new());
+    }
+
+    /// Adds `lines`, then removes the files beyond the window or beyond `ids_max`.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error. The next call writes these lines too.
+    pub fn write(
+        &mut self,
+        lines: Vec<IdLine>,
+        (window, ids_max): (Duration, usize),
+        (now, is_durable): (i64, bool),
+    ) -> io::Result<()> {
+        let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
+        self.unwritten.extend(lines);
+        let count =
+            |lines: &VecDeque<IdLine>| lines.iter().map(|it| it.ids.len() + 1).sum::<usize>();
+        while self.unwritten.len() > 1 && count(&self.unwritten) > 2 * ids_max {
+            self.unwritten.pop_front();
+        }
+        if !self.unwritten.is_empty() {
+            let is_full = |file: &File| {
+                file.ids > ids_max / FILES_PER_WINDOW as usize
+                    || now.abs_diff(file.walls.0)
+                        > window.unsigned_abs() / u64::from(FILES_PER_WINDOW)
+            };
+            self.bytes.take_if(|_| self.files.back().is_some_and(is_full));
+            let appended = self.append(now, is_durable);
+            self.disk.close_idle();
+            appended?;
+        }
+        while let Some(first) = self.files.front() {
+            let newer: usize = self.files.iter().skip(1).map(|file| file.ids).sum();
+            if first.walls.1 > now.saturating_sub(window) && newer < ids_max {
+                return Ok(());
+            }
+            self.disk.remove(&first.name())?;
+            self.files.pop_front();
+        }
+        self.bytes = None;
+        Ok(())
+    }
+
+    fn append(&mut self, now: i64, is_durable: bool) -> io::Result<()> {
+        let at = self.bytes.unwrap_or_else(|| {
+            let number = self.files.back().map_or(0, |file| file.number.saturating_add(1));
+            self.files.push_back(File { number, walls: (now, now), ids: 0 });
+            0
+        });
+        let (Some(file), mut bytes) = (self.files.back_mut(), Vec::new()) else { return Ok(()) };
+        self.bytes = Some(at);
+        self.unwritten.iter().for_each(|line| line.encode(&mut bytes));
+        let name = file.name();
+        let sync = || if is_durable { self.disk.sync_handle(&[&name]).sync() } else { Ok(()) };
+        if let Err(error) = self.disk.append(&name, at, &bytes).and_then(|()| sync()) {
+            // A file that cannot be cut has a torn line, and takes no more.
+            self.bytes.take_if(|_| at > 0 && self.disk.truncate(&name, at).is_err());
+            return Err(error);
+        }
+        for line in self.unwritten.drain(..) {
+            (file.walls.1, file.ids) = (file.walls.1.max(line.wall), file.ids + line.ids.len());
+        }
+        self.bytes = Some(at + bytes.len() as u64);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemoryDisk;
+
+    const SECOND: i64 = 1_000_000_000;
+
+    fn ids(disk: &MemoryDisk) -> Vec<u128> {
+        let mut ids = Vec::new();
+        IdFiles::new(disk.clone()).read(&mut |line| ids.extend(line.ids)).unwrap();
+        ids
+    }
+
+    #[test]
+    fn ids_stay_for_their_window_and_damage_costs_the_rest_of_one_file() {
+        let disk = MemoryDisk::default();
+        let mut files = IdFiles::new(disk.clone());
+        for second in 0..100 {
+            let line = IdLine {
+                wall: second * SECOND,
+                ids: vec![u128::MAX - second as u128],
+                ..IdLine::default()
+            };
+            files
+                .write(vec![line], (Duration::from_secs(20), 1_000), (second * SECOND, false))
+                .unwrap();
+        }
+        let all = ids(&disk);
+        assert!((20..=26).contains(&all.len()) && all.ends_with(&[u128::MAX - 99]), "{all:?}");
+        let first = disk.list().unwrap().remove(0);
+        disk.truncate(&first, disk.len(&first).unwrap() - 1).unwrap();
+        assert_eq!(ids(&disk).len(), all.len() - 1);
+        files.forget();
+        files.write(Vec::new(), (Duration::from_secs(20), 1_000), (100 * SECOND, false)).unwrap();
+        assert_eq!(disk.list().unwrap(), [""; 0]);
+    }
+}

@@ -1,0 +1,128 @@
+//! The policies `in_order` and `once` at real nodes.
+
+use std::time::Duration;
+
+use crate::support::{
+    Cluster, Frame, Nsqd, RawClient, assert_says, command, eventually, eventually_ok, mpub_body,
+    set_policy, tool,
+};
+
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+const RULES: &str =
+    "key = '/customer'\nonce = '10m'\n[[policy]]\ntopic = '*'\nchannel = 'c'\nin_order = true";
+
+fn order(customer: u8, step: &str) -> String {
+    format!(r#"{{"customer":{customer},"step":"{step}"}}"#)
+}
+
+#[track_caller]
+fn assert_silent(consumer: &mut RawClient) {
+    let frame = consumer.frame_or_silence(Duration::from_millis(100));
+    assert!(!matches!(frame, Frame::Message { .. }), "{frame:?}");
+}
+
+fn depth(node: &Nsqd) -> u64 {
+    node.channel_stats("t", "c")["depth"].as_u64().expect("a depth")
+}
+
+#[test]
+fn publishers_name_keys_and_ids_over_tcp_and_http() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, RULES);
+    node.create_channel("t", "c");
+    let mut client = node.client();
+    let lines = ["PUB t key=7 id=e1", "PUB t id=e1", "PUB t id=e2 key=8"];
+    client.send(&lines.map(|line| command(line, Some(line.as_bytes()))).concat());
+    lines.iter().for_each(|_| client.expect_ok());
+    client.command("MPUB t key=7", Some(&mpub_body(&["a", "a", "b"])));
+    client.expect_ok();
+    node.post_ok("/pub?topic=t&id=e2", b"repeat");
+    node.post_ok("/mpub?topic=t&key=8", b"b\nc");
+    assert_eq!(node.post("/mpub?topic=t&id=x", b"1\n2").status, 400);
+    assert_eq!(depth(&node), 5);
+    let (mut consumer, mut other) = (node.consumer("t", "c", 10), node.consumer("t", "c", 0));
+    let [(first, ..), (_, _, second)] = [consumer.message(), consumer.message()];
+    assert_eq!(second, lines[2]);
+    assert_silent(&mut consumer);
+    other.command("RDY 10", None);
+    consumer.send(&[command("RDY 0", None), command(&format!("FIN {first}"), None)].concat());
+    assert_eq!([other.take(), other.take()], ["a", "b"]);
+    let metrics = node.get("/metrics").text();
+    assert!(metrics.contains(r#"grapevine_once_repeats_total{topic="t"} 4"#), "{metrics}");
+}
+
+#[test]
+fn a_full_queue_answers_repeats_and_refuses_the_rest() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, "once = '1m'\nmax_messages = 2");
+    let mut client = node.client();
+    client.send(
+        &[b"a", b"a", b"b", b"a", b"c", b"b"].map(|body| command("PUB t", Some(body))).concat(),
+    );
+    (0..4).for_each(|_| client.expect_ok());
+    client.expect_error("E_PUB_FAILED PUB failed a queue of topic t is full");
+}
+
+#[test]
+fn a_blocked_key_is_named_with_what_unblocks_it() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, RULES);
+    let mut consumer = node.consumer("t", "c", 10);
+    node.post_ok(
+        "/mpub?topic=t",
+        [order(7, "paid"), order(7, "sent"), "no JSON".into()].join("\n").as_bytes(),
+    );
+    let (id, ..) = consumer.message();
+    assert_eq!(consumer.take(), "no JSON");
+    consumer.command(&format!("REQ {id} 0"), None);
+    let words = format!("t/c: message {id} (2 attempts) holds back 1 of key \"7\"");
+    eventually_ok(WAIT_MAX, "the key is named", || {
+        let (status, log) = (tool(&node, "status").1, node.log());
+        let is_logged = log.contains("blocks its key") && log.contains("lack the key");
+        if status.starts_with(&words) && is_logged { Ok(()) } else { Err(status) }
+    });
+    assert!(node.get("/metrics").text().contains(r#"kind="blocked",topic="t",channel="c"} 1"#));
+    assert!(node.get("/admin/topics/t/c").text().contains(&id));
+    assert_says(&node, &format!("dead make -id {id} t c"), 0, "made a dead letter");
+    assert_eq!(consumer.message().0, id);
+    assert_eq!(consumer.take(), order(7, "sent"));
+    assert_says(&node, "dead list t c", 0, "given_up");
+}
+
+/// The kill comes before the journal has the part with the messages.
+#[test]
+fn order_and_ids_survive_a_kill_with_and_without_copies() {
+    for flags in [&["-durability=fsync"][..], &["-replicas=2"]] {
+        let mut cluster = Cluster::with(2, flags);
+        let node = &mut cluster.nodes[0];
+        set_policy(node, RULES);
+        node.create_channel("t", "c");
+        node.post_ok("/pub?topic=t", order(7, "created").as_bytes());
+        node.kill();
+        node.launch();
+        let mut consumer = node.consumer("t", "c", 10);
+        for step in ["paid", "created", "sent"] {
+            eventually(WAIT_MAX, step, || {
+                node.post("/pub?topic=t", order(7, step).as_bytes()).status == 200
+            });
+        }
+        for step in ["created", "paid", "sent"] {
+            assert_eq!(consumer.take(), order(7, step), "{flags:?}");
+        }
+        assert_silent(&mut consumer);
+    }
+}
+
+#[test]
+fn ephemeral_topics_keep_the_order_too() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, RULES);
+    let mut consumer = node.consumer("t#ephemeral", "c", 10);
+    let all = [order(7, "a"), order(7, "b"), order(7, "a"), order(8, "a")];
+    node.post_ok("/mpub?topic=t%23ephemeral", all.join("\n").as_bytes());
+    assert_eq!(
+        [consumer.take(), consumer.take(), consumer.take()],
+        [0, 3, 1].map(|at| all[at].clone())
+    );
+}
