@@ -11,7 +11,7 @@ use super::*;
 const NSQD_FLAGS: &str = include_str!("nsqd_flags.txt");
 
 /// Flags that nsqd does not have.
-const OUR_FLAGS: [&str; 30] = [
+const OUR_FLAGS: [&str; 31] = [
     "gateway-tcp-address",
     "gateway-http-address",
     "gateway-broadcast-address",
