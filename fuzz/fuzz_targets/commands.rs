@@ -29,8 +29,8 @@ fn run(data: &[u8], step: usize, gate: Gate) -> Vec<String> {
                 assert!(0 < consumed && consumed <= end - begin);
                 said.push(match command {
                     // The Debug output would include the bytes after the last message.
-                    Command::Mpub { topic, words, messages } => {
-                        format!("{topic} {words:?} {:?}", messages.collect::<Vec<_>>())
+                    Command::Mpub { topic, messages } => {
+                        format!("{topic} {:?}", messages.collect::<Vec<_>>())
                     }
                     command => format!("{command:?}"),
                 });

@@ -36,8 +36,6 @@ pub enum Command<'a> {
     Pub {
         /// A valid topic name.
         topic: &'a str,
-        /// The rest of the line, which nsqd ignores.
-        words: &'a [u8],
         /// The message.
         body: &'a [u8],
     },
@@ -45,8 +43,6 @@ pub enum Command<'a> {
     Mpub {
         /// A valid topic name.
         topic: &'a str,
-        /// The rest of the line, which nsqd ignores.
-        words: &'a [u8],
         /// The messages, at least one.
         messages: Messages<'a>,
     },

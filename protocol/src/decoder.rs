@@ -50,6 +50,8 @@ pub enum Decoded<'a> {
 /// size before its body.
 #[derive(Clone, Debug, Default)]
 pub struct Decoder {
+    /// Not a part of [`Command`], which is copied for each message.
+    words: Vec<u8>,
     /// Bytes at the start of the input that contain no newline.
     scanned: usize,
     /// The current MPUB: the length of its line, newline included, and how far its body is checked.
@@ -118,6 +120,19 @@ impl Decoder {
         }
     }
 
+    /// The words after the topic of the last `PUB` or `MPUB`, which nsqd ignores.
+    pub fn words(&self) -> &[u8] {
+        &self.words
+    }
+
+    #[inline] // for each publish
+    fn note_words(&mut self, words: Option<&[u8]>) {
+        self.words.clear();
+        if let Some(words) = words {
+            self.words.extend_from_slice(words);
+        }
+    }
+
     fn dispatch<'a>(
         &mut self,
         mut line: Line<'a>,
@@ -135,8 +150,9 @@ impl Decoder {
                 b"PUB" => {
                     line.publish_params(Verb::Pub, 1)?;
                     let topic = line.topic(Verb::Pub)?;
+                    self.note_words(line.params);
                     return self.with_body(input, line_len, Verb::Pub, limits, |body| {
-                        Command::Pub { topic, words: line.params.unwrap_or_default(), body }
+                        Command::Pub { topic, body }
                     });
                 }
                 b"RDY" => line.rdy(gate, limits)?,
@@ -146,6 +162,7 @@ impl Decoder {
                 b"MPUB" => {
                     line.publish_params(Verb::Mpub, 1)?;
                     let topic = line.topic(Verb::Mpub)?;
+                    self.note_words(line.params);
                     self.mpub = Some((line_len, Progress::default()));
                     self.waiting = Waiting::Size(Verb::Mpub);
                     return Ok(Decoded::MpubStarted { topic });
@@ -154,6 +171,7 @@ impl Decoder {
                     line.publish_params(Verb::Dpub, 2)?;
                     let topic = line.topic(Verb::Dpub)?;
                     let delay_ms = line.dpub_delay(limits)?;
+                    self.note_words(None);
                     return self.with_body(input, line_len, Verb::Dpub, limits, |body| {
                         Command::Dpub { topic, delay_ms, body }
                     });
@@ -234,8 +252,7 @@ impl Decoder {
                 let line = &input[..line_len - 1];
                 let mut line = Line::new(line.strip_suffix(b"\r").unwrap_or(line));
                 let topic = line.topic(Verb::Mpub)?;
-                let command =
-                    Command::Mpub { topic, words: line.params.unwrap_or_default(), messages };
+                let command = Command::Mpub { topic, messages };
                 Ok(Decoded::Command { command, consumed: content_at + consumed })
             }
             Checked::Incomplete { content_len } => {

@@ -60,7 +60,9 @@ impl Figure {
             Self::TimedOut => {
                 ("Timed out", "consumers did not answer in time, since the nodes started")
             }
-            Self::Consumers => ("Consumers", "connections that are subscribed"),
+            Self::Consumers => {
+                ("Consumers", "connections that are subscribed; one process may have several")
+            }
             Self::Channels => ("Channels", "each gets every message"),
         }
     }

@@ -44,7 +44,7 @@ fn run(pieces: &[&[u8]], gate: Gate, limits: &Limits) -> Vec<String> {
 
 fn show(command: Command<'_>) -> String {
     match command {
-        Command::Mpub { topic, messages, .. } => {
+        Command::Mpub { topic, messages } => {
             let messages: Vec<_> = messages.map(String::from_utf8_lossy).collect();
             format!("MPUB {topic} {messages:?}")
         }
@@ -81,7 +81,7 @@ fn every_command_is_understood() {
     assert_eq!(
         run(&[&input], SUBSCRIBED, &Limits::default()),
         [
-            r#"Pub { topic: "t", words: [], body: [111, 110, 101, 10, 0] }"#,
+            r#"Pub { topic: "t", body: [111, 110, 101, 10, 0] }"#,
             "MPUB t#ephemeral begins",
             r#"MPUB t#ephemeral ["a", "bc\n"]"#,
             r#"Dpub { topic: "t", delay_ms: 3600000, body: [108, 97, 116, 101, 114] }"#,

@@ -85,11 +85,13 @@ impl Lines {
         self.by_key.get(&key).map_or(0, |line| line.turns)
     }
 
+    #[inline(never)] // channels without the policy pay for code in their way
     pub(crate) fn begin_turn(&mut self, held: &Held) {
         let line = self.by_key.entry(held.key).or_default();
         (line.turns, line.holder) = (line.turns + 1, (held.id, held.attempts));
     }
 
+    #[inline(never)]
     pub(crate) fn end_turn(&mut self, key: u32) {
         self.change(key, |line| line.turns -= 1);
     }

@@ -324,9 +324,7 @@ impl Session {
         }
         match command {
             _ if is_publish && self.relay.is_some() => Box::pin(self.pass_on(command)).await,
-            Command::Pub { topic, words, body } => {
-                self.publish(Verb::Pub, (topic, words), body, 0).await
-            }
+            Command::Pub { topic, body } => self.publish(Verb::Pub, topic, body, 0).await,
             Command::Fin(id) => self.answer(Answer::Finish(id)),
             Command::Req(id, delay) => {
                 self.answer(Answer::Requeue(id, Duration::from_millis(delay)))
@@ -348,16 +346,14 @@ impl Session {
     /// Runs commands that are answered at once, after everything before them.
     async fn execute_rarely(&mut self, command: Command<'_>) -> Result<(), ClientError> {
         match command {
-            Command::Mpub { topic, words, messages } => {
-                self.publish_many((topic, words), messages).await
-            }
+            Command::Mpub { topic, messages } => self.publish_many(topic, messages).await,
             Command::Dpub { topic, delay_ms, body } => {
                 let delay_ns = i64::try_from(delay_ms * 1_000_000).unwrap_or(i64::MAX);
                 let deliver_at = match delay_ms {
                     0 => 0,
                     _ => crate::node::clock::wall_ns().saturating_add(delay_ns),
                 };
-                self.publish(Verb::Dpub, (topic, &[]), body, deliver_at).await
+                self.publish(Verb::Dpub, topic, body, deliver_at).await
             }
             Command::Sub { topic, channel } => self.subscribe(topic, channel).await,
             Command::Cls => {

@@ -448,14 +448,9 @@ impl Filling<'_> {
         let body = self.keeps_bodies.then(|| record.body.into());
         let held =
             Held { attempts: tried.attempts, body, turn: Turn::Has, ..Held::new(part, record) };
-        if channel.held.lines().is_some_and(|it| part.is_side() || it.is_busy(held.key)) {
+        if channel.is_ordered() && channel.must_wait(&held) {
             self.bytes_left = self.bytes_left.saturating_sub(held.bytes as usize);
-            let is_fresh =
-                record.deliver_at == 0 && record.cursor >= reading.new_from && !part.is_side();
-            return channel.held.add_behind(Held {
-                turn: if is_fresh { Turn::Fresh } else { Turn::Passed },
-                ..held
-            });
+            return channel.pass(held, record.deliver_at == 0 && record.cursor >= reading.new_from);
         }
         if tried.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);

@@ -79,6 +79,7 @@ impl Channel {
     }
 
     /// Whether the lines are at their bound. A channel without any is never held up by others.
+    #[inline(never)]
     pub(crate) fn reads_no_further(&self) -> bool {
         let behind = self.held.lines().map_or(0, Lines::passed) as u64;
         self.order.as_ref().is_some_and(|order| {
@@ -99,6 +100,19 @@ impl Channel {
                 unread + (self.held.ready_len() + lines.free_len()) as u64 + u64::from(has_chores)
             }
         }
+    }
+
+    /// Whether a message that was just read goes into a line.
+    #[inline(never)]
+    pub(super) fn must_wait(&self, held: &Held) -> bool {
+        held.part.is_side() || self.held.lines().is_some_and(|lines| lines.is_busy(held.key))
+    }
+
+    /// Puts it there. `is_new`: it is neither deferred nor replayed.
+    #[inline(never)]
+    pub(super) fn pass(&mut self, held: Held, is_new: bool) {
+        let turn = if is_new && !held.part.is_side() { Turn::Fresh } else { Turn::Passed };
+        self.held.add_behind(Held { turn, ..held });
     }
 
     /// Whether a key has become free, and no pull has seen that yet.

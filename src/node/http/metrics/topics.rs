@@ -189,7 +189,11 @@ fn write_order(page: &mut Exposition, topics: &[Arc<Topic>], names_max: usize) {
     let marked = Vec::from_iter(marked.take(names_max));
     for (name, help, value) in OF_MARKS {
         let mut samples = page.metric(name, help);
-        marked.iter().for_each(|(topic, it)| samples.add(&[("topic", topic)], value(it)));
+        // A topic with only a key has no window.
+        let marked = marked
+            .iter()
+            .filter(|(_, it)| name.contains("_key_") || it.is_cut || !it.window.is_zero());
+        marked.for_each(|(topic, it)| samples.add(&[("topic", topic)], value(it)));
     }
     let help = "Messages that in_order has read, and holds behind others of their keys.";
     let mut samples = page.metric("grapevine_channel_behind_messages", help);

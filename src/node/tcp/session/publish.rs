@@ -29,7 +29,7 @@ impl Session {
     pub(super) async fn publish(
         &mut self,
         verb: Verb,
-        (topic, words): (&str, &[u8]),
+        topic: &str,
         body: &[u8],
         deliver_at: i64,
     ) -> Result<(), ClientError> {
@@ -40,7 +40,7 @@ impl Session {
             Box::pin(self.permit(verb, topic, "")).await?;
         }
         self.aim(verb, topic).await?;
-        self.push(body, deliver_at, words);
+        self.push(body, deliver_at);
         match self.batch.bytes() > BATCH_BYTES_MAX {
             true => self.store_batch(),
             false => Ok(()),
@@ -50,24 +50,27 @@ impl Session {
     /// Stores the messages of an MPUB.
     pub(super) async fn publish_many(
         &mut self,
-        (topic, words): (&str, &[u8]),
+        topic: &str,
         messages: Messages<'_>,
     ) -> Result<(), ClientError> {
         self.aim(Verb::Mpub, topic).await?;
         let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
-        if marker.is_some_and(|it| it.has_ids) && !Named::in_words(words).id.is_empty() {
+        if marker.is_some_and(|it| it.has_ids)
+            && !Named::in_words(self.decoder.words()).id.is_empty()
+        {
             self.pending = None;
             return Err(ClientError::publish_failed(
                 Verb::Mpub,
                 "one id= cannot name several messages",
             ));
         }
-        messages.for_each(|body| self.push(body, 0, words));
+        messages.for_each(|body| self.push(body, 0));
         self.store_batch()
     }
 
     #[inline] // for each publish
-    fn push(&mut self, body: &[u8], deliver_at: i64, words: &[u8]) {
+    fn push(&mut self, body: &[u8], deliver_at: i64) {
+        let words = self.decoder.words();
         match self.pending.as_ref().and_then(|pending| pending.marker.as_deref()) {
             None if words.is_empty() => self.batch.push(body, deliver_at),
             marker => {

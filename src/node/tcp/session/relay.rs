@@ -24,9 +24,9 @@ impl Session {
 
     /// Runs a publish at another node.
     pub(super) async fn pass_on(&mut self, command: Command<'_>) -> Result<(), ClientError> {
-        let mut bytes = BytesMut::new();
+        let (mut bytes, words) = (BytesMut::new(), self.decoder.words());
         let (verb, topic) = match command {
-            Command::Pub { topic, words, body } => {
+            Command::Pub { topic, body } => {
                 request::publish(&mut bytes, &with_words(topic, words), body);
                 (Verb::Pub, topic)
             }
@@ -34,7 +34,7 @@ impl Session {
                 request::publish_deferred(&mut bytes, topic, delay_ms.into(), body);
                 (Verb::Dpub, topic)
             }
-            Command::Mpub { topic, words, messages } => {
+            Command::Mpub { topic, messages } => {
                 request::publish_many(
                     &mut bytes,
                     &with_words(topic, words),
