@@ -77,11 +77,23 @@ fn keys_keep_their_order_and_repeats_are_stored_once() {
 #[test]
 fn what_policies_take_from_messages_with_copies_is_finished_everywhere() {
     let scenario = builtin::find("copies").expect("it is built in");
-    for (seed, policy) in (0..20).zip(POLICIES.iter().chain(&["order"]).cycle()) {
+    for (seed, policy) in (0..20).zip(POLICIES.iter().cycle()) {
         let mut plan = scenario.plan(seed);
         plan.broker.as_mut().expect("it has brokers").policy = (*policy).to_owned();
         let outcome = execute(&plan, None);
         assert_eq!(outcome.violation, None, "seed {seed:#x} with {policy}");
+    }
+}
+
+#[test]
+fn no_key_stands_still_when_its_messages_are_taken_over() {
+    let scenario = builtin::find("copies").expect("it is built in");
+    for seed in 0..20 {
+        let mut plan = scenario.plan(seed);
+        let broker = plan.broker.as_mut().expect("it has brokers");
+        // Half of the messages have one key, which takes about seven a second.
+        (broker.policy, broker.publish) = ("order".to_owned(), 10.0);
+        assert_eq!(execute(&plan, None).violation, None, "seed {seed:#x}");
     }
 }
 

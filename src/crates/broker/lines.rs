@@ -24,6 +24,8 @@ pub(crate) struct Lines {
     by_key: FxHashMap<u32, Line>,
     /// Keys whose first message may get the turn.
     free: VecDeque<u32>,
+    /// Number of messages with the turn.
+    turns: usize,
     /// Number of messages in all lines.
     len: usize,
     /// Those that the channel has passed. Deferred publishes may wait for it to read on.
@@ -75,6 +77,12 @@ impl Lines {
         self.free.len()
     }
 
+    /// Whether no key has a message on its way, or could have. Each line then begins with a
+    /// deferred publish that waits for the channel to read up to it.
+    pub(crate) fn wait_for_reading(&self) -> bool {
+        self.turns == 0 && self.free.is_empty()
+    }
+
     /// Whether a new message of this key must wait.
     pub(crate) fn is_busy(&self, key: u32) -> bool {
         self.by_key.contains_key(&key)
@@ -89,11 +97,12 @@ impl Lines {
     pub(crate) fn begin_turn(&mut self, held: &Held) {
         let line = self.by_key.entry(held.key).or_default();
         (line.turns, line.holder) = (line.turns + 1, (held.id, held.attempts));
+        self.turns += 1;
     }
 
     #[inline(never)]
     pub(crate) fn end_turn(&mut self, key: u32) {
-        self.change(key, |line| line.turns -= 1);
+        self.turns -= usize::from(self.change(key, |line| line.turns -= 1).is_some());
     }
 
     /// Lets a key go on whose first message was not due before.
@@ -143,6 +152,7 @@ impl Lines {
                     line.waiting.shrink_to(2 * line.waiting.len());
                 }
                 (line.turns, line.holder) = (1, (held.id, held.attempts));
+                self.turns += 1;
                 self.forget(&held);
                 held.turn = Turn::Has;
                 return Some(held);

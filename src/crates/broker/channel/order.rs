@@ -79,9 +79,13 @@ impl Channel {
     }
 
     /// Whether the lines are at their bound. A channel without any is never held up by others.
+    ///
+    /// Lines that wait for the reading do not stop it. That happens when an older part is taken
+    /// over. The oldest unread message then goes to the front of its line, so the lines do not grow.
     #[inline(never)]
     pub(crate) fn reads_no_further(&self) -> bool {
-        let behind = self.held.lines().map_or(0, Lines::passed) as u64;
+        let lines = self.held.lines().filter(|lines| !lines.wait_for_reading());
+        let behind = lines.map_or(0, Lines::passed) as u64;
         self.order.as_ref().is_some_and(|order| {
             let OrderLimits { channel_max, node_max, behind: of_node, .. } = &order.limits;
             let others = of_node.load(Ordering::Relaxed).saturating_sub(order.counted);
