@@ -183,6 +183,7 @@ impl Options {
         let is_aware = self.enable_experiment.iter().any(|name| name == EXPERIMENT);
         let is_nowhere = self.topology_zone.is_empty() && self.topology_region.is_empty();
         let has_tls = !self.tls_cert.is_empty();
+        let has_copies = ReplicasRule::most_replicas(&self.replicas) > 1;
         let given = |flags: &[&str]| flags.iter().any(|it| self.basics.given.contains_key(*it));
         let phrases = [
             (self.worker_id, "-worker-id has no effect; use -node-id"),
@@ -207,7 +208,7 @@ impl Options {
                 "-sync-every and -sync-timeout have no effect with -durability=fsync",
             ),
             (
-                ReplicasRule::most_replicas(&self.replicas) > 1 && self.gossip.address.is_off(),
+                has_copies && self.gossip.address.is_off(),
                 "-replicas has no effect: gossip is off, so there are no other nodes",
             ),
             (
@@ -230,7 +231,10 @@ impl Options {
                  -e2e-processing-latency-percentile",
             ),
             (
-                given(&["topology-region", "topology-zone"]) && !is_nowhere && !is_aware,
+                given(&["topology-region", "topology-zone"])
+                    && !is_nowhere
+                    && !is_aware
+                    && !has_copies,
                 "-topology-region and -topology-zone are only reported without \
                  -enable-experiment=topology-aware-consumption",
             ),
