@@ -47,7 +47,16 @@ const SUBJECTS: [(&str, &[&str]); 9] = [
     ("Who may do what", &["auth-", "http-auth", "tls-", "acl-", "admin-"]),
     (
         "Messages",
-        &["msg-", "max-msg-", "max-req-", "max-defer-", "max-body-", "mem-queue-", "policy-"],
+        &[
+            "msg-",
+            "max-msg-",
+            "max-req-",
+            "max-defer-",
+            "max-body-",
+            "max-once-",
+            "mem-queue-",
+            "policy-",
+        ],
     ),
     (
         "Clients",
