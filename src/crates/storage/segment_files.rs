@@ -25,7 +25,13 @@ pub(crate) struct SegmentFiles<D> {
 impl<D: Disk> SegmentFiles<D> {
     pub(crate) fn new(disk: D, segments: VecDeque<Segment>, is_torn: bool) -> Self {
         // A process that was killed may not have synced the last ones.
-        let first_unsynced = segments.len().saturating_sub(UNSYNCED_AT_START);
+        let end = segments.back().map_or(0, |last| last.end.offset);
+        let first_unsynced = segments
+            .partition_point(|segment| {
+                end.saturating_sub(segment.end.offset) >= UNSYNCED_BYTES_AT_START
+            })
+            .min(segments.len().saturating_sub(UNSYNCED_AT_START_MIN))
+            .max(segments.len().saturating_sub(UNSYNCED_AT_START_MAX));
         let synced = segments.get(first_unsynced).map(|segment| segment.first).unwrap_or_default();
         let written = (u64::MAX, String::new());
         Self { disk, segments, written, is_closed: is_torn, device: Device::new(synced) }
@@ -132,5 +138,12 @@ impl<D: Disk> SegmentFiles<D> {
     }
 }
 
-/// Number of last segments that the first sync after a start includes.
-const UNSYNCED_AT_START: usize = 3;
+/// Bytes at the end of a log that the first sync after a start includes. With a small
+/// `-max-bytes-per-file` many segments begin between two syncs.
+const UNSYNCED_BYTES_AT_START: u64 = 256 << 20;
+
+/// Fewest segments in that sync.
+const UNSYNCED_AT_START_MIN: usize = 3;
+
+/// Most segments in that sync. Each costs a system call, also if it is on the device already.
+const UNSYNCED_AT_START_MAX: usize = 1_024;

@@ -54,6 +54,19 @@ fn after_a_failed_sync_the_next_one_proves_nothing() {
 }
 
 #[test]
+fn the_first_sync_after_a_kill_covers_all_small_segments() {
+    let disk = MemoryDisk::new();
+    let mut killed = open(&disk, 200, 0);
+    for id in 0..60 {
+        append(&mut killed, id..id + 1).unwrap();
+    }
+    assert!(killed.segments().len() > 10);
+    open(&disk, 200, 0).sync().unwrap();
+    disk.crash(&mut |_| 0);
+    assert_eq!(ids(&mut open(&disk, 200, 0)), (0..60).collect::<Vec<_>>());
+}
+
+#[test]
 fn what_a_failed_sync_lost_is_written_anew() {
     for (segment_bytes_max, cache_bytes) in [(1_000, 0), (10_000, 1 << 20), (1 << 20, 0)] {
         let disk = MemoryDisk::new();
@@ -205,8 +218,6 @@ proptest! {
                 }
                 Step::Roll => log.roll(),
                 Step::BadSyncs(are_bad) => disk.set_bad_syncs(are_bad),
-                // The new process does not know what is synced, and takes the last three files.
-                Step::Kill if log.segments().len() > 3 => {}
                 Step::Kill => log = open(&disk, segment_bytes_max, cache_bytes),
                 Step::Crash(keep) => {
                     disk.crash(&mut |unsynced| unsynced * u64::from(keep) / 255);
