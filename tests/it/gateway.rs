@@ -340,6 +340,22 @@ fn a_gateway_without_a_node_serves_both_ports_and_is_no_node_to_another() {
 }
 
 #[test]
+fn publishes_with_one_key_go_to_one_node() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(3, &[]);
+    let (_program, [_, http]) =
+        program(&format!("-lookupd-http-address={}", cluster.nodes[0].http()));
+    for id in 0..20 {
+        let answer = post(&http, &format!("/pub?id={id}&topic=keyed&key=7"), b"a");
+        assert_eq!(answer.expect("an answer").text(), "OK");
+    }
+    let has_topic = |node: &&Nsqd| node.get("/stats?topic=keyed").text().contains("[keyed");
+    assert_eq!(cluster.nodes.iter().filter(has_topic).count(), 1);
+}
+
+#[test]
 fn a_stats_request_for_a_channel_always_has_a_list() {
     let node = Nsqd::start(&[]);
     let topics = node.get("/stats?format=json&topic=none&channel=c").json()["topics"].clone();

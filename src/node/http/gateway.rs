@@ -2,6 +2,7 @@
 //!
 //! It is for clients outside the cluster, so it has nothing for administrators.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
@@ -197,7 +198,12 @@ async fn at_another_node(
     let target = request.uri.path_and_query().map_or("/", |target| target.as_str());
     let secret = request.headers.get(AUTHORIZATION).and_then(|secret| secret.to_str().ok());
     let secret = secret.map(|secret| ("authorization", secret));
-    let peers = gateway.directory().peers().await;
+    let mut peers = gateway.directory().peers().await;
+    if let Some(mark) = request.uri.query().and_then(mark) {
+        // `in_order` and `once` hold for each node by itself.
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        peers.sort_by_cached_key(|peer| hasher.hash_one((mark, &peer.tcp)));
+    }
     if peers.is_empty() && refusal.code == NEEDS_LOOKUP.code {
         return Err(NODE_UNREACHABLE);
     }
@@ -228,6 +234,12 @@ async fn at_another_node(
         return Ok(response);
     }
     Err(refusal)
+}
+
+/// The part of a query that names the key of a publish, or else its id.
+fn mark(query: &str) -> Option<&str> {
+    let named = |name: &str| query.split('&').find(|it| it.starts_with(name) && *it != name);
+    named("key=").or_else(|| named("id="))
 }
 
 #[cfg(test)]
