@@ -74,6 +74,8 @@ pub(crate) struct Host {
     pub(crate) has_lied: bool,
     /// Its wall clock jumps at some time.
     pub(crate) has_jumps: bool,
+    /// Whether its disk has been full.
+    pub(crate) was_full: bool,
     /// How likely lost power cuts unsynced data, under the present faults.
     pub(crate) torn: Option<f64>,
     /// When its process began to gossip (ns of the run).
@@ -126,6 +128,7 @@ impl Brokers {
                 shell: None,
                 has_lied: false,
                 has_jumps,
+                was_full: false,
                 torn: None,
                 up_since: 0,
                 leaving: Leaving::No,

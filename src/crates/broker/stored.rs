@@ -236,6 +236,7 @@ impl<D: Disk> StoredTopic<D> {
             FileTask::Checkpoint,
             if written.is_ok() { &ids } else { &written },
         ));
+        // Segments go although their ids are unwritten: only that frees a full disk.
         let forgotten = self.lock().checkpointed(&checkpoint, written.is_ok());
         forgotten.iter().for_each(|forgotten| remove_segments(forgotten, owner));
         written.is_ok()

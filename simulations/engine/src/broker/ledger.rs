@@ -73,6 +73,8 @@ pub(super) struct Message {
     pub(super) is_synced: bool,
     /// A crash may have lost the message, and was allowed to.
     pub(super) may_be_gone: bool,
+    /// Any channel has delivered it. Its copies forget that when lost power takes their channels.
+    pub(super) was_delivered: bool,
     pub(super) copies: BTreeMap<u32, Copy>,
 }
 
@@ -155,6 +157,7 @@ impl Ledger {
                 is_written,
                 is_synced: false,
                 may_be_gone: false,
+                was_delivered: false,
                 copies: copies.collect(),
             };
             owner.messages.insert(number, message);
@@ -208,6 +211,7 @@ impl Ledger {
         let is_blurred = owner.is_blurred;
         owner.delivered_at.insert(channel, now.mono);
         let Some(message) = owner.messages.get_mut(&number) else { return Ok(()) };
+        message.was_delivered = true;
         let is_acknowledged = message.is_acknowledged;
         let Some(copy) = message.copies.get_mut(&channel) else {
             if !is_blurred {

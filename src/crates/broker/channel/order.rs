@@ -81,7 +81,7 @@ impl Channel {
     /// Whether the lines are at their bound. A channel without any is never held up by others.
     ///
     /// Lines that wait for the reading do not stop it. That happens when an older part is taken
-    /// over. The oldest unread message then goes to the front of its line, so the lines do not grow.
+    /// over. The oldest unread message then goes to the front of its line, so no line grows.
     #[inline(never)]
     pub(crate) fn reads_no_further(&self) -> bool {
         let lines = self.held.lines().filter(|lines| !lines.wait_for_reading());

@@ -33,7 +33,7 @@ pub(super) struct Ids {
 struct First {
     number: u64,
     wall: i64,
-    /// Whether lost power may have taken the id from the files.
+    /// Whether lost power or a full disk may have kept the id from the files.
     may_be_forgotten: bool,
 }
 
@@ -67,6 +67,18 @@ impl Owner {
 impl Ledger {
     fn place_of(&self, number: u64) -> Option<u64> {
         self.stored.get(&number).map(|(place, _)| *place)
+    }
+
+    /// Notes that a process has ended whose disk was full. It has removed finished messages to make
+    /// room, also if it could not write their ids.
+    pub(crate) fn may_forget_ids(&mut self, node: usize) {
+        let of_node = self.ids_once.stored.iter_mut().filter(|((home, _), _)| home.0 == node);
+        for ((home, _), firsts) in of_node {
+            for first in firsts {
+                let message = self.owners.get(home).and_then(|it| it.messages.get(&first.number));
+                first.may_be_forgotten |= message.is_some_and(|it| it.was_delivered);
+            }
+        }
     }
 
     /// Q5 and Q6: checks that it is the turn of a message, before its delivery is noted.
@@ -156,8 +168,7 @@ impl Ledger {
         self.ids_once.repeats.insert(number, (home, id));
         let is_there = |first: &First| {
             let message = self.owners.get(&home).and_then(|it| it.messages.get(&first.number));
-            let is_delivered = |it: &Message| it.copies.values().any(|copy| copy.is_delivered);
-            message.is_some_and(|it| !it.may_be_gone || is_delivered(it))
+            message.is_some_and(|it| !it.may_be_gone || it.was_delivered)
                 || on_disk().contains(&first.number)
         };
         let firsts = self.ids_once.stored.get(&(home, id));

@@ -180,6 +180,9 @@ impl World<'_> {
             self.hang_up_all(b, index);
             self.end_copies(b, index);
             b.ledger.crashed(index, Survival::Written);
+            if b.hosts[index].was_full {
+                b.ledger.may_forget_ids(index);
+            }
         }
         self.brokers = Some(brokers);
     }
@@ -229,6 +232,7 @@ impl World<'_> {
         let host = &mut b.hosts[index];
         let draw = Domain::new(self.plan.seed, "broker room").draw(&[ROOM, index as u64, self.now]);
         host.store.set_troubles(troubles, draw);
+        host.was_full |= troubles.contains(&DiskTrouble::Full);
         host.has_lied |= troubles.contains(&DiskTrouble::FsyncLies);
         host.torn = troubles.iter().find_map(|trouble| match trouble {
             DiskTrouble::Torn(p) => Some(*p),
