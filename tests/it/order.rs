@@ -115,6 +115,27 @@ fn order_and_ids_survive_a_kill_with_and_without_copies() {
 }
 
 #[test]
+fn a_node_takes_back_what_it_handed_over_before_it_delivers_new_messages() {
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2"]);
+    let [node, other] = &mut cluster.nodes[..] else { unreachable!() };
+    let publish = |node: &Nsqd, step| {
+        eventually(WAIT_MAX, step, || {
+            node.post("/pub?topic=t", order(7, step).as_bytes()).status == 200
+        });
+    };
+    set_policy(node, RULES);
+    node.create_channel("t", "c");
+    publish(node, "created");
+    assert!(node.terminate().success());
+    other.wait_for_stat("t", "c", "depth", 1);
+    node.launch();
+    publish(node, "paid");
+    let mut consumer = node.consumer("t", "c", 10);
+    assert_eq!([consumer.take(), consumer.take()], [order(7, "created"), order(7, "paid")]);
+    other.wait_for_stat("t", "c", "depth", 0);
+}
+
+#[test]
 fn ephemeral_topics_keep_the_order_too() {
     let node = Nsqd::start(&[]);
     set_policy(&node, RULES);

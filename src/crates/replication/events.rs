@@ -201,6 +201,9 @@ pub enum Input<'a> {
         /// The number, with its time and node.
         wish: Wish,
     },
+    /// After [`Input::Found`]: this node must deliver the chapter itself, before the messages that
+    /// it stores from now on. It takes the chapter from another server.
+    WantedBack(&'a Chapter),
     /// An operator has reported that a node never returns. Its chapters are claimed at once.
     Dead(NodeId),
     /// An operator has reported that a node never returns. Its chapters are claimed at once, and

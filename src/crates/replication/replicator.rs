@@ -117,6 +117,10 @@ impl Replicator {
                 self.found(now, chapter.clone(), state, end);
                 self.copies.get_mut(&chapter).into_iter().for_each(|copy| copy.is_old = is_old);
             }
+            Input::WantedBack(chapter) => {
+                let copy = self.copies.get_mut(chapter).filter(|it| !it.is_old && !it.is_over());
+                copy.into_iter().for_each(|copy| copy.is_wanted_back = true);
+            }
             Input::Appended { chapter, end } => self.appended(now, chapter, end),
             Input::Ended { chapter, end } => self.ended(now, chapter, end),
             Input::Read { chapter, to, from, records } => {

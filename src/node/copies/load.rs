@@ -81,8 +81,12 @@ impl Registry {
             self.replication.places.set(&chapter, Place::Kept(kept));
             // What only this node has, no other can have finished.
             let has_others = state.holders.iter().any(|&node| node != self.replication.me);
-            let found = Input::Found { chapter, state, end, is_old: is_old && has_others };
+            let is_old = is_old && has_others;
+            let found = Input::Found { chapter: chapter.clone(), state, end, is_old };
             self.replication.tell(self.clock.moment(), found);
+            if self.wants_back(&chapter) {
+                self.replication.tell(self.clock.moment(), Input::WantedBack(&chapter));
+            }
             has_copies = true;
         }
         if has_copies {
@@ -97,6 +101,13 @@ impl Registry {
         Ok(())
     }
 
+    /// Whether this node wrote the chapter for a topic with `in_order`. If another node went on
+    /// delivering it, the new messages of this node would pass the old ones.
+    fn wants_back(&self, chapter: &Chapter) -> bool {
+        chapter.writer == self.replication.me
+            && self.existing_topic(&chapter.topic).is_some_and(|topic| topic.is_ordered())
+    }
+
     /// Tells topics with `in_order` or `once` which chapters this node delivered. Their journals
     /// may lack the last one.
     fn find_own_chapters(&self) -> io::Result<()> {
@@ -106,7 +117,9 @@ impl Registry {
             let state = self.data_path().chapter_dir(topic.name(), &folder).read_state()?;
             let state = state.and_then(|bytes| ChapterState::decode(&bytes));
             if let Some(chapter) = Chapter::in_folder(topic.name(), &folder)
-                && state.is_some_and(|state| state.claim.node == self.replication.me)
+                && state.is_some_and(|state| {
+                    state.claim.node == self.replication.me || self.wants_back(&chapter)
+                })
             {
                 topic.found_part(chapter.name())?;
             }

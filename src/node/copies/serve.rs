@@ -174,7 +174,7 @@ impl Worker {
                 let chapter = Chapter::of(topic.name(), name);
                 let standing = {
                     let core = &replication.state.lock().core;
-                    let own = core.state(&chapter).filter(|it| it.0.claim.node == replication.me);
+                    let own = core.state(&chapter).filter(|_| core.is_own(&chapter));
                     own.map(|(_, role)| role == Role::Serving && core.is_over(&chapter))
                 };
                 match standing {

@@ -89,6 +89,11 @@ impl Topic {
         self.core.minds_parts()
     }
 
+    /// Whether any channel has `in_order`.
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.core.lock().is_ordered()
+    }
+
     /// Notes such a part.
     ///
     /// # Errors

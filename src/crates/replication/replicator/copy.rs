@@ -47,6 +47,8 @@ pub(super) struct Copy {
     /// Whether other nodes may have finished and forgotten the chapter. This node does not claim
     /// such a copy.
     pub(super) is_old: bool,
+    /// Whether this node claims the chapter although its server is alive, until it serves it.
+    pub(super) is_wanted_back: bool,
     /// Whether the caller was asked to write no more.
     pub(super) is_ending: bool,
     /// `-min-replicas`: with fewer copies a publish fails.
@@ -116,6 +118,7 @@ impl Copy {
             is_given: false,
             give_at: now,
             is_old: false,
+            is_wanted_back: false,
             is_ending: false,
             min: 1,
             began: now,

@@ -143,6 +143,13 @@ impl Replicator {
         self.copies.get(chapter).map(|copy| (&copy.state, copy.role))
     }
 
+    /// Whether this node serves a chapter, or is about to.
+    pub fn is_own(&self, chapter: &Chapter) -> bool {
+        self.copies
+            .get(chapter)
+            .is_some_and(|it| it.state.claim.node == self.me || it.is_wanted_back)
+    }
+
     /// Whether no channel needs a record of this node's copy.
     pub fn is_over(&self, chapter: &Chapter) -> bool {
         self.copies.get(chapter).is_some_and(Copy::is_over)

@@ -59,6 +59,9 @@ impl Replicator {
             self.save(chapter, false);
         }
         let Some(copy) = self.copies.get(chapter) else { return };
+        if copy.is_wanted_back {
+            return self.claim(now, chapter);
+        }
         let (claim, is_void) = (copy.state.claim, copy.void == Some(copy.state.claim));
         if !is_void && claim.node != self.me && self.is_alive(claim.node, claim.epoch) {
             if let Some(copy) = self.copies.get_mut(chapter) {
@@ -147,7 +150,7 @@ impl Replicator {
         if is_written_to || !(is_late || asked.is_subset(&copy.answered) || mutant!(C02)) {
             return;
         }
-        copy.role = Role::Serving;
+        (copy.role, copy.is_wanted_back) = (Role::Serving, false);
         copy.hurry(now);
         self.give(now, chapter);
         self.tend(now, chapter);

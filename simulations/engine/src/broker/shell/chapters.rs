@@ -38,7 +38,6 @@ pub(crate) struct CopyOptions {
 pub(crate) struct Copies {
     /// The core that real nodes run.
     pub(crate) core: Replicator,
-    pub(super) me: NodeId,
     wanted: Wanted,
     /// Copies for other nodes whose logs are open.
     pub(super) kept: BTreeMap<Chapter, KeptCopy<MemoryDisk>>,
@@ -111,9 +110,16 @@ impl Shell {
             let end = copy.end();
             let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
             core.handle(now.mono, found);
+            if let Some(topic) = self.topic_for(&chapter)
+                && chapter.writer == me
+                && topic.lock().is_ordered()
+            {
+                topic.lock().await_part(chapter.name());
+                core.handle(now.mono, Input::WantedBack(&chapter));
+            }
             kept.insert(chapter, copy);
         }
-        self.copies = Some(Copies { core, me, wanted, kept, waiting: Vec::new() });
+        self.copies = Some(Copies { core, wanted, kept, waiting: Vec::new() });
         Ok(())
     }
 

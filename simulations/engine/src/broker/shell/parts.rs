@@ -16,7 +16,7 @@ use crate::broker::store::Store;
 
 impl Shell {
     /// The topic of a chapter, if the process has it.
-    fn topic_for(&self, chapter: &Chapter) -> Option<&StoredTopic<MemoryDisk>> {
+    pub(super) fn topic_for(&self, chapter: &Chapter) -> Option<&StoredTopic<MemoryDisk>> {
         Some(&self.topics.get(&names::topic_number(&chapter.topic)?)?.stored)
     }
 
@@ -176,7 +176,7 @@ impl Shell {
             for chapter in resting.into_iter().map(|(name, _)| chapter(name)) {
                 let Some(copies) = &self.copies else { return };
                 let state = copies.core.state(&chapter);
-                match state.filter(|(state, _)| state.claim.node == copies.me) {
+                match state.filter(|_| copies.core.is_own(&chapter)) {
                     Some((_, Role::Serving)) if copies.core.is_over(&chapter) => {
                         self.wake(store, &chapter, now);
                     }

@@ -429,7 +429,11 @@ impl World {
             let state = file.remembered();
             self.told.insert((chapter.clone(), machine.id), state.channels.clone());
             let (chapter, end) = (chapter.clone(), file.end());
-            core.handle(self.now, Input::Found { chapter, state, end, is_old: false });
+            let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
+            core.handle(self.now, found);
+            if chapter.writer == machine.node() && machine.epoch.is_multiple_of(3) {
+                core.handle(self.now, Input::WantedBack(&chapter));
+            }
         }
         machine.writes = core.written_chapters().next().cloned(); // only with the bug C03
         if let Some(chapter) = machine.writes.clone() {
