@@ -2,6 +2,8 @@
 //!
 //! - Outdated suspicion timers are dropped. foca 2.0.0 would send `TurnUndead` to a live member
 //!   that refuted the suspicion.
+//! - A member that misses a probe while it is under an old suspicion is told of it. foca spreads
+//!   only new suspicions, so the member could not refute it.
 //! - After a renewal of its own identity foca stays disconnected until a packet comes. An empty
 //!   update at each tick reconnects foca.
 //! - Members that are down are called again by stream, in any state of foca (see `cluster`).
@@ -158,8 +160,13 @@ impl Membership {
                 self.parked_gossip = Some(timer);
                 continue;
             }
+            let is_probe = matches!(timer, Timer::ProbeRandomMember(_));
+            let unanswered = self.effects.probing.filter(|_| is_probe);
             if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
                 refused(&error, "failure detector timer");
+            }
+            if let Some((member, _)) = unanswered {
+                self.tell_old_suspicion(&member);
             }
         }
         while let Some(dead) = self.effects.next_burial() {

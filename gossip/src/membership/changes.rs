@@ -320,6 +320,31 @@ mod tests {
     }
 
     #[test]
+    fn a_member_under_an_old_suspicion_survives_one_lost_probe() {
+        let mut pair = [0, 1].map(|node| {
+            let rng = Xoshiro256PlusPlus::seed_from_u64(node);
+            Membership::new(identity(node), &Timings::default(), 1, rng)
+        });
+        pair[0].apply(NOW, &[state(1, Liveness::Suspect)], false);
+        pair[1].apply(NOW, &[state(0, Liveness::Alive)], false);
+        let mut is_lost = true;
+        for step in 0..1_000 {
+            let now = NOW + std::time::Duration::from_millis(10 * step);
+            for (from, to) in [(0, 1), (1, 0)] {
+                pair[from].handle_due(now);
+                if from == 0 && is_lost && pair[0].take_ping().is_some() {
+                    is_lost = false;
+                }
+                for (_, packet) in pair[from].take_sends() {
+                    pair[to].handle_swim(now, identity(from as u64).addr, &packet).unwrap();
+                }
+            }
+            assert_eq!(pair[0].active().len(), 1, "after {step} steps");
+        }
+        assert!(!is_lost);
+    }
+
+    #[test]
     fn nothing_that_may_be_news_is_left_out() {
         let members = knows_forty();
         let alive = state(3, Liveness::Alive);

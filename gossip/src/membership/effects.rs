@@ -58,9 +58,9 @@ pub(super) struct Effects {
     /// Members whose machines refused a connection, and that were not heard of since.
     doubted: Vec<Identity>,
     /// The member that this node probes, and the number of the probe.
-    probing: Option<(Identity, foca::ProbeNumber)>,
+    pub(super) probing: Option<(Identity, foca::ProbeNumber)>,
     /// This node's incarnation in the last packet sent. Each refuted suspicion raises it.
-    incarnation: u16,
+    pub(super) incarnation: u16,
     /// See [`Membership::set_slowness`].
     pub(super) slowness: u32,
     /// See [`Membership::slow_rumours`].

@@ -1,13 +1,14 @@
-//! Incoming packets of the failure detector.
+//! Packets of the failure detector.
 
 use std::net::SocketAddr;
 
-use foca::Member;
+use foca::{Codec as _, Header, Member, Message, State};
 use grapevine_protocol::Moment;
 
 use super::Membership;
 use super::effects::{SWIM_BYTES_MAX, refused};
 use super::guard::told;
+use crate::codec::SwimCodec;
 use crate::identity::Identity;
 use crate::message::split_swim;
 
@@ -84,6 +85,22 @@ impl Membership {
     pub fn take_sends(&mut self) -> Packets {
         self.effects.ping = None;
         std::mem::take(&mut self.effects.sends)
+    }
+
+    /// Sends a member the suspicion against it, if no rumour does.
+    pub(super) fn tell_old_suspicion(&mut self, to: &Identity) {
+        let mut members = self.foca.iter_members().filter(|_| self.foca.updates_backlog() == 0);
+        let Some(member) = members.find(|it| it.id() == to && it.state() == State::Suspect) else {
+            return;
+        };
+        let (src, src_incarnation) = (self.me(), self.effects.incarnation);
+        let header = Header { src, src_incarnation, dst: *to, message: Message::Gossip };
+        let mut packet = Vec::new();
+        let encoded = SwimCodec.encode_header(&header, &mut packet).and_then(|()| {
+            packet.extend(1_u16.to_be_bytes()); // the number of members
+            SwimCodec.encode_member(member, &mut packet)
+        });
+        self.effects.sends.extend(encoded.ok().map(|()| (to.addr, packet)));
     }
 
     /// The active member that one of these packets probes, if there is one.
