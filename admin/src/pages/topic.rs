@@ -181,7 +181,7 @@ fn actions(to: &str, sums: &TopicSums, has_copies: bool) -> Markup {
     let copies = html! {
         p { label {
             "Nodes that have each new message "
-            input name="n" type="number" min="0" max="7" value="2" required;
+            input name="n" type="number" min="0" max="7" placeholder="2" required;
         } }
         p class="small" { "0 leaves the number to policies and flags." }
     };
