@@ -275,7 +275,7 @@ async fn request(caller: &Caller, mut body: Body) -> Result<Request, Failure> {
 
 async fn answer(admin: &Admin, caller: &Caller, change: &Change<'_>) -> Answer {
     let report = admin.change(caller, change).await?;
-    Ok(with_warning(BTreeMap::<&str, ()>::new(), &report.failed))
+    Ok(with_warning(BTreeMap::<&str, ()>::new(), &[report.failed, report.lacking].concat()))
 }
 
 /// `POST /api/topics`

@@ -38,6 +38,8 @@ pub(super) struct Change<'a> {
 pub(super) struct Report {
     pub(super) done: Vec<String>,
     pub(super) failed: Vec<Unanswered>,
+    /// Nodes that have the topic without the channel. Only the JSON API names them, as NSQ's does.
+    pub(super) lacking: Vec<Unanswered>,
     /// What the change has done to messages, on all servers together.
     pub(super) counts: SeekDocument,
 }
@@ -173,8 +175,8 @@ impl<'a> Change<'a> {
         let answers = upstreams.post(&nodes, &self.path(self.action.name())).await;
         report.add(answers, &["TOPIC_NOT_FOUND"]);
         if !report.done.is_empty() {
-            // A node may have the topic without this channel.
-            report.failed.retain(|error| error.reason != "CHANNEL_NOT_FOUND");
+            let lacks = |error: &mut Unanswered| error.reason == "CHANNEL_NOT_FOUND";
+            report.lacking = report.failed.extract_if(.., lacks).collect();
         }
         report.or_failure("nsqd", self.not_found())
     }

@@ -67,6 +67,15 @@ impl Bench {
 }
 
 #[test]
+fn only_the_api_names_nodes_that_lack_a_channel() {
+    let Some(bench) = Bench::start() else { return };
+    bench.cluster.nodes[0].create_channel("t", "one");
+    let answer = bench.ask("POST", "/api/topics/t/one", &[], r#"{"action":"pause"}"#);
+    assert!(answer.status == 200 && answer.text().contains("CHANNEL_NOT_FOUND"));
+    bench.send("/topics/t/one", "action=unpause", "/topics/t/one?done=unpause");
+}
+
+#[test]
 fn every_button_of_the_pages_does_what_it_says_on_all_nodes() {
     let Some(bench) = Bench::start() else { return };
     let paused = |of: &str| {
