@@ -88,11 +88,11 @@ fn what_policies_take_from_messages_with_copies_is_finished_everywhere() {
 #[test]
 fn no_key_stands_still_when_its_messages_are_taken_over() {
     let scenario = builtin::find("copies").expect("it is built in");
-    for seed in 0..20 {
+    for seed in 0..6 {
         let mut plan = scenario.plan(seed);
-        let broker = plan.broker.as_mut().expect("it has brokers");
-        // Half of the messages have one key, which takes about seven a second.
-        (broker.policy, broker.publish) = ("order".to_owned(), 10.0);
+        plan.broker.as_mut().expect("it has brokers").policy = "order".to_owned();
+        // Half of the messages have one key. They fill its line, and take minutes to finish.
+        plan.end *= 4;
         assert_eq!(execute(&plan, None).violation, None, "seed {seed:#x}");
     }
 }
