@@ -6,19 +6,31 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::client::RawClient;
 use super::http::{Response, get, post};
 use super::ports::free_port;
-use super::wait::eventually_ok;
+use super::wait::{eventually, eventually_ok};
 
 /// Starting takes milliseconds; the rest is for a busy machine.
 const START_MAX: Duration = Duration::from_secs(20);
 /// A clean stop takes well under two seconds, gossip's goodbye included.
 const STOP_MAX: Duration = Duration::from_secs(15);
+
+/// Sends SIGSTOP, and waits until all threads have stopped. They run on until the first of them
+/// gets a processor for the signal, which is long enough to answer a request.
+#[track_caller]
+pub(super) fn freeze(child: &Child) {
+    let pid = Pid::from_child(child);
+    kill_process(pid, Signal::STOP).expect("SIGSTOP sent");
+    let stopped = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
+    eventually(STOP_MAX, "the process has stopped", || {
+        waitid(WaitId::Pid(pid), stopped).expect("a child").is_some()
+    });
+}
 
 /// Whether `GRAPEVINE_TEST_SERVER` replaces grapevine by another program.
 pub(crate) fn is_reference() -> bool {
@@ -237,7 +249,7 @@ impl Nsqd {
     /// Sends SIGSTOP: the process exists but does nothing, as on a host that hangs.
     #[track_caller]
     pub(crate) fn freeze(&self) {
-        self.signal(Signal::STOP);
+        freeze(self.child.as_ref().expect("it is running"));
     }
 
     /// Ends a [`freeze`](Self::freeze).

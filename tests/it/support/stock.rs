@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::http::{get, post};
-use super::node::command_of;
+use super::node::{command_of, freeze};
 use super::ports::free_port;
 use super::wait::eventually;
 
@@ -138,7 +138,7 @@ impl Stock {
 
     /// SIGSTOP.
     pub(crate) fn freeze(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::STOP).expect("SIGSTOP sent");
+        freeze(&self.child);
     }
 
     /// SIGCONT.
