@@ -27,6 +27,28 @@ pub(crate) struct Blocks {
 struct Block {
     run: Run,
     last_use: u64,
+    /// For the block of [`Reading::One`]: its uses since it was loaded.
+    single_uses: Option<u64>,
+}
+
+impl Block {
+    /// Bytes of the next read for single records. They follow the use of this block, so records in
+    /// a row come in large reads, and scattered ones in small reads.
+    fn next_single_bytes(&self) -> usize {
+        let Run { first, end, .. } = self.run;
+        let record_bytes = (end.offset - first.offset) / end.seq.saturating_sub(first.seq).max(1);
+        let used = as_length(self.single_uses.unwrap_or(0).saturating_mul(record_bytes));
+        used.saturating_mul(READ_AHEAD).clamp(SMALL_BLOCK_BYTES, READ_BLOCK_BYTES)
+    }
+}
+
+/// What a reader wants.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Reading {
+    /// All records from a position on.
+    Onwards,
+    /// One record. Such reads share one block, so they do not evict those of other readers.
+    One,
 }
 
 /// Result of [`Blocks::load`].
@@ -42,26 +64,39 @@ impl Blocks {
         Self { blocks: Vec::new(), uses: 0, budget, taken: 0 }
     }
 
+    /// Whether a block holds `offset`.
+    pub(crate) fn hold(&self, offset: u64) -> bool {
+        self.blocks.iter().any(|block| block.run.holds(offset))
+    }
+
     /// The block that holds `offset`.
     pub(crate) fn at(&mut self, offset: u64) -> Option<&Run> {
         self.uses += 1;
         let block = self.blocks.iter_mut().find(|block| block.run.holds(offset))?;
         block.last_use = self.uses;
+        block.single_uses = block.single_uses.map(|uses| uses + 1);
         Some(&block.run)
     }
 
-    /// Reads about `bytes` bytes at `from` into a block, or one whole record if that is longer.
+    /// Reads the records at `from` into a block: at least one, however long it is.
     /// Blocks that end at or below `floor_offset` are reused first.
     pub(crate) fn load<D: Disk>(
         &mut self,
         disk: &D,
         segment: &Segment,
         from: Cursor,
-        bytes: usize,
+        reading: Reading,
         floor_offset: u64,
     ) -> io::Result<Loaded> {
-        let i = self.choose(floor_offset);
+        let for_singles = self.blocks.iter().position(|block| block.single_uses.is_some());
+        let (i, bytes) = match (reading, for_singles) {
+            (Reading::Onwards, _) => (self.choose(floor_offset), READ_BLOCK_BYTES),
+            (Reading::One, None) => (self.choose(floor_offset), SMALL_BLOCK_BYTES),
+            (Reading::One, Some(i)) => (i, self.blocks[i].next_single_bytes()),
+        };
+        self.resize_to_usual(i);
         let block = &mut self.blocks[i];
+        block.single_uses = (reading == Reading::One).then_some(0);
         block.run.end = block.run.first;
         block.last_use = 0;
         let name = segment.name();
@@ -112,19 +147,17 @@ impl Blocks {
             let oldest = self.blocks.iter().enumerate().min_by_key(|(_, block)| block.last_use);
             oldest.map(|(i, _)| i)
         });
-        let Some(i) = chosen else {
+        chosen.unwrap_or_else(|| {
             // No memory is left: one small block keeps reading possible.
             self.budget.take(SMALL_BLOCK_BYTES as u64);
-            return self.add(SMALL_BLOCK_BYTES);
-        };
-        self.resize_to_usual(i);
-        i
+            self.add(SMALL_BLOCK_BYTES)
+        })
     }
 
     fn add(&mut self, bytes: usize) -> usize {
         self.taken += bytes as u64;
-        self.blocks
-            .push(Block { run: Run { buffer: vec![0; bytes], ..Run::default() }, last_use: 0 });
+        let run = Run { buffer: vec![0; bytes], ..Run::default() };
+        self.blocks.push(Block { run, last_use: 0, single_uses: None });
         self.blocks.len() - 1
     }
 
@@ -167,6 +200,8 @@ fn as_length(bytes: u64) -> usize {
 /// Bytes of one read: some hundred messages, so that the call adds little to the cost of each.
 pub(crate) const READ_BLOCK_BYTES: usize = 128 * 1024;
 /// Bytes of a read for a lone message, or when the node's memory is used up.
-pub(crate) const SMALL_BLOCK_BYTES: usize = 4 * 1024;
+const SMALL_BLOCK_BYTES: usize = 4 * 1024;
+/// A read for single records takes so many times the bytes that were used of the last one.
+const READ_AHEAD: usize = 4;
 /// Blocks of one log. Channels at more positions than this read some records repeatedly.
 const BLOCKS_MAX: usize = 8;

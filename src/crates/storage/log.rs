@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::batch::Batch;
-use crate::blocks::{Blocks, Loaded, READ_BLOCK_BYTES, SMALL_BLOCK_BYTES};
+use crate::blocks::{Blocks, Loaded, Reading};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
 use crate::record::{Cursor, Record};
@@ -49,8 +49,6 @@ pub struct Log<D: Disk> {
     skips: Vec<(u64, Cursor)>,
     damage: Vec<Damage>,
     damaged_messages: u64,
-    /// Offset of the last single read. Shows whether the next one is near it.
-    last_single_offset: u64,
     /// Whether the last segment may be removed however small it is.
     gives_up_last: bool,
 }
@@ -91,7 +89,6 @@ impl<D: Disk> Log<D> {
             skips: Vec::new(),
             damage: Vec::new(),
             damaged_messages: 0,
-            last_single_offset: 0,
             gives_up_last: false,
         };
         if is_doubtful {
@@ -177,7 +174,7 @@ impl<D: Disk> Log<D> {
         until_seq: u64,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Cursor> {
-        self.read_by(from, until_seq, READ_BLOCK_BYTES, visit)
+        self.read_by(from, until_seq, Reading::Onwards, visit)
     }
 
     /// Passes the record at `at` to `visit`. Returns `false` if it is damaged or gone.
@@ -186,11 +183,8 @@ impl<D: Disk> Log<D> {
     ///
     /// When the disk fails for another reason than damage.
     pub fn read_one(&mut self, at: Cursor, visit: &mut dyn FnMut(Record<'_>)) -> io::Result<bool> {
-        let is_near = at.offset.wrapping_sub(self.last_single_offset) < READ_BLOCK_BYTES as u64;
-        self.last_single_offset = at.offset;
-        let block_bytes = if is_near { READ_BLOCK_BYTES } else { SMALL_BLOCK_BYTES };
         let mut is_found = false;
-        self.read_by(at, at.seq.saturating_add(1), block_bytes, &mut |record| {
+        self.read_by(at, at.seq.saturating_add(1), Reading::One, &mut |record| {
             is_found = record.cursor == at;
             if is_found {
                 visit(record);
@@ -373,7 +367,7 @@ impl<D: Disk> Log<D> {
         &mut self,
         from: Cursor,
         until_seq: u64,
-        block_bytes: usize,
+        reading: Reading,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Cursor> {
         let mut cursor = from;
@@ -388,8 +382,8 @@ impl<D: Disk> Log<D> {
                     cursor = self.first_for_seq(cursor.seq);
                     continue;
                 }
-                if self.blocks.at(cursor.offset).is_none()
-                    && let Some(skip_to) = self.load(&segment, cursor, block_bytes)?
+                if !self.blocks.hold(cursor.offset)
+                    && let Some(skip_to) = self.load(&segment, cursor, reading)?
                 {
                     cursor = skip_to;
                     continue;
@@ -419,13 +413,13 @@ impl<D: Disk> Log<D> {
         &mut self,
         segment: &Segment,
         cursor: Cursor,
-        block_bytes: usize,
+        reading: Reading,
     ) -> io::Result<Option<Cursor>> {
         if let Ok(i) = self.skips.binary_search_by_key(&cursor.offset, |(from, _)| *from) {
             return Ok(Some(self.skips[i].1));
         }
         let floor = self.floor.offset;
-        let reason = match self.blocks.load(&self.files.disk, segment, cursor, block_bytes, floor) {
+        let reason = match self.blocks.load(&self.files.disk, segment, cursor, reading, floor) {
             Ok(Loaded::Good(_)) => return Ok(None),
             Ok(Loaded::Damaged(reason)) => reason,
             Err(error) if error.kind() == io::ErrorKind::NotFound => "the file is gone",

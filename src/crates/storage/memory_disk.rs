@@ -32,6 +32,7 @@ struct DiskContent {
     /// Whether the last sync failed.
     is_second: bool,
     reads: u64,
+    bytes_read: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -107,6 +108,11 @@ impl MemoryDisk {
         self.state.lock().reads
     }
 
+    /// The bytes that those calls asked for.
+    pub fn bytes_read(&self) -> u64 {
+        self.state.lock().bytes_read
+    }
+
     /// Changes a file without a write, as a failing device would.
     pub fn damage(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         if let Some(file) = self.state.lock().files.get_mut(name) {
@@ -126,6 +132,7 @@ impl MemoryDisk {
             has_bad_syncs: state.has_bad_syncs,
             is_second: state.is_second,
             reads: 0,
+            bytes_read: 0,
         };
         Self { state: Arc::new(Mutex::new(copy)) }
     }
@@ -234,6 +241,7 @@ impl Disk for MemoryDisk {
     fn read_at(&self, name: &str, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut state = self.state.lock();
         state.reads += 1;
+        state.bytes_read += buffer.len() as u64;
         let bytes = &state.existing(name)?.bytes;
         let at = usize::try_from(at).unwrap_or(usize::MAX).min(bytes.len());
         let there = buffer.len().min(bytes.len() - at);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use crate::blocks::{Blocks, Loaded};
+use crate::blocks::{Blocks, Loaded, READ_BLOCK_BYTES, Reading};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
 use crate::record::Cursor;
@@ -205,11 +205,11 @@ fn read_all<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
 
 fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
     // A separate budget, since these blocks are freed at once.
-    let mut blocks = Blocks::new(Arc::new(CacheBudget::new(2 * RECOVERY_BLOCK_BYTES as u64)));
+    let mut blocks = Blocks::new(Arc::new(CacheBudget::new(2 * READ_BLOCK_BYTES as u64)));
     let mut read = ReadAll { end: segment.first, records: 0, highest_id: 0, damaged: Vec::new() };
     let mut cursor = segment.first;
     while cursor.offset < segment.end.offset {
-        match blocks.load(disk, segment, cursor, RECOVERY_BLOCK_BYTES, u64::MAX)? {
+        match blocks.load(disk, segment, cursor, Reading::Onwards, u64::MAX)? {
             Loaded::Good(found) => {
                 read.records += found.records;
                 read.highest_id = read.highest_id.max(found.highest_id);
@@ -228,8 +228,6 @@ fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
     Ok(read)
 }
 
-/// Bytes of one read.
-const RECOVERY_BLOCK_BYTES: usize = crate::blocks::READ_BLOCK_BYTES;
 /// Reports kept of one log: enough to see what happened, and bounded.
 pub(crate) const DAMAGE_REPORTS_MAX: usize = 64;
 

@@ -529,6 +529,44 @@ fn a_single_record_is_found_where_it_is_and_nowhere_else() {
     assert!(!log.read_one(places[3], &mut |_| panic!("it was released")).unwrap());
 }
 
+/// A log whose 50,000 records are only in its file, and their places.
+fn cold_log(disk: &MemoryDisk) -> (Log<MemoryDisk>, Vec<Cursor>) {
+    let large = LogOptions { segment_bytes_max: 1 << 30, ..options(Mode::WriteThrough) };
+    let (mut log, _) = Log::open(disk.clone(), large).unwrap();
+    append(&mut log, 0..50_000).unwrap();
+    let mut places = Vec::new();
+    log.read(Cursor::default(), u64::MAX, &mut |record| {
+        places.push(record.cursor);
+        ControlFlow::Continue(())
+    })
+    .unwrap();
+    log.go_idle();
+    (log, places)
+}
+
+#[test]
+fn single_records_in_a_row_come_in_large_reads() {
+    let disk = MemoryDisk::new();
+    let (mut log, places) = cold_log(&disk);
+    let before = disk.reads();
+    places.iter().for_each(|at| assert!(log.read_one(*at, &mut |_| ()).unwrap()));
+    let reads = disk.reads() - before;
+    assert!((1..=log.end().offset / 100_000).contains(&reads), "{reads} reads");
+}
+
+#[test]
+fn scattered_records_come_in_small_reads_and_leave_a_reader_its_block() {
+    let disk = MemoryDisk::new();
+    let (mut log, places) = cold_log(&disk);
+    let before = disk.bytes_read();
+    let mut at = Cursor::default();
+    for behind in places[10_000..].chunks(2_000) {
+        at = log.read(at, at.seq + 1, &mut |_| ControlFlow::Continue(())).unwrap();
+        behind.iter().step_by(100).for_each(|at| assert!(log.read_one(*at, &mut |_| ()).unwrap()));
+    }
+    assert_eq!(disk.bytes_read() - before, (128 + 400 * 4) * 1024);
+}
+
 #[test]
 fn what_a_killed_process_had_not_synced_is_synced_by_the_next() {
     let disk = MemoryDisk::default();
