@@ -532,14 +532,14 @@ fn a_single_record_is_found_where_it_is_and_nowhere_else() {
 /// A log whose 50,000 records are only in its file, and their places.
 fn cold_log(disk: &MemoryDisk) -> (Log<MemoryDisk>, Vec<Cursor>) {
     let large = LogOptions { segment_bytes_max: 1 << 30, ..options(Mode::WriteThrough) };
-    let (mut log, _) = Log::open(disk.clone(), large).unwrap();
-    append(&mut log, 0..50_000).unwrap();
+    let (mut log, _) = Log::open(disk.clone(), large).expect("a memory disk works");
+    append(&mut log, 0..50_000).expect("a memory disk works");
     let mut places = Vec::new();
     log.read(Cursor::default(), u64::MAX, &mut |record| {
         places.push(record.cursor);
         ControlFlow::Continue(())
     })
-    .unwrap();
+    .expect("a memory disk works");
     log.go_idle();
     (log, places)
 }
