@@ -27,7 +27,7 @@ pub(crate) struct Blocks {
 struct Block {
     run: Run,
     last_use: u64,
-    /// For the block of [`Reading::One`]: its uses since it was loaded.
+    /// For the block of [`Extent::One`]: its uses since it was loaded.
     single_uses: Option<u64>,
 }
 
@@ -42,9 +42,9 @@ impl Block {
     }
 }
 
-/// What a reader wants.
+/// How many records a reader wants.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Reading {
+pub(crate) enum Extent {
     /// All records from a position on.
     Onwards,
     /// One record. Such reads share one block, so they do not evict those of other readers.
@@ -85,18 +85,18 @@ impl Blocks {
         disk: &D,
         segment: &Segment,
         from: Cursor,
-        reading: Reading,
+        extent: Extent,
         floor_offset: u64,
     ) -> io::Result<Loaded> {
         let for_singles = self.blocks.iter().position(|block| block.single_uses.is_some());
-        let (i, bytes) = match (reading, for_singles) {
-            (Reading::Onwards, _) => (self.choose(floor_offset), READ_BLOCK_BYTES),
-            (Reading::One, None) => (self.choose(floor_offset), SMALL_BLOCK_BYTES),
-            (Reading::One, Some(i)) => (i, self.blocks[i].next_single_bytes()),
+        let (i, bytes) = match (extent, for_singles) {
+            (Extent::Onwards, _) => (self.choose(floor_offset), READ_BLOCK_BYTES),
+            (Extent::One, None) => (self.choose(floor_offset), SMALL_BLOCK_BYTES),
+            (Extent::One, Some(i)) => (i, self.blocks[i].next_single_bytes()),
         };
         self.resize_to_usual(i);
         let block = &mut self.blocks[i];
-        block.single_uses = (reading == Reading::One).then_some(0);
+        block.single_uses = (extent == Extent::One).then_some(0);
         block.run.end = block.run.first;
         block.last_use = 0;
         let name = segment.name();
@@ -201,7 +201,7 @@ fn as_length(bytes: u64) -> usize {
 pub(crate) const READ_BLOCK_BYTES: usize = 128 * 1024;
 /// Bytes of a read for a lone message, or when the node's memory is used up.
 const SMALL_BLOCK_BYTES: usize = 4 * 1024;
-/// A read for single records takes so many times the bytes that were used of the last one.
+/// Read-ahead for single records, as a multiple of the bytes used in their block.
 const READ_AHEAD: usize = 4;
 /// Blocks of one log. Channels at more positions than this read some records repeatedly.
 const BLOCKS_MAX: usize = 8;

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::batch::Batch;
-use crate::blocks::{Blocks, Loaded, Reading};
+use crate::blocks::{Blocks, Extent, Loaded};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
 use crate::record::{Cursor, Record};
@@ -174,7 +174,7 @@ impl<D: Disk> Log<D> {
         until_seq: u64,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Cursor> {
-        self.read_by(from, until_seq, Reading::Onwards, visit)
+        self.read_by(from, until_seq, Extent::Onwards, visit)
     }
 
     /// Passes the record at `at` to `visit`. Returns `false` if it is damaged or gone.
@@ -184,7 +184,7 @@ impl<D: Disk> Log<D> {
     /// When the disk fails for another reason than damage.
     pub fn read_one(&mut self, at: Cursor, visit: &mut dyn FnMut(Record<'_>)) -> io::Result<bool> {
         let mut is_found = false;
-        self.read_by(at, at.seq.saturating_add(1), Reading::One, &mut |record| {
+        self.read_by(at, at.seq.saturating_add(1), Extent::One, &mut |record| {
             is_found = record.cursor == at;
             if is_found {
                 visit(record);
@@ -367,7 +367,7 @@ impl<D: Disk> Log<D> {
         &mut self,
         from: Cursor,
         until_seq: u64,
-        reading: Reading,
+        extent: Extent,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Cursor> {
         let mut cursor = from;
@@ -383,7 +383,7 @@ impl<D: Disk> Log<D> {
                     continue;
                 }
                 if !self.blocks.hold(cursor.offset)
-                    && let Some(skip_to) = self.load(&segment, cursor, reading)?
+                    && let Some(skip_to) = self.load(&segment, cursor, extent)?
                 {
                     cursor = skip_to;
                     continue;
@@ -413,13 +413,13 @@ impl<D: Disk> Log<D> {
         &mut self,
         segment: &Segment,
         cursor: Cursor,
-        reading: Reading,
+        extent: Extent,
     ) -> io::Result<Option<Cursor>> {
         if let Ok(i) = self.skips.binary_search_by_key(&cursor.offset, |(from, _)| *from) {
             return Ok(Some(self.skips[i].1));
         }
         let floor = self.floor.offset;
-        let reason = match self.blocks.load(&self.files.disk, segment, cursor, reading, floor) {
+        let reason = match self.blocks.load(&self.files.disk, segment, cursor, extent, floor) {
             Ok(Loaded::Good(_)) => return Ok(None),
             Ok(Loaded::Damaged(reason)) => reason,
             Err(error) if error.kind() == io::ErrorKind::NotFound => "the file is gone",

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use crate::blocks::{Blocks, Loaded, READ_BLOCK_BYTES, Reading};
+use crate::blocks::{Blocks, Extent, Loaded, READ_BLOCK_BYTES};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
 use crate::record::Cursor;
@@ -209,7 +209,7 @@ fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
     let mut read = ReadAll { end: segment.first, records: 0, highest_id: 0, damaged: Vec::new() };
     let mut cursor = segment.first;
     while cursor.offset < segment.end.offset {
-        match blocks.load(disk, segment, cursor, Reading::Onwards, u64::MAX)? {
+        match blocks.load(disk, segment, cursor, Extent::Onwards, u64::MAX)? {
             Loaded::Good(found) => {
                 read.records += found.records;
                 read.highest_id = read.highest_id.max(found.highest_id);

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use super::{Log, Mode};
-use crate::blocks::Reading;
+use crate::blocks::Extent;
 use crate::disk::Disk;
 use crate::record::Cursor;
 use crate::recovery::end_of;
@@ -60,7 +60,7 @@ impl<D: Disk> Log<D> {
     ) -> io::Result<Option<Span>> {
         let mut first = None;
         // This loads the record into memory, and skips removed and damaged ones.
-        self.read_by(from, u64::MAX, Reading::Onwards, &mut |record| {
+        self.read_by(from, u64::MAX, Extent::Onwards, &mut |record| {
             first = Some(record.cursor);
             ControlFlow::Break(())
         })?;
