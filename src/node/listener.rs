@@ -22,7 +22,6 @@ use super::tcp::connection::Connection;
 use super::tcp::session::{Session, SessionOptions};
 use super::tcp::transport::Transport;
 use super::upkeep::handles::{Caller, Handles, Room};
-use crate::auth::Permissions;
 use crate::config::Address;
 
 /// First bytes from a V2 client.
@@ -159,14 +158,14 @@ pub(crate) struct Port {
     pub(crate) registry: Option<Arc<Registry>>,
     /// `None`: the port serves this node's messages alone.
     pub(crate) gateway: Option<Arc<Gateway>>,
-    /// For `/stats`: what the own gateway has granted to the client of a leg.
-    pub(crate) granted: Option<Arc<Permissions>>,
+    /// The gateway's client that a leg in memory stands for.
+    pub(crate) behind: Option<Arc<Client>>,
 }
 
 impl Port {
     pub(crate) fn of_node(registry: &Arc<Registry>, options: Arc<SessionOptions>) -> Self {
         let (clock, registry) = (registry.clock(), Some(Arc::clone(registry)));
-        Self { clock, options, registry, gateway: None, granted: None }
+        Self { clock, options, registry, gateway: None, behind: None }
     }
 }
 
@@ -187,7 +186,7 @@ pub(crate) async fn serve(
 pub(super) async fn welcome(
     mut transport: Transport,
     remote: String,
-    port: Port,
+    mut port: Port,
     mut stop: watch::Receiver<bool>,
 ) {
     let mut magic = [0; 4];
@@ -210,7 +209,7 @@ pub(super) async fn welcome(
     }
     let settings = ClientSettings::new(&host_of(&remote), &port.options.server);
     let client = Client::connected(remote, settings);
-    port.granted.iter().for_each(|granted| client.set_permissions(granted));
+    port.behind.take().inspect(|behind| client.stand_for(behind));
     port.registry.iter().for_each(|registry| registry.add_client(&client));
     if *stop.borrow() {
         port.registry.iter().for_each(|registry| registry.remove_client(client.id));

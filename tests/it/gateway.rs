@@ -1,6 +1,7 @@
 //! The gateway: one address for the messages of all nodes, over TCP and over HTTP.
 
 use std::collections::BTreeSet;
+use std::net::TcpStream;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -105,6 +106,28 @@ fn one_slot_serves_all_nodes_and_outlives_one_that_hangs() {
     cluster.nodes[1].post_ok("/pub?topic=t", b"y");
     assert_eq!(client.take(), "y");
     cluster.nodes[2].thaw();
+}
+
+#[test]
+fn the_own_node_shows_the_compression_of_the_client_and_others_that_of_the_leg() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(2, &[]);
+    let stream = TcpStream::connect(gateway(&cluster.nodes[0], "TCP")).unwrap();
+    stream.set_read_timeout(Some(SOON)).unwrap();
+    let mut plain = RawClient::over(stream.try_clone().unwrap());
+    plain.send(b"  V2");
+    plain.command("IDENTIFY", Some(br#"{"feature_negotiation":true,"snappy":true}"#));
+    assert!(matches!(plain.frame(), Frame::Response(_)));
+    let mut client = RawClient::packed(stream, "snappy");
+    client.expect_ok();
+    let mut client = subscribed(client, 1);
+    for (node, is_snappy) in cluster.nodes.iter().zip([true, false]) {
+        node.post_ok("/pub?topic=t", b"x");
+        assert_eq!(client.take(), "x");
+        assert_eq!(node.channel_stats("t", "c")["clients"][0]["snappy"], is_snappy);
+    }
 }
 
 #[test]

@@ -158,7 +158,7 @@ impl Gateway {
     ) {
         info!(address = listener.address(), "gateway TCP: listening");
         let (registry, gateway) = (self.registry().cloned(), Some(Arc::clone(self)));
-        let port = Port { clock: self.clock, options, registry, gateway, granted: None };
+        let port = Port { clock: self.clock, options, registry, gateway, behind: None };
         tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
     }
 
@@ -232,16 +232,16 @@ impl Gateway {
     async fn connect_own(
         &self,
         dialer: &Dialer,
-        client: &Client,
+        client: &Arc<Client>,
     ) -> Result<Connected, ClientError> {
         let (wire, terms) = dialer.connect_over(&OWN.into(), Box::new(self.pipe(client))).await?;
         Ok(Connected { wire, terms, _handle: None })
     }
 
-    fn pipe(&self, client: &Client) -> tokio::io::DuplexStream {
+    fn pipe(&self, client: &Arc<Client>) -> tokio::io::DuplexStream {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
         if let Some(port) = self.own.clone() {
-            let port = Port { granted: client.permissions(), ..port };
+            let port = Port { behind: Some(Arc::clone(client)), ..port };
             let (remote, stop) = (self.options.broadcast_address.clone(), self.stop.subscribe());
             task::spawn(listener::welcome(Transport::Pipe(far), remote, port, stop));
         }

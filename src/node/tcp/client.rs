@@ -145,6 +145,13 @@ impl Client {
         *self.permissions.lock() = Some(Arc::clone(permissions));
     }
 
+    /// Shows the rights, TLS and compression of `other`. A leg in memory has none of its own, and
+    /// must not look like a client without them.
+    pub(crate) fn stand_for(&self, other: &Self) {
+        *self.permissions.lock() = other.permissions();
+        *self.layers.lock() = other.layers();
+    }
+
     /// Messages published per topic.
     pub fn published(&self) -> BTreeMap<TopicName, u64> {
         self.published.lock().clone()
