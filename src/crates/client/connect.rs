@@ -2,14 +2,12 @@
 //!
 //! Source: `Connect`, conn.go (go-nsq v1.1.0).
 
-use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use grapevine_net::{Deflate, Packed, Snappy, sockets};
-use grapevine_protocol::frame::{self, Frame, MAGIC_V2};
+use grapevine_protocol::frame::{self, MAGIC_V2};
 use grapevine_protocol::request;
 use grapevine_protocol::{go_json, read_go_json};
 use rustls::ClientConfig;
@@ -166,7 +164,7 @@ impl Dialer {
     async fn greet(&self, mut wire: Wire) -> Result<(Wire, Terms), ClientError> {
         wire.output.extend_from_slice(MAGIC_V2);
         request::identify(&mut wire.output, &self.introduction());
-        let answer = answer(&mut wire).await?;
+        let answer = wire.answer().await?;
         if !answer.starts_with(b"{") {
             // A server that does not negotiate.
             return Ok((wire, Terms { ready_max: READY_MAX, rings: false }));
@@ -246,7 +244,7 @@ impl Dialer {
             return Err(ClientError::unexpected(wire.address(), what));
         }
         request::auth(&mut wire.output, secret);
-        answer(wire).await?;
+        wire.answer().await?;
         if self.on_behalf.is_none() {
             info!("({}) has accepted the auth_secret", wire.address());
         }
@@ -255,42 +253,8 @@ impl Dialer {
 }
 
 async fn expect_ok(wire: &mut Wire) -> Result<(), ClientError> {
-    match answer(wire).await? {
+    match wire.answer().await? {
         data if data == frame::OK => Ok(()),
         data => Err(ClientError::unexpected(wire.address(), format!("{data:?} in place of OK"))),
     }
-}
-
-/// Sends the buffered commands and reads one response. Heartbeats are answered.
-pub(crate) async fn answer(wire: &mut Wire) -> Result<bytes::Bytes, ClientError> {
-    match next_frame(wire).await? {
-        Frame::Response(data) => Ok(data),
-        Frame::Error(data) => Err(ClientError::refused(wire.address(), &data)),
-        Frame::Message(_) => {
-            Err(ClientError::unexpected(wire.address(), "a message, not an answer"))
-        }
-    }
-}
-
-/// Sends the buffered commands and reads one frame. Heartbeats are answered and skipped. If the
-/// future is dropped, no frame is lost.
-pub(crate) async fn next_frame(wire: &mut Wire) -> Result<Frame, ClientError> {
-    poll_fn(|cx| {
-        loop {
-            while let Some(frame) = wire.frame()? {
-                match frame {
-                    Frame::Response(data) if data == frame::HEARTBEAT => {
-                        request::nop(&mut wire.output);
-                    }
-                    frame => return Poll::Ready(Ok(frame)),
-                }
-            }
-            let _ = wire.poll_write(cx);
-            match wire.poll_read(cx) {
-                Poll::Ready(read) => read?,
-                Poll::Pending => return wire.poll_patience(cx).map(Err),
-            }
-        }
-    })
-    .await
 }

@@ -1,17 +1,15 @@
 //! One connection to one node, for single commands.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
+use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use grapevine_protocol::frame::{Frame, Message};
 use grapevine_protocol::request;
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
 
-use crate::connect::{Dialer, answer, next_frame};
+use crate::connect::Dialer;
 use crate::wire::Wire;
 use crate::{ClientError, Options};
 
@@ -20,14 +18,9 @@ use crate::{ClientError, Options};
 ///
 /// Methods that return a future wait for the node's answer. The others only buffer a command.
 /// Buffered commands are written together, by [`flush`](Self::flush) or before the next wait.
+#[derive(Debug)]
 pub struct Connection {
     wire: Wire,
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.wire.fmt(f)
-    }
 }
 
 impl Connection {
@@ -52,7 +45,7 @@ impl Connection {
         channel: &ChannelName,
     ) -> Result<(), ClientError> {
         request::sub(&mut self.wire.output, topic, channel);
-        answer(&mut self.wire).await.map(drop)
+        self.wire.answer().await.map(drop)
     }
 
     /// Publishes a message.
@@ -95,7 +88,7 @@ impl Connection {
     ///
     /// The node refuses the messages and closes the connection, or it is gone.
     pub async fn acknowledged(&mut self) -> Result<(), ClientError> {
-        answer(&mut self.wire).await.map(drop)
+        self.wire.answer().await.map(drop)
     }
 
     /// Buffers RDY: how many messages may be unanswered.
@@ -108,11 +101,6 @@ impl Connection {
         request::fin(&mut self.wire.output, *id);
     }
 
-    /// Buffers REQ: the message comes again after `delay`.
-    pub fn note_requeue(&mut self, id: &MessageId, delay: Duration) {
-        request::req(&mut self.wire.output, *id, delay.as_millis());
-    }
-
     /// Writes the buffered commands.
     ///
     /// # Errors
@@ -122,10 +110,7 @@ impl Connection {
         poll_fn(|cx| {
             while self.wire.poll_write(cx).is_pending() {
                 // Frames read meanwhile are kept. The node may not read before it can write.
-                match self.wire.poll_read(cx) {
-                    Poll::Ready(read) => read?,
-                    Poll::Pending => return self.wire.poll_patience(cx).map(Err),
-                }
+                ready!(self.wire.poll_read_in_time(cx))?;
             }
             Poll::Ready(Ok(()))
         })
@@ -139,7 +124,7 @@ impl Connection {
     /// The node is gone, or reports an error.
     pub async fn message(&mut self) -> Result<Message, ClientError> {
         loop {
-            match next_frame(&mut self.wire).await? {
+            match self.wire.next_frame().await? {
                 Frame::Message(message) => return Ok(message),
                 Frame::Response(_) => {}
                 Frame::Error(data) => return Err(ClientError::refused(self.wire.address(), &data)),
@@ -156,11 +141,7 @@ impl Connection {
         loop {
             match self.wire.frame()? {
                 Some(Frame::Message(message)) => return Ok(Some(message)),
-                Some(Frame::Response(data)) => {
-                    if data == grapevine_protocol::frame::HEARTBEAT {
-                        request::nop(&mut self.wire.output);
-                    }
-                }
+                Some(Frame::Response(_)) => {}
                 Some(Frame::Error(data)) => {
                     return Err(ClientError::refused(self.wire.address(), &data));
                 }

@@ -92,10 +92,7 @@ impl Link {
             if is_written && self.is_closing && self.in_flight == 0 {
                 return Poll::Ready(Ok(()));
             }
-            match self.wire.poll_read(cx) {
-                Poll::Ready(read) => read?,
-                Poll::Pending => return self.wire.poll_patience(cx).map(Err),
-            }
+            ready!(self.wire.poll_read_in_time(cx))?;
             self.hand_out()?;
         }
     }
@@ -136,9 +133,6 @@ impl Link {
                     } else {
                         self.batch.push(delivery);
                     }
-                }
-                Frame::Response(data) if data == frame::HEARTBEAT => {
-                    request::nop(&mut self.wire.output);
                 }
                 Frame::Response(data) if data == frame::READY => has_rung = true,
                 Frame::Response(data) => self.is_closing |= data == frame::CLOSE_WAIT,

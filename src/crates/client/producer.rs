@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use grapevine_net::task;
 use grapevine_protocol::TopicName;
-use grapevine_protocol::frame::{self, Frame};
+use grapevine_protocol::frame::Frame;
 use grapevine_protocol::request;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -271,10 +271,7 @@ impl Link<'_> {
                     Poll::Ready(_) | Poll::Pending => {}
                 }
             }
-            match self.wire.poll_read(cx) {
-                Poll::Ready(read) => read?,
-                Poll::Pending => return self.wire.poll_patience(cx).map(Err),
-            }
+            ready!(self.wire.poll_read_in_time(cx))?;
             self.heed_answers()?;
         }
     }
@@ -293,9 +290,6 @@ impl Link<'_> {
     fn heed_answers(&mut self) -> Result<(), ClientError> {
         while let Some(frame) = self.wire.frame()? {
             match frame {
-                Frame::Response(data) if data == frame::HEARTBEAT => {
-                    request::nop(&mut self.wire.output);
-                }
                 Frame::Response(_) => {
                     let Some(publish) = self.sent.pop_front() else {
                         let what = "an answer to nothing";

@@ -9,7 +9,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use grapevine_protocol::frame::{Frame, decode_frame};
+use grapevine_protocol::frame::{Frame, HEARTBEAT, decode_frame};
+use grapevine_protocol::request;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -109,19 +110,33 @@ impl Wire {
         &self.address
     }
 
-    /// The next frame that has been read already.
+    /// The next frame that has been read already. Heartbeats are answered and skipped.
     ///
     /// # Errors
     ///
     /// The bytes are no frame.
     pub fn frame(&mut self) -> Result<Option<Frame>, ClientError> {
-        decode_frame(&mut self.input, FRAME_BYTES_MAX).map_err(|error| {
-            let what = match self.input.starts_with(HTTP) {
-                true => "this is an HTTP server; want the node's TCP port".to_owned(),
-                false => error.to_string(),
-            };
-            ClientError::unexpected(&self.address, what)
-        })
+        let what = loop {
+            match decode_frame(&mut self.input, FRAME_BYTES_MAX) {
+                Ok(Some(Frame::Response(data))) if data == HEARTBEAT => {
+                    request::nop(&mut self.output);
+                }
+                Ok(frame) => return Ok(frame),
+                Err(_) if self.input.starts_with(HTTP) => {
+                    break "this is an HTTP server; want the node's TCP port".to_owned();
+                }
+                Err(error) => break error.to_string(),
+            }
+        };
+        Err(ClientError::unexpected(&self.address, what))
+    }
+
+    /// As [`poll_read`](Self::poll_read). A peer that is silent for too long is an error too.
+    pub fn poll_read_in_time(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
+        match self.poll_read(cx) {
+            Poll::Pending => self.poll_patience(cx).map(Err),
+            Poll::Ready(read) => Poll::Ready(read),
+        }
     }
 
     /// Reads the available bytes. The end of the stream is an error.
@@ -184,7 +199,7 @@ impl Wire {
     }
 
     /// Ready when the peer has been silent for too long.
-    pub fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<ClientError> {
+    fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<ClientError> {
         loop {
             ready!(self.timer.as_mut().poll(cx));
             let now = Instant::now();
@@ -208,7 +223,27 @@ impl Wire {
     ///
     /// The node refuses, or is gone.
     pub async fn answer(&mut self) -> Result<bytes::Bytes, ClientError> {
-        crate::connect::answer(self).await
+        match self.next_frame().await? {
+            Frame::Response(data) => Ok(data),
+            Frame::Error(data) => Err(ClientError::refused(&self.address, &data)),
+            Frame::Message(_) => {
+                Err(ClientError::unexpected(&self.address, "a message, not an answer"))
+            }
+        }
+    }
+
+    /// Sends the buffered commands and reads one frame. If the future is dropped, no frame is lost.
+    pub(crate) async fn next_frame(&mut self) -> Result<Frame, ClientError> {
+        poll_fn(|cx| {
+            loop {
+                if let Some(frame) = self.frame()? {
+                    return Poll::Ready(Ok(frame));
+                }
+                let _ = self.poll_write(cx);
+                ready!(self.poll_read_in_time(cx))?;
+            }
+        })
+        .await
     }
 
     /// Writes the last commands, and ends the connection. They could be lost until the node has

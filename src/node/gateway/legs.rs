@@ -290,7 +290,6 @@ impl Legs {
                 }
                 Some(Frame::Response(data)) => match &*data {
                     frame::READY => self.hand.rang(id),
-                    frame::HEARTBEAT => request::nop(leg.to.wire.commands()),
                     data => leg.is_closed |= data == frame::CLOSE_WAIT,
                 },
                 Some(Frame::Error(data)) => {
@@ -302,12 +301,9 @@ impl Legs {
                     frame::error(output, &error);
                     self.unrefused = self.unrefused.saturating_sub(1);
                 }
-                None => match leg.to.wire.poll_read(cx) {
+                None => match leg.to.wire.poll_read_in_time(cx) {
                     Poll::Ready(read) => read?,
-                    Poll::Pending => match leg.to.wire.poll_patience(cx) {
-                        Poll::Ready(error) => return Err(error),
-                        Poll::Pending => return Ok(false),
-                    },
+                    Poll::Pending => return Ok(false),
                 },
             }
         }
