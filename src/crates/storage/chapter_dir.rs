@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use grapevine_protocol::is_valid_name;
 
-use crate::data_path::{DataPath, remove_dir};
+use crate::data_path::{DataPath, TOPIC_SUFFIX, of_path, remove_dir};
 use crate::disk::{Disk as _, of_file};
-use crate::files::{DirDisk, create_dir, sync_dir};
+use crate::files::{DirDisk, create_dir, names_in, sync_dir};
 use crate::open_files::OpenFiles;
 use crate::waiting::Wait;
 
@@ -80,12 +80,13 @@ impl ChapterDir {
 impl DataPath {
     /// The folders of all chapters, with the topics they belong to, sorted.
     pub fn chapters(&self) -> io::Result<Vec<(String, String)>> {
+        let list = |dir: &Path| names_in(dir).map_err(|error| of_path(dir, error));
         let mut found = Vec::new();
-        for topic in names_in(&self.dir().join(CHAPTERS_DIR))? {
+        for topic in list(&self.dir().join(CHAPTERS_DIR))? {
             let Some(name) = topic.strip_suffix(TOPIC_SUFFIX).filter(is_valid_name) else {
                 continue;
             };
-            let folders = names_in(&self.dir().join(CHAPTERS_DIR).join(&topic))?;
+            let folders = list(&self.dir().join(CHAPTERS_DIR).join(&topic))?;
             found.extend(folders.into_iter().map(|folder| (name.to_owned(), folder)));
         }
         Ok(found)
@@ -100,25 +101,9 @@ impl DataPath {
     }
 }
 
-/// Names in a directory, sorted; none if there is no such directory.
-fn names_in(dir: &Path) -> io::Result<Vec<String>> {
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other.map_err(|error| of_file(&dir.display().to_string(), error))?,
-    };
-    let mut names = Vec::new();
-    for entry in entries {
-        names.extend(entry?.file_name().into_string());
-    }
-    names.sort_unstable();
-    Ok(names)
-}
-
 /// Has what is known of the chapter. Without this file no other node has it.
 pub const CHAPTER_STATE_FILE: &str = "chapter.state";
 const CHAPTERS_DIR: &str = "chapters";
-/// Topic names may be `.` or `..`, hence the suffix.
-const TOPIC_SUFFIX: &str = ".topic";
 /// The directories between a chapter and the data path, and that one.
 const ANCESTORS: usize = 3;
 

@@ -23,7 +23,7 @@ use grapevine_protocol::is_valid_name;
 
 use crate::disk::{Disk as _, of_file};
 use crate::files::{
-    DirDisk, TEMPORARY_SUFFIX, create_dir, read_file, remove_file, replace_file, sync_dir,
+    DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, read_file, remove_file, replace_file, sync_dir,
 };
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
@@ -226,24 +226,17 @@ fn tells_errors_of_syncfs() -> bool {
 }
 
 pub(crate) fn remove_dir(dir: &Path) -> io::Result<()> {
-    match Wait::Likely.run(|| fs::remove_dir_all(dir)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    if_found(Wait::Likely.run(|| fs::remove_dir_all(dir))).map(drop)
 }
 
-fn of_path(path: &Path, error: io::Error) -> io::Error {
+pub(crate) fn of_path(path: &Path, error: io::Error) -> io::Error {
     of_file(&path.display().to_string(), error)
 }
 
 /// Names of the topics that have a directory in `dir`, sorted.
 fn topics_in(dir: &Path) -> io::Result<Vec<String>> {
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other?,
-    };
     let mut names = Vec::new();
-    for entry in entries {
+    for entry in if_found(fs::read_dir(dir))?.into_iter().flatten() {
         let entry = entry?;
         let file_name = entry.file_name();
         let file_name = file_name.to_string_lossy();
@@ -260,7 +253,7 @@ fn topics_in(dir: &Path) -> io::Result<Vec<String>> {
 }
 
 pub(crate) const TOPICS_DIR: &str = "topics";
-const TOPIC_SUFFIX: &str = ".topic";
+pub(crate) const TOPIC_SUFFIX: &str = ".topic";
 /// The folder of the side log.
 const SIDE_DIR: &str = "~.side";
 /// Written and removed to see whether the directory can be written at all.

@@ -179,21 +179,7 @@ impl Disk for DirDisk {
     type Handle = DirHandle;
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let entries = self.shared.open_files.with_handles(|| fs::read_dir(&self.shared.dir));
-        let entries = match entries {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            other => other?,
-        };
-        Wait::Likely.run(|| {
-            let mut names = Vec::new();
-            for entry in entries {
-                if let Ok(name) = entry?.file_name().into_string() {
-                    names.push(name);
-                }
-            }
-            names.sort_unstable();
-            Ok(names)
-        })
+        self.shared.open_files.with_handles(|| names_in(&self.shared.dir))
     }
 
     fn len(&self, name: &str) -> io::Result<u64> {
@@ -262,10 +248,7 @@ impl Disk for DirDisk {
         for name in names {
             let path = self.path(name);
             let sync = || File::open(&path)?.sync_data();
-            match self.shared.open_files.with_handles(sync) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                other => other?,
-            }
+            if_found(self.shared.open_files.with_handles(sync))?;
         }
         self.shared.open_files.with_handles(|| sync_dir(&self.shared.dir))
     }
@@ -302,21 +285,32 @@ impl SyncHandle for DirHandle {
     }
 }
 
+/// `None` in place of the error that a file or directory does not exist.
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Names in a directory, sorted; none if there is no such directory.
+pub(crate) fn names_in(dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in if_found(fs::read_dir(dir))?.into_iter().flatten() {
+        names.extend(entry?.file_name().into_string());
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
 /// A whole file; `None` if there is none.
 pub(crate) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    match Wait::Likely.run(|| fs::read(path)) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    if_found(Wait::Likely.run(|| fs::read(path)))
 }
 
 /// Removes a file. Succeeds if there is none.
 pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
-    match Wait::Likely.run(|| fs::remove_file(path)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    if_found(Wait::Likely.run(|| fs::remove_file(path))).map(drop)
 }
 
 /// Replaces `dir/name` through a temporary file and a rename, creating `dir` if need be.

@@ -124,16 +124,7 @@ impl MemoryDisk {
     /// A copy that shares nothing with this disk.
     pub fn snapshot(&self) -> Self {
         let state = self.state.lock();
-        let copy = DiskContent {
-            files: state.files.clone(),
-            room: state.room,
-            failure: state.failure,
-            lies: state.lies,
-            has_bad_syncs: state.has_bad_syncs,
-            is_second: state.is_second,
-            reads: 0,
-            bytes_read: 0,
-        };
+        let copy = DiskContent { files: state.files.clone(), reads: 0, bytes_read: 0, ..*state };
         Self { state: Arc::new(Mutex::new(copy)) }
     }
 }

@@ -82,11 +82,6 @@ impl<D: Disk> Log<D> {
         let floor = self.files.first_for_seq(seq).filter(|floor| floor.seq <= seq);
         floor.map_or_else(Vec::new, |floor| self.release(floor))
     }
-
-    /// Whether [`release`](Self::release) would free a segment.
-    pub fn would_release(&self, floor: Cursor) -> bool {
-        self.files.list().front().is_some_and(|segment| segment.end.seq <= floor.seq)
-    }
 }
 
 /// Messages that were appended but are in no file.
