@@ -1,9 +1,9 @@
 //! The answers of auth servers, and the response to a client's `AUTH`.
 
 use serde::Serialize;
-use serde::de::MapAccess;
+use serde::de::{Deserialize, Deserializer, MapAccess};
 
-use crate::go_json::{GoStruct, Nested, from_go_json, go_json, set, skip};
+use crate::go_json::{GoStruct, from_go_json, go_json, go_struct, set, skip};
 
 /// An auth server's answer, read as nsqd reads it. Its values are not checked yet.
 ///
@@ -51,12 +51,7 @@ impl GoStruct for AuthAnswer {
             "ttl" => set(&mut self.ttl_s, map),
             "identity" => set(&mut self.grant.identity, map),
             "identity_url" => set(&mut self.grant.identity_url, map),
-            "authorizations" => {
-                if let Some(entries) = map.next_value::<Option<Vec<Nested<Authorization>>>>()? {
-                    self.grant.authorizations = entries.into_iter().map(|Nested(it)| it).collect();
-                }
-                Ok(())
-            }
+            "authorizations" => set(&mut self.grant.authorizations, map),
             _ => skip(map),
         }
     }
@@ -70,6 +65,12 @@ impl GoStruct for Authorization {
             "permissions" => set(&mut self.permissions, map),
             _ => skip(map),
         }
+    }
+}
+
+impl<'de> Deserialize<'de> for Authorization {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        go_struct(input)
     }
 }
 

@@ -71,7 +71,7 @@ pub enum ClientState {
 
 impl ClientState {
     /// The number `/stats` shows.
-    pub const fn as_number(self) -> i32 {
+    pub const fn as_number(self) -> u8 {
         match self {
             Self::Init => 0,
             Self::Subscribed => 3,

@@ -140,9 +140,7 @@ impl ClientError {
     pub fn payload_len(&self) -> usize {
         self.code.as_str().len() + 1 + self.detail.len()
     }
-}
 
-impl ClientError {
     /// Reads the text of another server's error frame. `None`: NSQ has no such code.
     pub fn parse(text: &str) -> Option<Self> {
         let (code, detail) = text.split_once(' ').unwrap_or((text, ""));

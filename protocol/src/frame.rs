@@ -21,9 +21,6 @@ pub const CLOSE_WAIT: &[u8] = b"CLOSE_WAIT";
 /// for it in IDENTIFY. It comes once, until the next message or RDY.
 pub const READY: &[u8] = b"_ready_";
 
-/// The whole frame of [`OK`], the most frequent response.
-pub const OK_FRAME: &[u8; 10] = b"\0\0\0\x06\0\0\0\0OK";
-
 /// Bytes of a message frame before the body: size, type, timestamp, attempts, id.
 pub const MESSAGE_HEADER_LEN: usize = 8 + MESSAGE_FIELDS_LEN;
 
@@ -209,7 +206,7 @@ mod tests {
     fn responses_and_errors_have_nsqds_bytes() {
         let mut out = BytesMut::new();
         response(&mut out, OK);
-        assert_eq!(out, &OK_FRAME[..]);
+        assert_eq!(out, &b"\0\0\0\x06\0\0\0\0OK"[..]);
 
         out.clear();
         error(&mut out, &ClientError::bad_protocol());

@@ -51,18 +51,9 @@ const IN_NAMES: [bool; 256] = {
 
 /// A name that NSQ does not accept: not 1 to 64 bytes of `[.a-zA-Z0-9_-]` with an optional
 /// `#ephemeral`.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("name is not 1 to 64 bytes of [.a-zA-Z0-9_-] with an optional #ephemeral at the end")]
 pub struct InvalidName;
-
-impl fmt::Display for InvalidName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            "name is not 1 to 64 bytes of [.a-zA-Z0-9_-] with an optional #ephemeral at the end",
-        )
-    }
-}
-
-impl std::error::Error for InvalidName {}
 
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident) => {

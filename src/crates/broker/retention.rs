@@ -57,11 +57,6 @@ impl<D: Disk> Topic<D> {
         kept.min(floor)
     }
 
-    /// Whether a policy keeps finished messages, and there is room for them.
-    pub const fn has_retention(&self) -> bool {
-        self.bounds.rules.retention.is_some() && !self.lacks_room
-    }
-
     /// Bytes of finished messages that only retention keeps.
     pub fn history_bytes(&self) -> u64 {
         let kept = self.parts.iter().filter(|(_, part)| part.retention.from.is_some());

@@ -1,4 +1,7 @@
 //! HTTP requests over connections that are kept for later ones.
+//!
+//! hyper-util's pool bounds idle connections for each host alone. Here all hosts share one bound,
+//! because each connection costs a file handle.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

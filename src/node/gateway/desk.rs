@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use grapevine_broker::{ConsumerSettings, Delivery, Locality, PullLimits, SubscribeError};
 use grapevine_net::task;
-use grapevine_protocol::{ChannelName, ClientSettings, Moment, ServerSettings, TopicName};
+use grapevine_protocol::{
+    ChannelName, ClientSettings, ClientState, Moment, ServerSettings, TopicName,
+};
 use grapevine_storage::Lock;
 use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
 
@@ -130,7 +132,7 @@ impl Desk {
         };
         topic.subscribe(channel, consumer)?;
         client.set_subscription(topic.name().clone(), channel.clone());
-        client.set_state(3);
+        client.set_state(ClientState::Subscribed);
         registry.add_client(&client);
         let (registry, channel) = (Arc::clone(registry), channel.clone());
         let needed_until = AtomicU64::new((registry.clock().moment() + LINGER).as_nanos());

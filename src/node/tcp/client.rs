@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use grapevine_broker::{ConsumerId, Signal};
-use grapevine_protocol::{ChannelName, ClientSettings, TopicName};
+use grapevine_protocol::{ChannelName, ClientSettings, ClientState, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -105,8 +105,8 @@ impl Client {
         self.state.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_state(&self, state: u8) {
-        self.state.store(state, Ordering::Relaxed);
+    pub(crate) fn set_state(&self, state: ClientState) {
+        self.state.store(state.as_number(), Ordering::Relaxed);
     }
 
     /// The negotiated settings.

@@ -358,7 +358,7 @@ impl Session {
             Command::Sub { topic, channel } => self.subscribe(topic, channel).await,
             Command::Cls => {
                 self.gate.state = ClientState::Closing;
-                self.client.set_state(4);
+                self.client.set_state(self.gate.state);
                 if let Some(legs) = &mut self.legs {
                     Box::pin(legs.close(&mut self.output)).await;
                 }

@@ -83,7 +83,7 @@ impl Session {
     }
 
     fn subscribed(&mut self) {
-        self.client.set_state(3);
+        self.client.set_state(ClientState::Subscribed);
         self.gate.state = ClientState::Subscribed;
         self.respond(frame::OK);
     }
