@@ -115,7 +115,7 @@ impl Network {
         plan: &'a Plan,
         faults: impl Iterator<Item = &'a TimedFault>,
     ) {
-        self.cuts.clear();
+        self.cuts = Cuts::new(self.nodes);
         self.qualities.clear();
         self.add_quality(&plan.link);
         self.quality_of.clear();

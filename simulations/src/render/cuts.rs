@@ -1,41 +1,20 @@
 //! The sides of a partition, and the order and groups of the diagram's lanes.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::{Fault, Partition, Plan};
 
 /// With more nodes, lanes show groups. Single bars would be thinner than a line of text.
 pub(super) const LANES_MAX: usize = 60;
 
-/// Index of a node's side. Nodes in no group form one more side.
-fn side_in(groups: &[Vec<usize>], node: usize) -> usize {
-    groups.iter().position(|group| group.contains(&node)).unwrap_or(groups.len())
-}
-
 /// The sides of a partition as lists of nodes, without empty ones.
 pub(super) fn sides(partition: &Partition, nodes: usize) -> Vec<Vec<usize>> {
-    let number = |node: usize| match partition {
-        Partition::Split(groups) => side_in(groups, node),
-        Partition::Oneway { from, to } => match (from.contains(&node), to.contains(&node)) {
-            (true, _) => 0,
-            (false, true) => 1,
-            (false, false) => 2,
-        },
-        Partition::Bridge { bridge, .. } if node == *bridge => 1,
-        Partition::Bridge { side, .. } => usize::from(!side.contains(&node)) * 2,
-        Partition::Star { hub } => usize::from(node != *hub),
-        Partition::Ring { .. } | Partition::Chain | Partition::Links(_) => 0,
-    };
-    let mut sides: Vec<Vec<usize>> = Vec::new();
-    for node in 0..nodes {
-        let side = number(node);
-        if sides.len() <= side {
-            sides.resize(side + 1, Vec::new());
-        }
-        sides[side].push(node);
+    let mut sides: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for (node, side) in partition.sides(nodes).into_iter().enumerate() {
+        sides.entry(side).or_default().push(node);
     }
-    sides.retain(|side| !side.is_empty());
-    sides
+    sides.into_values().collect()
 }
 
 /// The partition that lasts longest; the first one of several.
@@ -60,14 +39,8 @@ pub(super) fn groups(plan: &Plan) -> Vec<(String, Vec<usize>)> {
         }
         return groups;
     }
-    let mut causes: Vec<u32> = plan
-        .faults
-        .iter()
-        .filter(|timed| matches!(timed.fault, Fault::Partition(_)))
-        .map(|timed| timed.group)
-        .collect();
-    causes.sort_unstable();
-    causes.dedup();
+    let partitions = plan.faults.iter().filter(|timed| matches!(timed.fault, Fault::Partition(_)));
+    let causes: BTreeSet<u32> = partitions.map(|timed| timed.group).collect();
     // With several partitions, lanes follow none of them, unless they must show groups.
     let main = main_partition(plan).filter(|_| causes.len() == 1 || plan.nodes > LANES_MAX);
     let mut sides = main.map_or_else(Vec::new, |partition| sides(partition, plan.nodes));

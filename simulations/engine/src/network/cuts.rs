@@ -27,23 +27,11 @@ impl Cuts {
         self.is_cut[from * self.nodes + to]
     }
 
-    pub(super) fn clear(&mut self) {
-        self.is_cut.fill(false);
-    }
-
     /// Cuts the links of `partition`.
     pub(super) fn add(&mut self, partition: &Partition) {
-        let nodes = self.nodes;
+        let (nodes, sides) = (self.nodes, partition.sides(self.nodes));
         match partition {
-            Partition::Split(groups) => {
-                let mut group_of = vec![groups.len(); nodes];
-                for (group, members) in groups.iter().enumerate() {
-                    for &node in members.iter().filter(|&&node| node < nodes) {
-                        group_of[node] = group;
-                    }
-                }
-                self.cut_where(|from, to| group_of[from] != group_of[to]);
-            }
+            Partition::Split(_) => self.cut_where(|from, to| sides[from] != sides[to]),
             Partition::Oneway { from, to } => {
                 for &from in from {
                     for &to in to {
@@ -51,14 +39,8 @@ impl Cuts {
                     }
                 }
             }
-            Partition::Bridge { bridge, side } => {
-                let mut is_in = vec![false; nodes];
-                for &node in side.iter().filter(|&&node| node < nodes) {
-                    is_in[node] = true;
-                }
-                self.cut_where(|from, to| {
-                    from != *bridge && to != *bridge && is_in[from] != is_in[to]
-                });
+            Partition::Bridge { .. } => {
+                self.cut_where(|from, to| sides[from].abs_diff(sides[to]) > 1)
             }
             Partition::Ring { reach } => self.cut_where(|from, to| {
                 let apart = from.abs_diff(to);

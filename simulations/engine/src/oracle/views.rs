@@ -336,15 +336,8 @@ impl Views {
                     self.departs(owner, Departure::Pause, now);
                 }
             }
-            Fault::Partition(Partition::Split(groups)) => {
-                let mut sides = vec![groups.len(); self.plan.nodes];
-                for (side, nodes) in groups.iter().enumerate() {
-                    for &node in nodes {
-                        if let Some(place) = sides.get_mut(node) {
-                            *place = side;
-                        }
-                    }
-                }
+            Fault::Partition(partition @ Partition::Split(groups)) => {
+                let sides = partition.sides(self.plan.nodes);
                 let size_of = |side: usize| sides.iter().filter(|other| **other == side).count();
                 // The largest side counts as the cluster, from which the others vanish.
                 let cluster = (0..=groups.len()).max_by_key(|side| size_of(*side));

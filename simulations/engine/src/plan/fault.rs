@@ -214,6 +214,24 @@ pub enum Partition {
     Links(Vec<(usize, usize)>),
 }
 
+impl Partition {
+    /// For each of `nodes` nodes: the number of its side. A bridge is side 1, between 0 and 2.
+    pub fn sides(&self, nodes: usize) -> Vec<usize> {
+        let side = |node: usize| match self {
+            Self::Split(groups) => {
+                groups.iter().rposition(|group| group.contains(&node)).unwrap_or(groups.len())
+            }
+            Self::Oneway { from, .. } if from.contains(&node) => 0,
+            Self::Oneway { to, .. } => 1 + usize::from(!to.contains(&node)),
+            Self::Bridge { bridge, .. } if node == *bridge => 1,
+            Self::Bridge { side, .. } => usize::from(!side.contains(&node)) * 2,
+            Self::Star { hub } => usize::from(node != *hub),
+            Self::Ring { .. } | Self::Chain | Self::Links(_) => 0,
+        };
+        (0..nodes).map(side).collect()
+    }
+}
+
 /// State of the disk when a process restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
