@@ -15,11 +15,12 @@ use grapevine_gossip::cluster::{Cluster, ClusterEvent};
 use grapevine_protocol::Moment;
 
 use crate::outcome::{Stats, Violation};
-use crate::plan::Plan;
+use crate::plan::{Fault, Plan};
 use crate::world::{Cause, End, NodeView};
 
 use sections::Sections;
 use views::Views;
+pub use views::rules_off;
 
 /// All checks of a run. Calls that concern only one of the two parts go to it directly.
 #[derive(Debug)]
@@ -55,8 +56,9 @@ impl Oracle {
         now: Moment,
         cause: Cause,
     ) -> Result<(), Violation> {
-        self.views.called(node, cluster, now)?;
-        self.sections.handled(node, cluster, touched, now, cause)?;
+        self.views.traffic.handled(node, cluster, now)?;
+        let left = cluster.membership().left();
+        self.sections.handled(node, cluster.catalogue(), left, touched, now, cause)?;
         self.views.handled(node, cluster, touched, now, cause)
     }
 
@@ -87,8 +89,8 @@ impl Oracle {
     }
 
     /// A fault of the plan begins or ends.
-    pub(crate) fn fault(&mut self, index: usize, begins: bool, now: Moment) {
-        self.sections.fault(index);
+    pub(crate) fn fault(&mut self, index: usize, fault: &Fault, begins: bool, now: Moment) {
+        self.sections.fault(fault);
         self.views.fault(index, begins, now);
     }
 
@@ -96,17 +98,6 @@ impl Oracle {
     pub(crate) fn look(&mut self, nodes: &[NodeView<'_>], now: Moment) -> Result<(), Violation> {
         self.sections.look(nodes)?;
         self.views.look(nodes, now)
-    }
-
-    /// Checks the answer to a client that asked `node` for a topic.
-    pub(crate) fn lookup(
-        &mut self,
-        node: usize,
-        topic: &str,
-        cluster: &Cluster,
-        now: Moment,
-    ) -> Result<(), Violation> {
-        self.views.lookup(node, topic, cluster, now)
     }
 
     /// Makes the last checks of the run.
@@ -119,11 +110,6 @@ impl Oracle {
         self.sections.finish(nodes)?;
         self.views.finish(nodes, now, stats)
     }
-}
-
-/// Rules that are off in all runs of this plan, because its links are too bad even without a fault.
-pub fn rules_off(plan: &Plan) -> &'static [&'static str] {
-    views::rules_off(plan)
 }
 
 /// A broken rule. The world fills in the time and the event.

@@ -30,11 +30,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use grapevine_gossip::NodeId;
 use grapevine_gossip::cluster::{Cluster, ConnId, Input};
 use grapevine_gossip::coverage::watch;
 use grapevine_protocol::Moment;
-use rustc_hash::FxHashMap;
 
 use crate::broker::Brokers;
 use crate::coverage::Pairs;
@@ -49,7 +47,7 @@ use node::{Arrival, Node};
 use queue::{Event, Queue};
 use streams::Pipes;
 
-pub(crate) use hooks::{Cause, Deed, End, NodeView, producer, topic_name};
+pub(crate) use hooks::{Cause, Deed, End, NodeView, key_name, producer, topic_name};
 pub(crate) use lives::timings;
 pub(crate) use node::index_of;
 pub use progress::Progress;
@@ -71,8 +69,6 @@ pub struct World<'r> {
     nodes: Vec<Node>,
     network: Network,
     pipes: Pipes,
-    /// Index of the node with this id, for records. Of clones, the last one.
-    index_of_id: FxHashMap<NodeId, u32>,
     oracle: Oracle,
     recorder: Option<&'r mut dyn Recorder>,
     told: Recorded,
@@ -107,7 +103,6 @@ impl<'r> World<'r> {
             nodes: (0..plan.nodes).map(|index| Node::new(plan, index)).collect(),
             network: Network::new(plan),
             pipes: Pipes::default(),
-            index_of_id: FxHashMap::default(),
             oracle: Oracle::new(plan),
             recorder: None,
             told: Recorded::default(),

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::audit::Touched;
 use grapevine_gossip::catalogue::Catalogue;
-use grapevine_gossip::cluster::{Cluster, ClusterEvent};
+use grapevine_gossip::cluster::ClusterEvent;
 use grapevine_gossip::envelope::claimed_sender;
 use grapevine_protocol::Moment;
 
@@ -37,8 +37,6 @@ pub(crate) struct Sections {
     lives: Vec<Option<Box<Life>>>,
     /// Nodes whose disk may have shown them an older epoch than they had used.
     doubted: Vec<bool>,
-    /// Faults of the plan that cause this, with the nodes concerned.
-    doubts: Vec<(usize, [usize; 2])>,
     /// By node: id and epoch that its next process finds on the disk.
     found: Vec<Option<(NodeId, u64)>>,
     /// By node: id and epoch of its last process.
@@ -47,22 +45,10 @@ pub(crate) struct Sections {
 
 impl Sections {
     pub(super) fn new(plan: &Plan) -> Self {
-        let doubts = plan.faults.iter().enumerate().filter_map(|(index, timed)| {
-            let nodes = match &timed.fault {
-                Fault::Crash { node, disk: DiskFate::CloneOf(of), .. } => [*node, *of],
-                Fault::Crash { node, disk: DiskFate::Old(_) | DiskFate::Lose, .. }
-                | Fault::Disk { node, trouble: DiskTrouble::Torn(_) | DiskTrouble::FsyncLies } => {
-                    [*node, *node]
-                }
-                _ => return None,
-            };
-            Some((index, nodes))
-        });
         Self {
             truth: OwnerLogs::default(),
             lives: (0..plan.nodes).map(|_| None).collect(),
             doubted: vec![false; plan.nodes],
-            doubts: doubts.collect(),
             found: vec![None; plan.nodes],
             last: vec![None; plan.nodes],
         }
@@ -118,12 +104,19 @@ impl Sections {
         }
     }
 
-    pub(super) fn fault(&mut self, index: usize) {
-        for (_, nodes) in self.doubts.iter().filter(|(fault, _)| *fault == index) {
-            for &node in nodes {
-                if let Some(doubted) = self.doubted.get_mut(node) {
-                    *doubted = true;
-                }
+    /// Notes the nodes whose disks may show an older epoch after this fault.
+    pub(super) fn fault(&mut self, fault: &Fault) {
+        let nodes = match *fault {
+            Fault::Crash { node, disk: DiskFate::CloneOf(of), .. } => [node, of],
+            Fault::Crash { node, disk: DiskFate::Old(_) | DiskFate::Lose, .. }
+            | Fault::Disk { node, trouble: DiskTrouble::Torn(_) | DiskTrouble::FsyncLies } => {
+                [node, node]
+            }
+            _ => return,
+        };
+        for node in nodes {
+            if let Some(doubted) = self.doubted.get_mut(node) {
+                *doubted = true;
             }
         }
     }
@@ -146,21 +139,8 @@ impl Sections {
         (log, (!is_excused).then(|| Broken::new(&EPOCH, what)))
     }
 
-    pub(super) fn handled(
-        &mut self,
-        node: usize,
-        cluster: &Cluster,
-        touched: &[Touched],
-        now: Moment,
-        cause: Cause,
-    ) -> Result<(), Violation> {
-        let left = cluster.membership().left();
-        self.examine(node, cluster.catalogue(), left, touched, now, cause)
-            .map_err(|broken| broken.at(node))
-    }
-
     /// Checks what an event did to a node's sections. `left`: the last epochs of owners that left.
-    fn examine(
+    pub(super) fn handled(
         &mut self,
         node: usize,
         catalogue: &Catalogue,
@@ -168,7 +148,7 @@ impl Sections {
         touched: &[Touched],
         now: Moment,
         cause: Cause,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let Some(mut life) = self.lives[node].take() else { return Ok(()) };
         let result = match life.broken.take() {
             Some(broken) => Err(broken),
@@ -181,7 +161,7 @@ impl Sections {
             others.try_for_each(|touched| self.examine_copy(&mut life, catalogue, left, touched))
         });
         self.lives[node] = Some(life);
-        result
+        result.map_err(|broken| broken.at(node))
     }
 
     /// Checks the node's own section.

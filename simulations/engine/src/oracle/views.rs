@@ -16,6 +16,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::audit::Touched;
 use grapevine_gossip::cluster::Cluster;
+use grapevine_gossip::message::FRAME_BYTES_MAX;
 use grapevine_gossip::section::Value;
 use grapevine_protocol::Moment;
 
@@ -35,7 +36,7 @@ use weather::Weather;
 const OFF_ON_BAD_LINKS: &[&str] = &["L2", "L3", "V1", "V2", "V5", "V7"];
 
 /// Rules that are off in all runs of this plan, because its links are bad even without a fault.
-pub(super) fn rules_off(plan: &Plan) -> &'static [&'static str] {
+pub fn rules_off(plan: &Plan) -> &'static [&'static str] {
     if Weather::new(plan).has_good_links() { &[] } else { OFF_ON_BAD_LINKS }
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct Views {
     weather: Weather,
     table: Table,
     figures: Figures,
-    traffic: Traffic,
+    pub(super) traffic: Traffic,
     /// What the oracle has seen of each node, beyond its cells in `table`.
     nodes: Vec<SeenNode>,
     healed_at: Option<Moment>,
@@ -116,8 +117,7 @@ impl Views {
         self.nodes[node] = SeenNode::default();
         self.traffic.started(node);
         let owner = self.table.owner(me.node, now);
-        self.figures.lives_changed();
-        self.figures.is_back(owner);
+        self.figures.viewer_starts(owner);
         let counts = !self.plan.strangers.contains(&node);
         if counts && self.weather.is_clear() && self.table.is_agreed() {
             self.figures.joins(node, now);
@@ -129,25 +129,14 @@ impl Views {
 
     pub(super) fn ended(&mut self, node: usize, now: Moment, how: End) {
         let owner = self.table.viewers[node].owner;
-        self.figures.lives_changed();
         self.figures.viewer_ends(node, &self.table, now);
-        let was_member = owner != NOBODY && self.table.is_judged(node);
+        let was_member = self.table.is_judged(node);
         self.table.ended(node, now);
         if was_member && how == End::Crashed && self.weather.is_clear() {
             self.departs(owner, Departure::Crash, now);
         }
         self.lives_changed_at = now;
         self.note_agreement(now);
-    }
-
-    /// Counts a call of a core, even if the call changed nothing.
-    pub(super) fn called(
-        &mut self,
-        node: usize,
-        cluster: &Cluster,
-        now: Moment,
-    ) -> Result<(), Violation> {
-        self.traffic.handled(node, cluster, now)
     }
 
     pub(super) fn handled(
@@ -210,7 +199,6 @@ impl Views {
             return;
         }
         let was_member = self.table.is_judged(node);
-        self.figures.lives_changed();
         // A node that leaves need not hear of others that leave with it.
         self.figures.viewer_ends(node, &self.table, now);
         self.table.dismiss(owner, now);
@@ -289,7 +277,7 @@ impl Views {
         now: Moment,
     ) -> Result<(), Violation> {
         if is_stream {
-            return self.traffic.wrote_frame(node, bytes);
+            return traffic::fits(node, bytes, FRAME_BYTES_MAX, "frame");
         }
         let is_vouched = self.has_vouched(node, to);
         self.traffic.sent(node, to, bytes, is_vouched, cluster, now)
@@ -330,18 +318,15 @@ impl Views {
         }
         let Some(timed) = self.plan.faults.get(index) else { return };
         match &timed.fault {
-            Fault::Pause { node } => {
-                let owner = self.table.viewers[*node].owner;
-                if owner != NOBODY && self.table.is_judged(*node) {
-                    self.departs(owner, Departure::Pause, now);
-                }
+            Fault::Pause { node } if self.table.is_judged(*node) => {
+                self.departs(self.table.viewers[*node].owner, Departure::Pause, now);
             }
             Fault::Partition(partition @ Partition::Split(groups)) => {
                 let sides = partition.sides(self.plan.nodes);
                 let size_of = |side: usize| sides.iter().filter(|other| **other == side).count();
                 // The largest side counts as the cluster, from which the others vanish.
                 let cluster = (0..=groups.len()).max_by_key(|side| size_of(*side));
-                self.figures.set_sides(sides.clone());
+                self.figures.sides.clone_from(&sides);
                 for owner in 0..self.table.owners.len() {
                     let it = &self.table.owners[owner];
                     if it.standing == Standing::Member && Some(sides[it.node]) != cluster {
@@ -388,12 +373,12 @@ impl Views {
         Ok(())
     }
 
-    pub(super) fn lookup(
+    /// Checks the answer to a client that asked `node` for a topic.
+    pub(crate) fn lookup(
         &mut self,
         node: usize,
         topic: &str,
         cluster: &Cluster,
-        _: Moment,
     ) -> Result<(), Violation> {
         self.nodes[node].answered.check(node, topic, cluster)
     }
@@ -428,12 +413,14 @@ impl Views {
         stats.watched = watched.collect();
     }
 
-    /// The number of the node that has, or had, this id. For texts of violations.
+    /// The node that has this id, or had it last.
+    pub(crate) fn node_of(&self, id: NodeId) -> Option<usize> {
+        self.table.find(id).map(|owner| self.table.owners[owner].node).filter(|at| *at != NOBODY)
+    }
+
+    /// The same as text, for violations.
     fn name(&self, id: NodeId) -> String {
-        match self.table.find(id).map(|owner| self.table.owners[owner].node) {
-            None | Some(NOBODY) => format!("unknown-{id}"),
-            Some(node) => node.to_string(),
-        }
+        self.node_of(id).map_or_else(|| format!("unknown-{id}"), |node| node.to_string())
     }
 }
 

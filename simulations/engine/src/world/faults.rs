@@ -145,7 +145,7 @@ impl World<'_> {
     /// Tells the oracle, the coverage and the recorder that a fault begins or ends.
     pub(super) fn tell_fault(&mut self, index: usize, begins: bool) {
         let now = self.moment();
-        self.oracle.fault(index, begins, now);
+        self.oracle.fault(index, &self.plan.faults[index].fault, begins, now);
         let faults = self.plan.faults.iter().zip(&self.active);
         let in_force = faults.filter(|(_, active)| **active).map(|(timed, _)| &timed.fault);
         self.pairs.set_faults(in_force);

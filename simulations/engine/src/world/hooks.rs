@@ -1,6 +1,7 @@
 //! Types in which the world reports to the oracle, and names of nodes and topics.
 
 use grapevine_gossip::cluster::Cluster;
+use grapevine_gossip::section::Key;
 use grapevine_gossip::{Producer, ProducerId};
 
 /// Why a node's core was called.
@@ -79,4 +80,13 @@ pub(crate) fn producer(index: usize, foreign: usize) -> Producer {
 /// Name of topic number `topic` of the workload.
 pub(crate) fn topic_name(topic: usize) -> String {
     format!("t{topic:03}")
+}
+
+/// Name of a key in traces and violations: `t007`, `t007/c1`, `producer`.
+pub(crate) fn key_name(key: &Key) -> String {
+    match (&*key.topic, &*key.channel) {
+        ("", _) => "producer".to_owned(),
+        (topic, "") => topic.to_owned(),
+        (topic, channel) => format!("{topic}/{channel}"),
+    }
 }

@@ -92,7 +92,6 @@ impl World<'_> {
         self.read_keys(index);
         let node = &mut self.nodes[index];
         let id = node.id;
-        self.index_of_id.insert(id, index as u32);
         if let Some(cluster) = node.cluster.as_mut() {
             self.oracle.started(index, cluster, super::Moment(now));
         }

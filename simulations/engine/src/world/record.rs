@@ -6,9 +6,9 @@ use grapevine_gossip::cluster::ClusterEvent;
 use grapevine_gossip::message::{describe, describe_frame};
 use rustc_hash::FxHashMap;
 
-use super::World;
 use super::node::Arrival;
 use super::outputs::OUTSIDE;
+use super::{World, key_name};
 use crate::trace::{Record, What};
 
 /// Epochs and versions that the recorder got last.
@@ -127,7 +127,7 @@ impl World<'_> {
             let from = if before.0 == own.epoch { before.1 } else { 0 };
             let delta = own.delta_since(from, usize::MAX, usize::MAX);
             let writes = delta.into_iter().flat_map(|delta| delta.ops).map(|op| What::Write {
-                key: key_name(&op.key.topic, &op.key.channel),
+                key: key_name(&op.key),
                 live: op.value.is_some(),
                 ver: op.ver,
             });
@@ -157,7 +157,7 @@ impl World<'_> {
     }
 
     fn number_of(&self, id: NodeId) -> u32 {
-        self.index_of_id.get(&id).copied().unwrap_or(OUTSIDE)
+        self.oracle.views.node_of(id).map_or(OUTSIDE, |index| index as u32)
     }
 
     /// Fills in the figures that are known only at the end of the run.
@@ -169,13 +169,5 @@ impl World<'_> {
         for (name, count) in clusters.flat_map(|cluster| cluster.counters()) {
             *self.stats.counters.entry(name.to_owned()).or_default() += count;
         }
-    }
-}
-
-fn key_name(topic: &str, channel: &str) -> String {
-    match (topic, channel) {
-        ("", _) => "producer".to_owned(),
-        (topic, "") => topic.to_owned(),
-        (topic, channel) => format!("{topic}/{channel}"),
     }
 }

@@ -322,7 +322,7 @@ impl World<'_> {
         let node = &self.nodes[index];
         let Some(cluster) = node.cluster.as_ref().filter(|_| node.is_up()) else { return Ok(()) };
         let topic = topic_name(draw.pick(field::TOPIC, self.plan.topics));
-        self.oracle.lookup(index, &topic, cluster, super::Moment(self.now))
+        self.oracle.views.lookup(index, &topic, cluster)
     }
 
     /// Sends a datagram from outside the cluster.

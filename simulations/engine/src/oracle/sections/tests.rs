@@ -77,9 +77,7 @@ impl Stage {
     fn owner_handled(&mut self, cause: Cause) -> Result<(), Violation> {
         let touched = self.owner.take_touched();
         let (none, now) = (BTreeMap::new(), Moment::default());
-        self.sections
-            .examine(0, &self.owner, &none, &touched, now, cause)
-            .map_err(|broken| broken.at(0))
+        self.sections.handled(0, &self.owner, &none, &touched, now, cause)
     }
 
     fn holder_handled(&mut self) -> Result<(), Violation> {
@@ -89,9 +87,7 @@ impl Stage {
 
     fn holder_told(&mut self, touched: &[Touched]) -> Result<(), Violation> {
         let now = Moment::default();
-        self.sections
-            .examine(1, &self.holder, &self.left, touched, now, Cause::Datagram)
-            .map_err(|broken| broken.at(1))
+        self.sections.handled(1, &self.holder, &self.left, touched, now, Cause::Datagram)
     }
 
     /// Applies a delta for `(from, to]` with these writes: `ver` and `topic`, or `-topic`.
@@ -274,7 +270,7 @@ fn s8_a_producer_is_hidden_where_somebody_asked_for_it_and_listed_again_by_a_tim
 fn s9_an_epoch_that_was_used_before_is_noticed_unless_the_disk_was_put_back() {
     let restarted = |plan: &Plan, fault: Option<usize>| {
         let mut stage = Stage::of(plan).written(&["a"]);
-        fault.into_iter().for_each(|fault| stage.sections.fault(fault));
+        fault.into_iter().for_each(|fault| stage.sections.fault(&plan.faults[fault].fault));
         stage.sections.ended(0);
         stage.owner = catalogue(OWNER, EPOCH);
         stage.sections.started(0, &stage.owner);
@@ -294,7 +290,7 @@ fn s9_nothing_can_be_said_of_copies_of_an_epoch_that_two_processes_used() {
     let disk = DiskFate::CloneOf(0);
     plan.faults[0].fault = Fault::Crash { node: 2, restart: None, disk, moves: false };
     let mut stage = Stage::of(&plan).written(&["a"]);
-    stage.sections.fault(0);
+    stage.sections.fault(&plan.faults[0].fault);
     stage.sections.started(2, &catalogue(OWNER, EPOCH));
     assert_eq!(stage.tell(0, 2, &[(1, "b"), (2, "a")]), Ok(()));
 }

@@ -154,14 +154,12 @@ impl Log {
 
 /// A key as violations name it: `t007`, `t007/c1`, `t007/c1@2` of a foreign producer, `producer`.
 pub(super) fn name(key: &Key) -> String {
-    let channel = if key.channel.is_empty() { "" } else { "/" };
-    let topic = if key.topic.is_empty() { "producer" } else { &key.topic };
     let whose = match key.producer {
         ProducerId::NSQD => String::new(),
         ProducerId::NAMES => "@names".to_owned(),
         ProducerId(number) => format!("@{number}"),
     };
-    format!("{topic}{channel}{}{whose}", key.channel)
+    crate::world::key_name(key) + &whose
 }
 
 /// A value as violations name it.

@@ -17,7 +17,7 @@ struct Change {
     waiting: usize,
 }
 
-/// Why an owner must vanish from the views.
+/// Why an owner must vanish from the views. Figures have these names in lower case.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Departure {
     Crash,
@@ -26,17 +26,6 @@ pub(super) enum Departure {
     Pause,
     /// The node is cut off.
     Cut,
-}
-
-impl Departure {
-    fn kind(self) -> &'static str {
-        match self {
-            Self::Crash => "crash",
-            Self::Leave => "leave",
-            Self::Pause => "pause",
-            Self::Cut => "cut",
-        }
-    }
 }
 
 /// An owner that departed and is still listed by some nodes.
@@ -61,7 +50,7 @@ pub(super) struct Figures {
     /// By owner.
     departing: BTreeMap<usize, Departing>,
     /// The side of each node in a partition.
-    sides: Vec<usize>,
+    pub(super) sides: Vec<usize>,
     pub(super) staleness_ms: Vec<f32>,
     pub(super) joined_ms: Vec<f32>,
     pub(super) gone_ms: Vec<(String, f32)>,
@@ -83,25 +72,20 @@ impl Figures {
 
     /// Drops all measurements under way, because a fault disturbs them.
     pub(super) fn disturbed(&mut self) {
-        self.changes.clear();
-        self.joining.clear();
+        self.lives_changed();
         self.departing.clear();
     }
 
     /// Drops measurements of writes and joins, because a process starts or ends.
-    pub(super) fn lives_changed(&mut self) {
+    fn lives_changed(&mut self) {
         self.changes.clear();
         self.joining.clear();
     }
 
-    /// Drops the measurement of a departure, because the owner is back.
-    pub(super) fn is_back(&mut self, owner: usize) {
+    /// Notes that a process starts. Its owner is back, so its departure is no longer measured.
+    pub(super) fn viewer_starts(&mut self, owner: usize) {
+        self.lives_changed();
         self.departing.remove(&owner);
-    }
-
-    /// Sets the side of each node in a partition.
-    pub(super) fn set_sides(&mut self, sides: Vec<usize>) {
-        self.sides = sides;
     }
 
     /// Starts to measure how long an owner stays listed. In a cut, only other sides count.
@@ -116,12 +100,11 @@ impl Figures {
         let node = table.owners[owner].node;
         let concerned =
             |at: &usize| *at != node && table.is_judged(*at) && self.is_concerned(why, *at, node);
-        let lists = |at, owner| table.cell(at, owner).is_some_and(|cell| cell.epoch.is_some());
         let mut listed = 0;
         for at in (0..table.viewers.len()).filter(concerned) {
             // A node says goodbye only to those that it lists.
-            let is_told = why != Departure::Leave || lists(node, table.viewers[at].owner);
-            if !lists(at, owner) || !is_told {
+            let is_told = why != Departure::Leave || table.is_listed(node, table.viewers[at].owner);
+            if !table.is_listed(at, owner) || !is_told {
                 return;
             }
             listed += 1;
@@ -137,17 +120,11 @@ impl Figures {
 
     /// Removes node `at`, which ended, from the measurements of departures.
     pub(super) fn viewer_ends(&mut self, at: usize, table: &Table, now: Moment) {
-        if !table.is_judged(at) {
-            return;
-        }
-        let listed: Vec<usize> = self
-            .departing
-            .keys()
-            .copied()
-            .filter(|&owner| table.cell(at, owner).is_some_and(|cell| cell.epoch.is_some()))
-            .collect();
-        for owner in listed {
-            self.unlisted(at, owner, table, now);
+        self.lives_changed();
+        for owner in Vec::from_iter(self.departing.keys().copied()) {
+            if table.is_judged(at) && table.is_listed(at, owner) {
+                self.unlisted(at, owner, table, now);
+            }
         }
     }
 
@@ -186,15 +163,18 @@ impl Figures {
             (None, None) => None,
             (_, None) => self.unlisted(at, step.owner, table, now),
             (None, _) => {
-                let node = table.owners[step.owner].node;
-                let why = self.departing.get(&step.owner)?.why;
-                if self.is_concerned(why, at, node) {
-                    self.departing.get_mut(&step.owner)?.listed += 1;
-                }
+                self.departure_for(at, step.owner, table)?.listed += 1;
                 None
             }
             (..) => None,
         }
+    }
+
+    /// The departure of `owner`, if it is measured and the view of node `at` counts in it.
+    fn departure_for(&mut self, at: usize, owner: usize, table: &Table) -> Option<&mut Departing> {
+        let why = self.departing.get(&owner)?.why;
+        let is_concerned = self.is_concerned(why, at, table.owners[owner].node);
+        self.departing.get_mut(&owner).filter(|_| is_concerned)
     }
 
     fn unlisted(
@@ -204,20 +184,15 @@ impl Figures {
         table: &Table,
         now: Moment,
     ) -> Option<Duration> {
-        let node = table.owners[owner].node;
-        let why = self.departing.get(&owner)?.why;
-        if !self.is_concerned(why, at, node) {
-            return None;
-        }
-        let departing = self.departing.get_mut(&owner)?;
+        let departing = self.departure_for(at, owner, table)?;
         departing.listed = departing.listed.saturating_sub(1);
         if departing.listed > 0 {
             return None;
         }
-        let (took, most, is_clear) = (now.since(departing.at), departing.most, departing.is_clear);
-        self.departing.remove(&owner);
+        let Departing { why, at: since, most, is_clear, .. } = self.departing.remove(&owner)?;
+        let took = now.since(since);
         if is_clear {
-            self.gone_ms.push((why.kind().to_owned(), took.as_secs_f32() * 1e3));
+            self.gone_ms.push((format!("{why:?}").to_lowercase(), took.as_secs_f32() * 1e3));
         }
         (why == Departure::Leave && took > most).then_some(took)
     }

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grapevine_gossip::cluster::Cluster;
-use grapevine_gossip::section::{Key, Section};
+use grapevine_gossip::section::Section;
 use grapevine_gossip::{NodeId, Producer};
 use grapevine_protocol::Moment;
 
 use crate::oracle::violation;
 use crate::outcome::Violation;
+use crate::world::key_name;
 
 /// Topics whose checked answers are remembered. Clients ask for more only in bursts.
 const ANSWERED_MAX: usize = 64;
@@ -105,16 +106,8 @@ fn address(producer: &Producer) -> (&str, u16) {
 /// A key that only one of `held` and `own` has. `true`: only `held` has it.
 pub(super) fn difference(held: &Section, own: &Section) -> Option<(bool, String)> {
     let only_in = |one: &Section, other: &Section| {
-        one.live().map(|(key, _)| key).find(|key| other.get(key).is_none()).map(name)
+        one.live().map(|(key, _)| key).find(|key| other.get(key).is_none()).map(key_name)
     };
     let phantom = only_in(held, own).map(|key| (true, key));
     phantom.or_else(|| only_in(own, held).map(|key| (false, key)))
-}
-
-fn name(key: &Key) -> String {
-    match (&*key.topic, &*key.channel) {
-        ("", _) => "producer".to_owned(),
-        (topic, "") => topic.to_owned(),
-        (topic, channel) => format!("{topic}/{channel}"),
-    }
 }

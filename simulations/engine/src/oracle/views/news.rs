@@ -49,10 +49,8 @@ impl Views {
             let what = format!("peer={} epoch={} left={epoch}", self.name(id.node), id.epoch);
             return Err(violation("S6", "listed-after-leaving", node, what));
         }
-        match self.table.lists(node, id.node, Some(id.epoch), now) {
-            Some(step) => self.step(node, &step, now),
-            None => Ok(()),
-        }
+        let step = self.table.lists(node, id.node, Some(id.epoch), now);
+        step.map_or(Ok(()), |step| self.step(node, &step, now))
     }
 
     fn member_left(&mut self, node: usize, id: NodeId, cluster: Option<&Cluster>, now: Moment) {

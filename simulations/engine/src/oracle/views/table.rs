@@ -33,18 +33,19 @@ pub(super) struct Cell {
 }
 
 /// What the views must show of an owner.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Standing {
     /// All nodes must list its present epoch.
     Member,
     /// No node may list it.
+    #[default]
     Gone,
     /// No rule applies: the owner has a twin, or is outside the healed core.
     Any,
 }
 
 /// A node id, and the node that has it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Owner {
     pub(super) id: NodeId,
     /// Node that runs with this id, or the last that did.
@@ -87,15 +88,15 @@ pub(super) struct Viewer {
     pub(super) since: Moment,
     pub(super) cells: Vec<Cell>,
     /// Cells that list a member in its present epoch.
-    right: u32,
+    right: i32,
     /// Cells counted in `right` that also show the owner's last write.
-    current: u32,
+    current: i32,
     /// Cells that list an owner that is gone.
-    ghosts: u32,
+    ghosts: i32,
 }
 
 /// What each node shows of each owner.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Table {
     pub(super) owners: Vec<Owner>,
     pub(super) viewers: Vec<Viewer>,
@@ -116,30 +117,25 @@ pub(super) struct Step {
 
 impl Table {
     pub(super) fn new(nodes: usize) -> Self {
-        Self {
-            owners: Vec::new(),
-            viewers: (0..nodes).map(|_| Viewer { owner: NOBODY, ..Viewer::default() }).collect(),
-            owner_of: FxHashMap::default(),
-            members: 0,
-            core: None,
-        }
+        let viewers = (0..nodes).map(|_| Viewer { owner: NOBODY, ..Viewer::default() });
+        Self { viewers: viewers.collect(), ..Self::default() }
     }
 
     /// Whether all running nodes list each other and no other owner.
     pub(super) fn is_agreed(&self) -> bool {
-        let others = self.members.saturating_sub(1) as u32;
+        let others = self.members.saturating_sub(1) as i32;
         self.members > 0 && self.judged().all(|it| it.ghosts == 0 && it.right == others)
     }
 
     /// Whether all nodes agree and show each other's last writes.
     pub(super) fn is_current(&self) -> bool {
-        let others = self.members.saturating_sub(1) as u32;
+        let others = self.members.saturating_sub(1) as i32;
         self.is_agreed() && self.judged().all(|it| it.current == others)
     }
 
     /// The share of pairs in which one node shows what the other wrote.
     pub(super) fn agreement(&self) -> f64 {
-        let current: u32 = self.judged().map(|it| it.current).sum();
+        let current: i32 = self.judged().map(|it| it.current).sum();
         let pairs = self.members * self.members.saturating_sub(1);
         f64::from(current) / pairs.max(1) as f64
     }
@@ -161,7 +157,7 @@ impl Table {
     /// Whether node `at` shows the last write of every member, and lists no other owner.
     pub(super) fn is_right(&self, at: usize) -> bool {
         let viewer = &self.viewers[at];
-        let others = self.members.saturating_sub(1) as u32;
+        let others = self.members.saturating_sub(1) as i32;
         viewer.ghosts == 0 && viewer.right == others && viewer.current == others
     }
 
@@ -173,21 +169,7 @@ impl Table {
     /// The index of the owner with this id, which is added if it is new.
     pub(super) fn owner(&mut self, id: NodeId, now: Moment) -> usize {
         *self.owner_of.entry(id).or_insert_with(|| {
-            self.owners.push(Owner {
-                id,
-                node: NOBODY,
-                epoch: 0,
-                standing: Standing::Gone,
-                since: now,
-                is_admitted: false,
-                head: 0,
-                ver: 0,
-                writes: VecDeque::new(),
-                left_epoch: None,
-                left_at: None,
-                has_twin: false,
-                runs: false,
-            });
+            self.owners.push(Owner { id, node: NOBODY, since: now, ..Owner::default() });
             self.owners.len() - 1
         })
     }
@@ -218,17 +200,14 @@ impl Table {
 
     /// Notes that the process of node `at` ended.
     pub(super) fn ended(&mut self, at: usize, now: Moment) {
-        let own = self.viewers[at].owner;
-        if !std::mem::take(&mut self.viewers[at].runs) {
-            return;
-        }
+        let ended = Viewer { owner: NOBODY, ..Viewer::default() };
+        let own = std::mem::replace(&mut self.viewers[at], ended).owner;
         if let Some(owner) = self.owners.get_mut(own)
             && owner.node == at
         {
             owner.runs = false;
             self.dismiss(own, now);
         }
-        self.viewers[at] = Viewer { owner: NOBODY, ..Viewer::default() };
     }
 
     /// From this moment no node may list the owner.
@@ -272,9 +251,9 @@ impl Table {
 
     /// Changes an owner, and counts the views of it again.
     fn update(&mut self, index: usize, change: impl FnOnce(&mut Owner)) {
-        (0..self.viewers.len()).for_each(|at| self.count(at, index, false));
+        (0..self.viewers.len()).for_each(|at| self.count(at, index, -1));
         change(&mut self.owners[index]);
-        (0..self.viewers.len()).for_each(|at| self.count(at, index, true));
+        (0..self.viewers.len()).for_each(|at| self.count(at, index, 1));
     }
 
     /// What node `at` shows of owner `index`. `None` if the node is down or is that owner.
@@ -286,27 +265,22 @@ impl Table {
         Some(viewer.cells.get(index).copied().unwrap_or_default())
     }
 
-    /// Adds a cell of node `at` to the node's counts, or subtracts it.
-    fn count(&mut self, at: usize, index: usize, is_added: bool) {
+    /// Whether node `at` lists owner `index`, in any epoch.
+    pub(super) fn is_listed(&self, at: usize, index: usize) -> bool {
+        self.cell(at, index).is_some_and(|cell| cell.epoch.is_some())
+    }
+
+    /// Adds a cell of node `at` to the node's counts, or with a `sign` of -1 subtracts it.
+    fn count(&mut self, at: usize, index: usize, sign: i32) {
         let (owner, Some(cell)) = (&self.owners[index], self.cell(at, index)) else { return };
-        let (mut right, mut current, mut ghosts) = (0, 0, 0);
+        let viewer = &mut self.viewers[at];
         match owner.standing {
             Standing::Member if cell.epoch == Some(owner.epoch) => {
-                right = 1;
-                current = u32::from(cell.shown == owner.head);
+                viewer.right += sign;
+                viewer.current += sign * i32::from(cell.shown == owner.head);
             }
-            Standing::Gone if cell.epoch.is_some() => ghosts = 1,
-            Standing::Member | Standing::Gone | Standing::Any => return,
-        }
-        let viewer = &mut self.viewers[at];
-        if is_added {
-            viewer.right += right;
-            viewer.current += current;
-            viewer.ghosts += ghosts;
-        } else {
-            viewer.right -= right;
-            viewer.current -= current;
-            viewer.ghosts -= ghosts;
+            Standing::Gone if cell.epoch.is_some() => viewer.ghosts += sign,
+            Standing::Member | Standing::Gone | Standing::Any => {}
         }
     }
 
@@ -317,13 +291,13 @@ impl Table {
         if (before.epoch, before.shown, before.ver) == (after.epoch, after.shown, after.ver) {
             return None;
         }
-        self.count(at, index, false);
+        self.count(at, index, -1);
         let cells = &mut self.viewers[at].cells;
         if cells.len() <= index {
             cells.resize(self.owners.len(), Cell::default());
         }
         cells[index] = after;
-        self.count(at, index, true);
+        self.count(at, index, 1);
         Some(Step { owner: index, before, after })
     }
 

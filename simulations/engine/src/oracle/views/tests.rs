@@ -341,8 +341,8 @@ fn datagrams_are_bounded_in_size_number_and_whom_they_go_to() {
 #[test]
 fn a_loop_that_feeds_itself_is_a_storm() {
     let mut stage = Stage::agreed(&plan(vec![]));
-    let broken =
-        (0..10_000).find_map(|_| stage.views.called(0, &stage.clusters[0], at(20.0)).err());
+    let broken = (0..10_000)
+        .find_map(|_| stage.views.traffic.handled(0, &stage.clusters[0], at(20.0)).err());
     assert_eq!(broken.unwrap().rule, "V8");
 }
 

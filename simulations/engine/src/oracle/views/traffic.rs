@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_gossip::cluster::Cluster;
 use grapevine_gossip::identity::Identity;
 use grapevine_gossip::message::{
-    DATAGRAM_BYTES_MAX, FRAME_BYTES_MAX, Liveness, MemberState, SwimMessage, swim_header,
+    DATAGRAM_BYTES_MAX, Liveness, MemberState, SwimMessage, swim_header,
 };
 use grapevine_protocol::Moment;
 
@@ -62,7 +62,7 @@ struct Balance {
 
 /// What all nodes send.
 #[derive(Debug)]
-pub(super) struct Traffic {
+pub(in crate::oracle) struct Traffic {
     meters: Vec<Meter>,
     datagrams_max: u32,
     probes_max: u32,
@@ -90,8 +90,8 @@ impl Traffic {
         self.meters[node] = Meter::default();
     }
 
-    /// Counts a call of a core, and renewals of its identity.
-    pub(super) fn handled(
+    /// Counts a call of a core, even one that changed nothing, and renewals of its identity.
+    pub(in crate::oracle) fn handled(
         &mut self,
         node: usize,
         cluster: &Cluster,
@@ -132,11 +132,6 @@ impl Traffic {
             let recent = meter.renewals.iter().filter(|&&at| now.since(at) < SPENT_FOR);
             recent.count() >= RENEWALS_MAX
         })
-    }
-
-    /// Checks the size of a frame.
-    pub(super) fn wrote_frame(&self, node: usize, bytes: &[u8]) -> Result<(), Violation> {
-        fits(node, bytes, FRAME_BYTES_MAX, "frame")
     }
 
     /// Checks a datagram. `is_vouched`: the receiver is, or was, a member at the sender.
@@ -210,7 +205,8 @@ impl Meter {
     }
 }
 
-fn fits(node: usize, bytes: &[u8], most: usize, kind: &str) -> Result<(), Violation> {
+/// B1: a datagram or a frame has at most `most` bytes.
+pub(super) fn fits(node: usize, bytes: &[u8], most: usize, kind: &str) -> Result<(), Violation> {
     if bytes.len() <= most {
         return Ok(());
     }

@@ -241,8 +241,7 @@ impl World<'_> {
 
     /// The index of the node with this id. A node that lost its disk has a new id.
     fn copies_at(&self, id: NodeId) -> Option<usize> {
-        let index = *self.index_of_id.get(&id)? as usize;
-        (self.nodes[index].id == id).then_some(index)
+        self.oracle.views.node_of(id).filter(|&index| self.nodes[index].id == id)
     }
 
     fn send_copy_frame(&mut self, b: &mut Brokers, from: usize, to: NodeId, bytes: Vec<u8>) {
