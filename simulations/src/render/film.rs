@@ -9,10 +9,10 @@ use std::time::Duration;
 use grapevine_engine::Cuts;
 
 use crate::outcome::Violation;
-use crate::plan::{Fault, Plan};
+use crate::plan::{Fault, Partition, Plan};
 use crate::render::cuts;
 use crate::render::heat::Heat;
-use crate::render::traffic::Traffic;
+use crate::render::traffic::{Traffic, push_recent};
 use crate::render::views::Views;
 use crate::trace::{Record, Recorder, Sample, What};
 
@@ -20,7 +20,7 @@ use crate::trace::{Record, Recorder, Sample, What};
 ///
 /// Memory depends on the number of nodes and faults, not on the length of the run. It is some MB
 /// for 100 nodes and some tens of MB for 1000.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Film {
     pub(super) nodes: usize,
     pub(super) groups: Vec<(String, Vec<usize>)>,
@@ -44,8 +44,9 @@ pub struct Film {
     pub(super) written: Vec<u64>,
     /// The command that draws this run again, if known.
     pub(super) words: Option<String>,
-    partitions: Vec<Option<crate::plan::Partition>>,
-    recent: Recent,
+    faults: Vec<Fault>,
+    /// The last events of the run.
+    recent: VecDeque<Record>,
 }
 
 /// Start and end of a fault, in ns.
@@ -84,27 +85,13 @@ impl Film {
             nodes: plan.nodes,
             views: Views::new(plan),
             traffic: Traffic::new(plan, &groups),
-            heat: Heat::new(),
             lives: vec![Vec::new(); plan.nodes],
             spans: vec![Span::default(); plan.faults.len()],
-            noticed: Vec::new(),
-            healed: None,
-            mistaken: 0,
-            end: 0,
-            cone: None,
             applied: vec![(0, 0); detail * detail],
             written: vec![0; plan.nodes],
-            partitions: plan
-                .faults
-                .iter()
-                .map(|timed| match &timed.fault {
-                    Fault::Partition(partition) => Some(partition.clone()),
-                    _ => None,
-                })
-                .collect(),
-            recent: Recent::default(),
-            words: None,
+            faults: plan.faults.iter().map(|timed| timed.fault.clone()).collect(),
             groups,
+            ..Self::default()
         }
     }
 
@@ -147,7 +134,7 @@ impl Film {
             span.to = Some(t);
         }
         self.traffic.edge(t);
-        if let Some(partition) = self.partitions[index].clone() {
+        if let Fault::Partition(partition) = self.faults[index].clone() {
             if begins {
                 self.watch(t, index, &partition);
             } else {
@@ -161,30 +148,23 @@ impl Film {
     }
 
     /// Starts to count which nodes still list unreachable ones.
-    fn watch(&mut self, t: u64, fault: usize, partition: &crate::plan::Partition) {
+    fn watch(&mut self, t: u64, fault: usize, partition: &Partition) {
         let sides = cuts::sides(partition, self.nodes);
-        if sides.len() < 2 || matches!(partition, crate::plan::Partition::Oneway { .. }) {
+        if sides.len() < 2 || matches!(partition, Partition::Oneway { .. }) {
             return;
         }
         let cuts = Cuts::of(partition, self.nodes);
-        let mut believed = vec![0; sides.len()];
-        for (side, nodes) in sides.iter().enumerate() {
-            for &node in nodes.iter().filter(|node| self.views.runs(**node)) {
-                believed[side] += (0..self.nodes)
-                    .filter(|&about| cuts.contains(node, about))
-                    .filter(|&about| self.views.believes(node, about))
-                    .count() as u32;
-            }
-        }
+        let unreachable = |&node: &usize| {
+            let listed = self.views.members_of(node).filter(|&about| cuts.contains(node, about));
+            if self.views.runs(node) { listed.count() as u32 } else { 0 }
+        };
+        let believed: Vec<u32> = sides.iter().map(|it| it.iter().map(unreachable).sum()).collect();
         let at = believed.iter().map(|left| (*left == 0).then_some(t)).collect();
         let notice = Notice { fault, sides, cuts, believed, at, is_open: true, is_spoiled: false };
         self.noticed.push(notice);
     }
 
     fn member(&mut self, t: u64, node: usize, about: usize, to: &str) {
-        if node >= self.nodes || about >= self.nodes {
-            return;
-        }
         let was = self.views.believes(node, about);
         self.mistaken += u64::from(to == "down" && was && self.views.runs(about));
         self.views.member(t, node, about, to);
@@ -208,34 +188,21 @@ impl Film {
     }
 
     fn life(&mut self, t: u64, node: usize, to: &'static str, epoch: u64) {
-        if node >= self.nodes {
-            return;
-        }
         self.lives[node].push((t, to, epoch));
         self.views.life(t, node, to);
-        self.noticed
-            .iter_mut()
-            .filter(|notice| notice.is_open)
-            .for_each(|notice| notice.is_spoiled = true);
+        self.noticed.iter_mut().for_each(|notice| notice.is_spoiled |= notice.is_open);
         self.traffic.edge(t);
-    }
-
-    fn apply(&mut self, node: usize, owner: usize, epoch: u64, ver: u64) {
-        let width = self.applied.len().isqrt();
-        if node < width && owner < width {
-            self.applied[node * width + owner] = (epoch, ver);
-        }
     }
 }
 
 impl Recorder for Film {
     fn record(&mut self, record: &Record) {
-        self.recent.record(record);
+        push_recent(&mut self.recent, record.clone(), RECENT_MAX);
         self.traffic.record(record);
         self.end = self.end.max(record.t);
-        let node = record.n.map(|node| node as usize);
+        let node = record.n.map(|node| node as usize).filter(|node| *node < self.nodes);
         match (&record.what, node) {
-            (What::Member { about, to }, Some(node)) => {
+            (What::Member { about, to }, Some(node)) if (*about as usize) < self.nodes => {
                 self.member(record.t, node, *about as usize, to);
             }
             (What::Life { to, epoch }, Some(node)) => self.life(record.t, node, to, *epoch),
@@ -245,11 +212,11 @@ impl Recorder for Film {
                 self.traffic.edge(record.t);
                 self.close(|_| true);
             }
-            (What::Write { ver, .. }, Some(node)) if node < self.nodes => {
-                self.written[node] = *ver;
-            }
-            (What::Apply { owner, epoch, ver }, Some(node)) => {
-                self.apply(node, *owner as usize, *epoch, *ver);
+            (What::Write { ver, .. }, Some(node)) => self.written[node] = *ver,
+            (What::Apply { owner, epoch, ver }, Some(node))
+                if (*owner as usize) < self.applied.len().isqrt() =>
+            {
+                self.applied[node * self.nodes + *owner as usize] = (*epoch, *ver);
             }
             _ => {}
         }
@@ -264,7 +231,7 @@ impl Recorder for Film {
     fn end(&mut self, at: Duration, violation: Option<&Violation>) {
         self.end = at.as_nanos() as u64;
         self.traffic.end(self.end, violation.is_some());
-        self.cone = violation.map(|violation| self.recent.cone(violation));
+        self.cone = violation.map(|violation| Cone::of(&self.recent, violation));
     }
 }
 
@@ -272,12 +239,6 @@ impl Recorder for Film {
 const RECENT_MAX: usize = 20_000;
 /// Maximum number of causes shown.
 pub(super) const WHY_MAX: usize = 20;
-
-/// The last events of the run.
-#[derive(Debug, Default)]
-pub(super) struct Recent {
-    records: VecDeque<Record>,
-}
 
 /// Possible causes of a violation.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -288,21 +249,13 @@ pub(super) struct Cone {
     pub why: Vec<Record>,
 }
 
-impl Recent {
-    /// Adds an event.
-    pub(super) fn record(&mut self, record: &Record) {
-        if self.records.len() >= RECENT_MAX {
-            self.records.pop_front();
-        }
-        self.records.push_back(record.clone());
-    }
-
+impl Cone {
     /// Follows the causes back from the end of the run, where the rule broke.
-    pub(super) fn cone(&self, violation: &Violation) -> Cone {
-        let mut cone = Cone::default();
+    fn of(recent: &VecDeque<Record>, violation: &Violation) -> Self {
+        let mut cone = Self::default();
         let mut reached = BTreeSet::from_iter(violation.node.map(|node| node as u32));
         let mut wanted = BTreeSet::new();
-        for record in self.records.iter().rev() {
+        for record in recent.iter().rev() {
             let is_cause = match &record.what {
                 What::Recv { id, .. } => {
                     record.n.is_some_and(|node| reached.contains(&node)) && wanted.insert(*id)

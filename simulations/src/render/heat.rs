@@ -31,20 +31,20 @@ pub(super) struct Heat {
     pub columns: Vec<Column>,
 }
 
-impl Heat {
-    /// An empty map.
-    pub(super) fn new() -> Self {
+impl Default for Heat {
+    fn default() -> Self {
         Self { width: SAMPLE_PERIOD.as_nanos() as u64, columns: Vec::new() }
     }
+}
 
+impl Heat {
     /// Adds a sample.
     pub(super) fn sample(&mut self, sample: &Sample) {
-        let mut index = (sample.t / self.width) as usize;
-        while index >= COLUMNS_MAX {
+        while (sample.t / self.width) as usize >= COLUMNS_MAX {
             halve(&mut self.columns, Column::merge);
             self.width *= 2;
-            index = (sample.t / self.width) as usize;
         }
+        let index = (sample.t / self.width) as usize;
         let small = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
         let of = |pick: fn(&crate::trace::NodeSample) -> u32| {
             sample.nodes.iter().map(|node| if node.runs { small(pick(node)) } else { 0 }).collect()

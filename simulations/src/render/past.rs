@@ -1,5 +1,7 @@
 //! Describes faults in the past tense.
 
+use std::collections::BTreeSet;
+
 use crate::outcome::Outcome;
 use crate::plan::{Class, Fault, Partition, Plan};
 use crate::render::film::Film;
@@ -30,6 +32,11 @@ pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) 
         }
         return format!("{}, {times} times within {lasted}. {ending}", sentence(&cause.label));
     }
+    let later = |node: usize, there: bool, what: &str| {
+        let after = verdict(film, node, cause.from, there);
+        after.map_or_else(String::new, |after| format!(" {} later {what}.", sentence(&time(after))))
+    };
+    let gone = |node: usize| later(node, false, "nobody listed it any more");
     match &first.fault {
         Fault::Partition(partition) => {
             let cut = sentence(&format!("for {lasted} {}", cut(partition, plan)));
@@ -45,13 +52,10 @@ pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) 
             format!("{cut}.{noticed} {ending}")
         }
         Fault::Crash { node, .. } => {
-            let gone = verdict(film, *node, cause.from, false).map_or_else(String::new, |after| {
-                format!(" {} later nobody listed it any more.", sentence(&time(after)))
-            });
             let back = verdict(film, *node, cause.to, true).map_or_else(String::new, |after| {
                 format!(" It came back after {lasted} and {} later everyone knew it.", time(after))
             });
-            format!("Node {node} was killed.{gone}{back}")
+            format!("Node {node} was killed.{}{back}", gone(*node))
         }
         Fault::Pause { node } => {
             let gone = verdict(film, *node, cause.from, false).map_or_else(
@@ -61,17 +65,9 @@ pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) 
             let ending = ending(film, plan, outcome, cause.to, "it went on");
             format!("Node {node} stood still for {lasted}.{gone} {ending}")
         }
-        Fault::Leave { node, .. } => {
-            let gone = verdict(film, *node, cause.from, false).map_or_else(String::new, |after| {
-                format!(" {} later nobody listed it any more.", sentence(&time(after)))
-            });
-            format!("Node {node} said goodbye.{gone}")
-        }
+        Fault::Leave { node, .. } => format!("Node {node} said goodbye.{}", gone(*node)),
         Fault::Start { node } => {
-            let known = verdict(film, *node, cause.from, true).map_or_else(String::new, |after| {
-                format!(" {} later everyone knew it.", sentence(&time(after)))
-            });
-            format!("Node {node} joined.{known}")
+            format!("Node {node} joined.{}", later(*node, true, "everyone knew it"))
         }
         fault => {
             let what = words::fault(first, plan);
@@ -167,9 +163,7 @@ fn killed(plan: &Plan, cause: &Cause) -> Option<Vec<usize>> {
         Fault::Crash { node, .. } => Some(node),
         _ => None,
     });
-    let mut nodes: Vec<usize> = nodes.collect::<Option<_>>()?;
-    nodes.sort_unstable();
-    nodes.dedup();
+    let nodes = Vec::from_iter(nodes.collect::<Option<BTreeSet<usize>>>()?);
     (nodes.len() > 1).then_some(nodes)
 }
 

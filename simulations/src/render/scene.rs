@@ -11,7 +11,8 @@ use crate::outcome::Outcome;
 use crate::plan::{Fault, Plan};
 use crate::render::cuts::LANES_MAX;
 use crate::render::film::Film;
-use crate::render::story;
+use crate::render::heat::Column;
+use crate::render::story::{self, Chapter};
 use crate::render::traffic::{Fate, Traffic};
 use crate::render::views::Sight;
 use crate::render::words;
@@ -45,7 +46,7 @@ pub(super) struct Scene {
     msgs: Messages,
     /// Time ranges in which all single messages are shown; `None`: the whole run.
     windows: Option<Vec<u64>>,
-    chapters: Vec<ChapterPoint>,
+    chapters: Vec<Chapter>,
     broken: Option<Broken>,
 }
 
@@ -87,7 +88,7 @@ pub(super) struct FaultBand {
 pub(super) struct ViewName {
     /// Its members as text.
     pub text: String,
-    members: Vec<u32>,
+    members: Vec<usize>,
 }
 
 #[derive(Debug, Serialize)]
@@ -136,13 +137,6 @@ struct Messages {
     fate: Vec<i64>,
     /// Indices of messages that led to the broken rule.
     cone: Vec<usize>,
-}
-
-#[derive(Debug, Serialize)]
-struct ChapterPoint {
-    t: u64,
-    c: &'static str,
-    text: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -199,11 +193,7 @@ impl Scene {
             }),
             chapters: story::chapters(film, plan, outcome)
                 .into_iter()
-                .map(|chapter| ChapterPoint {
-                    t: ms(chapter.t),
-                    c: chapter.class,
-                    text: chapter.text,
-                })
+                .map(|chapter| Chapter { t: ms(chapter.t), ..chapter })
                 .collect(),
             broken: outcome.violation.as_ref().map(|violation| Broken {
                 t: violation.at.as_millis() as u64,
@@ -254,8 +244,7 @@ fn coloured_views(film: &Film) -> (Vec<ViewName>, BTreeMap<u64, i64>) {
     for (_, print) in most {
         codes.insert(print, SIGHT_FIRST + views.len() as i64);
         let members = film.views.members[&print].clone();
-        let list: Vec<usize> = members.iter().map(|member| *member as usize).collect();
-        views.push(ViewName { text: words::nodes(&list).replace(" and ", ", "), members });
+        views.push(ViewName { text: words::nodes(&members).replace(" and ", ", "), members });
     }
     (views, codes)
 }
@@ -339,14 +328,7 @@ fn bands(film: &Film, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> {
 
 /// Differences between consecutive times.
 fn steps(times: impl Iterator<Item = u64>) -> Vec<u64> {
-    let mut last = 0;
-    times
-        .map(|time| {
-            let step = time - last;
-            last = time;
-            step
-        })
-        .collect()
+    times.scan(0, |last, time| Some(time - std::mem::replace(last, time))).collect()
 }
 
 fn changes(film: &Film) -> Option<Changes> {
@@ -386,7 +368,7 @@ fn heat(film: &Film) -> HeatPlanes {
         let shift = 30 - value.leading_zeros();
         (value >> shift) << shift
     };
-    let plane = |pick: fn(&crate::render::heat::Column) -> &Vec<u16>| -> Vec<Vec<u32>> {
+    let plane = |pick: fn(&Column) -> &Vec<u16>| -> Vec<Vec<u32>> {
         (0..film.nodes)
             .map(|node| {
                 let value = |column| pick(column).get(node).copied().unwrap_or(0);
@@ -416,18 +398,14 @@ fn heat(film: &Film) -> HeatPlanes {
 
 /// Lowest, median and highest number of members in any view.
 fn spread(film: &Film) -> Vec<Vec<u32>> {
-    let mut least = Vec::new();
-    let mut middle = Vec::new();
-    let mut most = Vec::new();
-    for column in &film.heat.columns {
+    let of_column = |column: &Column| {
         let mut seen: Vec<u16> = column.members.iter().copied().filter(|seen| *seen > 0).collect();
         seen.sort_unstable();
         let at = |index: usize| u32::from(seen.get(index).copied().unwrap_or(0));
-        least.push(at(0));
-        middle.push(at(seen.len() / 2));
-        most.push(at(seen.len().saturating_sub(1)));
-    }
-    [least, middle, most].into_iter().map(|line| runs(line.into_iter())).collect()
+        [at(0), at(seen.len() / 2), at(seen.len().saturating_sub(1))]
+    };
+    let columns: Vec<[u32; 3]> = film.heat.columns.iter().map(of_column).collect();
+    (0..3).map(|line| runs(columns.iter().map(|column| column[line]))).collect()
 }
 
 fn bundles(traffic: &Traffic) -> Bundles {

@@ -1,5 +1,9 @@
 //! Describes a run in sentences: a headline, figures, and chapters.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
 use crate::outcome::Outcome;
 use crate::plan::{Class, Fault, Plan};
 use crate::render::film::{Film, Notice};
@@ -10,16 +14,18 @@ use crate::render::words::{self, sentence, time};
 const CHAPTERS_MAX: usize = 20;
 
 /// An important moment of the run.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Chapter {
-    /// Time in ns.
+    /// Time in ns; in a scene, in ms.
     pub t: u64,
     /// Class for the colour: a class of faults, `agree`, `notice` or `broken`.
+    #[serde(rename = "c")]
     pub class: &'static str,
     /// Description.
     pub text: String,
     /// Whether this chapter is removed first.
-    is_minor: bool,
+    #[serde(skip)]
+    pub is_minor: bool,
 }
 
 /// Faults with one cause.
@@ -46,24 +52,17 @@ impl Cause {
 
 /// Causes that took effect, with their faults, ordered by time.
 pub(super) fn causes(film: &Film, plan: &Plan) -> Vec<Cause> {
-    let mut causes: Vec<(u32, Cause)> = Vec::new();
+    let mut causes = BTreeMap::new();
     for (index, timed) in plan.faults.iter().enumerate() {
         let Some((from, to)) = film.span(plan, index) else { continue };
         let class = timed.fault.class();
-        match causes.iter_mut().find(|(group, cause)| *group == timed.group && cause.class == class)
-        {
-            Some((_, cause)) => {
-                cause.faults.push(index);
-                cause.from = cause.from.min(from);
-                cause.to = cause.to.max(to);
-            }
-            None => causes.push((
-                timed.group,
-                Cause { label: timed.label.clone(), class, faults: vec![index], from, to },
-            )),
-        }
+        let first = || Cause { label: timed.label.clone(), class, faults: Vec::new(), from, to };
+        let cause = causes.entry((timed.group, class)).or_insert_with(first);
+        cause.faults.push(index);
+        cause.from = cause.from.min(from);
+        cause.to = cause.to.max(to);
     }
-    let mut causes: Vec<Cause> = causes.into_iter().map(|(_, cause)| cause).collect();
+    let mut causes: Vec<Cause> = causes.into_values().collect();
     causes.sort_by_key(|cause| (cause.from, cause.faults[0]));
     causes
 }
@@ -106,9 +105,7 @@ pub fn headline(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
         [cause] => past::cause(film, plan, outcome, cause),
         [..] if causes.len() <= 3 => few(film, plan, outcome, &causes),
         [..] => {
-            let mut classes: Vec<Class> = causes.iter().map(|cause| cause.class).collect();
-            classes.sort_unstable();
-            classes.dedup();
+            let classes: BTreeSet<Class> = causes.iter().map(|cause| cause.class).collect();
             let names: Vec<String> =
                 classes.iter().map(|class| class.words().1.to_owned()).collect();
             format!(
@@ -290,8 +287,8 @@ pub(super) fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Vec<Chapt
             format!("Rule {} breaks{}.", violation.rule, node.unwrap_or_default())
         };
         add(t, "broken", text, false);
-    } else if let Some(last) = causes.iter().map(|cause| cause.to).max() {
-        let from = film.healed.unwrap_or(last);
+    } else if !causes.is_empty() {
+        let from = last_end(film, &causes);
         if let Some(at) = film.views.agreed_from(from, film.end) {
             let again = match at - from {
                 0 => "Everything is mended, and everyone sees everyone who runs.".to_owned(),
@@ -337,32 +334,22 @@ fn verdicts(
     begun: u64,
     add: &mut impl FnMut(u64, &'static str, String, bool),
 ) {
-    let touched: Vec<usize> = plan
-        .faults
-        .iter()
-        .filter_map(|timed| match timed.fault {
-            Fault::Crash { node, .. }
-            | Fault::Leave { node, .. }
-            | Fault::Start { node }
-            | Fault::Pause { node } => Some(node),
-            _ => None,
-        })
-        .collect();
+    let touched = plan.faults.iter().map(|timed| &timed.fault).filter(|fault| {
+        matches!(fault.class(), Class::Crash | Class::Move) || matches!(fault, Fault::Pause { .. })
+    });
+    let touched: Vec<usize> = touched.filter_map(Fault::node).collect();
     let is_minor = touched.len() > 3;
     for verdict in film.views.verdicts.iter().filter(|verdict| touched.contains(&verdict.about)) {
         let Some(since) = since(film, verdict.about, verdict.t) else { continue };
         if since < begun || since == verdict.t {
             continue;
         }
-        let text = if verdict.there {
-            format!("All know node {} again, after {}.", verdict.about, time(verdict.t - since))
+        let (about, after) = (verdict.about, time(verdict.t - since));
+        let (class, text) = if verdict.there {
+            ("agree", format!("All know node {about} again, after {after}."))
         } else {
-            format!(
-                "Nobody lists node {} any more, after {}.",
-                verdict.about,
-                time(verdict.t - since)
-            )
+            ("notice", format!("Nobody lists node {about} any more, after {after}."))
         };
-        add(verdict.t, if verdict.there { "agree" } else { "notice" }, text, is_minor);
+        add(verdict.t, class, text, is_minor);
     }
 }

@@ -62,7 +62,7 @@ pub(super) struct Message {
 }
 
 /// All messages of a run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Traffic {
     /// For each node: index of its bundle end, a node or a group.
     pub ends: Vec<u32>,
@@ -102,21 +102,7 @@ impl Traffic {
                 }
             }
         }
-        Self {
-            ends,
-            width,
-            slice: SLICE_NS,
-            arrived: Vec::new(),
-            lost: Vec::new(),
-            kept: Vec::new(),
-            windows: Vec::new(),
-            is_windowed: false,
-            kinds: BTreeMap::new(),
-            reasons: BTreeMap::new(),
-            edges: Vec::new(),
-            recent: VecDeque::new(),
-            pending: BTreeMap::new(),
-        }
+        Self { ends, width, slice: SLICE_NS, ..Self::default() }
     }
 
     /// Adds an event about a message. Other events are ignored.
@@ -212,10 +198,7 @@ impl Traffic {
         if self.edges.last().is_some_and(|edge| message.sent <= edge + WINDOW_NS) {
             self.keep(message);
         } else {
-            if self.recent.len() >= RECENT_MAX {
-                self.recent.pop_front();
-            }
-            self.recent.push_back(message);
+            push_recent(&mut self.recent, message, RECENT_MAX);
         }
     }
 
@@ -234,10 +217,7 @@ impl Traffic {
             if is_near {
                 self.kept.push(message);
             } else {
-                self.recent.push_back(message);
-                if self.recent.len() > RECENT_MAX {
-                    self.recent.pop_front();
-                }
+                push_recent(&mut self.recent, message, RECENT_MAX);
             }
         }
     }
@@ -245,15 +225,13 @@ impl Traffic {
     fn bundle(&mut self, message: &Message) {
         let end = |node: u32| self.ends.get(node as usize).copied().unwrap_or(0) as usize;
         let (from, to) = (end(message.from), end(message.to));
-        let mut slice = (message.sent / self.slice) as usize;
-        while slice >= SLICES_MAX {
+        while (message.sent / self.slice) as usize >= SLICES_MAX {
             for rows in [&mut self.arrived, &mut self.lost] {
                 halve(rows, |one, two| one.iter_mut().zip(two).for_each(|(sum, it)| *sum += it));
             }
             self.slice *= 2;
-            slice = (message.sent / self.slice) as usize;
         }
-        let pairs = self.width * self.width;
+        let (slice, pairs) = ((message.sent / self.slice) as usize, self.width * self.width);
         let rows =
             if matches!(message.fate, Fate::Lost(_)) { &mut self.lost } else { &mut self.arrived };
         if rows.len() <= slice {
@@ -261,4 +239,12 @@ impl Traffic {
         }
         rows[slice][from * self.width + to] += 1;
     }
+}
+
+/// Adds an item to a queue that keeps only the last `most`.
+pub(super) fn push_recent<T>(recent: &mut VecDeque<T>, item: T, most: usize) {
+    if recent.len() >= most {
+        recent.pop_front();
+    }
+    recent.push_back(item);
 }

@@ -69,7 +69,7 @@ pub(super) struct Verdict {
 }
 
 /// Views of all nodes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Views {
     nodes: usize,
     believes: Vec<bool>,
@@ -86,7 +86,7 @@ pub(super) struct Views {
     /// For each node: time and result of each change of its view.
     pub sights: Vec<Vec<(u64, Sight)>>,
     /// Members of views that lasted, by print.
-    pub members: BTreeMap<u64, Vec<u32>>,
+    pub members: BTreeMap<u64, Vec<usize>>,
     /// Changes of all views, ordered by time.
     pub changes: Vec<Change>,
     /// Whether later changes were dropped.
@@ -109,16 +109,9 @@ impl Views {
             truth: vec![Process::Down; nodes],
             strangers: plan.strangers.clone(),
             prints: vec![0; nodes],
-            running: 0,
-            either: Vec::new(),
-            wrong: BTreeSet::new(),
             sights: vec![vec![(0, Sight::Dark)]; nodes],
-            members: BTreeMap::new(),
-            changes: Vec::new(),
-            is_cut_short: false,
-            agreed: Vec::new(),
-            verdicts: Vec::new(),
             open: vec![false; nodes],
+            ..Self::default()
         }
     }
 
@@ -133,8 +126,8 @@ impl Views {
     }
 
     /// Members that a node lists.
-    pub(super) fn members_of(&self, node: usize) -> Vec<usize> {
-        (0..self.nodes).filter(|about| self.believes(node, *about)).collect()
+    pub(super) fn members_of(&self, node: usize) -> impl Iterator<Item = usize> {
+        (0..self.nodes).filter(move |about| self.believes(node, *about))
     }
 
     /// Updates a node's view of another.
@@ -146,8 +139,7 @@ impl Views {
             "down" => 0,
             _ => return,
         };
-        let is_known = node < self.nodes && about < self.nodes && node != about;
-        if !is_known || self.truth[node] == Process::Down {
+        if node == about || self.truth[node] == Process::Down {
             return;
         }
         self.believe(node, about, code == 1);
@@ -159,9 +151,6 @@ impl Views {
 
     /// Updates the state of a node's process.
     pub(super) fn life(&mut self, t: u64, node: usize, to: &str) {
-        if node >= self.nodes {
-            return;
-        }
         self.truth[node] = match to {
             _ if self.strangers.contains(&node) => Process::Either,
             "up" | "resumed" => Process::Up,
@@ -242,16 +231,11 @@ impl Views {
         for node in 0..self.nodes {
             if let Some(&(since, Sight::Other(print))) = self.sights[node].last()
                 && t - since >= SETTLED_NS
+                && self.members.len() < VIEWS_MAX
+                && !self.members.contains_key(&print)
             {
-                self.remember(node, print);
+                self.members.insert(print, self.members_of(node).collect());
             }
-        }
-    }
-
-    fn remember(&mut self, node: usize, print: u64) {
-        if self.members.len() < VIEWS_MAX && !self.members.contains_key(&print) {
-            let members = self.members_of(node).iter().map(|about| *about as u32).collect();
-            self.members.insert(print, members);
         }
     }
 
