@@ -65,7 +65,7 @@ pub(crate) struct Figures {
 }
 
 /// One node's broker.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Host {
     pub(crate) store: Store,
     /// Its process, if one runs.
@@ -76,8 +76,6 @@ pub(crate) struct Host {
     pub(crate) has_jumps: bool,
     /// Whether its disk has been full.
     pub(crate) was_full: bool,
-    /// How likely lost power cuts unsynced data, under the present faults.
-    pub(crate) torn: Option<f64>,
     /// When its process began to gossip (ns of the run).
     pub(crate) up_since: u64,
     /// Whether the node hands its chapters over before it leaves.
@@ -123,18 +121,7 @@ impl Brokers {
                 matches!(timed.fault, Fault::Clock { node, wall_jump_ms, .. }
                     if node == index && wall_jump_ms != 0)
             });
-            Host {
-                store: Store::new(goes_back),
-                shell: None,
-                has_lied: false,
-                has_jumps,
-                was_full: false,
-                torn: None,
-                up_since: 0,
-                leaving: Leaving::No,
-                wave: Vec::new(),
-                answers: BTreeMap::new(),
-            }
+            Host { store: Store::new(goes_back), has_jumps, ..Host::default() }
         };
         let luck = Domain::new(plan.seed, "broker");
         let topics = u32::try_from(plan.topics).unwrap_or(u32::MAX).max(1);
@@ -150,7 +137,7 @@ impl Brokers {
             luck,
             registrations: Vec::new(),
             seed: plan.seed,
-            open_by: u64::try_from(until.as_nanos()).unwrap_or(u64::MAX),
+            open_by: crate::world::nanos(until),
             rules: policies::rules(&broker.policy),
             plan: broker,
         }))

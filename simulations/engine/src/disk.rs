@@ -11,6 +11,7 @@ use grapevine_gossip::{NodeId, mutant};
 
 use crate::luck::Draw;
 use crate::plan::{DiskFate, DiskTrouble};
+use crate::world::nanos;
 
 /// Usual time for a write and its fsync.
 const LATENCY: Duration = Duration::from_millis(1);
@@ -106,6 +107,14 @@ impl Disk {
         slow.max().unwrap_or(LATENCY)
     }
 
+    /// How likely lost power cuts unsynced data at present, if a trouble says so.
+    pub(crate) fn torn(&self) -> Option<f64> {
+        self.troubles.iter().find_map(|trouble| match trouble {
+            DiskTrouble::Torn(p) => Some(*p),
+            _ => None,
+        })
+    }
+
     /// Whether writes fail at present.
     pub(crate) fn fails(&self) -> bool {
         self.troubles.contains(&DiskTrouble::Full)
@@ -162,12 +171,8 @@ impl Disk {
     pub(crate) fn lose_power(&mut self, now: u64, draw: Draw) {
         let mut doubtful = std::mem::take(&mut self.unsynced);
         doubtful.append(&mut self.pending);
-        let torn = self.troubles.iter().find_map(|trouble| match trouble {
-            DiskTrouble::Torn(p) => Some(*p),
-            _ => None,
-        });
         for (field, write) in (0..).zip(&doubtful) {
-            if torn.is_some_and(|p| draw.chance(1000 + field, p)) {
+            if self.torn().is_some_and(|p| draw.chance(1000 + field, p)) {
                 self.durable.tear(write);
             } else if draw.chance(field, 0.5) {
                 self.durable.put(write);
@@ -203,10 +208,6 @@ impl Disk {
             self.history.push((now, self.seen.clone()));
         }
     }
-}
-
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

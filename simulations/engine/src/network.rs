@@ -9,12 +9,15 @@ use std::collections::VecDeque;
 use rustc_hash::FxHashMap;
 
 use crate::luck::{Domain, Draw};
-use crate::plan::{Burst, Fault, Link, Plan, TimedFault};
+use crate::plan::{Burst, Fault, Link, Plan};
 
 pub use cuts::Cuts;
 
 pub(crate) use delay::NORMAL_P99;
 use delay::delay_ns;
+
+/// Time between retransmissions on a stream, in ns: the smallest timeout of Linux.
+pub(crate) const RETRY_NS: u64 = 200_000_000;
 
 /// Numbers of a datagram's values in its [`Draw`]. Delays take two values each.
 mod field {
@@ -110,11 +113,7 @@ impl Network {
     }
 
     /// Applies `faults`, and no others.
-    pub(crate) fn update<'a>(
-        &mut self,
-        plan: &'a Plan,
-        faults: impl Iterator<Item = &'a TimedFault>,
-    ) {
+    pub(crate) fn update<'a>(&mut self, plan: &'a Plan, faults: impl Iterator<Item = &'a Fault>) {
         self.cuts = Cuts::new(self.nodes);
         self.qualities.clear();
         self.add_quality(&plan.link);
@@ -128,7 +127,7 @@ impl Network {
         }
         let usual = self.quality_of.clone();
         for fault in faults {
-            match &fault.fault {
+            match fault {
                 Fault::Partition(partition) => self.cuts.add(partition),
                 Fault::Link { from, to, link } => {
                     let quality = self.add_quality(link);
@@ -206,10 +205,7 @@ impl Network {
         if !self.reaches(from, to) {
             return Fate::Lost("cut");
         }
-        let (loss, burst, mtu) = {
-            let link = self.link(at);
-            (link.loss, link.burst, link.mtu)
-        };
+        let Link { loss, burst, mtu, .. } = *self.link(at);
         if mtu.is_some_and(|mtu| len > mtu) {
             return Fate::Lost("mtu");
         }
@@ -248,8 +244,6 @@ impl Network {
 
     /// Delay of an item on a stream, in ns. Lost packets are retransmitted.
     pub(crate) fn stream_delay(&mut self, from: usize, to: usize) -> u64 {
-        /// Smallest retransmission timeout of Linux TCP.
-        const RETRY: u64 = 200_000_000;
         const RETRIES_MAX: u64 = 5;
         let at = from * self.nodes + to;
         let number = self.streamed.entry(at).or_default();
@@ -259,7 +253,7 @@ impl Network {
         let lost = (0..RETRIES_MAX)
             .take_while(|retry| draw.chance(field::BURST_STEP + 1 + retry, link.loss))
             .count() as u64;
-        delay_ns(&link.delay, draw, field::DELAY) + lost * RETRY
+        delay_ns(&link.delay, draw, field::DELAY) + lost * RETRY_NS
     }
 
     fn is_lost_in_burst(&mut self, at: usize, burst: &Burst, draw: Draw) -> bool {
@@ -271,11 +265,7 @@ impl Network {
 
     /// Time that a datagram needs to leave over a link with a rate. `None`: the queue is full.
     fn queue(&mut self, at: usize, len: usize, now: u64) -> Option<u64> {
-        let (rate, room) = {
-            let link = self.link(at);
-            (link.rate, link.queue)
-        };
-        let Some(rate) = rate else { return Some(0) };
+        let Link { rate: Some(rate), queue: room, .. } = *self.link(at) else { return Some(0) };
         let waiting = self.departures.entry(at).or_default();
         while waiting.front().is_some_and(|&departs| departs <= now) {
             waiting.pop_front();

@@ -92,6 +92,11 @@ impl Plan {
         }
     }
 
+    /// Whether messages have copies on other nodes.
+    pub(crate) fn has_copies(&self) -> bool {
+        self.broker.as_ref().is_some_and(|broker| broker.replicas > 1)
+    }
+
     /// Whether two processes may use copies of the same disk.
     pub(crate) fn has_clones(&self) -> bool {
         let mut faults = self.faults.iter().map(|timed| &timed.fault);

@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use grapevine_gossip::cluster::{Cluster, ConnId, Input};
+use grapevine_gossip::cluster::{Cluster, Input};
 use grapevine_gossip::coverage::watch;
 use grapevine_protocol::Moment;
 
@@ -44,21 +44,23 @@ use crate::plan::Plan;
 use crate::trace::{Recorder, SAMPLE_PERIOD};
 
 use node::{Arrival, Node};
-use queue::{Event, Queue};
+use queue::{Event, Queue, Task};
 use streams::Pipes;
 
 pub(crate) use hooks::{Cause, Deed, End, NodeView, key_name, producer, topic_name};
 pub(crate) use lives::timings;
 pub(crate) use node::index_of;
 pub use progress::Progress;
-use progress::summary;
-use record::Recorded;
+use progress::{kind, summary};
 
 /// Time between checks of the rules about all nodes.
 pub const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Most wakes of one node at one instant. More would mean an endless loop.
 const WAKES_AT_ONCE_MAX: u32 = 10_000;
+
+/// Time after which an event of a paused broker is retried.
+const STANDSTILL: Duration = Duration::from_millis(50);
 
 /// A run in progress.
 pub struct World<'r> {
@@ -71,7 +73,6 @@ pub struct World<'r> {
     pipes: Pipes,
     oracle: Oracle,
     recorder: Option<&'r mut dyn Recorder>,
-    told: Recorded,
     stats: Stats,
     /// Bytes sent in the current second.
     second: (u64, u64),
@@ -105,7 +106,6 @@ impl<'r> World<'r> {
             pipes: Pipes::default(),
             oracle: Oracle::new(plan),
             recorder: None,
-            told: Recorded::default(),
             stats: Stats::default(),
             second: (0, 0),
             messages: 0,
@@ -201,6 +201,11 @@ impl<'r> World<'r> {
         self.queue.add(self.now.saturating_add(nanos(delay)), event);
     }
 
+    /// Schedules a task of the present process of a node.
+    fn later(&mut self, delay: Duration, index: usize, task: Task) {
+        self.after(delay, Event::Task { node: index as u32, life: self.nodes[index].life, task });
+    }
+
     fn moment(&self) -> Moment {
         Moment(self.now)
     }
@@ -214,29 +219,15 @@ impl<'r> World<'r> {
                 self.go_on(node as usize)
             }
             Event::Pipe { pipe, side } => self.deliver(pipe, side),
-            Event::Resolved { node, life, seed } => {
-                let index = node as usize;
-                if self.nodes[index].life == life {
-                    return self.give(index, Arrival::Resolved(seed as usize));
-                }
-                Ok(())
-            }
-            Event::Written { node, life, write } => self.written(node as usize, life, write),
             Event::Start { node, fault } => self.start(node as usize, fault),
-            Event::Booted { node, life } => self.booted(node as usize, life),
-            Event::Gone { node, life } => {
-                if self.nodes[node as usize].life == life {
-                    self.end_process(node as usize, End::Left);
-                }
-                Ok(())
-            }
+            Event::Task { node, life, .. } if self.nodes[node as usize].life != life => Ok(()),
+            Event::Task { node, task, .. } => self.run_task(node as usize, task),
             Event::Begin { fault } => self.begin_fault(fault as usize),
             Event::End { fault } => self.end_fault(fault as usize),
             Event::Junk { fault, number } => self.junk(fault as usize, number),
             Event::Churn { number } => self.churn(number),
             Event::Lookup { number } => self.lookup(number),
-            Event::Ping { node, life } => self.ping(node as usize, life),
-            Event::Broker(event) => self.broker(event),
+            Event::Broker(event) => self.broker(0, event),
             Event::Heal => self.heal(),
             Event::Look => self.look(),
             Event::Sample => {
@@ -245,6 +236,19 @@ impl<'r> World<'r> {
                 Ok(())
             }
         }
+    }
+
+    fn run_task(&mut self, index: usize, task: Task) -> Result<(), Violation> {
+        match task {
+            Task::Resolved(seed) => return self.give(index, Arrival::Resolved(seed)),
+            Task::Written(write) => return self.written(index, write),
+            Task::Booted => return self.booted(index),
+            Task::Gone => self.end_process(index, End::Left),
+            Task::Ping => return self.ping(index),
+            Task::Broker(_) if self.nodes[index].is_paused() => self.later(STANDSTILL, index, task),
+            Task::Broker(event) => return self.broker(index, event),
+        }
+        Ok(())
     }
 
     /// Gives something to a node's process. A process that is paused or busy gets it later.
@@ -278,11 +282,11 @@ impl<'r> World<'r> {
                 }
                 return Ok(());
             }
-            if let Some(parcel) = node.inbox.next_datagram() {
+            if let Some(parcel) = node.inbox.datagrams.pop_front() {
                 self.give_now(index, Arrival::Datagram(parcel))?;
             } else if node.is_wake_due(now) {
                 self.wake_now(index)?;
-            } else if let Some(arrival) = node.inbox.next() {
+            } else if let Some(arrival) = node.inbox.others.pop_front() {
                 self.give_now(index, arrival)?;
             } else {
                 return Ok(());
@@ -321,22 +325,11 @@ impl<'r> World<'r> {
         let time = node.clock.read(now);
         let Some(cluster) = node.cluster.as_mut() else { return Ok(()) };
         cluster.handle(time, Input::Wake);
-        self.link(1, index, 0);
+        self.link(kind::WAKE, index, 0);
         self.record_timer(index);
         self.is_waking = true;
         let settled = self.take_outputs(index, Cause::Wake);
         self.is_waking = false;
-        self.note_progress(outside);
-        settled
-    }
-
-    fn give_now(&mut self, index: usize, arrival: Arrival) -> Result<(), Violation> {
-        let outside = self.note_progress(Some(index as u32));
-        let time = self.nodes[index].clock.read(self.now);
-        let (cause, payload) = self.hand_over(index, time, &arrival);
-        self.link(arrival.kind(), index, payload);
-        self.record_arrival(index, &arrival);
-        let settled = self.take_outputs(index, cause);
         self.note_progress(outside);
         settled
     }
@@ -394,7 +387,7 @@ impl<'r> World<'r> {
     /// The node that has this address at present.
     fn index_of(&self, addr: SocketAddr) -> Option<usize> {
         let index = node::index_of(addr)?;
-        (self.nodes.get(index)?.addr == addr).then_some(index)
+        (self.nodes.get(index)?.addr() == addr).then_some(index)
     }
 }
 
@@ -404,11 +397,6 @@ fn pause(seconds: f64) -> Duration {
 }
 
 /// A duration in ns.
-fn nanos(duration: Duration) -> u64 {
+pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
-/// The connection id that a core gives to the `number`th stream that it accepted.
-fn accepted_conn(number: u64) -> ConnId {
-    ConnId(ConnId::ACCEPTED + number)
 }

@@ -1,56 +1,46 @@
 //! Gives inputs to cores.
 
-use grapevine_gossip::cluster::{ClusterTime, Input};
+use grapevine_gossip::cluster::Input;
 
 use super::hooks::Cause;
-use super::node::Arrival;
+use super::node::{Arrival, Node};
 use super::{World, summary};
+use crate::outcome::Violation;
 
 impl World<'_> {
-    /// Gives an input to a core. Returns the cause for the oracle, and a number for the hash chain.
-    pub(super) fn hand_over(
-        &mut self,
-        index: usize,
-        time: ClusterTime,
-        arrival: &Arrival,
-    ) -> (Cause, u64) {
-        let Some(cluster) = self.nodes[index].cluster.as_mut() else { return (Cause::Stream, 0) };
-        match arrival {
-            Arrival::Datagram(parcel) => {
-                self.oracle.views.received(index, parcel.source, parcel.bytes.len());
+    /// Gives an input to a core, adds it to the hash chain, and carries out the outputs.
+    pub(super) fn give_now(&mut self, index: usize, arrival: Arrival) -> Result<(), Violation> {
+        let outside = self.note_progress(Some(index as u32));
+        // The cause is for the oracle, kind and payload are for the hash chain.
+        let (input, cause, kind, payload) = match arrival {
+            Arrival::Datagram(ref parcel) => {
                 let (from, bytes) = (parcel.source, &parcel.bytes);
-                cluster.handle(time, Input::Datagram { from, bytes });
-                (Cause::Datagram, summary(bytes))
+                self.oracle.views.received(index, from, bytes.len());
+                (Input::Datagram { from, bytes }, Cause::Datagram, 0, summary(bytes))
             }
-            Arrival::Accepted(conn) => {
-                cluster.handle(time, Input::Accepted(*conn));
-                (Cause::Stream, conn.0)
-            }
-            Arrival::Connected(conn) => {
-                cluster.handle(time, Input::Connected(*conn));
-                (Cause::Stream, conn.0)
-            }
-            Arrival::Frame { conn, bytes, .. } => {
-                cluster.handle(time, Input::Frame(*conn, bytes));
-                (Cause::Frame, summary(bytes) ^ conn.0)
+            Arrival::Accepted(conn) => (Input::Accepted(conn), Cause::Stream, 32, conn.0),
+            Arrival::Connected(conn) => (Input::Connected(conn), Cause::Stream, 33, conn.0),
+            Arrival::Frame { conn, ref bytes, .. } => {
+                (Input::Frame(conn, bytes), Cause::Frame, 34, summary(bytes) ^ conn.0)
             }
             Arrival::Closed { conn, is_refused } => {
-                let (conn, is_refused) = (*conn, *is_refused);
-                cluster.handle(time, Input::Closed { conn, is_refused });
-                (Cause::Stream, conn.0 ^ u64::from(is_refused))
+                let payload = conn.0 ^ u64::from(is_refused);
+                (Input::Closed { conn, is_refused }, Cause::Stream, 35, payload)
             }
             Arrival::Resolved(seed) => {
-                let addr = self.plan.seeds.get(*seed).and_then(|&at| self.nodes.get(at));
-                let addrs = addr.map(|node| node.addr).into_iter().collect();
-                let cluster = self.nodes[index].cluster.as_mut();
-                let Some(cluster) = cluster else { return (Cause::Stream, 0) };
-                cluster.handle(time, Input::Resolved { seed: *seed, addrs });
-                (Cause::Resolved, *seed as u64)
+                let node = self.plan.seeds.get(seed).and_then(|&at| self.nodes.get(at));
+                let addrs = node.map(Node::addr).into_iter().collect();
+                (Input::Resolved { seed, addrs }, Cause::Resolved, 36, seed as u64)
             }
-            Arrival::Persisted(epoch) => {
-                cluster.handle(time, Input::Persisted(*epoch));
-                (Cause::Persisted, *epoch)
-            }
-        }
+            Arrival::Persisted(epoch) => (Input::Persisted(epoch), Cause::Persisted, 37, epoch),
+        };
+        let node = &mut self.nodes[index];
+        let Some(cluster) = node.cluster.as_mut() else { return Ok(()) };
+        cluster.handle(node.clock.read(self.now), input);
+        self.link(kind, index, payload);
+        self.record_arrival(index, &arrival);
+        let settled = self.take_outputs(index, cause);
+        self.note_progress(outside);
+        settled
     }
 }

@@ -9,8 +9,8 @@ use grapevine_gossip::{ProducerId, mutant};
 use grapevine_protocol::Moment;
 use grapevine_storage::{Batch, Cursor, Marks};
 
-use super::queue::Event;
-use super::{Deed, World, nanos};
+use super::queue::{Event, Task};
+use super::{World, nanos};
 use crate::broker::clients::Reply;
 use crate::broker::order::key_of;
 use crate::broker::shell::WaitingRequest;
@@ -29,16 +29,13 @@ mod policies;
 /// copies the clock stays earlier, so that runs depend on the saved mark of the ids.
 const WALL_SHIFT_NS: i64 = 100_000_000 * 1_000_000_000;
 
-/// Time after which an event of a paused process is retried.
-const STANDSTILL: Duration = Duration::from_millis(50);
-
 /// Most messages in one publish.
 const BATCH_MAX: u64 = 4;
 
 /// Share of publishes with several messages.
 const BATCH_SHARE: f64 = 0.2;
 
-/// An event of brokers.
+/// An event of a client, or as a [`Task`] one of a broker.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum BrokerEvent {
     /// A producer publishes.
@@ -48,53 +45,53 @@ pub(super) enum BrokerEvent {
     /// A consumer connects to a node.
     Connect { consumer: u32, node: u32 },
     /// A connection pulls messages.
-    Turn { node: u32, life: u32, conn: u32 },
+    Turn { conn: u32 },
     /// An answer to a message arrives.
     Answer { letter: Reply },
     /// A round of checkpoints.
-    Round { node: u32, life: u32 },
+    Round,
     /// A background sync.
-    Sync { node: u32, life: u32 },
+    Sync,
     /// A sync that publishers wait for ends.
-    Synced { node: u32, life: u32, topic: u32 },
+    Synced { topic: u32 },
     /// A deadline is due.
-    Due { node: u32, life: u32 },
+    Due,
     /// A node has heard from the cluster.
-    Heard { node: u32, life: u32 },
+    Heard,
     /// `--init-grace` is over.
-    Grace { node: u32, life: u32 },
+    Grace,
     /// The regular work for copies on other nodes.
-    Tend { node: u32, life: u32, number: u32 },
+    Tend { number: u32 },
     /// The next frame of stream `number` arrives.
-    Frame { node: u32, life: u32, from: u32, number: u32 },
+    Frame { from: u32, number: u32 },
     /// The stream to another node has ended.
-    Lost { node: u32, life: u32, of: u32 },
+    Lost { of: u32 },
     /// The time in which a leaving node hands its chapters over has ended.
-    Leaves { node: u32, life: u32 },
+    Leaves,
     /// The disk has done a wave of work on copies.
-    WaveEnded { node: u32, life: u32 },
+    WaveEnded,
 }
 
 impl BrokerEvent {
-    /// The node and the life that the event is for, and two numbers for the hash chain.
-    pub(super) const fn subject(self) -> (Option<(u32, u32)>, u8, u32) {
+    /// Two numbers for the hash chain.
+    const fn link(self) -> (u8, u32) {
         match self {
-            Self::Publish { number } => (None, 64, number),
-            Self::Poll { consumer, number } => (None, 65, consumer << 16 | (number & 0xffff)),
-            Self::Connect { consumer, .. } => (None, 66, consumer),
-            Self::Turn { node, life, conn } => (Some((node, life)), 67, conn),
-            Self::Answer { letter } => (None, 68, letter.number as u32),
-            Self::Round { node, life } => (Some((node, life)), 69, 0),
-            Self::Sync { node, life } => (Some((node, life)), 70, 0),
-            Self::Synced { node, life, topic } => (Some((node, life)), 71, topic),
-            Self::Due { node, life } => (Some((node, life)), 72, 0),
-            Self::Heard { node, life } => (Some((node, life)), 73, 0),
-            Self::Grace { node, life } => (Some((node, life)), 74, 0),
-            Self::Tend { node, life, number } => (Some((node, life)), 75, number),
-            Self::Frame { node, life, from, .. } => (Some((node, life)), 76, from),
-            Self::Lost { node, life, of } => (Some((node, life)), 77, of),
-            Self::Leaves { node, life } => (Some((node, life)), 78, 0),
-            Self::WaveEnded { node, life } => (Some((node, life)), 79, 0),
+            Self::Publish { number } => (64, number),
+            Self::Poll { consumer, number } => (65, consumer << 16 | (number & 0xffff)),
+            Self::Connect { consumer, .. } => (66, consumer),
+            Self::Turn { conn } => (67, conn),
+            Self::Answer { letter } => (68, letter.number as u32),
+            Self::Round => (69, 0),
+            Self::Sync => (70, 0),
+            Self::Synced { topic } => (71, topic),
+            Self::Due => (72, 0),
+            Self::Heard => (73, 0),
+            Self::Grace => (74, 0),
+            Self::Tend { number } => (75, number),
+            Self::Frame { from, .. } => (76, from),
+            Self::Lost { of } => (77, of),
+            Self::Leaves => (78, 0),
+            Self::WaveEnded => (79, 0),
         }
     }
 }
@@ -115,6 +112,11 @@ impl World<'_> {
         self.after(delay, Event::Broker(event));
     }
 
+    /// Schedules an event of the present broker of a node.
+    pub(super) fn broker_later(&mut self, delay: Duration, index: usize, event: BrokerEvent) {
+        self.later(delay, index, Task::Broker(event));
+    }
+
     /// Runs `work` on the brokers. Then the nodes register new topics and channels.
     fn with_brokers(&mut self, work: impl FnOnce(&mut Self, &mut Brokers) -> Result) -> Result {
         let Some(mut brokers) = self.brokers.take() else { return Ok(()) };
@@ -125,92 +127,61 @@ impl World<'_> {
         for (node, topic, channel) in registrations {
             let topic = names::topic(topic);
             let channel = channel.map(names::channel);
-            let deed = Deed::Registers {
-                producer: ProducerId::NSQD,
-                topic: &topic,
-                channel: channel.as_deref(),
-            };
-            self.did(node, deed);
-            self.local(node, move |own| {
-                own.register(ProducerId::NSQD, &topic, channel.as_deref());
-            })?;
+            self.local(node, |desk| desk.register(ProducerId::NSQD, &topic, channel.as_deref()))?;
         }
         Ok(())
     }
 
-    pub(super) fn broker(&mut self, event: BrokerEvent) -> Result {
-        let (subject, kind, payload) = event.subject();
-        if let Some((index, life)) = subject {
-            let node = &self.nodes[index as usize];
-            if node.life != life {
-                return Ok(());
-            }
-            if node.is_paused() {
-                self.broker_after(STANDSTILL, event);
-                return Ok(());
-            }
-        }
-        let index = subject.map_or(0, |(node, _)| node as usize);
+    /// Handles an event of the broker of node `index`. Events of clients have the index 0.
+    pub(super) fn broker(&mut self, index: usize, event: BrokerEvent) -> Result {
+        let (kind, payload) = event.link();
         self.link(kind, index, u64::from(payload));
-        if let BrokerEvent::Leaves { .. } = event {
-            self.with_brokers(|world, b| world.is_drained(b, index))?;
-            return self.leave(index, self.nodes[index].has_left);
+        self.with_brokers(|world, b| world.handle_broker(b, index, event))?;
+        match event {
+            BrokerEvent::Leaves => self.leave(index, self.nodes[index].has_left),
+            _ => Ok(()),
         }
-        self.with_brokers(|world, b| match event {
-            BrokerEvent::Publish { number } => world.publish_some(b, number),
-            BrokerEvent::Poll { consumer, number } => {
-                world.poll(b, consumer, number);
-                Ok(())
-            }
+    }
+
+    fn handle_broker(&mut self, b: &mut Brokers, index: usize, event: BrokerEvent) -> Result {
+        match event {
+            BrokerEvent::Publish { number } => self.publish_some(b, number)?,
+            BrokerEvent::Poll { consumer, number } => self.poll(b, consumer, number),
             BrokerEvent::Connect { consumer, node } => {
-                world.connect_consumer(b, consumer, node as usize)
+                self.connect_consumer(b, consumer, node as usize)?
             }
-            BrokerEvent::Turn { conn, .. } => world.consumer_turn(b, index, u64::from(conn)),
-            BrokerEvent::Answer { letter } => world.consumer_answers(b, letter),
-            BrokerEvent::Round { life, .. } => world.broker_round(b, index, life),
-            BrokerEvent::Sync { life, .. } => {
-                world.broker_sync(b, index, life);
-                Ok(())
-            }
-            BrokerEvent::Synced { topic, .. } => {
-                world.sync_ended(b, index, topic);
-                Ok(())
-            }
-            BrokerEvent::Due { .. } => {
-                let now = world.broker_now(index);
+            BrokerEvent::Turn { conn } => self.consumer_turn(b, index, u64::from(conn))?,
+            BrokerEvent::Answer { letter } => self.consumer_answers(b, letter)?,
+            BrokerEvent::Round => self.broker_round(b, index)?,
+            BrokerEvent::Sync => self.broker_sync(b, index),
+            BrokerEvent::Synced { topic } => self.sync_ended(b, index, topic),
+            BrokerEvent::Due => {
                 if let Some(shell) = &mut b.hosts[index].shell {
                     shell.armed_at = u64::MAX;
-                    shell.expire(now);
+                    shell.expire(self.broker_now(index));
                 }
-                world.settle_broker(b, index);
-                Ok(())
+                self.settle_broker(b, index);
             }
-            BrokerEvent::Heard { .. } | BrokerEvent::Grace { .. } => {
-                let is_heard = matches!(event, BrokerEvent::Heard { .. });
-                world.broker_may_create(b, index, is_heard)
-            }
-            BrokerEvent::Tend { life, number, .. } => world.tend_copies(b, index, (life, number)),
-            BrokerEvent::Frame { life, from, number, .. } => {
-                world.copy_frame(b, index, (life, from, number))
-            }
-            BrokerEvent::Lost { of, .. } => world.copies_lost(b, index, of as usize),
-            BrokerEvent::Leaves { .. } => Ok(()),
-            BrokerEvent::WaveEnded { .. } => world.wave_ended(b, index),
-        })
+            BrokerEvent::Heard => self.broker_may_create(b, index, true)?,
+            BrokerEvent::Grace => self.broker_may_create(b, index, false)?,
+            BrokerEvent::Tend { number } => self.tend_copies(b, index, number)?,
+            BrokerEvent::Frame { from, number } => self.copy_frame(b, index, from, number)?,
+            BrokerEvent::Lost { of } => self.copies_lost(b, index, of as usize)?,
+            BrokerEvent::Leaves => self.is_drained(b, index)?,
+            BrokerEvent::WaveEnded => self.wave_ended(b, index)?,
+        }
+        Ok(())
     }
 
     /// The time that a node's broker reads.
     fn broker_now(&self, index: usize) -> Now {
         let time = self.nodes[index].clock.read(self.now);
-        let has_copies = self.plan.broker.as_ref().is_some_and(|broker| broker.replicas > 1);
-        let shift = if has_copies { WALL_SHIFT_NS } else { 0 };
+        let shift = if self.plan.has_copies() { WALL_SHIFT_NS } else { 0 };
         Now { mono: time.at, wall: time.wall_ns.saturating_add(shift) }
     }
 
     fn record_broker(&mut self, index: usize, op: &'static str, message: u64) {
-        if self.recorder.is_some() {
-            self.record(Some(index), What::Broker { op, message });
-        }
+        self.record(Some(index), What::Broker { op, message });
     }
 
     /// Publishes one message or a few, at a node where the topic is open.
@@ -226,10 +197,7 @@ impl World<'_> {
         let mut candidates = (0..count).map(|step| (first + step) % count);
         let node = candidates
             .find(|&node| self.nodes[node].is_up() && b.opens_at(topic, node) <= self.now);
-        match node {
-            Some(node) => self.publish_at(b, node, u64::from(number)),
-            None => Ok(()),
-        }
+        node.map_or(Ok(()), |node| self.publish_at(b, node, u64::from(number)))
     }
 
     /// Handles a publish at a node.
@@ -327,10 +295,7 @@ impl World<'_> {
     }
 
     fn sync_began(&mut self, index: usize, topic: u32) {
-        let node = &self.nodes[index];
-        let (latency, life) = (node.disk.latency(), node.life);
-        let event = BrokerEvent::Synced { node: index as u32, life, topic };
-        self.broker_after(latency, event);
+        self.broker_later(self.nodes[index].disk.latency(), index, BrokerEvent::Synced { topic });
     }
 
     fn sync_ended(&mut self, b: &mut Brokers, index: usize, topic: u32) {
@@ -414,8 +379,7 @@ impl World<'_> {
         let due = shell.next_due().map(|moment| node.clock.when(moment).max(self.now));
         if let Some(at) = due.filter(|at| *at < shell.armed_at) {
             shell.armed_at = at;
-            let event = BrokerEvent::Due { node: index as u32, life: node.life };
-            self.queue.add(at, Event::Broker(event));
+            self.broker_later(Duration::from_nanos(at - self.now), index, BrokerEvent::Due);
         }
         for conn in woken {
             self.turn_soon(b, index, conn);
@@ -455,4 +419,10 @@ fn channels_held(cluster: &Cluster, topic: u32) -> BTreeSet<u32> {
     let keys = replicas.chain([catalogue.own()]).flat_map(|section| section.topic(&name));
     let live = keys.filter(|(_, entry)| entry.value.is_some());
     live.filter_map(|(key, _)| names::channel_number(&key.channel)).collect()
+}
+
+/// M1: the files of a topic cannot be read.
+fn unreadable(index: usize, topic: u32, error: &std::io::Error) -> Violation {
+    let what = format!("topic=m{topic:03} cannot-read={:?}", error.kind());
+    crate::oracle::violation("M1", "nothing-lost", index, what)
 }

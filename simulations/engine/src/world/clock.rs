@@ -22,7 +22,7 @@ const DRIFT_MAX: f64 = 50e-6;
 const ONE: f64 = (1_u64 << 32) as f64;
 
 /// The clocks of one node. The monotonic clock starts at zero with each process.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Clock {
     /// World time (ns) at which the clock showed `local`. Since then the clock has run at `rate`.
     base: u64,

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use super::broker::BrokerEvent;
 use super::lives::CLUSTER;
 use super::node::Node;
-use super::outputs::LEAVE_NS_MAX;
-use super::outputs::Wire;
-use super::queue::Event;
-use super::{Cause, World, nanos};
+use super::outputs::{LEAVE_MAX, Wire};
+use super::queue::{Event, Task};
+use super::{Cause, World, kind, nanos};
 use crate::luck::Domain;
 use crate::outcome::Violation;
-use crate::plan::Fault;
+use crate::plan::{Fault, Plan};
 use crate::trace::What;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::encode;
@@ -24,7 +24,7 @@ const JUNK_BYTES_MAX: usize = 1500;
 impl World<'_> {
     pub(super) fn begin_fault(&mut self, index: usize) -> Result<(), Violation> {
         let timed = self.plan.faults[index].clone();
-        self.link(Event::Begin { fault: 0 }.kind(), 0, index as u64);
+        self.link(kind::BEGIN, 0, index as u64);
         let fault_number = index as u32;
         self.active[index] = true;
         self.tell_fault(index, true);
@@ -49,8 +49,7 @@ impl World<'_> {
             }
             Fault::Pause { node } => {
                 self.nodes[node].pauses += 1;
-                let epoch = self.nodes[node].epoch;
-                self.record(Some(node), What::Life { to: "paused", epoch });
+                self.record_life(node, "paused");
             }
             Fault::SlowCpu { .. } | Fault::Disk { .. } | Fault::Wire { .. } => {
                 return self.update_nodes();
@@ -84,14 +83,13 @@ impl World<'_> {
         if !std::mem::take(&mut self.active[index]) {
             return Ok(());
         }
-        self.link(Event::End { fault: 0 }.kind(), 0, index as u64);
+        self.link(kind::END, 0, index as u64);
         self.tell_fault(index, false);
         match self.plan.faults[index].fault.clone() {
             Fault::Partition(_) | Fault::Link { .. } => self.update_network(),
             Fault::Pause { node } => {
                 self.nodes[node].pauses = self.nodes[node].pauses.saturating_sub(1);
-                let epoch = self.nodes[node].epoch;
-                self.record(Some(node), What::Life { to: "resumed", epoch });
+                self.record_life(node, "resumed");
                 self.go_on(node)?;
                 return self.arm(node);
             }
@@ -113,7 +111,7 @@ impl World<'_> {
 
     /// Ends all faults, or only those in the plan's core.
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
-        self.link(Event::Heal.kind(), 0, 0);
+        self.link(kind::HEAL, 0, 0);
         let core = self.plan.core.clone();
         let concerned = core.clone().unwrap_or_else(|| (0..self.nodes.len()).collect());
         self.is_healed = true;
@@ -143,20 +141,18 @@ impl World<'_> {
     }
 
     /// Tells the oracle, the coverage and the recorder that a fault begins or ends.
-    pub(super) fn tell_fault(&mut self, index: usize, begins: bool) {
+    fn tell_fault(&mut self, index: usize, begins: bool) {
         let now = self.moment();
         self.oracle.fault(index, &self.plan.faults[index].fault, begins, now);
-        let faults = self.plan.faults.iter().zip(&self.active);
-        let in_force = faults.filter(|(_, active)| **active).map(|(timed, _)| &timed.fault);
-        self.pairs.set_faults(in_force);
+        self.pairs.set_faults(in_force(&self.plan, &self.active));
         let is_quiet = !self.active.contains(&true);
         self.quiet_since = if is_quiet { self.now } else { u64::MAX };
         self.record(None, What::Fault { index: index as u32, begins });
     }
 
-    /// Ends a fault that is an event and not a state.
-    fn end_now(&mut self, index: usize) {
-        if std::mem::take(&mut self.active[index]) {
+    /// Ends a fault that leaves nothing to undo, if there is such a fault and it is active.
+    pub(super) fn end_now(&mut self, index: usize) {
+        if self.active.get_mut(index).is_some_and(std::mem::take) {
             self.tell_fault(index, false);
         }
     }
@@ -178,17 +174,15 @@ impl World<'_> {
             node.life += 1;
             return Ok(());
         }
-        let life = node.life;
         if !node.is_leaving
             && !node.is_paused()
             && let Some(pause) = self.hand_over_copies(index)
         {
-            self.after(pause, Event::leaves(index as u32, life));
+            self.broker_later(pause, index, BrokerEvent::Leaves);
             return Ok(());
         }
+        self.later(LEAVE_MAX, index, Task::Gone);
         let node = &mut self.nodes[index];
-        let gone = Event::Gone { node: index as u32, life };
-        self.queue.add(now + LEAVE_NS_MAX, gone);
         if node.is_leaving || node.is_paused() {
             return Ok(());
         }
@@ -203,18 +197,15 @@ impl World<'_> {
     }
 
     fn update_network(&mut self) {
-        let faults = self.plan.faults.iter().zip(&self.active);
-        let faults = faults.filter(|(_, active)| **active).map(|(timed, _)| timed);
-        self.network.update(&self.plan, faults);
+        self.network.update(&self.plan, in_force(&self.plan, &self.active));
     }
 
     /// Sets the state of each node that results from all active faults.
     fn update_nodes(&mut self) -> Result<(), Violation> {
         for index in 0..self.nodes.len() {
-            let faults = self.plan.faults.iter().zip(&self.active);
             let (mut slow, mut wire, mut troubles) = (None, Wire::OWN, Vec::new());
-            for (timed, _) in faults.filter(|(_, active)| **active) {
-                match &timed.fault {
+            for fault in in_force(&self.plan, &self.active) {
+                match fault {
                     Fault::SlowCpu { node, per_input } if *node == index => {
                         slow = slow.max(Some(nanos(*per_input)));
                     }
@@ -239,13 +230,11 @@ impl World<'_> {
     }
 
     fn update_clock(&mut self, index: usize) -> Result<(), Violation> {
-        let faults = self.plan.faults.iter().zip(&self.active);
-        let mut rates =
-            faults.filter(|(_, active)| **active).filter_map(|(timed, _)| match timed.fault {
-                Fault::Clock { node, rate, .. } if node == index => Some(rate),
-                _ => None,
-            });
-        let rate = rates.next_back().unwrap_or(1.0);
+        let rates = in_force(&self.plan, &self.active).filter_map(|fault| match *fault {
+            Fault::Clock { node, rate, .. } if node == index => Some(rate),
+            _ => None,
+        });
+        let rate = rates.last().unwrap_or(1.0);
         let node = &mut self.nodes[index];
         node.clock.set_rate(self.now, rate);
         node.armed_at = u64::MAX;
@@ -276,7 +265,7 @@ impl World<'_> {
             }
             bytes = Seal::none(CLUSTER).seal(sender, &bytes);
         }
-        self.link(Event::Junk { fault: 0, number: 0 }.kind(), node, draw.0);
+        self.link(kind::JUNK, node, draw.0);
         if draw.chance(3, 0.8) {
             self.send_from_outside(node, bytes);
         } else {
@@ -284,4 +273,9 @@ impl World<'_> {
         }
         Ok(())
     }
+}
+
+/// The active faults, in the order of the plan.
+fn in_force<'a>(plan: &'a Plan, active: &'a [bool]) -> impl Iterator<Item = &'a Fault> {
+    plan.faults.iter().zip(active).filter(|(_, active)| **active).map(|(timed, _)| &timed.fault)
 }

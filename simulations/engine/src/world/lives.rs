@@ -7,9 +7,9 @@ use grapevine_gossip::config::Timings;
 use grapevine_gossip::identity::next_epoch;
 use grapevine_gossip::{NodeId, ProducerId};
 
-use super::node::{Made, Node, addr_of};
-use super::queue::Event;
-use super::{Cause, Deed, End, World, nanos, producer};
+use super::node::Made;
+use super::queue::Task;
+use super::{Cause, Deed, End, World, kind, nanos, producer};
 use crate::disk::{self, Write};
 use crate::luck::Domain;
 use crate::outcome::Violation;
@@ -30,12 +30,8 @@ impl World<'_> {
         if self.nodes[index].is_leaving && self.nodes[index].cluster.is_some() {
             self.end_process(index, End::Left);
         }
-        self.link(Event::Start { node: 0, fault }.kind(), index, u64::from(fault));
-        if let Some(active) = self.active.get_mut(fault as usize)
-            && std::mem::take(active)
-        {
-            self.tell_fault(fault as usize, false);
-        }
+        self.link(kind::START, index, u64::from(fault));
+        self.end_now(fault as usize);
         let node = &self.nodes[index];
         if node.cluster.is_some() || node.is_booting {
             return Ok(());
@@ -61,24 +57,22 @@ impl World<'_> {
         self.oracle.sections.found(index, node.id, node.disk.files().epoch);
         node.epoch = next_epoch(node.disk.files().epoch, wall_ms, draw.word(1));
         node.disk.begin(Write::Epoch(node.epoch));
-        let event = Event::Booted { node: index as u32, life: node.life };
-        self.after(latency, event);
+        self.later(latency, index, Task::Booted);
         Ok(())
     }
 
     /// Starts gossip, because the epoch is on disk. If the disk refuses writes, the start fails and
     /// a supervisor retries it.
-    pub(super) fn booted(&mut self, index: usize, life: u32) -> Result<(), Violation> {
+    pub(super) fn booted(&mut self, index: usize) -> Result<(), Violation> {
         let now = self.now;
         let node = &mut self.nodes[index];
-        if node.life != life || !node.is_booting {
+        if !node.is_booting {
             return Ok(());
         }
         let is_kept =
             node.disk.files().node == Some(node.id) || node.disk.finish(now, &Write::Node(node.id));
         if !is_kept || !node.disk.finish(now, &Write::Epoch(node.epoch)) {
-            let again = Event::Booted { node: index as u32, life };
-            self.after(disk::RETRY, again);
+            self.later(disk::RETRY, index, Task::Booted);
             return Ok(());
         }
         node.is_booting = false;
@@ -87,7 +81,7 @@ impl World<'_> {
         let time = node.clock.read(now);
         let epoch = node.epoch;
         let mut cluster = Cluster::new(boot, time);
-        cluster.restore(node.disk.files().cluster, !node.made.is_empty());
+        cluster.restore(node.disk.files().cluster, !node.made.items.is_empty());
         node.cluster = Some(cluster);
         self.read_keys(index);
         let node = &mut self.nodes[index];
@@ -95,8 +89,8 @@ impl World<'_> {
         if let Some(cluster) = node.cluster.as_mut() {
             self.oracle.started(index, cluster, super::Moment(now));
         }
-        self.link(Event::Booted { node: 0, life }.kind(), index, id.0 ^ epoch);
-        self.record(Some(index), What::Life { to: "up", epoch });
+        self.link(kind::BOOTED, index, id.0 ^ epoch);
+        self.record_life(index, "up");
         self.record(Some(index), What::Persist { epoch });
         self.make_initial(index);
         self.describe_node(index);
@@ -111,7 +105,7 @@ impl World<'_> {
         Boot {
             node: node.id,
             epoch: node.epoch,
-            addr: node.addr,
+            addr: node.addr(),
             seeds: self.plan.seeds.len(),
             peers: node.disk.files().peers.clone(),
             cluster_name: name.to_owned(),
@@ -124,28 +118,16 @@ impl World<'_> {
 
     /// Writes the topics of the node's nsqd and of its foreign producers into its section.
     fn describe_node(&mut self, index: usize) {
-        let now = self.moment();
-        let node = &mut self.nodes[index];
-        let time = node.clock.read(self.now);
-        let Node { cluster, made, foreign, addr, .. } = node;
-        let Some(cluster) = cluster.as_mut() else { return };
-        let oracle = &mut self.oracle.sections;
-        cluster.local(time, |facts| {
-            let mut own = producer(index, 0);
-            own.remote_address = addr.to_string();
-            oracle.did(index, &Deed::Describes { producer: ProducerId::NSQD, what: &own }, now);
-            facts.set_producer_info(own);
-            // Ephemeral channels ended with the process that had them.
-            made.retain(|made| made.topic < Made::BURST || made.channel.is_none());
-            for made in made.iter() {
-                let (topic, channel) = (made.topic_name(), made.channel_name());
-                let (producer, topic, channel) = (ProducerId::NSQD, &*topic, channel.as_deref());
-                oracle.did(index, &Deed::Registers { producer, topic, channel }, now);
-                facts.register(producer, topic, channel);
-            }
-            for foreign in foreign.iter_mut() {
-                foreign.producer = None;
-            }
+        let (node, mut own) = (&mut self.nodes[index], producer(index, 0));
+        own.remote_address = node.addr().to_string();
+        // Ephemeral channels ended with the process that had them.
+        node.made.items.retain(|made| made.topic < Made::BURST || made.channel.is_none());
+        node.foreign.iter_mut().for_each(|foreign| foreign.producer = None);
+        let all = node.made.items.clone();
+        self.register(index, |desk| {
+            desk.did(Deed::Describes { producer: ProducerId::NSQD, what: &own });
+            desk.own.set_producer_info(own);
+            all.into_iter().for_each(|made| desk.change(ProducerId::NSQD, made, true));
         });
         self.connect_foreign(index);
     }
@@ -159,10 +141,10 @@ impl World<'_> {
         node.armed_at = u64::MAX;
         node.busy_until = 0;
         node.turn_at = None;
-        node.writes.clear();
         let is_dark = node.is_dark;
         let Some(cluster) = node.cluster.take() else { return };
-        let parcels = node.inbox.clear();
+        let parcels = std::mem::take(&mut node.inbox).datagrams;
+        node.recorded.copies.clear();
         for (name, count) in cluster.counters() {
             *self.stats.counters.entry(name.to_owned()).or_default() += count;
         }
@@ -172,13 +154,11 @@ impl World<'_> {
         self.end_broker(index);
         self.end_streams(index, is_dark, how);
         self.oracle.ended(index, now, how);
-        self.told.forget(index);
         let to = match how {
             End::Crashed => "crashed",
             End::Left => "left",
         };
-        let epoch = self.nodes[index].epoch;
-        self.record(Some(index), What::Life { to, epoch });
+        self.record_life(index, to);
     }
 
     /// Kills the process. With [`DiskFate::PowerLoss`] the whole machine goes down.
@@ -196,11 +176,7 @@ impl World<'_> {
         if fate == DiskFate::PowerLoss {
             self.broker_loses_power(index);
         }
-        if moves {
-            let node = &mut self.nodes[index];
-            node.moves = node.moves.wrapping_add(1);
-            node.addr = addr_of(index, node.moves);
-        }
+        self.nodes[index].moves = self.nodes[index].moves.wrapping_add(u8::from(moves));
     }
 
     /// Applies the planned fate to the disk of a node that starts.
@@ -211,25 +187,16 @@ impl World<'_> {
         let (files, made) = match fate {
             DiskFate::CloneOf(of) => {
                 let Some(other) = self.nodes.get(of) else { return };
-                (Some(other.disk.files().clone()), Some(other.made.clone()))
+                (Some(other.disk.files().clone()), other.made.items.clone())
             }
-            DiskFate::Lose => (None, Some(std::collections::BTreeSet::new())),
-            DiskFate::Old(age) => {
-                let then = now.saturating_sub(nanos(age));
-                (None, Some(self.nodes[index].made_at(then)))
-            }
-            DiskFate::Keep | DiskFate::PowerLoss => (None, None),
+            DiskFate::Lose => (None, std::collections::BTreeSet::new()),
+            DiskFate::Old(age) => (None, self.nodes[index].made.at(now.saturating_sub(nanos(age)))),
+            DiskFate::Keep | DiskFate::PowerLoss => return,
         };
         let node = &mut self.nodes[index];
         node.disk.befall(now, fate, files);
-        if let Some(made) = made {
-            let old: Vec<Made> = node.made.iter().copied().collect();
-            for gone in old.into_iter().filter(|old| !made.contains(old)) {
-                node.note(now, gone, false);
-            }
-            for found in made {
-                node.note(now, found, true);
-            }
+        for changed in &node.made.items ^ &made {
+            node.made.note(now, changed, made.contains(&changed));
         }
     }
 }

@@ -9,9 +9,9 @@ use grapevine_gossip::{NodeId, ProducerId};
 
 use super::NodeView;
 use super::clock::{Clock, WALL_OFF_MS_MAX, WALL_OFF_WITH_COPIES_MS_MAX};
-use super::outputs::Parcel;
-use super::outputs::Wire;
-use crate::disk::{Disk, Write};
+use super::outputs::{Parcel, Wire};
+use super::record::{Mark, Recorded};
+use crate::disk::Disk;
 use crate::luck::Domain;
 use crate::plan::{DiskFate, Plan};
 
@@ -24,40 +24,17 @@ pub(super) enum Arrival {
     Datagram(Rc<Parcel>),
     Accepted(ConnId),
     Connected(ConnId),
-    Frame { conn: ConnId, bytes: Vec<u8>, letter: FrameMark },
+    Frame { conn: ConnId, bytes: Vec<u8>, mark: Mark },
     Closed { conn: ConnId, is_refused: bool },
     Resolved(usize),
     Persisted(u64),
 }
 
-/// Data about a frame for the recorder.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct FrameMark {
-    pub(super) id: u64,
-    pub(super) from: u32,
-    pub(super) lamport: u64,
-}
-
-impl Arrival {
-    /// A number for the kind of input, for the hash chain. Wakes are 1.
-    pub(super) fn kind(&self) -> u8 {
-        match self {
-            Self::Datagram(_) => 0,
-            Self::Accepted(_) => 32,
-            Self::Connected(_) => 33,
-            Self::Frame { .. } => 34,
-            Self::Closed { .. } => 35,
-            Self::Resolved(_) => 36,
-            Self::Persisted(_) => 37,
-        }
-    }
-}
-
 /// Inputs that wait for a process that is paused or busy.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    datagrams: VecDeque<Rc<Parcel>>,
-    others: VecDeque<Arrival>,
+    pub(super) datagrams: VecDeque<Rc<Parcel>>,
+    pub(super) others: VecDeque<Arrival>,
 }
 
 impl Inbox {
@@ -75,25 +52,6 @@ impl Inbox {
             other => self.others.push_back(other),
         }
         None
-    }
-
-    /// Datagrams that have not been read.
-    pub(super) fn datagrams(&self) -> usize {
-        self.datagrams.len()
-    }
-
-    pub(super) fn next_datagram(&mut self) -> Option<Rc<Parcel>> {
-        self.datagrams.pop_front()
-    }
-
-    pub(super) fn next(&mut self) -> Option<Arrival> {
-        self.others.pop_front()
-    }
-
-    /// Empties the inbox of a process that ended. Returns the unread datagrams.
-    pub(super) fn clear(&mut self) -> VecDeque<Rc<Parcel>> {
-        self.others.clear();
-        std::mem::take(&mut self.datagrams)
     }
 }
 
@@ -124,20 +82,60 @@ impl Made {
     }
 }
 
+/// The topics and channels of one nsqd.
+#[derive(Debug, Default)]
+pub(super) struct Inventory {
+    pub(super) items: BTreeSet<Made>,
+    /// Changes of `items`, for backups: time, item, and whether it was created.
+    log: Vec<(u64, Made, bool)>,
+}
+
+impl Inventory {
+    /// Notes one topic or channel that was created or deleted.
+    pub(super) fn note(&mut self, now: u64, made: Made, is_made: bool) {
+        let changed = if is_made { self.items.insert(made) } else { self.items.remove(&made) };
+        if changed {
+            self.log.push((now, made, is_made));
+        }
+    }
+
+    /// Notes a client's change. A channel needs its topic, and ends with it.
+    pub(super) fn change(&mut self, now: u64, made: Made, is_made: bool) {
+        self.note(now, made, is_made);
+        if is_made {
+            self.note(now, Made { channel: None, ..made }, true);
+        } else if made.channel.is_none() {
+            let channels = self.items.iter().filter(|other| other.topic == made.topic);
+            for channel in Vec::from_iter(channels.copied()) {
+                self.note(now, channel, false);
+            }
+        }
+    }
+
+    /// The topics and channels at `then`.
+    pub(super) fn at(&self, then: u64) -> BTreeSet<Made> {
+        let mut past = Self::default();
+        for &(at, made, is_made) in self.log.iter().take_while(|(at, ..)| *at <= then) {
+            past.note(at, made, is_made);
+        }
+        past.items
+    }
+}
+
 /// A stock nsqd that registers at a node by nsqlookupd's TCP protocol.
 #[derive(Debug, Default)]
 pub(super) struct Foreign {
     /// Its id at the node's registrar, while it is connected.
     pub(super) producer: Option<ProducerId>,
     /// Its topics and channels.
-    pub(super) made: BTreeSet<Made>,
+    pub(super) made: Inventory,
 }
 
 /// One node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Node {
+    index: usize,
     pub(super) id: NodeId,
-    pub(super) addr: SocketAddr,
     pub(super) cluster: Option<Cluster>,
     /// Grows with each start and each end, so that a later process ignores events of an earlier
     /// one.
@@ -159,9 +157,6 @@ pub(super) struct Node {
     pub(super) fate: Option<DiskFate>,
     pub(super) moves: u8,
     pub(super) disk: Disk,
-    /// Writes in progress, by number.
-    pub(super) writes: BTreeMap<u32, Write>,
-    pub(super) write_count: u32,
     pub(super) clock: Clock,
     /// Time of the earliest wake on the queue. `u64::MAX`: there is none.
     pub(super) armed_at: u64,
@@ -178,52 +173,32 @@ pub(super) struct Node {
     /// The version of the wire format that the node speaks.
     pub(super) wire: Wire,
     /// Topics and channels that the node's nsqd has on disk.
-    pub(super) made: BTreeSet<Made>,
-    /// Changes of `made`, for backups: time, item, and whether it was created.
-    pub(super) made_log: Vec<(u64, Made, bool)>,
+    pub(super) made: Inventory,
     pub(super) foreign: Vec<Foreign>,
     pub(super) lamport: u64,
+    pub(super) recorded: Recorded,
     /// Bytes sent since the last sample.
     pub(super) bytes: u64,
 }
 
 impl Node {
     pub(super) fn new(plan: &Plan, index: usize) -> Self {
-        let has_copies = plan.broker.as_ref().is_some_and(|broker| broker.replicas > 1);
-        let off_ms_max = if has_copies { WALL_OFF_WITH_COPIES_MS_MAX } else { WALL_OFF_MS_MAX };
+        let off_ms_max =
+            if plan.has_copies() { WALL_OFF_WITH_COPIES_MS_MAX } else { WALL_OFF_MS_MAX };
         Self {
-            id: NodeId::default(),
-            addr: addr_of(index, 0),
-            cluster: None,
-            life: 0,
-            epoch: 0,
-            starts: 0,
-            is_booting: false,
-            is_leaving: false,
-            has_left: false,
-            is_dark: false,
+            index,
             is_stranger: plan.strangers.contains(&index),
-            fate: None,
-            moves: 0,
-            disk: Disk::default(),
-            writes: BTreeMap::new(),
-            write_count: 0,
             clock: Clock::new(Domain::new(plan.seed, "clock").draw(&[index as u64]), off_ms_max),
             armed_at: u64::MAX,
-            pauses: 0,
-            slow: None,
-            busy_until: 0,
-            turn_at: None,
-            inbox: Inbox::default(),
-            conns: BTreeMap::new(),
-            accepted: 0,
-            wire: Wire::OWN,
-            made: BTreeSet::new(),
-            made_log: Vec::new(),
             foreign: (0..plan.workload.foreign).map(|_| Foreign::default()).collect(),
-            lamport: 0,
-            bytes: 0,
+            ..Self::default()
         }
+    }
+
+    /// Its address, which changes with each move.
+    pub(super) fn addr(&self) -> SocketAddr {
+        let [high, low] = u16::try_from(self.index).unwrap_or(u16::MAX).to_be_bytes();
+        SocketAddr::from(([10, self.moves, high, low], 4162))
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -243,33 +218,6 @@ impl Node {
     pub(super) fn view(&self) -> NodeView<'_> {
         NodeView { cluster: self.cluster.as_ref(), is_paused: self.is_paused() }
     }
-
-    /// Notes a topic or channel that the node's nsqd created or deleted.
-    pub(super) fn note(&mut self, now: u64, made: Made, is_made: bool) {
-        let changed = if is_made { self.made.insert(made) } else { self.made.remove(&made) };
-        if changed {
-            self.made_log.push((now, made, is_made));
-        }
-    }
-
-    /// Topics and channels that the node's nsqd had at `then`.
-    pub(super) fn made_at(&self, then: u64) -> BTreeSet<Made> {
-        let mut made = BTreeSet::new();
-        for (_, what, is_made) in self.made_log.iter().take_while(|(at, ..)| *at <= then) {
-            if *is_made {
-                made.insert(*what);
-            } else {
-                made.remove(what);
-            }
-        }
-        made
-    }
-}
-
-/// Address of a node after this many moves.
-pub(super) fn addr_of(index: usize, moves: u8) -> SocketAddr {
-    let [high, low] = u16::try_from(index).unwrap_or(u16::MAX).to_be_bytes();
-    SocketAddr::from(([10, moves, high, low], 4162))
 }
 
 /// Source address of a node behind address translation. No datagram reaches a node there.

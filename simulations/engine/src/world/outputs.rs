@@ -2,12 +2,14 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use grapevine_gossip::cluster::{ClusterEvent, Output};
 
 use super::node::{Arrival, translated};
-use super::queue::Event;
-use super::{End, World, nanos};
+use super::queue::{Event, Task};
+use super::record::Mark;
+use super::{End, World};
 use crate::disk::{self, Write};
 use crate::network::Fate;
 use crate::oracle::violation;
@@ -21,11 +23,11 @@ const DATAGRAM_OVERHEAD: usize = 28 + 16;
 /// Bytes of a frame beyond its payload: its length, and a seal.
 const FRAME_OVERHEAD: usize = 4 + 16;
 
-/// Time that a name server needs for an answer, in ns.
-const RESOLVE_NS: u64 = 1_000_000;
+/// Time that a name server needs for an answer.
+const RESOLVE: Duration = Duration::from_millis(1);
 
 /// Longest time that a node has for its goodbye; see `agent::LEAVE_MAX`.
-pub(super) const LEAVE_NS_MAX: u64 = 1_500_000_000;
+pub(super) const LEAVE_MAX: Duration = Duration::from_millis(1_500);
 
 /// Index that stands for a sender outside the cluster.
 pub(super) const OUTSIDE: u32 = u32::MAX;
@@ -33,50 +35,37 @@ pub(super) const OUTSIDE: u32 = u32::MAX;
 /// A datagram on its way.
 #[derive(Clone, Debug)]
 pub(super) struct Parcel {
-    /// Number among the messages of the run.
-    pub(super) id: u64,
-    /// Index of the sender, or [`OUTSIDE`].
-    pub(super) from: u32,
+    pub(super) mark: Mark,
     pub(super) source: SocketAddr,
     /// How often the receiver had moved when the datagram was sent.
     pub(super) moves: u8,
-    /// The sender's Lamport time.
-    pub(super) lamport: u64,
     pub(super) bytes: Vec<u8>,
 }
 
 impl World<'_> {
     pub(super) fn perform(&mut self, from: usize, output: Output) -> Result<(), Violation> {
-        let node = from as u32;
+        let now = self.moment();
         match output {
             Output::Datagram { to, bytes } => self.send(from, to, bytes)?,
             Output::Connect { conn, to } => {
-                let now = self.moment();
                 self.oracle.views.knocked(from, now);
                 self.connect(from, conn, to);
             }
             Output::Write(conn, bytes) => {
                 let to = self.pipes.other_end(&self.nodes[from], conn);
-                let addr = to.and_then(|to| self.nodes.get(to as usize)).map(|node| node.addr);
-                if let Some(addr) = addr {
-                    let now = self.moment();
+                if let Some(to) = to.and_then(|to| self.nodes.get(to as usize)) {
                     let cluster = self.nodes[from].cluster.as_ref();
-                    self.oracle.sent(from, addr, &bytes, true, cluster, now)?;
+                    self.oracle.sent(from, to.addr(), &bytes, true, cluster, now)?;
                 }
                 self.count_bytes(from, bytes.len() + FRAME_OVERHEAD, true);
                 self.write(from, conn, bytes);
             }
             Output::Close(conn) => self.close(from, conn),
-            Output::Resolve(seed) => {
-                let life = self.nodes[from].life;
-                let seed = u32::try_from(seed).unwrap_or(u32::MAX);
-                self.queue.add(self.now + RESOLVE_NS, Event::Resolved { node, life, seed });
-            }
+            Output::Resolve(seed) => self.later(RESOLVE, from, Task::Resolved(seed)),
             Output::Persist(epoch) => self.begin_write(from, Write::Epoch(epoch)),
             Output::PersistPeers(peers) => self.begin_write(from, Write::Peers(peers)),
             Output::PersistCluster(id) => self.begin_write(from, Write::Cluster(id)),
             Output::Event(event) => {
-                let now = self.moment();
                 self.check_heard(from, &event)?;
                 self.pairs.note(&event);
                 let cluster = self.nodes[from].cluster.as_ref();
@@ -102,21 +91,12 @@ impl World<'_> {
         // Without its own seal: the overhead has room for one, whether there is a key or not.
         let len = revealed.len();
         self.count_bytes(from, len + DATAGRAM_OVERHEAD, false);
-        self.messages += 1;
-        let id = self.messages;
-        let target = self.index_of(to);
-        self.record_send(from, target, id, &bytes, false);
+        let (mark, target) = (self.mark(from as u32), self.index_of(to));
+        self.record_send(mark, target, &bytes, false);
         let Some(to) = target else { return Ok(()) };
         let node = &self.nodes[from];
-        let is_translated = self.network.translates(from, to);
-        let mut parcel = Parcel {
-            id,
-            from: from as u32,
-            source: if is_translated { translated(from) } else { node.addr },
-            moves: self.nodes[to].moves,
-            lamport: node.lamport,
-            bytes,
-        };
+        let source = if self.network.translates(from, to) { translated(from) } else { node.addr() };
+        let mut parcel = Parcel { mark, source, moves: self.nodes[to].moves, bytes };
         node.wire.translate(&mut parcel.bytes);
         match self.network.carry(from, to, parcel.bytes.len(), self.now) {
             Fate::Lost(reason) => {
@@ -141,7 +121,7 @@ impl World<'_> {
         mut parcel: Rc<Parcel>,
     ) -> Result<(), Violation> {
         let node = &self.nodes[to];
-        let from = parcel.from;
+        let from = parcel.mark.from;
         let reason = if from != OUTSIDE && !self.network.reaches(from as usize, to) {
             Some("cut")
         } else if node.cluster.is_none() || node.moves != parcel.moves {
@@ -163,7 +143,8 @@ impl World<'_> {
     pub(super) fn drop_parcel(&mut self, to: usize, parcel: &Parcel, reason: &'static str) {
         if self.recorder.is_some() {
             let msg = self.describe(Some(to), &parcel.bytes);
-            self.record(Some(to), What::Drop { id: parcel.id, from: parcel.from, msg, reason });
+            let Mark { id, from, .. } = parcel.mark;
+            self.record(Some(to), What::Drop { id, from, msg, reason });
         }
     }
 
@@ -195,7 +176,7 @@ impl World<'_> {
 
     /// V5: no member is declared dead while unread datagrams may prove it alive.
     fn check_heard(&self, index: usize, event: &ClusterEvent) -> Result<(), Violation> {
-        let unread = self.nodes[index].inbox.datagrams();
+        let unread = self.nodes[index].inbox.datagrams.len();
         match event {
             ClusterEvent::MemberDown(_) if self.is_waking && unread > 0 => {
                 let what = format!("unread={unread}");
@@ -207,40 +188,25 @@ impl World<'_> {
 
     /// Begins a write to a node's disk. The write ends after the disk's latency.
     pub(super) fn begin_write(&mut self, index: usize, write: Write) {
-        let node = &mut self.nodes[index];
-        node.disk.begin(write.clone());
-        node.write_count += 1;
-        let number = node.write_count;
-        node.writes.insert(number, write);
-        let at = self.now + nanos(node.disk.latency());
-        let event = Event::Written { node: index as u32, life: node.life, write: number };
-        self.queue.add(at, event);
+        self.nodes[index].disk.begin(write.clone());
+        self.later(self.nodes[index].disk.latency(), index, Task::Written(write));
     }
 
     /// Ends a write. A failed write of an epoch is retried before the epoch is announced.
-    pub(super) fn written(
-        &mut self,
-        index: usize,
-        life: u32,
-        number: u32,
-    ) -> Result<(), Violation> {
+    pub(super) fn written(&mut self, index: usize, write: Write) -> Result<(), Violation> {
         let node = &mut self.nodes[index];
-        if node.life != life {
-            return Ok(());
-        }
-        let Some(write) = node.writes.remove(&number) else { return Ok(()) };
         let is_done = node.disk.finish(self.now, &write);
         match write {
             Write::Epoch(epoch) if is_done => {
+                node.epoch = epoch;
                 self.oracle.sections.persisted(index, epoch);
-                self.record_persist(index, epoch);
+                self.record(Some(index), What::Persist { epoch });
                 self.give(index, Arrival::Persisted(epoch))
             }
             Write::Epoch(_) => {
-                node.writes.insert(number, write.clone());
-                node.disk.begin(write);
-                let at = self.now + nanos(disk::RETRY + node.disk.latency());
-                self.queue.add(at, Event::Written { node: index as u32, life, write: number });
+                node.disk.begin(write.clone());
+                let pause = disk::RETRY + node.disk.latency();
+                self.later(pause, index, Task::Written(write));
                 Ok(())
             }
             Write::Node(_) | Write::Peers(_) | Write::Cluster(_) => Ok(()),
@@ -249,7 +215,7 @@ impl World<'_> {
 }
 
 /// The wire versions that a node pretends to speak. Its core always speaks those of this build.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct Wire(u8);
 
 impl Wire {

@@ -9,6 +9,19 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::World;
 use crate::outcome::CHECKPOINT_EVENTS;
 
+/// Numbers of kinds of events in the hash chain. Inputs of cores have 0 and those from 32, brokers
+/// those from 64.
+pub(super) mod kind {
+    pub(in crate::world) const WAKE: u8 = 1;
+    pub(in crate::world) const START: u8 = 6;
+    pub(in crate::world) const BOOTED: u8 = 7;
+    pub(in crate::world) const BEGIN: u8 = 9;
+    pub(in crate::world) const END: u8 = 10;
+    pub(in crate::world) const JUNK: u8 = 11;
+    pub(in crate::world) const LOCAL: u8 = 12;
+    pub(in crate::world) const HEAL: u8 = 15;
+}
+
 /// Where a run is.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Progress {

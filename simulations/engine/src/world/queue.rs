@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::broker::BrokerEvent;
 use super::outputs::Parcel;
+use crate::disk::Write;
 
 /// Something that happens at a certain time.
 #[derive(Clone, Debug)]
@@ -17,16 +18,10 @@ pub(super) enum Event {
     Turn { node: u32 },
     /// The next item on a stream reaches this end.
     Pipe { pipe: u32, side: u8 },
-    /// A seed's name is resolved.
-    Resolved { node: u32, life: u32, seed: u32 },
-    /// A write to a node's disk ends.
-    Written { node: u32, life: u32, write: u32 },
     /// A node's process starts, if none runs.
     Start { node: u32, fault: u32 },
-    /// A started process has written its epoch and begins to gossip.
-    Booted { node: u32, life: u32 },
-    /// The time for a node's goodbye is over.
-    Gone { node: u32, life: u32 },
+    /// Something happens to the process `life` of a node, unless that process has ended.
+    Task { node: u32, life: u32, task: Task },
     /// A fault begins.
     Begin { fault: u32 },
     /// A fault ends.
@@ -37,9 +32,7 @@ pub(super) enum Event {
     Churn { number: u32 },
     /// A client asks a node for a topic.
     Lookup { number: u32 },
-    /// Foreign producers send PING.
-    Ping { node: u32, life: u32 },
-    /// An event of brokers.
+    /// An event of the brokers' clients.
     Broker(BrokerEvent),
     /// The faults end.
     Heal,
@@ -49,52 +42,33 @@ pub(super) enum Event {
     Sample,
 }
 
-impl Event {
-    /// The end of the time in which a leaving node hands its messages over.
-    pub(super) const fn leaves(node: u32, life: u32) -> Self {
-        Self::Broker(BrokerEvent::Leaves { node, life })
-    }
+/// Something that happens to one process.
+#[derive(Clone, Debug)]
+pub(super) enum Task {
+    /// A seed's name is resolved.
+    Resolved(usize),
+    /// A write to the node's disk ends.
+    Written(Write),
+    /// The process has written its epoch and begins to gossip.
+    Booted,
+    /// The time for its goodbye is over.
+    Gone,
+    /// Foreign producers send PING.
+    Ping,
+    /// An event of its broker.
+    Broker(BrokerEvent),
+}
 
+impl Event {
     /// The node at which the event happens, if that is known in advance.
     pub(super) fn node(&self) -> Option<u32> {
         match *self {
             Self::Datagram { to: node, .. }
             | Self::Wake { node }
             | Self::Turn { node }
-            | Self::Resolved { node, .. }
-            | Self::Written { node, .. }
             | Self::Start { node, .. }
-            | Self::Booted { node, .. }
-            | Self::Gone { node, .. }
-            | Self::Ping { node, .. } => Some(node),
-            Self::Broker(event) => event.subject().0.map(|(node, _)| node),
+            | Self::Task { node, .. } => Some(node),
             _ => None,
-        }
-    }
-
-    /// A number for the kind of event, for the hash chain.
-    pub(super) fn kind(&self) -> u8 {
-        match self {
-            Self::Datagram { .. } => 0,
-            Self::Wake { .. } => 1,
-            Self::Turn { .. } => 2,
-            Self::Pipe { .. } => 3,
-            Self::Resolved { .. } => 4,
-            Self::Written { .. } => 5,
-            Self::Start { .. } => 6,
-            Self::Booted { .. } => 7,
-            Self::Gone { .. } => 8,
-            Self::Begin { .. } => 9,
-            Self::End { .. } => 10,
-            Self::Junk { .. } => 11,
-            Self::Churn { .. } => 12,
-            Self::Lookup { .. } => 13,
-            Self::Ping { .. } => 14,
-            Self::Heal => 15,
-            Self::Look => 16,
-            Self::Sample => 17,
-            // Brokers' events have their own numbers, from 64.
-            Self::Broker(_) => 64,
         }
     }
 }

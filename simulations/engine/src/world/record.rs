@@ -4,27 +4,33 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::audit::Touched;
 use grapevine_gossip::cluster::ClusterEvent;
 use grapevine_gossip::message::{describe, describe_frame};
+use grapevine_gossip::section::Section;
 use rustc_hash::FxHashMap;
 
-use super::node::Arrival;
+use super::node::{Arrival, Node};
 use super::outputs::OUTSIDE;
 use super::{World, key_name};
+use crate::oracle::Oracle;
 use crate::trace::{Record, What};
 
-/// Epochs and versions that the recorder got last.
+/// Epochs and versions of a node that the recorder got last.
 #[derive(Debug, Default)]
 pub(super) struct Recorded {
-    /// Of a node's own section.
-    writes: FxHashMap<usize, (u64, u64)>,
-    /// Of a node's copy of an owner's section.
-    copies: FxHashMap<(usize, NodeId), (u64, u64)>,
+    /// Of its own section.
+    own: (u64, u64),
+    /// Of its copies, by owner. They end with the process.
+    pub(super) copies: FxHashMap<NodeId, (u64, u64)>,
 }
 
-impl Recorded {
-    /// Forgets the copies of a node whose process ended.
-    pub(super) fn forget(&mut self, index: usize) {
-        self.copies.retain(|(node, _), _| *node != index);
-    }
+/// Data about a datagram or a frame for the recorder.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mark {
+    /// Number among the messages of the run.
+    pub(super) id: u64,
+    /// Index of the sender, or [`OUTSIDE`].
+    pub(super) from: u32,
+    /// The sender's Lamport time.
+    lamport: u64,
 }
 
 impl World<'_> {
@@ -48,26 +54,37 @@ impl World<'_> {
         }
     }
 
+    /// Records that the state of a node's process changes.
+    pub(super) fn record_life(&mut self, index: usize, to: &'static str) {
+        self.record(Some(index), What::Life { to, epoch: self.nodes[index].epoch });
+    }
+
+    /// Numbers a new message of `from`.
+    pub(super) fn mark(&mut self, from: u32) -> Mark {
+        self.messages += 1;
+        let lamport = self.nodes.get(from as usize).map_or(0, |node| node.lamport);
+        Mark { id: self.messages, from, lamport }
+    }
+
     pub(super) fn record_send(
         &mut self,
-        from: usize,
+        mark: Mark,
         to: Option<usize>,
-        id: u64,
         bytes: &[u8],
         stream: bool,
     ) {
         if self.recorder.is_some() {
             let msg = if stream { describe_frame(bytes) } else { self.describe(to, bytes) };
-            let sz = bytes.len() as u32;
+            let (id, sz) = (mark.id, bytes.len() as u32);
             let to = to.map_or(OUTSIDE, |to| to as u32);
-            self.record(Some(from), What::Send { id, to, msg, sz, stream });
+            self.record(Some(mark.from as usize), What::Send { id, to, msg, sz, stream });
         }
     }
 
     /// The kind of a datagram to node `to`.
     pub(super) fn describe(&self, to: Option<usize>, bytes: &[u8]) -> &'static str {
         let to = to.and_then(|to| self.nodes.get(to));
-        to.map_or_else(|| describe(bytes), |node| describe(&self.revealed(node.addr, bytes)))
+        to.map_or_else(|| describe(bytes), |node| describe(&self.revealed(node.addr(), bytes)))
     }
 
     /// Records a message that was handled.
@@ -75,22 +92,15 @@ impl World<'_> {
         if self.recorder.is_none() {
             return;
         }
-        let (seen, what) = match arrival {
-            Arrival::Datagram(parcel) => {
-                let (id, from, sz) = (parcel.id, parcel.from, parcel.bytes.len() as u32);
-                let msg = self.describe(Some(index), &parcel.bytes);
-                (parcel.lamport, What::Recv { id, from, msg, sz, stream: false })
-            }
-            Arrival::Frame { bytes, letter, .. } => {
-                let (id, from, sz) = (letter.id, letter.from, bytes.len() as u32);
-                let msg = describe_frame(bytes);
-                (letter.lamport, What::Recv { id, from, msg, sz, stream: true })
-            }
+        let (Mark { id, from, lamport }, bytes, stream) = match arrival {
+            Arrival::Datagram(parcel) => (parcel.mark, &parcel.bytes, false),
+            Arrival::Frame { bytes, mark, .. } => (*mark, bytes, true),
             _ => return,
         };
+        let msg = if stream { describe_frame(bytes) } else { self.describe(Some(index), bytes) };
         let node = &mut self.nodes[index];
-        node.lamport = node.lamport.max(seen) + 1;
-        self.record(Some(index), what);
+        node.lamport = node.lamport.max(lamport) + 1;
+        self.record(Some(index), What::Recv { id, from, msg, sz: bytes.len() as u32, stream });
     }
 
     pub(super) fn record_event(&mut self, index: usize, event: &ClusterEvent) {
@@ -106,13 +116,8 @@ impl World<'_> {
             ClusterEvent::MemberLeft(node) => (*node, "left"),
             _ => return,
         };
-        let about = self.number_of(about);
+        let about = number_of(&self.oracle, about);
         self.record(Some(index), What::Member { about, to });
-    }
-
-    pub(super) fn record_persist(&mut self, index: usize, epoch: u64) {
-        self.nodes[index].epoch = epoch;
-        self.record(Some(index), What::Persist { epoch });
     }
 
     /// Records what a node learned from an input.
@@ -120,44 +125,28 @@ impl World<'_> {
         if self.recorder.is_none() {
             return;
         }
-        let Some(cluster) = self.nodes[index].cluster.as_ref() else { return };
-        let own = cluster.catalogue().own();
-        let before = self.told.writes.get(&index).copied().unwrap_or_default();
-        if before != (own.epoch, own.ver) {
+        let Node { cluster: Some(cluster), recorded, .. } = &mut self.nodes[index] else { return };
+        let (catalogue, mut learned) = (cluster.catalogue(), Vec::new());
+        let own = catalogue.own();
+        let before = std::mem::replace(&mut recorded.own, (own.epoch, own.ver));
+        if before != recorded.own {
             let from = if before.0 == own.epoch { before.1 } else { 0 };
             let delta = own.delta_since(from, usize::MAX, usize::MAX);
-            let writes = delta.into_iter().flat_map(|delta| delta.ops).map(|op| What::Write {
+            learned.extend(delta.into_iter().flat_map(|delta| delta.ops).map(|op| What::Write {
                 key: key_name(&op.key),
                 live: op.value.is_some(),
                 ver: op.ver,
-            });
-            let writes: Vec<What> = writes.collect();
-            self.told.writes.insert(index, (own.epoch, own.ver));
-            for write in writes {
-                self.record(Some(index), write);
+            }));
+        }
+        for owner in touched.iter().map(|it| it.owner).filter(|owner| *owner != catalogue.me()) {
+            let Some(&Section { epoch, ver, .. }) = catalogue.section(owner) else { continue };
+            if ver > 0 && recorded.copies.insert(owner, (epoch, ver)) != Some((epoch, ver)) {
+                learned.push(What::Apply { owner: number_of(&self.oracle, owner), epoch, ver });
             }
         }
-        let Some(cluster) = self.nodes[index].cluster.as_ref() else { return };
-        let me = cluster.catalogue().me();
-        let mut applied = Vec::new();
-        for owner in touched.iter().map(|touched| touched.owner) {
-            let Some(section) = cluster.catalogue().section(owner) else { continue };
-            let head = (section.epoch, section.ver);
-            if owner != me
-                && head.1 > 0
-                && self.told.copies.insert((index, owner), head) != Some(head)
-            {
-                applied.push((owner, section.epoch, section.ver));
-            }
+        for what in learned {
+            self.record(Some(index), what);
         }
-        for (owner, epoch, ver) in applied {
-            let owner = self.number_of(owner);
-            self.record(Some(index), What::Apply { owner, epoch, ver });
-        }
-    }
-
-    fn number_of(&self, id: NodeId) -> u32 {
-        self.oracle.views.node_of(id).map_or(OUTSIDE, |index| index as u32)
     }
 
     /// Fills in the figures that are known only at the end of the run.
@@ -170,4 +159,8 @@ impl World<'_> {
             *self.stats.counters.entry(name.to_owned()).or_default() += count;
         }
     }
+}
+
+fn number_of(oracle: &Oracle, id: NodeId) -> u32 {
+    oracle.views.node_of(id).map_or(OUTSIDE, |index| index as u32)
 }

@@ -9,11 +9,13 @@ use std::net::SocketAddr;
 use grapevine_gossip::cluster::ConnId;
 use rustc_hash::FxHashMap;
 
-use super::node::{Arrival, FrameMark, Node};
+use super::node::{Arrival, Node};
 use super::outputs::OUTSIDE;
 use super::queue::Event;
-use super::{End, World, accepted_conn};
+use super::record::Mark;
+use super::{End, World};
 use crate::luck::Domain;
+use crate::network::RETRY_NS;
 use crate::outcome::Violation;
 
 /// Timeout for a connection attempt to a machine that does not answer, in ns.
@@ -21,9 +23,6 @@ const CONNECT_NS_MAX: u64 = 3_000_000_000;
 
 /// Longest time that a stream may make no progress, in ns; see `agent::stream`.
 const STALL_NS_MAX: u64 = 10_000_000_000;
-
-/// Time between retransmissions in a cut, in ns: the smallest timeout of Linux.
-const RETRY_NS: u64 = 200_000_000;
 
 /// Time between connection attempts, whose round trip is not known yet: RFC 6298, 2.1. Linux uses
 /// it for the first four attempts, and for neighbour discovery.
@@ -35,7 +34,7 @@ enum Item {
     /// The attempt to open the stream.
     Knock,
     Connected,
-    Frame(Vec<u8>, FrameMark),
+    Frame(Vec<u8>, Mark),
     Closed {
         is_refused: bool,
     },
@@ -84,6 +83,15 @@ impl Pipes {
         let (pipe, side) = node.conns.get(&conn)?;
         Some(self.by_number.get(pipe)?.ends[1 - usize::from(*side)].node)
     }
+
+    /// Closes `node`'s end of `conn` and tells nobody. Returns number, side and pipe.
+    fn shut(&mut self, node: &mut Node, conn: ConnId) -> Option<(u32, u8, &Pipe)> {
+        let (number, side) = node.conns.remove(&conn)?;
+        let pipe = self.by_number.get_mut(&number)?;
+        pipe.ends[usize::from(side)].is_open = false;
+        pipe.ways[usize::from(side)].items.clear();
+        Some((number, side, pipe))
+    }
 }
 
 impl World<'_> {
@@ -112,9 +120,8 @@ impl World<'_> {
         let delay = 200_000;
         self.push(pipe, 1, delay, Item::Knock);
         for frame in frames {
-            self.messages += 1;
-            let letter = FrameMark { id: self.messages, from: OUTSIDE, lamport: 0 };
-            self.push(pipe, 1, delay, Item::Frame(frame, letter));
+            let mark = self.mark(OUTSIDE);
+            self.push(pipe, 1, delay, Item::Frame(frame, mark));
         }
         if closes {
             self.push(pipe, 1, delay, Item::Closed { is_refused: false });
@@ -122,12 +129,8 @@ impl World<'_> {
     }
 
     fn open_pipe(&mut self, opener: PipeEnd, to: Option<usize>) -> u32 {
-        let acceptor = PipeEnd {
-            node: to.map_or(OUTSIDE, |to| to as u32),
-            life: 0,
-            conn: ConnId(0),
-            is_open: false,
-        };
+        let node = to.map_or(OUTSIDE, |to| to as u32);
+        let acceptor = PipeEnd { node, life: 0, conn: ConnId(0), is_open: false };
         self.pipes.opened += 1;
         let pipe = Pipe { ends: [opener, acceptor], ways: [Way::default(), Way::default()] };
         self.pipes.by_number.insert(self.pipes.opened, pipe);
@@ -149,14 +152,11 @@ impl World<'_> {
 
     pub(super) fn write(&mut self, from: usize, conn: ConnId, mut bytes: Vec<u8>) {
         let Some(&(number, side)) = self.nodes[from].conns.get(&conn) else { return };
-        self.messages += 1;
-        let id = self.messages;
+        let mark = self.mark(from as u32);
         let to = self.pipes.other_end(&self.nodes[from], conn).unwrap_or(OUTSIDE);
         let target = (to != OUTSIDE).then_some(to as usize);
-        self.record_send(from, target, id, &bytes, true);
-        let node = &self.nodes[from];
-        node.wire.translate(&mut bytes);
-        let letter = FrameMark { id, from: from as u32, lamport: node.lamport };
+        self.record_send(mark, target, &bytes, true);
+        self.nodes[from].wire.translate(&mut bytes);
         let delay = match target {
             Some(to) => {
                 let now = self.now;
@@ -168,16 +168,15 @@ impl World<'_> {
             }
             None => 0,
         };
-        self.push(number, 1 - side, delay, Item::Frame(bytes, letter));
+        self.push(number, 1 - side, delay, Item::Frame(bytes, mark));
     }
 
     /// Closes one end. The other end learns of it after all that was written.
     pub(super) fn close(&mut self, from: usize, conn: ConnId) {
-        let Some((number, side)) = self.nodes[from].conns.remove(&conn) else { return };
-        let Some(pipe) = self.pipes.by_number.get_mut(&number) else { return };
-        pipe.ends[usize::from(side)].is_open = false;
+        let Some((number, side, pipe)) = self.pipes.shut(&mut self.nodes[from], conn) else {
+            return;
+        };
         let other = pipe.ends[1 - usize::from(side)];
-        pipe.ways[usize::from(side)].items.clear();
         if !other.is_open && pipe.ways[1 - usize::from(side)].items.is_empty() {
             self.pipes.by_number.remove(&number);
             return;
@@ -203,12 +202,7 @@ impl World<'_> {
                 self.lose_unsent(node, conn);
             }
             if is_dark {
-                if let Some((number, side)) = self.nodes[node].conns.remove(&conn)
-                    && let Some(pipe) = self.pipes.by_number.get_mut(&number)
-                {
-                    pipe.ends[usize::from(side)].is_open = false;
-                    pipe.ways[usize::from(side)].items.clear();
-                }
+                self.pipes.shut(&mut self.nodes[node], conn);
             } else {
                 self.close(node, conn);
             }
@@ -282,9 +276,9 @@ impl World<'_> {
         let arrival = match item {
             Item::Knock => return Ok(()),
             Item::Connected => Arrival::Connected(conn),
-            Item::Frame(mut bytes, letter) => {
+            Item::Frame(mut bytes, mark) => {
                 self.nodes[index].wire.translate(&mut bytes);
-                Arrival::Frame { conn, bytes, letter }
+                Arrival::Frame { conn, bytes, mark }
             }
             Item::Closed { is_refused } => {
                 end.is_open = false;
@@ -314,7 +308,7 @@ impl World<'_> {
             self.push(number, 0, delay, Item::Closed { is_refused });
             return Ok(());
         }
-        let conn = accepted_conn(node.accepted);
+        let conn = ConnId(ConnId::ACCEPTED + node.accepted);
         node.accepted += 1;
         node.conns.insert(conn, (number, 1));
         pipe.ends[1] = PipeEnd { node: to as u32, life: node.life, conn, is_open: true };

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use grapevine_gossip::ProducerId;
 use grapevine_gossip::registrar::Registrar;
+use grapevine_protocol::Moment;
 
-use super::node::{Made, Node};
-use super::outputs::OUTSIDE;
-use super::outputs::Parcel;
-use super::queue::Event;
-use super::{Cause, Deed, World, producer, topic_name};
+use super::node::Made;
+use super::outputs::{OUTSIDE, Parcel};
+use super::queue::{Event, Task};
+use super::{Cause, Deed, World, kind, producer, topic_name};
 use crate::luck::{Domain, Draw};
+use crate::oracle::Oracle;
 use crate::outcome::Violation;
 
 /// How often a stock nsqd sends PING to nsqlookupd: nsqd/lookup.go:34 (nsq 3103474b).
@@ -34,6 +35,42 @@ mod field {
     pub(super) const CHANNEL: u64 = 6;
     pub(super) const ACTOR: u64 = 7;
     pub(super) const HANGUP: u64 = 8;
+}
+
+/// A node's registrar, with the oracle, which must hear of all that is written there.
+pub(super) struct Desk<'a, 'r> {
+    pub(super) own: &'a mut Registrar<'r>,
+    oracle: &'a mut Oracle,
+    index: usize,
+    now: Moment,
+}
+
+impl Desk<'_, '_> {
+    /// Tells the oracle what a client does at the node.
+    pub(super) fn did(&mut self, deed: Deed<'_>) {
+        self.oracle.sections.did(self.index, &deed, self.now);
+    }
+
+    /// A producer registers a topic, and perhaps a channel in it.
+    pub(super) fn register(&mut self, producer: ProducerId, topic: &str, channel: Option<&str>) {
+        self.did(Deed::Registers { producer, topic, channel });
+        self.own.register(producer, topic, channel);
+    }
+
+    /// A producer creates or deletes a topic or channel of the workload.
+    pub(super) fn change(&mut self, producer: ProducerId, made: Made, is_made: bool) {
+        let (topic, channel) = (&*made.topic_name(), made.channel_name());
+        let channel = channel.as_deref();
+        if is_made {
+            self.register(producer, topic, channel);
+        } else if producer == ProducerId::NSQD {
+            self.did(Deed::Deletes { topic, channel });
+            self.own.delete(topic, channel);
+        } else {
+            self.did(Deed::Unregisters { producer, topic, channel });
+            self.own.unregister(producer, topic, channel);
+        }
+    }
 }
 
 impl World<'_> {
@@ -86,67 +123,19 @@ impl World<'_> {
             (true, true) => &[true, false, true],
             (true, false) => &[false, true, false],
         };
-        let actor = draw.pick(field::ACTOR, 1 + self.nodes[index].foreign.len());
-        match actor.checked_sub(1) {
-            None => self.change(index, made, steps),
-            Some(_) if draw.chance(field::HANGUP, HANGUP_SHARE) => self.hang_up(index, actor - 1),
-            Some(foreign) => self.change_foreign(index, foreign, made, steps),
-        }
-    }
-
-    /// The node's own nsqd creates or deletes a topic or channel. All steps happen at one instant.
-    fn change(&mut self, index: usize, made: Made, steps: &[bool]) -> Result<(), Violation> {
-        let now = self.now;
-        for &is_made in steps {
-            note(&mut self.nodes[index], now, made, is_made);
-        }
-        let (topic, channel) = (made.topic_name(), made.channel_name());
-        let (topic, channel) = (&*topic, channel.as_deref());
-        for &is_made in steps {
-            self.did(index, nsqd_deed(topic, channel, is_made));
-        }
-        let steps = steps.to_vec();
-        self.local(index, move |own| {
-            for is_made in steps {
-                if is_made {
-                    own.register(ProducerId::NSQD, topic, channel);
-                } else {
-                    own.delete(topic, channel);
-                }
-            }
-        })
-    }
-
-    fn change_foreign(
-        &mut self,
-        index: usize,
-        number: usize,
-        made: Made,
-        steps: &[bool],
-    ) -> Result<(), Violation> {
-        let foreign = &mut self.nodes[index].foreign[number];
-        let Some(producer) = foreign.producer else {
+        let (now, node) = (self.now, &mut self.nodes[index]);
+        let (producer, had) = match draw.pick(field::ACTOR, 1 + node.foreign.len()).checked_sub(1) {
+            None => (Some(ProducerId::NSQD), &mut node.made),
+            Some(at) if draw.chance(field::HANGUP, HANGUP_SHARE) => return self.hang_up(index, at),
+            Some(at) => (node.foreign[at].producer, &mut node.foreign[at].made),
+        };
+        let Some(producer) = producer else {
             self.connect_foreign(index);
             return self.after_local(index);
         };
-        for &is_made in steps {
-            note_foreign(&mut foreign.made, made, is_made);
-        }
-        let (topic, channel) = (made.topic_name(), made.channel_name());
-        let (topic, channel) = (&*topic, channel.as_deref());
-        for &is_made in steps {
-            self.did(index, foreign_deed(producer, topic, channel, is_made));
-        }
-        let steps = steps.to_vec();
-        self.local(index, move |own| {
-            for is_made in steps {
-                if is_made {
-                    own.register(producer, topic, channel);
-                } else {
-                    own.unregister(producer, topic, channel);
-                }
-            }
-        })
+        // All steps happen at one instant.
+        steps.iter().for_each(|&is_made| had.change(now, made, is_made));
+        self.local(index, |desk| steps.iter().for_each(|&step| desk.change(producer, made, step)))
     }
 
     /// The connection of a foreign producer ends.
@@ -154,60 +143,46 @@ impl World<'_> {
         let Some(producer) = self.nodes[index].foreign[number].producer.take() else {
             return Ok(());
         };
-        self.did(index, Deed::HangsUp { producer });
-        self.local(index, move |own| {
-            own.producer_gone(producer);
+        self.local(index, |desk| {
+            desk.did(Deed::HangsUp { producer });
+            desk.own.producer_gone(producer);
         })
     }
 
     /// Connects the foreign producers that are not connected, and registers their topics.
     pub(super) fn connect_foreign(&mut self, index: usize) {
-        let Node { cluster, foreign, clock, life, .. } = &mut self.nodes[index];
-        let Some(cluster) = cluster.as_mut() else { return };
-        if foreign.is_empty() {
+        let node = &mut self.nodes[index];
+        if node.cluster.is_none() || node.foreign.is_empty() {
             return;
         }
-        let (time, node, life) = (clock.read(self.now), index as u32, *life);
-        let (oracle, now) = (&mut self.oracle.sections, super::Moment(self.now));
-        let is_first = foreign.iter().all(|foreign| foreign.producer.is_none());
-        cluster.local(time, |own| {
-            for (number, foreign) in (1..).zip(foreign.iter_mut()) {
-                if foreign.producer.is_some() {
-                    continue;
-                }
+        let mut all = std::mem::take(&mut node.foreign);
+        let is_first = all.iter().all(|foreign| foreign.producer.is_none());
+        self.register(index, |desk| {
+            for (number, foreign) in (1..).zip(&mut all).filter(|(_, it)| it.producer.is_none()) {
                 let what = producer(index, number);
-                let id = own.producer_connected(what.clone());
-                oracle.did(index, &Deed::Describes { producer: id, what: &what }, now);
+                let id = desk.own.producer_connected(what.clone());
+                desk.did(Deed::Describes { producer: id, what: &what });
                 foreign.producer = Some(id);
-                for made in &foreign.made {
-                    let (topic, channel) = (made.topic_name(), made.channel_name());
-                    let (topic, channel) = (&*topic, channel.as_deref());
-                    oracle.did(index, &foreign_deed(id, topic, channel, true), now);
-                    own.register(id, topic, channel);
-                }
+                foreign.made.items.iter().for_each(|&made| desk.change(id, made, true));
             }
         });
+        self.nodes[index].foreign = all;
         if is_first {
-            self.after(PING_PERIOD, Event::Ping { node, life });
+            self.later(PING_PERIOD, index, Task::Ping);
         }
     }
 
-    pub(super) fn ping(&mut self, index: usize, life: u32) -> Result<(), Violation> {
-        if self.nodes[index].life != life {
-            return Ok(());
-        }
-        self.after(PING_PERIOD, Event::Ping { node: index as u32, life });
+    pub(super) fn ping(&mut self, index: usize) -> Result<(), Violation> {
+        self.later(PING_PERIOD, index, Task::Ping);
         if !self.nodes[index].is_up() {
             return Ok(());
         }
         let foreign = self.nodes[index].foreign.iter();
         let producers: Vec<ProducerId> = foreign.filter_map(|foreign| foreign.producer).collect();
-        for &producer in &producers {
-            self.did(index, Deed::Pings { producer });
-        }
-        self.local(index, move |own| {
+        self.local(index, |desk| {
             for producer in producers {
-                own.producer_seen(producer);
+                desk.did(Deed::Pings { producer });
+                desk.own.producer_seen(producer);
             }
         })
     }
@@ -222,7 +197,7 @@ impl World<'_> {
         let first = draw.pick(0, topics);
         for number in 0..count.min(topics) {
             let topic = ((first + number) % topics) as u32;
-            self.nodes[index].note(self.now, Made { topic, channel: None }, true);
+            self.nodes[index].made.note(self.now, Made { topic, channel: None }, true);
         }
     }
 
@@ -248,23 +223,10 @@ impl World<'_> {
             return Ok(());
         }
         for &made in &all {
-            node.note(now, made, is_made);
+            node.made.note(now, made, is_made);
         }
-        for made in all.iter().filter(|made| is_made || made.channel.is_none()) {
-            let (topic, channel) = (made.topic_name(), made.channel_name());
-            self.did(index, nsqd_deed(&topic, channel.as_deref(), is_made));
-        }
-        self.local(index, move |own| {
-            for made in all {
-                let (topic, channel) = (made.topic_name(), made.channel_name());
-                let channel = channel.as_deref();
-                if is_made {
-                    own.register(ProducerId::NSQD, &topic, channel);
-                } else if channel.is_none() {
-                    own.delete(&topic, None);
-                }
-            }
-        })
+        let all = all.into_iter().filter(|made| is_made || made.channel.is_none());
+        self.local(index, |desk| all.for_each(|made| desk.change(ProducerId::NSQD, made, is_made)))
     }
 
     /// An operator asks node `at` to hide node `of`'s producer of a topic.
@@ -275,32 +237,29 @@ impl World<'_> {
         topic: usize,
     ) -> Result<(), Violation> {
         let (topic, node) = (topic_name(topic), producer(of, 0).node());
-        self.did(of, Deed::Hides { topic: &topic });
-        self.local(at, move |own| {
-            own.tombstone(&topic, &node);
-        })
+        self.oracle.sections.did(of, &Deed::Hides { topic: &topic }, Moment(self.now));
+        self.local(at, |desk| desk.own.tombstone(&topic, &node))
     }
 
-    /// Tells the oracle what a client or an operator is about to do at a node.
-    pub(super) fn did(&mut self, index: usize, deed: Deed<'_>) {
-        let now = self.moment();
-        self.oracle.sections.did(index, &deed, now);
+    /// Writes into a node's section, if its process runs. The outputs of the core stay in it.
+    pub(super) fn register(&mut self, index: usize, write: impl FnOnce(&mut Desk<'_, '_>)) {
+        let (node, oracle, now) = (&mut self.nodes[index], &mut self.oracle, Moment(self.now));
+        let Some(cluster) = node.cluster.as_mut() else { return };
+        cluster
+            .local(node.clock.read(self.now), |own| write(&mut Desk { own, oracle, index, now }));
     }
 
     /// Writes local facts into a node's section, unless its process is paused or down.
     pub(super) fn local(
         &mut self,
         index: usize,
-        write: impl FnOnce(&mut Registrar<'_>),
+        write: impl FnOnce(&mut Desk<'_, '_>),
     ) -> Result<(), Violation> {
         let outside = self.note_progress(Some(index as u32));
-        let node = &mut self.nodes[index];
-        if node.is_paused() {
+        if !self.nodes[index].is_up() {
             return Ok(());
         }
-        let time = node.clock.read(self.now);
-        let Some(cluster) = node.cluster.as_mut() else { return Ok(()) };
-        cluster.local(time, write);
+        self.register(index, write);
         let done = self.after_local(index);
         self.note_progress(outside);
         done
@@ -310,7 +269,7 @@ impl World<'_> {
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(()) };
         let own = cluster.catalogue().own();
         let (epoch, ver) = (own.epoch, own.ver);
-        self.link(Event::Churn { number: 0 }.kind(), index, epoch ^ ver);
+        self.link(kind::LOCAL, index, epoch ^ ver);
         self.take_outputs(index, Cause::Local)
     }
 
@@ -327,64 +286,9 @@ impl World<'_> {
 
     /// Sends a datagram from outside the cluster.
     pub(super) fn send_from_outside(&mut self, to: usize, bytes: Vec<u8>) {
-        self.messages += 1;
-        let parcel = Parcel {
-            id: self.messages,
-            from: OUTSIDE,
-            source: std::net::SocketAddr::from(([192, 0, 2, 7], 4162)),
-            moves: self.nodes[to].moves,
-            lamport: 0,
-            bytes,
-        };
+        let source = std::net::SocketAddr::from(([192, 0, 2, 7], 4162));
+        let parcel =
+            Parcel { mark: self.mark(OUTSIDE), source, moves: self.nodes[to].moves, bytes };
         self.queue.add(self.now, Event::Datagram { to: to as u32, parcel: Rc::new(parcel) });
-    }
-}
-
-/// What the node's own nsqd does when it creates or deletes a topic or channel.
-fn nsqd_deed<'a>(topic: &'a str, channel: Option<&'a str>, is_made: bool) -> Deed<'a> {
-    if is_made {
-        return Deed::Registers { producer: ProducerId::NSQD, topic, channel };
-    }
-    Deed::Deletes { topic, channel }
-}
-
-/// The same for a foreign producer.
-fn foreign_deed<'a>(
-    producer: ProducerId,
-    topic: &'a str,
-    channel: Option<&'a str>,
-    is_made: bool,
-) -> Deed<'a> {
-    if is_made {
-        return Deed::Registers { producer, topic, channel };
-    }
-    Deed::Unregisters { producer, topic, channel }
-}
-
-/// Notes what a node's nsqd has after a change. A channel needs its topic, and ends with it.
-fn note(node: &mut Node, now: u64, made: Made, is_made: bool) {
-    if is_made {
-        node.note(now, Made { channel: None, ..made }, true);
-        node.note(now, made, true);
-        return;
-    }
-    node.note(now, made, false);
-    if made.channel.is_none() {
-        let of_topic = |other: &&Made| other.topic == made.topic;
-        let channels: Vec<Made> = node.made.iter().filter(of_topic).copied().collect();
-        for channel in channels {
-            node.note(now, channel, false);
-        }
-    }
-}
-
-fn note_foreign(had: &mut std::collections::BTreeSet<Made>, made: Made, is_made: bool) {
-    if is_made {
-        had.insert(Made { channel: None, ..made });
-        had.insert(made);
-    } else if made.channel.is_none() {
-        had.retain(|other| other.topic != made.topic);
-    } else {
-        had.remove(&made);
     }
 }

@@ -90,7 +90,8 @@ impl Shell {
         self.add(store, chapter, known, now)
     }
 
-    fn finished(&self, chapter: &Chapter) -> Option<BTreeMap<ChannelName, Ranges>> {
+    /// The finished messages of a chapter, as the core of copies knows them.
+    pub(crate) fn finished(&self, chapter: &Chapter) -> Option<BTreeMap<ChannelName, Ranges>> {
         self.copies.as_ref()?.core.finished(chapter).cloned()
     }
 

@@ -17,8 +17,8 @@ use crate::broker::copies::{self, Delivery};
 use crate::broker::shell::Delivered;
 use crate::broker::wires::SentFrame;
 use crate::broker::{Brokers, names};
+use crate::network::RETRY_NS;
 use crate::oracle::violation;
-use crate::world::queue::Event;
 use crate::world::{World, nanos};
 
 /// Time between two reports of what was finished; see `src/node/copies/driver.rs`.
@@ -29,9 +29,6 @@ const LOOK_TURNS: u32 = 10;
 
 /// Longest time that a stream may make no progress, in ns; see `src/node/copies/streams.rs`.
 const STALL_NS_MAX: u64 = 10_000_000_000;
-
-/// Time between two attempts to bring a frame through a cut, in ns.
-const RETRY_NS: u64 = 200_000_000;
 
 /// Time in which a node that stops hands its chapters over; see `driver::HAND_OVER_MAX`.
 const HAND_OVER: Duration = Duration::from_millis(500);
@@ -47,7 +44,7 @@ impl World<'_> {
     /// Starts the core of copies of a broker.
     pub(super) fn begin_copies(&mut self, b: &mut Brokers, index: usize) -> Result {
         let (now, node) = (self.broker_now(index), &self.nodes[index]);
-        let (id, epoch, life) = (node.id, node.epoch, node.life);
+        let (id, epoch) = (node.id, node.epoch);
         let host = &mut b.hosts[index];
         host.leaving = Leaving::No;
         host.wave.clear();
@@ -58,21 +55,14 @@ impl World<'_> {
             return Err(violation("R2", "kept", index, what));
         }
         if shell.copies.is_some() {
-            let event = BrokerEvent::Tend { node: index as u32, life, number: 0 };
-            self.broker_after(TEND_PERIOD, event);
+            self.broker_later(TEND_PERIOD, index, BrokerEvent::Tend { number: 0 });
         }
         Ok(())
     }
 
     /// Does the regular work for the copies of one node.
-    pub(super) fn tend_copies(
-        &mut self,
-        b: &mut Brokers,
-        index: usize,
-        (life, number): (u32, u32),
-    ) -> Result {
-        let event = BrokerEvent::Tend { node: index as u32, life, number: number + 1 };
-        self.broker_after(TEND_PERIOD, event);
+    pub(super) fn tend_copies(&mut self, b: &mut Brokers, index: usize, number: u32) -> Result {
+        self.broker_later(TEND_PERIOD, index, BrokerEvent::Tend { number: number + 1 });
         let now = self.broker_now(index);
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
         shell.tell_news(now);
@@ -110,22 +100,23 @@ impl World<'_> {
                 reached.push(other);
             }
         }
-        let now = self.broker_now(index);
-        if let Some(shell) = &mut b.hosts[index].shell {
-            shell.tell(now, Input::Members(members));
-        }
+        self.tell_copies(b, index, Input::Members(members));
         for other in reached {
             b.wires.open(index, other);
             for (at, to) in [(index, other), (other, index)] {
-                let now = self.broker_now(at);
                 let (node, epoch) = (self.nodes[to].id, self.nodes[to].epoch);
-                if let Some(shell) = &mut b.hosts[at].shell {
-                    shell.tell(now, Input::Opened { node, epoch });
-                }
+                self.tell_copies(b, at, Input::Opened { node, epoch });
                 self.keep_copies(b, at)?;
             }
         }
         Ok(())
+    }
+
+    /// Passes an input to a broker's core of copies.
+    fn tell_copies(&self, b: &mut Brokers, index: usize, input: Input<'_>) {
+        if let Some(shell) = &mut b.hosts[index].shell {
+            shell.tell(self.broker_now(index), input);
+        }
     }
 
     /// Carries out all outputs of a broker's core of copies, in order.
@@ -148,9 +139,7 @@ impl World<'_> {
                 }
             } else {
                 b.hosts[index].wave.extend(wave);
-                let event =
-                    BrokerEvent::WaveEnded { node: index as u32, life: self.nodes[index].life };
-                self.broker_after(b.plan.disk_delay, event);
+                self.broker_later(b.plan.disk_delay, index, BrokerEvent::WaveEnded);
             }
         }
         let created = b.hosts[index].shell.as_mut().map(|shell| std::mem::take(&mut shell.created));
@@ -184,9 +173,9 @@ impl World<'_> {
         }
         // These two pass the topic's news to the core. An answer on the queue lacks them.
         if let Output::Cease(chapter) | Output::Learned { chapter, .. } = &output
-            && let Some(done) = shell.copies.as_ref().and_then(|it| it.core.finished(chapter))
+            && let Some(done) = shell.finished(chapter)
         {
-            host.answers.entry(chapter.clone()).or_insert_with(|| done.clone());
+            host.answers.entry(chapter.clone()).or_insert(done);
         }
         match output {
             Output::Send { to, frame } => self.send_copy_frame(b, index, to, frame),
@@ -209,10 +198,8 @@ impl World<'_> {
             }
             Output::Serve { chapter, channels, is_early, tries } => {
                 let known = KnownPart { channels, is_early, tries };
-                if !self.serve_chapter(b, index, &chapter, known)?
-                    && let Some(shell) = &mut b.hosts[index].shell
-                {
-                    shell.tell(now, Input::NotServed(&chapter));
+                if !self.serve_chapter(b, index, &chapter, known)? {
+                    self.tell_copies(b, index, Input::NotServed(&chapter));
                 }
             }
             other => shell.carry_out(&mut host.store, other, now),
@@ -248,15 +235,15 @@ impl World<'_> {
         let Some(to) = self.copies_at(to) else { return };
         let known = answered_chapter(&bytes).and_then(|chapter| {
             let host = &b.hosts[from];
-            let present = || host.shell.as_ref()?.copies.as_ref()?.core.finished(&chapter).cloned();
+            let present = || host.shell.as_ref()?.finished(&chapter);
             let done = host.answers.get(&chapter).cloned().or_else(present)?;
             Some((chapter, done))
         });
         let delay = self.network.stream_delay(from, to);
         let letter = SentFrame { bytes, known };
         let Some((number, at)) = b.wires.send((from, to), letter, self.now, delay) else { return };
-        let (node, life, from) = (to as u32, self.nodes[to].life, from as u32);
-        self.queue.add(at, Event::Broker(BrokerEvent::Frame { node, life, from, number }));
+        let event = BrokerEvent::Frame { from: from as u32, number };
+        self.broker_later(Duration::from_nanos(at - self.now), to, event);
     }
 
     /// Delivers the next frame of a stream, unless a cut delays it.
@@ -264,7 +251,8 @@ impl World<'_> {
         &mut self,
         b: &mut Brokers,
         index: usize,
-        (life, from, number): (u32, u32, u32),
+        from: u32,
+        number: u32,
     ) -> Result {
         let (now, other) = (self.now, from as usize);
         let is_cut = !self.network.connects(other, index);
@@ -272,8 +260,8 @@ impl World<'_> {
         if is_cut {
             let since = *way.stalled_since.get_or_insert(now);
             if now - since < STALL_NS_MAX {
-                let event = BrokerEvent::Frame { node: index as u32, life, from, number };
-                self.queue.add(now + RETRY_NS, Event::Broker(event));
+                let event = BrokerEvent::Frame { from, number };
+                self.broker_later(Duration::from_nanos(RETRY_NS), index, event);
                 return Ok(());
             }
             b.wires.close(other, index);
@@ -286,10 +274,7 @@ impl World<'_> {
         if let Some((chapter, done)) = known {
             b.copies.answered(index, chapter, done);
         }
-        let (now, from) = (self.broker_now(index), self.nodes[other].id);
-        if let Some(shell) = &mut b.hosts[index].shell {
-            shell.tell(now, Input::Frame { from, bytes: &bytes });
-        }
+        self.tell_copies(b, index, Input::Frame { from: self.nodes[other].id, bytes: &bytes });
         self.keep_copies(b, index)
     }
 
@@ -297,8 +282,7 @@ impl World<'_> {
     fn tell_of_end(&mut self, from: usize, to: usize) {
         if self.network.connects(from, to) {
             let delay = Duration::from_nanos(self.network.stream_delay(from, to));
-            let (node, life) = (to as u32, self.nodes[to].life);
-            self.broker_after(delay, BrokerEvent::Lost { node, life, of: from as u32 });
+            self.broker_later(delay, to, BrokerEvent::Lost { of: from as u32 });
         }
     }
 
@@ -307,10 +291,7 @@ impl World<'_> {
         if b.wires.is_open(index, other) {
             return Ok(());
         }
-        let (now, node) = (self.broker_now(index), self.nodes[other].id);
-        if let Some(shell) = &mut b.hosts[index].shell {
-            shell.tell(now, Input::Lost(node));
-        }
+        self.tell_copies(b, index, Input::Lost(self.nodes[other].id));
         self.keep_copies(b, index)
     }
 
@@ -418,8 +399,7 @@ impl World<'_> {
         }
         // Outputs keep their order, so the topic hears the core's news after a wave of disk work.
         let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].wave.is_empty());
-        let copies = shell.and_then(|shell| shell.copies.as_ref());
-        let told = |chapter: &Chapter| copies?.core.finished(chapter).cloned();
+        let told = |chapter: &Chapter| shell?.finished(chapter);
         b.copies.delivered(Delivery {
             node: index,
             channel,

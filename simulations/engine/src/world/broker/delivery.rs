@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use super::{BrokerEvent, Result};
+use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Link, Reply};
 use crate::broker::shell::{Answer, Delivered, WaitingRequest};
 use crate::broker::{ANSWER, Brokers, POLL, TURN, names};
-use crate::oracle::violation;
-use crate::world::World;
+use crate::world::{STANDSTILL, World};
 
 /// Longest time between two polls of `/lookup`. Real clients take a minute, but runs are short.
 const POLL_SECONDS: f64 = 4.0;
@@ -54,9 +53,12 @@ impl World<'_> {
                 continue;
             }
             consumer.links.insert(named, Link::Trying(0));
-            let event = BrokerEvent::Connect { consumer: number, node: named as u32 };
-            self.after(Duration::from_millis(1), crate::world::queue::Event::Broker(event));
+            self.connect_after(Duration::from_millis(1), number, named);
         }
+    }
+
+    pub(super) fn connect_after(&mut self, pause: Duration, consumer: u32, index: usize) {
+        self.broker_after(pause, BrokerEvent::Connect { consumer, node: index as u32 });
     }
 
     /// A consumer tries to connect to a node.
@@ -77,8 +79,7 @@ impl World<'_> {
             consumer.links.remove(&index);
             return Ok(());
         }
-        let event = BrokerEvent::Connect { consumer: number, node: index as u32 };
-        self.broker_after(RECONNECT, event);
+        self.connect_after(RECONNECT, number, index);
         Ok(())
     }
 
@@ -113,8 +114,7 @@ impl World<'_> {
 
     fn refused(&mut self, b: &mut Brokers, number: u32, index: usize) -> Result {
         b.clients.consumers[number as usize].links.insert(index, Link::Trying(0));
-        let event = BrokerEvent::Connect { consumer: number, node: index as u32 };
-        self.broker_after(RECONNECT, event);
+        self.connect_after(RECONNECT, number, index);
         Ok(())
     }
 
@@ -126,9 +126,7 @@ impl World<'_> {
         }
         let draw = b.luck.draw(&[TURN, index as u64, conn, self.now]);
         let pause = Duration::from_nanos((draw.unit(0) * TURN_NS_MAX) as u64);
-        let life = self.nodes[index].life;
-        let event = BrokerEvent::Turn { node: index as u32, life, conn: conn as u32 };
-        self.broker_after(pause, event);
+        self.broker_later(pause, index, BrokerEvent::Turn { conn: conn as u32 });
     }
 
     /// Pulls messages for a connection. Without any, the next message wakes the connection.
@@ -138,13 +136,8 @@ impl World<'_> {
         let Conn { topic, channel, .. } = *state;
         let now = self.broker_now(index);
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        let (got, pulled) = match shell.pull(topic, channel, conn, now) {
-            Ok(pulled) => pulled,
-            Err(error) => {
-                let what = format!("topic=m{topic:03} cannot-read={:?}", error.kind());
-                return Err(violation("M1", "nothing-lost", index, what));
-            }
-        };
+        let pulled = shell.pull(topic, channel, conn, now);
+        let (got, pulled) = pulled.map_err(|error| unreadable(index, topic, &error))?;
         let is_parked = pulled.has_more
             || !pulled.is_ready
             || !got.is_empty()
@@ -217,7 +210,7 @@ impl World<'_> {
             return Ok(());
         }
         if node.is_paused() {
-            self.broker_after(super::STANDSTILL, BrokerEvent::Answer { letter });
+            self.broker_after(STANDSTILL, BrokerEvent::Answer { letter });
             return Ok(());
         }
         let Some(&Conn { topic, channel, .. }) = b.clients.conns.get(&(index, conn)) else {

@@ -6,7 +6,7 @@ use grapevine_broker::Now;
 use grapevine_gossip::ProducerId;
 use grapevine_protocol::Moment;
 
-use super::{BrokerEvent, Result};
+use super::{BrokerEvent, Result, unreadable};
 use crate::broker::copies::{records, records_in};
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::shell::{Answer, Shell};
@@ -14,7 +14,7 @@ use crate::broker::{Brokers, POWER, ROOM, names};
 use crate::luck::Domain;
 use crate::oracle::violation;
 use crate::plan::{DiskFate, DiskTrouble};
-use crate::world::{Deed, World, nanos};
+use crate::world::{World, nanos};
 
 /// Time between checkpoints; see `src/node/upkeep/storekeeper.rs`.
 const ROUND: Duration = Duration::from_secs(1);
@@ -40,13 +40,9 @@ impl World<'_> {
         let options = b.options(index);
         let host = &mut b.hosts[index];
         host.up_since = self.now;
-        let shell = match Shell::start(&host.store, options, now) {
-            Ok(shell) => shell,
-            Err(error) => {
-                let what = format!("cannot-load={:?}", error.kind());
-                return Err(violation("M1", "nothing-lost", index, what));
-            }
-        };
+        let shell = Shell::start(&host.store, options, now).map_err(|error| {
+            violation("M1", "nothing-lost", index, format!("cannot-load={:?}", error.kind()))
+        })?;
         let topics = shell.topics();
         b.ledger.all_loaded(index, &topics)?;
         let mut found = Vec::new();
@@ -57,30 +53,19 @@ impl World<'_> {
         }
         host.shell = Some(shell);
         self.with_brokers(|world, b| world.begin_copies(b, index))?;
-        let node = &mut self.nodes[index];
-        let (time, life) = (node.clock.read(self.now), node.life);
-        if let Some(cluster) = node.cluster.as_mut() {
-            let (oracle, producer) = (&mut self.oracle.sections, ProducerId::NSQD);
-            let now = Moment(self.now);
-            cluster.local(time, |own| {
-                let mut register = |topic: &str, channel: Option<&str>| {
-                    oracle.did(index, &Deed::Registers { producer, topic, channel }, now);
-                    own.register(producer, topic, channel);
-                };
-                for (topic, channels) in &found {
-                    let topic = names::topic(*topic);
-                    register(&topic, None);
-                    for channel in channels {
-                        register(&topic, Some(&names::channel(*channel)));
-                    }
+        self.register(index, |desk| {
+            for (topic, channels) in found {
+                let topic = names::topic(topic);
+                desk.register(ProducerId::NSQD, &topic, None);
+                for channel in channels {
+                    desk.register(ProducerId::NSQD, &topic, Some(&names::channel(channel)));
                 }
-            });
-        }
-        let node = index as u32;
-        self.broker_after(ROUND, BrokerEvent::Round { node, life });
-        self.broker_after(INIT_GRACE, BrokerEvent::Grace { node, life });
+            }
+        });
+        self.broker_later(ROUND, index, BrokerEvent::Round);
+        self.broker_later(INIT_GRACE, index, BrokerEvent::Grace);
         if self.brokers.as_ref().is_some_and(|b| !b.is_fsync()) {
-            self.broker_after(SYNC_TIMEOUT, BrokerEvent::Sync { node, life });
+            self.broker_later(SYNC_TIMEOUT, index, BrokerEvent::Sync);
         }
         self.with_brokers(|world, b| {
             world.settle_broker(b, index);
@@ -91,14 +76,13 @@ impl World<'_> {
     /// Tells a broker that its node heard from the cluster, or never will.
     pub(in crate::world) fn broker_hears(&mut self, index: usize) {
         if self.brokers.is_some() {
-            let life = self.nodes[index].life;
-            self.broker_after(Duration::ZERO, BrokerEvent::Heard { node: index as u32, life });
+            self.broker_later(Duration::ZERO, index, BrokerEvent::Heard);
         }
     }
 
     /// Writes checkpoints of all that changed, and checks the counts of channels.
-    pub(super) fn broker_round(&mut self, b: &mut Brokers, index: usize, life: u32) -> Result {
-        self.broker_after(ROUND, BrokerEvent::Round { node: index as u32, life });
+    pub(super) fn broker_round(&mut self, b: &mut Brokers, index: usize) -> Result {
+        self.broker_later(ROUND, index, BrokerEvent::Round);
         let now = self.broker_now(index);
         let host = &mut b.hosts[index];
         let Some(shell) = &mut host.shell else { return Ok(()) };
@@ -125,8 +109,8 @@ impl World<'_> {
     }
 
     /// Runs the background sync.
-    pub(super) fn broker_sync(&mut self, b: &mut Brokers, index: usize, life: u32) {
-        self.broker_after(SYNC_TIMEOUT, BrokerEvent::Sync { node: index as u32, life });
+    pub(super) fn broker_sync(&mut self, b: &mut Brokers, index: usize) {
+        self.broker_later(SYNC_TIMEOUT, index, BrokerEvent::Sync);
         let host = &mut b.hosts[index];
         let Some(shell) = &mut host.shell else { return };
         shell.sync_copies();
@@ -163,8 +147,7 @@ impl World<'_> {
             }
             b.ledger.hung_up((index, state.topic, state.channel, conn));
             b.copies.handed.hung_up(index, conn);
-            let event = BrokerEvent::Connect { consumer: state.consumer, node: index as u32 };
-            self.broker_after(Duration::from_millis(500), event);
+            self.connect_after(Duration::from_millis(500), state.consumer, index);
         }
     }
 
@@ -189,12 +172,12 @@ impl World<'_> {
 
     /// Handles lost power at a node's machine.
     pub(in crate::world) fn broker_loses_power(&mut self, index: usize) {
-        let starts = u64::from(self.nodes[index].starts);
+        let (starts, torn) = (u64::from(self.nodes[index].starts), self.nodes[index].disk.torn());
         let Some(b) = self.brokers.as_deref_mut() else { return };
         let is_fsync = b.is_fsync();
         let host = &mut b.hosts[index];
         let before = records(&host.store);
-        host.store.lose_power(b.luck.draw(&[POWER, index as u64, starts]), host.torn);
+        host.store.lose_power(b.luck.draw(&[POWER, index as u64, starts]), torn);
         b.copies.disk_changed(&before, &records(&host.store));
         let survival = match (is_fsync, host.has_lied) {
             (_, true) => Survival::Unknown,
@@ -234,10 +217,6 @@ impl World<'_> {
         host.store.set_troubles(troubles, draw);
         host.was_full |= troubles.contains(&DiskTrouble::Full);
         host.has_lied |= troubles.contains(&DiskTrouble::FsyncLies);
-        host.torn = troubles.iter().find_map(|trouble| match trouble {
-            DiskTrouble::Torn(p) => Some(*p),
-            _ => None,
-        });
     }
 
     /// Takes all remaining messages out at the end of the run, and compares them with the ledger.
@@ -265,10 +244,7 @@ impl World<'_> {
                 for topic in shell.topics() {
                     for channel in b.ledger.channels(index, topic) {
                         let left = drain(shell, topic, channel, later);
-                        let left = left.map_err(|error| {
-                            let what = format!("topic=m{topic:03} cannot-read={:?}", error.kind());
-                            violation("M1", "nothing-lost", index, what)
-                        })?;
+                        let left = left.map_err(|error| unreadable(index, topic, &error))?;
                         // Consumers that got many messages again may still be busy with them.
                         let is_busy = b.ledger.is_busy((index, topic, channel), now);
                         // One key after the other, a few messages may take long too.

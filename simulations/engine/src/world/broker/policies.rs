@@ -2,16 +2,10 @@
 
 use grapevine_broker::{Now, Rules};
 
-use super::Result;
+use super::{Result, unreadable};
 use crate::broker::policies::{number, on_disk};
 use crate::broker::{Brokers, names};
-use crate::oracle::violation;
 use crate::world::World;
-
-fn unreadable(index: usize, topic: u32, error: &std::io::Error) -> crate::outcome::Violation {
-    let what = format!("topic=m{topic:03} cannot-read={:?}", error.kind());
-    violation("M1", "nothing-lost", index, what)
-}
 
 impl World<'_> {
     /// Tells the ledger what policies have dropped from a topic.
@@ -22,14 +16,11 @@ impl World<'_> {
         let given = (shell.copies.is_some() && !all.is_empty()).then(|| shell.given(topic));
         for dropped in all {
             b.figures.dropped += dropped.count;
-            if let Some(given) = &given {
-                dropped
-                    .channel
-                    .into_iter()
-                    .for_each(|it| b.copies.dropped(it, &dropped.left, given));
-                continue;
+            match (&given, dropped.channel) {
+                (Some(given), Some(channel)) => b.copies.dropped(channel, &dropped.left, given),
+                (Some(_), None) => {}
+                (None, _) => b.ledger.dropped((index, topic), &dropped, &b.rules, now)?,
             }
-            b.ledger.dropped((index, topic), &dropped, &b.rules, now)?;
         }
         Ok(())
     }
