@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_replication::{Chapter, ChapterState, Report, Role};
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, Log, LogOptions, Mode, cut_at_hole};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, cut_at_hole};
 
 use super::ledger::Handed;
 use super::names;
+use super::policies::{number, open_to_read};
 use super::store::Store;
 use super::wires::Done;
 use crate::oracle::violation;
@@ -230,21 +231,15 @@ pub(crate) fn records_in(store: &Store, chapters: impl IntoIterator<Item = Chapt
     let mut records = Records::new();
     for chapter in chapters {
         let Some(dir) = store.chapter_dir(&chapter) else { continue };
-        let options = LogOptions {
-            mode: Mode::WriteThrough,
-            segment_bytes_max: u64::MAX,
-            cache: std::sync::Arc::default(),
-        };
         let state = dir.main.read(CHAPTER_STATE_FILE).ok().flatten();
         let state = state.and_then(|bytes| ChapterState::decode(&bytes)).unwrap_or_default();
         // The next start cuts the log in the same way.
         let disk = dir.main.snapshot();
         cut_at_hole(&disk, |from, to| state.needs_any(from, to)).ok();
-        let Ok((mut log, _)) = Log::open(disk, options) else { continue };
+        let Ok(mut log) = open_to_read(disk) else { continue };
         let read = log.read(log.start(), u64::MAX, &mut |record| {
-            let number = record.body.first_chunk().map(|number| u64::from_le_bytes(*number));
             let place = (chapter.clone(), record.cursor.seq);
-            records.insert(place, number.unwrap_or(u64::MAX));
+            records.insert(place, number(record.body).unwrap_or(u64::MAX));
             std::ops::ControlFlow::Continue(())
         });
         drop(read);

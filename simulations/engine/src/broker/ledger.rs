@@ -62,7 +62,7 @@ pub(super) struct Copy {
 }
 
 /// A message that was stored.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Message {
     /// Wall time (ns) of the earliest delivery. 0: not deferred.
     pub(super) deliver_at: i64,
@@ -151,15 +151,8 @@ impl Ledger {
         let owner = self.owners.entry((node, topic)).or_default();
         for &number in numbers {
             let copies = owner.channels.iter().map(|&channel| (channel, Copy::new(0, due)));
-            let message = Message {
-                deliver_at,
-                is_acknowledged: false,
-                is_written,
-                is_synced: false,
-                may_be_gone: false,
-                was_delivered: false,
-                copies: copies.collect(),
-            };
+            let copies = copies.collect();
+            let message = Message { deliver_at, is_written, copies, ..Message::default() };
             owner.messages.insert(number, message);
             owner.open.insert(number);
             if owner.channels.is_empty() {
@@ -190,10 +183,8 @@ impl Ledger {
         msg_timeout: Duration,
     ) -> Result<(), Violation> {
         let Delivered { id, attempts, number } = message;
-        let broken = |rule: &str, name: &str, what: &str| {
-            let what = format!("topic=m{topic:03} channel=c{channel} message={number} {what}");
-            Err(violation(rule, name, node, what))
-        };
+        let broken =
+            |rule, name, what: &str| broken_by((node, topic, channel), number, (rule, name), what);
         match self.homes.get(&number) {
             // From a copied disk, or from a refused publish that was found after a crash.
             Some(home) if *home != (node, topic) => return Ok(()),
@@ -257,10 +248,8 @@ impl Ledger {
         let Some(owner) = self.owners.get_mut(&(node, topic)) else { return };
         for number in &owner.open {
             let Some(message) = owner.messages.get_mut(number) else { continue };
-            if let Some(copy) = message.copies.get_mut(&channel)
-                && matches!(copy.place, Whereabouts::InFlight { conn: its, .. } if its == conn)
-            {
-                copy.place = Whereabouts::Waiting(None);
+            if let Some(copy) = message.copies.get_mut(&channel) {
+                copy.hung_up(conn);
             }
         }
     }
@@ -326,6 +315,17 @@ impl Ledger {
     }
 }
 
+/// The violation of a rule by message `number` in a channel at a node.
+fn broken_by(
+    (node, topic, channel): (usize, u32, u32),
+    number: u64,
+    (rule, name): (&str, &str),
+    what: &str,
+) -> Result<(), Violation> {
+    let what = format!("topic=m{topic:03} channel=c{channel} message={number} {what}");
+    Err(violation(rule, name, node, what))
+}
+
 impl Copy {
     /// A copy of a message that was just stored.
     fn new(deliver_at: i64, due: Option<Moment>) -> Self {
@@ -366,10 +366,8 @@ impl Copy {
         let is_wrong =
             if is_taken { holder != conn } else { holder == conn && deadline > now.mono };
         if is_wrong {
-            let what = format!(
-                "topic=m{topic:03} channel=c{channel} message={number} answer-taken={is_taken}"
-            );
-            return Err(violation("M2", "one-place", node, what));
+            let what = format!("answer-taken={is_taken}");
+            return broken_by((node, topic, channel), number, ("M2", "one-place"), &what);
         }
         if !is_taken {
             return Ok(());
@@ -381,6 +379,13 @@ impl Copy {
             Answer::Touch => Whereabouts::InFlight { conn, deadline: now.mono + msg_timeout },
         };
         Ok(())
+    }
+
+    /// Lets the message wait again if the connection that ended had it.
+    fn hung_up(&mut self, conn: u64) {
+        if matches!(self.place, Whereabouts::InFlight { conn: holder, .. } if holder == conn) {
+            self.place = Whereabouts::Waiting(None);
+        }
     }
 
     /// The rule that a delivery at this moment breaks, if any.

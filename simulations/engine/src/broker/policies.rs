@@ -153,14 +153,18 @@ pub(crate) fn number(body: &[u8]) -> Option<u64> {
     body.first_chunk().map(|number| u64::from_le_bytes(*number))
 }
 
+/// Opens a log for the rules, which only read it.
+pub(crate) fn open_to_read(disk: MemoryDisk) -> io::Result<Log<MemoryDisk>> {
+    let (mode, cache) = (Mode::WriteThrough, Arc::default());
+    Ok(Log::open(disk, LogOptions { mode, segment_bytes_max: u64::MAX, cache })?.0)
+}
+
 /// The numbers of all messages in a topic's files, finished ones too.
 pub(crate) fn on_disk(store: &Store, topic: u32) -> io::Result<BTreeSet<u64>> {
     let mut all = BTreeSet::new();
     let Some(dir) = store.dir(topic) else { return Ok(all) };
-    let options =
-        LogOptions { mode: Mode::WriteThrough, segment_bytes_max: u64::MAX, cache: Arc::default() };
     // Opening a log repairs it, so this reads a snapshot.
-    let (mut log, _) = Log::open(dir.main.snapshot(), options)?;
+    let mut log = open_to_read(dir.main.snapshot())?;
     let mut from = log.start();
     loop {
         let next = log.read(from, u64::MAX, &mut |record| {

@@ -21,6 +21,7 @@ use super::policies::Counted;
 use super::store::Store;
 use chapters::{Copies, CopyOptions};
 use files::NoLog;
+use parts::waking;
 
 pub(crate) mod chapters;
 mod files;
@@ -395,9 +396,7 @@ impl Shell {
             let due = stored.lock().next_due();
             if due.is_some_and(|at| at <= now.mono) {
                 stored.touch();
-                let mut wakes = Wakes::default();
-                stored.lock().expire(now, &mut wakes);
-                wakes.wake();
+                waking(|wakes| stored.lock().expire(now, wakes));
             }
         }
     }

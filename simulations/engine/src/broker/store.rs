@@ -91,21 +91,25 @@ impl Store {
 
     /// Makes a topic's directory.
     pub(crate) fn create_dir(&mut self, topic: u32) -> io::Result<TopicDir> {
-        if self.is_full {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        let dir = self.new_dir();
+        let dir = self.new_dir()?;
         self.content.topics.insert(topic, dir.clone());
         Ok(dir)
     }
 
-    fn new_dir(&self) -> TopicDir {
-        let dir = TopicDir::default();
-        for disk in dir.disks() {
-            disk.set_lies(self.lies);
-            disk.set_bad_syncs(self.has_bad_syncs);
+    fn new_dir(&self) -> io::Result<TopicDir> {
+        if self.is_full {
+            return Err(io::ErrorKind::StorageFull.into());
         }
-        dir
+        let dir = TopicDir::default();
+        dir.disks().into_iter().for_each(|disk| self.trouble(disk, 0));
+        Ok(dir)
+    }
+
+    /// Gives a disk the present troubles. If it is full, `room` bytes still fit.
+    fn trouble(&self, disk: &MemoryDisk, room: u64) {
+        disk.set_room(self.is_full.then_some(room));
+        disk.set_lies(self.lies);
+        disk.set_bad_syncs(self.has_bad_syncs);
     }
 
     /// Chapters that have a directory, in order.
@@ -123,10 +127,7 @@ impl Store {
         if let Some(dir) = self.chapter_dir(chapter) {
             return Ok(dir);
         }
-        if self.is_full {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        let dir = self.new_dir();
+        let dir = self.new_dir()?;
         self.content.chapters.insert(chapter.clone(), dir.clone());
         Ok(dir)
     }
@@ -147,10 +148,7 @@ impl Store {
         self.lies = troubles.contains(&DiskTrouble::FsyncLies);
         self.has_bad_syncs = troubles.contains(&DiskTrouble::FsyncFails);
         for (field, disk) in (0..).zip(self.content.disks()) {
-            let room = (draw.unit(field) * ROOM_BYTES_MAX) as u64;
-            disk.set_room(self.is_full.then_some(room));
-            disk.set_lies(self.lies);
-            disk.set_bad_syncs(self.has_bad_syncs);
+            self.trouble(disk, (draw.unit(field) * ROOM_BYTES_MAX) as u64);
         }
     }
 
@@ -200,11 +198,7 @@ impl Store {
 
     fn replace(&mut self, content: Content) {
         self.content = content;
-        for disk in self.content.disks() {
-            disk.set_room(self.is_full.then_some(0));
-            disk.set_lies(self.lies);
-            disk.set_bad_syncs(self.has_bad_syncs);
-        }
+        self.content.disks().for_each(|disk| self.trouble(disk, 0));
     }
 }
 

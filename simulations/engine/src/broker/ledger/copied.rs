@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use grapevine_broker::Now;
 
-use super::{Copy, Whereabouts};
+use super::{Copy, broken_by};
 use crate::broker::shell::{Answer, Delivered};
-use crate::oracle::violation;
 use crate::outcome::Violation;
 
 /// The messages that running processes have delivered, by node, message and channel.
@@ -27,13 +26,12 @@ impl Handed {
     ) -> Result<(), Violation> {
         let taken = Copy::taken(attempts, conn, now.mono + msg_timeout);
         let before = self.0.insert((node, number, channel), taken);
-        before.and_then(|copy| copy.refusal(attempts, now.mono)).map_or(
-            Ok(()),
-            |(rule, name, what)| {
-                let what = format!("topic=m{topic:03} channel=c{channel} message={number} {what}");
-                Err(violation(rule, name, node, what))
-            },
-        )
+        match before.and_then(|copy| copy.refusal(attempts, now.mono)) {
+            Some((rule, name, what)) => {
+                broken_by((node, topic, channel), number, (rule, name), &what)
+            }
+            None => Ok(()),
+        }
     }
 
     /// Notes a consumer's answer. `is_taken`: the broker accepted it from this consumer.
@@ -51,9 +49,7 @@ impl Handed {
     /// Notes the end of a connection. Its messages in flight wait again.
     pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
         for (_, copy) in self.0.range_mut((node, 0, 0)..(node + 1, 0, 0)) {
-            if matches!(copy.place, Whereabouts::InFlight { conn: holder, .. } if holder == conn) {
-                copy.place = Whereabouts::Waiting(None);
-            }
+            copy.hung_up(conn);
         }
     }
 

@@ -3,7 +3,7 @@
 use grapevine_broker::Now;
 use grapevine_protocol::Moment;
 
-use super::{Copy, Ledger, Message, Owner, Whereabouts};
+use super::{Copy, Ledger, Owner, Whereabouts};
 use crate::oracle::violation;
 use crate::outcome::Violation;
 
@@ -122,7 +122,9 @@ impl Owner {
                 }
             }
             lost_allowed += was_lost;
-            message.forget_unkept(is_kept);
+            // The promise ends for a message that the crash may have lost.
+            message.is_acknowledged &= is_kept;
+            message.may_be_gone |= !is_kept;
         }
         if !is_sure {
             self.saved_channels.clear();
@@ -130,14 +132,6 @@ impl Owner {
             self.is_blurred = true;
         }
         lost_allowed
-    }
-}
-
-impl Message {
-    /// Withdraws the promise for a message that the crash may have lost.
-    fn forget_unkept(&mut self, is_kept: bool) {
-        self.is_acknowledged &= is_kept;
-        self.may_be_gone |= !is_kept;
     }
 }
 

@@ -55,7 +55,7 @@ fn broken(rule: &str, (node, topic): Home, what: &str) -> Result {
 
 impl Owner {
     /// The messages of a channel that may be unfinished.
-    fn unfinished(&self, channel: u32) -> impl Iterator<Item = (u64, &Message, &Copy)> {
+    pub(super) fn unfinished(&self, channel: u32) -> impl Iterator<Item = (u64, &Message, &Copy)> {
         let open =
             self.open.iter().filter_map(|number| Some((*number, self.messages.get(number)?)));
         let copies =

@@ -228,36 +228,26 @@ impl Message {
 impl Owner {
     /// Messages that should be in a queue and are missing.
     fn gone(&self, dropped: &Dropped) -> Vec<u64> {
-        let is_open = |number: &&u64| match dropped.channel {
-            None => true,
-            Some(channel) => {
-                let copy = self.messages.get(number).and_then(|it| it.copies.get(&channel));
-                copy.is_some_and(|copy| copy.place != Whereabouts::Finished)
-            }
+        let mut all = match dropped.channel {
+            None => self.unassigned.clone(),
+            Some(channel) => self.unfinished(channel).map(|(number, ..)| number).collect(),
         };
-        let all: Vec<&u64> = match dropped.channel {
-            None => self.unassigned.iter().collect(),
-            Some(_) => self.open.iter().collect(),
-        };
-        let all = all.into_iter().filter(is_open);
-        all.filter(|number| !dropped.left.contains(number)).copied().collect()
+        all.retain(|number| !dropped.left.contains(number));
+        all
     }
 
     /// For each channel, the number of messages that no consumer has had. `is_sure`: the lowest
     /// possible number; otherwise the highest.
     fn waiting(&self, is_sure: bool) -> impl Iterator<Item = (u32, u64)> {
         self.channels.iter().map(move |&channel| {
-            let all = self.open.iter().filter_map(|number| self.messages.get(number));
-            let waits = |message: &&Message| {
-                message.copies.get(&channel).is_some_and(|copy| {
-                    let is_unread = copy.attempts.0 == 0 && message.counts();
-                    let is_certain = copy.is_exact && copy.is_owed && !copy.is_delivered;
-                    is_unread
-                        && matches!(copy.place, Whereabouts::Waiting(_))
-                        && (is_certain || !is_sure)
-                })
-            };
-            (channel, all.filter(waits).count() as u64)
+            let waiting = self.unfinished(channel).filter(|(_, message, copy)| {
+                let is_unread = copy.attempts.0 == 0 && message.counts();
+                let is_certain = copy.is_exact && copy.is_owed && !copy.is_delivered;
+                is_unread
+                    && matches!(copy.place, Whereabouts::Waiting(_))
+                    && (is_certain || !is_sure)
+            });
+            (channel, waiting.count() as u64)
         })
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grapevine_broker::{ChannelStats, Now};
 
-use super::{Copy, Ledger, Whereabouts};
+use super::{Copy, Ledger, Whereabouts, broken_by};
 use crate::broker::names;
 use crate::oracle::violation;
 use crate::outcome::Violation;
@@ -44,10 +44,8 @@ impl Ledger {
         for stats in stats {
             let Some(channel) = names::channel_number(&stats.name) else { continue };
             let has = stats.depth + stats.deferred_count + stats.in_flight_count;
-            let copies = owner.open.iter().filter_map(|number| owner.messages.get(number));
-            let copies = copies.filter_map(|message| message.copies.get(&channel));
             let (mut least, mut most) = (0, 0);
-            for copy in copies.filter(|copy| copy.place != Whereabouts::Finished) {
+            for (_, _, copy) in owner.unfinished(channel) {
                 least += u64::from(copy.must_be_there());
                 most += 1;
             }
@@ -80,21 +78,18 @@ impl Ledger {
         is_due: bool,
     ) -> Result<(), Violation> {
         let Some(owner) = self.owners.get(&(node, topic)) else { return Ok(()) };
-        let broken = |rule: &str, name: &str, number: u64, what: &str| {
-            let what = format!("topic=m{topic:03} channel=c{channel} message={number} {what}");
-            Err(violation(rule, name, node, what))
-        };
         for (&number, message) in &owner.messages {
             let times = left.0.get(&number).copied().unwrap_or(0);
             let Some(copy) = message.copies.get(&channel) else { continue };
+            let broken = |rule, what: &str| broken_by((node, topic, channel), number, rule, what);
             if copy.must_be_there() && times == 0 {
-                return broken("M1", "nothing-lost", number, "is-gone");
+                return broken(("M1", "nothing-lost"), "is-gone");
             }
             if times > 1 && copy.is_exact {
-                return broken("M2", "one-place", number, &format!("times={times}"));
+                return broken(("M2", "one-place"), &format!("times={times}"));
             }
             if is_due && copy.is_owed && !copy.is_delivered {
-                return broken("M4", "at-least-once", number, "never-delivered");
+                return broken(("M4", "at-least-once"), "never-delivered");
             }
         }
         Ok(())

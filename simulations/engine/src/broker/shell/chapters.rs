@@ -126,10 +126,8 @@ impl Shell {
     /// Loads a chapter that the other nodes have forgotten, if its topic still keeps it. Any other
     /// folder without a state was left by an unfinished removal.
     fn load_alone(&mut self, store: &mut Store, chapter: &Chapter, now: Now) -> io::Result<()> {
-        let hosted = names::topic_number(&chapter.topic).and_then(|topic| self.topics.get(&topic));
-        if hosted
-            .is_some_and(|it| it.stored.lock().resting_parts().contains(&(chapter.name(), true)))
-        {
+        let topic = self.topic_for(chapter);
+        if topic.is_some_and(|it| it.lock().resting_parts().contains(&(chapter.name(), true))) {
             return self.add(store, chapter, KnownPart::default(), now);
         }
         store.remove_chapter(chapter);
