@@ -31,4 +31,4 @@ pub use origin::is_cross_site;
 pub use past::{Key, Past, row};
 pub use processes::{Process, processes};
 pub use stats::{ChannelSums, ClientRow, HostStats, TopicSums, channel, node, topic};
-pub use topics::{TopicFigures, TopicRow, inactive, topic_rows};
+pub use topics::{TopicRow, inactive, topic_rows};

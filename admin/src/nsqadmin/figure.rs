@@ -3,7 +3,6 @@
 use grapevine_protocol::documents::StatsTotals;
 
 use super::stats::{ChannelSums, TopicSums};
-use super::topics::TopicFigures;
 use crate::words::column_key;
 
 /// A figure of a topic or channel.
@@ -128,18 +127,6 @@ impl Figured for TopicSums {
             | Figure::Requeued
             | Figure::TimedOut
             | Figure::Consumers => of_channels.sum(),
-        }
-    }
-}
-
-impl Figured for TopicFigures {
-    fn figure(&self, figure: Figure) -> i64 {
-        match figure {
-            Figure::Messages => signed(self.messages),
-            Figure::Waiting => self.waiting,
-            Figure::InFlight => self.in_flight,
-            Figure::Channels => signed(self.channels as u64),
-            _ => 0,
         }
     }
 }

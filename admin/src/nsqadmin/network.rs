@@ -29,17 +29,16 @@ impl FromStr for Network {
 impl Network {
     /// Whether `address` is in this network.
     pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                let differ = own.to_bits() ^ other.to_bits();
-                differ.leading_zeros() >= self.prefix_bits
+        let common_bits = match (self.address, address.to_canonical()) {
+            (IpAddr::V4(net), IpAddr::V4(other)) => {
+                (net.to_bits() ^ other.to_bits()).leading_zeros()
             }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                let differ = own.to_bits() ^ other.to_bits();
-                differ.leading_zeros() >= self.prefix_bits
+            (IpAddr::V6(net), IpAddr::V6(other)) => {
+                (net.to_bits() ^ other.to_bits()).leading_zeros()
             }
-            (IpAddr::V4(_) | IpAddr::V6(_), _) => false,
-        }
+            (IpAddr::V4(_) | IpAddr::V6(_), _) => return false,
+        };
+        common_bits >= self.prefix_bits
     }
 }
 

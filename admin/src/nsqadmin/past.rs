@@ -61,16 +61,6 @@ impl Past {
         self.series.retain(|_, values| values.iter().any(Option::is_some));
     }
 
-    /// The number of looks.
-    pub fn len(&self) -> usize {
-        self.looks.len()
-    }
-
-    /// Whether there are no looks.
-    pub fn is_empty(&self) -> bool {
-        self.looks.is_empty()
-    }
-
     /// The growth of a figure per second over the last seconds; `None` if it is unknown.
     pub fn rate(&self, row: &str, figure: Figure) -> Option<f64> {
         let values = self.series.get(&(row.to_owned(), figure))?;
@@ -145,7 +135,7 @@ mod tests {
         for look in 0..3 * LOOKS_MAX {
             let rows = (0..SERIES_MAX).map(|row| ((format!("{look}.{row}"), Figure::Waiting), 1));
             past.add(Duration::from_secs(look as u64), 0, rows.collect());
-            assert!(past.series.len() <= SERIES_MAX && past.len() <= LOOKS_MAX);
+            assert!(past.series.len() <= SERIES_MAX && past.looks.len() <= LOOKS_MAX);
         }
         let lengths = past.series.values().map(VecDeque::len);
         assert!(lengths.into_iter().all(|len| len == LOOKS_MAX), "each value has its look");

@@ -120,8 +120,8 @@ pub struct ClientRow {
 
 impl TopicSums {
     fn of(host: &HostStats, stats: &TopicStats, now_ns: i64) -> Self {
-        let name = &stats.topic_name;
-        let channels = stats.channels.iter();
+        let (name, latency) = (&stats.topic_name, &stats.e2e_processing_latency);
+        let channels = stats.channels.iter().map(|it| ChannelSums::of(host, name, it, now_ns));
         Self {
             node: host.node.clone(),
             hostname: host.hostname.clone(),
@@ -131,16 +131,9 @@ impl TopicSums {
             backend_depth: stats.backend_depth,
             message_count: stats.message_count,
             nodes: Vec::new(),
-            channels: channels
-                .map(|channel| ChannelSums::of(host, name, channel, now_ns))
-                .collect(),
+            channels: channels.collect(),
             paused: stats.paused,
-            e2e_processing_latency: LatencySums::of(
-                &stats.e2e_processing_latency,
-                name,
-                "",
-                &host.node,
-            ),
+            e2e_processing_latency: LatencySums::of(latency, name, "", &host.node),
         }
     }
 
@@ -157,7 +150,7 @@ impl TopicSums {
 
 impl ChannelSums {
     fn of(host: &HostStats, topic: &str, stats: &ChannelStats, now_ns: i64) -> Self {
-        let name = &stats.channel_name;
+        let (name, latency) = (&stats.channel_name, &stats.e2e_processing_latency);
         let clients = stats.clients.iter().flatten();
         Self {
             node: host.node.clone(),
@@ -176,29 +169,7 @@ impl ChannelSums {
             nodes: Vec::new(),
             clients: clients.map(|client| ClientRow::of(&host.node, client, now_ns)).collect(),
             paused: stats.paused,
-            e2e_processing_latency: LatencySums::of(
-                &stats.e2e_processing_latency,
-                topic,
-                name,
-                &host.node,
-            ),
-        }
-    }
-
-    /// A sum over no nodes yet.
-    fn of_all(topic: &str, channel: &str) -> Self {
-        let e2e_processing_latency = LatencySums {
-            topic: topic.to_owned(),
-            channel: channel.to_owned(),
-            host: ALL_NODES.to_owned(),
-            ..LatencySums::default()
-        };
-        Self {
-            node: ALL_NODES.to_owned(),
-            topic_name: topic.to_owned(),
-            channel_name: channel.to_owned(),
-            e2e_processing_latency,
-            ..Self::default()
+            e2e_processing_latency: LatencySums::of(latency, topic, name, &host.node),
         }
     }
 
@@ -237,16 +208,10 @@ impl ClientRow {
 
 /// A topic over all nodes that have it; `None` if none does.
 pub fn topic(name: &str, hosts: &[HostStats], now_ns: i64) -> Option<TopicSums> {
-    let mut sums = TopicSums {
-        node: ALL_NODES.to_owned(),
-        topic_name: name.to_owned(),
-        e2e_processing_latency: LatencySums {
-            topic: name.to_owned(),
-            host: ALL_NODES.to_owned(),
-            ..LatencySums::default()
-        },
-        ..TopicSums::default()
-    };
+    // A sum begins as an empty queue on a host that stands for all nodes.
+    let all = HostStats { node: ALL_NODES.to_owned(), ..HostStats::default() };
+    let empty = TopicStats { topic_name: name.to_owned(), ..TopicStats::default() };
+    let mut sums = TopicSums::of(&all, &empty, now_ns);
     for host in hosts {
         for found in host.topics.iter().filter(|topic| topic.topic_name == name) {
             sums.add(TopicSums::of(host, found, now_ns));
@@ -254,33 +219,23 @@ pub fn topic(name: &str, hosts: &[HostStats], now_ns: i64) -> Option<TopicSums> 
     }
     let mut channels: BTreeMap<&str, ChannelSums> = BTreeMap::new();
     for channel in sums.nodes.iter().flat_map(|node| &node.channels) {
+        let empty =
+            ChannelStats { channel_name: channel.channel_name.clone(), ..Default::default() };
         let of_all = channels.entry(&channel.channel_name);
-        let of_all = of_all.or_insert_with(|| ChannelSums::of_all(name, &channel.channel_name));
-        of_all.add(channel.clone());
+        of_all.or_insert_with(|| ChannelSums::of(&all, name, &empty, now_ns)).add(channel.clone());
     }
-    let channels = channels.into_values().collect();
-    sums.channels = channels;
+    sums.channels = channels.into_values().collect();
     sums.nodes.sort_by(|a, b| (&a.hostname, &a.node).cmp(&(&b.hostname, &b.node)));
     (!sums.nodes.is_empty()).then_some(sums)
 }
 
 /// A channel over all nodes that have it, with its consumers; `None` if none does.
 pub fn channel(topic: &str, name: &str, hosts: &[HostStats], now_ns: i64) -> Option<ChannelSums> {
-    let mut sums = ChannelSums::of_all(topic, name);
-    for host in hosts {
-        let topics = host.topics.iter().filter(|found| found.topic_name == topic);
-        let channels = topics.flat_map(|topic| &topic.channels);
-        for found in channels.filter(|channel| channel.channel_name == name) {
-            sums.add(ChannelSums::of(host, topic, found, now_ns));
-        }
-    }
+    let channels = self::topic(topic, hosts, now_ns)?.channels;
+    let mut sums = channels.into_iter().find(|channel| channel.channel_name == name)?;
     sums.nodes.sort_by(|a, b| (&a.hostname, &a.node).cmp(&(&b.hostname, &b.node)));
-    let by_node = |a: &ClientRow, b: &ClientRow| {
-        let key = |row: &ClientRow| (row.node.clone(), row.stats.hostname.clone());
-        key(a).cmp(&key(b))
-    };
-    sums.clients.sort_by(by_node);
-    (!sums.nodes.is_empty()).then_some(sums)
+    sums.clients.sort_by(|a, b| (&a.node, &a.stats.hostname).cmp(&(&b.node, &b.stats.hostname)));
+    Some(sums)
 }
 
 /// The topics of one node.

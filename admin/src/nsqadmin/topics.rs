@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use grapevine_protocol::documents::StatsTotals;
+
 use super::nodes::NodeRow;
 use super::stats::HostStats;
 
@@ -12,21 +14,9 @@ pub struct TopicRow {
     pub name: String,
     /// Nodes that lookups list for it.
     pub nodes: usize,
-    /// `None` if the nodes were not asked.
-    pub figures: Option<TopicFigures>,
-}
-
-/// The figures of a topic in a list, over all nodes.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct TopicFigures {
-    /// How many channels it has.
-    pub channels: usize,
-    /// Messages that wait, in the topic and in all channels.
-    pub waiting: i64,
-    /// Messages handed out and not answered.
-    pub in_flight: i64,
-    /// Messages published since the nodes started.
-    pub messages: u64,
+    /// Its channels, and its published, waiting and in-flight messages, over all nodes. `None` if
+    /// the nodes were not asked.
+    pub figures: Option<StatsTotals>,
     /// Whether it is paused on one node at least.
     pub is_paused: bool,
     /// Whether one of its channels is paused.
@@ -41,8 +31,8 @@ pub fn topic_rows(
 ) -> Vec<TopicRow> {
     let row = |name: &String| TopicRow {
         name: name.clone(),
-        nodes: 0,
-        figures: stats.map(|_| TopicFigures::default()),
+        figures: stats.map(|_| StatsTotals::default()),
+        ..TopicRow::default()
     };
     let mut rows: Vec<TopicRow> = names.iter().map(row).collect();
     let places: HashMap<&str, usize> =
@@ -62,17 +52,18 @@ pub fn topic_rows(
     let mut channels: Vec<BTreeSet<&str>> = names.iter().map(|_| BTreeSet::new()).collect();
     for topic in stats.into_iter().flatten().flat_map(|host| &host.topics) {
         let Some(place) = places.get(topic.topic_name.as_str()) else { continue };
-        let Some(figures) = &mut rows[*place].figures else { continue };
-        figures.waiting += topic.depth;
-        figures.messages += topic.message_count;
-        figures.is_paused |= topic.paused;
+        let row = &mut rows[*place];
+        let figures = row.figures.get_or_insert_default();
+        figures.depth += topic.depth;
+        figures.message_count += topic.message_count;
+        row.is_paused |= topic.paused;
         for channel in &topic.channels {
-            figures.waiting += channel.depth;
-            figures.in_flight += channel.in_flight_count;
-            figures.has_paused_channel |= channel.paused;
+            figures.depth += channel.depth;
+            figures.in_flight_count += channel.in_flight_count;
+            row.has_paused_channel |= channel.paused;
             channels[*place].insert(&channel.channel_name);
         }
-        figures.channels = channels[*place].len();
+        figures.channels = channels[*place].len() as u64;
     }
     rows
 }
@@ -115,8 +106,8 @@ mod tests {
         assert_eq!(found, [("a", 2), ("b", 1), ("c", 0)]);
         let rows = topic_rows(&names, &nodes, Some(&[host("x"), host("y"), host("x")]));
         let figures = rows[0].figures.unwrap();
-        assert_eq!((figures.channels, figures.waiting), (2, 9));
-        assert_eq!(rows[2].figures, Some(TopicFigures::default()));
+        assert_eq!((figures.channels, figures.depth), (2, 9));
+        assert_eq!(rows[2].figures, Some(StatsTotals::default()));
         assert_eq!(inactive(names, &nodes), ["c"]);
     }
 }

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::blocking::blocking;
 use super::channels::{FLOW, flow};
 use super::consumers::{self, consumers};
-use super::form::{Question, button, paused};
+use super::form::{confirm, pause, paused};
 use super::frame::{Frame, Tab};
 use super::graphs::{Kind as Graph, graphs};
 use super::list::{Listed, Wanted};
@@ -78,7 +78,7 @@ pub(super) fn channel(frame: &Frame, page: &ChannelPage, wanted: &Wanted) -> Str
 fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Wanted) -> Markup {
     let node = |node: &ChannelSums| {
         html! { tr data-row=(node.node) {
-            (row_head(frame, &["nodes", &node.node], node.paused))
+            (row_head(frame, &["nodes", &node.node], paused(node.paused)))
             td { (node.hostname) }
             (cells(frame, &node.node, &CHANNEL, node))
         } }
@@ -110,40 +110,28 @@ fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Want
 fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Markup {
     let (topic, name) = (&sums.topic_name, &sums.channel_name);
     let to = &frame.link(&["topics", topic, name]);
+    let emptied = format!(
+        "Drops {} waiting, {} in flight and {} deferred. Other channels keep their messages.",
+        count(sums.depth),
+        count(sums.in_flight_count),
+        count(sums.deferred_count)
+    );
+    let deleted = format!(
+        "Deletes {name} with {} on every node, and disconnects {}. A consumer that comes back \
+         makes a new channel. This cannot be undone.",
+        counted(sums.depth + sums.in_flight_count + sums.deferred_count, "message"),
+        counted(sums.client_count, "connection"),
+    );
     html! {
         section class="actions" aria-label="Actions on all nodes" {
             a class="button" href=(format!("{to}/messages")) { "Look at messages" }
             a class="button" href=(format!("{to}/dead")) {
                 "Dead letters (" (count(dead)) ")"
             }
-            @if sums.paused { (button(to, "unpause", "Resume")) }
-            @else { (button(to, "pause", "Pause")) }
+            (pause(to, sums.paused))
             details class="ask" { summary { "Replay\u{2026}" } (replay_form(to, "")) }
-            (Question {
-                to,
-                fields: &[("action", "empty")],
-                label: "Empty",
-                of: "the channel",
-                consequence: &format!(
-                    "Drops {} waiting, {} in flight and {} deferred. Other channels keep their \
-                     messages.",
-                    count(sums.depth), count(sums.in_flight_count), count(sums.deferred_count)
-                ),
-                yes: "Empty it",
-            }.ask())
-            (Question {
-                to,
-                fields: &[("action", "delete")],
-                label: "Delete",
-                of: "the channel",
-                consequence: &format!(
-                    "Deletes {name} with {} on every node, and disconnects {}. A consumer that \
-                     comes back makes a new channel. This cannot be undone.",
-                    counted(sums.depth + sums.in_flight_count + sums.deferred_count, "message"),
-                    counted(sums.client_count, "connection"),
-                ),
-                yes: "Delete it",
-            }.ask())
+            (confirm(to, "empty", "Empty", "the channel", &emptied))
+            (confirm(to, "delete", "Delete", "the channel", &deleted))
         }
     }
 }

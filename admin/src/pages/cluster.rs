@@ -226,48 +226,35 @@ fn member_table(frame: &Frame, members: &[MemberRow], wanted: &Wanted) -> Markup
     table(&columns, wanted.part(&numbered).iter().map(row))
 }
 
-/// Names the pairs that do not see each other.
-fn pairs(members: &[MemberRow]) -> Markup {
-    let all = blind(members).count();
+/// A section with a list; empty without items.
+fn listing(title: &str, items: Vec<Markup>) -> Markup {
     html! {
-        @if all > 0 {
-            section {
-                h2 { "Who does not see whom" }
-                ul class="plain" {
-                    @for (row, column) in blind(members).take(PAIRS_MAX) {
-                        li { (members[row].name) " does not see " (members[column].name) }
-                    }
-                    @if all > PAIRS_MAX { li { "and " (count(all - PAIRS_MAX)) " more pairs" } }
-                }
-            }
+        @if !items.is_empty() {
+            section { h2 { (title) } ul class="plain" { @for item in items { li { (item) } } } }
         }
     }
 }
 
+/// Names the pairs that do not see each other.
+fn pairs(members: &[MemberRow]) -> Markup {
+    let name = |index: usize| &members[index].name;
+    let pair = |(row, column)| html! { (name(row)) " does not see " (name(column)) };
+    let more = blind(members).count().saturating_sub(PAIRS_MAX);
+    let more = (more > 0).then(|| html! { "and " (count(more)) " more pairs" });
+    listing("Who does not see whom", blind(members).take(PAIRS_MAX).map(pair).chain(more).collect())
+}
+
 /// Lists the topics that members have wrong about each other.
 fn disagreements(found: &[Disagreement]) -> Markup {
-    let names = |topics: &[String]| listed(topics, TOPICS_MAX);
-    html! {
-        @if !found.is_empty() {
-            section {
-                h2 { "Who disagrees about which topic" }
-                ul class="plain" {
-                    @for one in found {
-                        li {
-                            (one.member) " has old news of " (one.about) ": "
-                            @if !one.unheard.is_empty() {
-                                "it has not heard of " b { (names(&one.unheard)) }
-                            }
-                            @if !one.unheard.is_empty() && !one.outdated.is_empty() { ", and " }
-                            @if !one.outdated.is_empty() {
-                                "it still lists " b { (names(&one.outdated)) }
-                            }
-                        }
-                    }
-                }
-            }
+    let item = |Disagreement { member, about, unheard, outdated }: &Disagreement| {
+        html! {
+            (member) " has old news of " (about) ": "
+            @if !unheard.is_empty() { "it has not heard of " b { (listed(unheard, TOPICS_MAX)) } }
+            @if !unheard.is_empty() && !outdated.is_empty() { ", and " }
+            @if !outdated.is_empty() { "it still lists " b { (listed(outdated, TOPICS_MAX)) } }
         }
-    }
+    };
+    listing("Who disagrees about which topic", found.iter().map(item).collect())
 }
 
 /// Lists the members that came or went recently.

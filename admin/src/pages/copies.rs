@@ -79,7 +79,7 @@ fn verdict(found: &Copies) -> Markup {
 fn table_row(frame: &Frame, row: &CopiesRow) -> Markup {
     html! {
         tr data-row=(row.topic) {
-            (row_head(frame, &["topics", &row.topic], false))
+            (row_head(frame, &["topics", &row.topic], html! {}))
             td class="n" { (count(row.messages)) }
             td class="n" { (row.replicas) }
             td { (nodes(&row.servers)) }

@@ -6,21 +6,17 @@ use maud::html;
 use super::frame::{Frame, Tab};
 use super::numbers::head;
 use super::troubles::About;
-use crate::nsqadmin::{Figure, Figured, Key, row};
+use crate::nsqadmin::{Figure, Key, row};
 use crate::words::counted;
 
 /// Shows the messages of all channels as the figure for messages.
-struct Taken<'a>(&'a StatsTotals);
-
-impl Figured for Taken<'_> {
-    fn figure(&self, _: Figure) -> i64 {
-        i64::try_from(self.0.channel_message_count).unwrap_or(i64::MAX)
-    }
+fn taken(totals: &StatsTotals) -> StatsTotals {
+    StatsTotals { message_count: totals.channel_message_count, ..*totals }
 }
 
 /// The figures that have a curve on this page.
 pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
-    row("", &Taken(totals), &[Figure::Messages])
+    row("", &taken(totals), &[Figure::Messages])
 }
 
 /// The page of the counter. `totals` is `None` if there are too many topics to ask for.
@@ -29,7 +25,7 @@ pub(super) fn counter(frame: &Frame, totals: Option<&StatsTotals>, nodes: usize)
         h1 { "Messages of all channels on " (counted(nodes, "node")) }
         @match totals {
             Some(totals) => {
-                div class="counter" { (head(frame, &[Figure::Messages], &Taken(totals))) }
+                div class="counter" { (head(frame, &[Figure::Messages], &taken(totals))) }
                 p class="small" { "A message counts once for each channel that has taken it." }
             }
             None => p {

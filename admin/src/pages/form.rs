@@ -11,14 +11,21 @@ pub(super) fn hidden<T: AsRef<str>>(fields: &[(T, T)]) -> Markup {
     }
 }
 
+/// A form that sends `given` and what is entered in `fields`. `yes` is the label of its button.
+pub(super) fn form(to: &str, given: &[(&str, &str)], fields: &Markup, yes: &str) -> Markup {
+    html! {
+        form method="post" action=(to) { (hidden(given)) (fields) button type="submit" { (yes) } }
+    }
+}
+
 /// A button that acts at once, for actions that can be undone.
 pub(super) fn button(to: &str, action: &str, label: &str) -> Markup {
-    html! {
-        form method="post" action=(to) {
-            (hidden(&[("action", action)]))
-            button type="submit" { (label) }
-        }
-    }
+    form(to, &[("action", action)], &html! {}, label)
+}
+
+/// The button that pauses a topic or channel, or resumes it.
+pub(super) fn pause(to: &str, is_paused: bool) -> Markup {
+    if is_paused { button(to, "unpause", "Resume") } else { button(to, "pause", "Pause") }
 }
 
 /// A button that opens a form with `fields`, for an action that destroys nothing.
@@ -30,11 +37,7 @@ pub(super) fn folded(
     html! {
         details class="ask" {
             summary { (label) "\u{2026}" }
-            form method="post" action=(to) {
-                (hidden(&[("action", action)]))
-                (fields)
-                button type="submit" { (yes) }
-            }
+            (form(to, &[("action", action)], fields, yes))
         }
     }
 }
@@ -86,6 +89,12 @@ impl Question<'_> {
             }
         }
     }
+}
+
+/// The usual [`Question`]: its action has no parameters, and `label` is one verb.
+pub(super) fn confirm(to: &str, action: &str, label: &str, of: &str, consequence: &str) -> Markup {
+    let (fields, yes) = (&[("action", action)], &format!("{label} it"));
+    Question { to, fields, label, of, consequence, yes }.ask()
 }
 
 /// A tag beside the name of a paused topic or channel.

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::form::Question;
+use super::form::confirm;
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
 use super::topics::new_topic;
@@ -48,17 +48,10 @@ pub(super) fn lookup(
 }
 
 fn row(frame: &Frame, topic: &str) -> Markup {
+    let to = frame.link(&["topics", topic]);
+    let consequence = format!("Lookups forget {topic} and its channels.");
     html! {
-        a href=(frame.link(&["topics", topic])) { (topic) } " "
-        @if frame.may_change {
-            (Question {
-                to: &frame.link(&["topics", topic]),
-                fields: &[("action", "delete")],
-                label: "Forget",
-                of: topic,
-                consequence: &format!("Lookups forget {topic} and its channels."),
-                yes: "Forget it",
-            }.ask())
-        }
+        a href=(to) { (topic) } " "
+        @if frame.may_change { (confirm(&to, "delete", "Forget", topic, &consequence)) }
     }
 }

@@ -7,19 +7,15 @@ use super::form::paused;
 use super::frame::{Frame, Tab, headline};
 use super::list::{Listed, Wanted};
 use super::nodes::{actions, facts, state};
-use super::numbers::{ACTION, cells, columns, head, text};
+use super::numbers::{ACTION, TOTALS, cells, columns, head, text};
 use super::topic::{CHANNEL, tombstone};
 use super::troubles::About;
 use crate::nsqadmin::{ChannelSums, Figure, Figured, Key, NodeRow, TopicSums};
 use crate::words::counted;
 
-/// Figures over all topics of the node.
-const HEAD: [Figure; 5] =
-    [Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Messages, Figure::Consumers];
-
 /// The figures that have a curve on this page.
 pub(super) fn moving(totals: &StatsTotals) -> Vec<(Key, i64)> {
-    crate::nsqadmin::row("", totals, &HEAD)
+    crate::nsqadmin::row("", totals, &TOTALS)
 }
 
 /// A topic with the sums of its channels, or one of these.
@@ -73,7 +69,7 @@ pub(super) fn node(
         }
         @match own {
             Some((topics, totals)) => {
-                (head(frame, &HEAD, totals))
+                (head(frame, &TOTALS, totals))
                 section {
                     h2 { (headline(topics.len(), "topic")) }
                     @if !topics.is_empty() { (queues(frame, &row.address, topics, wanted)) }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::form::{Question, button};
+use super::form::{button, confirm};
 use super::frame::{Frame, Tab, headline};
 use super::list::{Listed, Wanted};
 use super::numbers::{ACTION, number, numbers, past_cell, text};
@@ -134,37 +134,27 @@ pub(super) fn actions(frame: &Frame, node: &NodeHealth) -> Markup {
     let to = &frame.link(&["nodes", name]);
     let Backlog { unfinished, only_here } = node.backlog.unwrap_or_default();
     match node.state {
-        NodeState::Down => Question {
-            to,
-            fields: &[("action", "forget")],
-            label: "Forget",
-            of: name,
-            consequence: &format!(
+        NodeState::Down => {
+            let loss = match node.backlog {
+                Some(_) => format!("Its disk alone has {}.", counted(only_here, "message")),
+                None => "Messages without a copy stay on its disk.".to_owned(),
+            };
+            let consequence = format!(
                 "For a node that never returns. The others stop listing {name}, and deliver its \
-                 copies at once. {}",
-                match node.backlog {
-                    Some(_) => format!("Its disk alone has {}.", counted(only_here, "message")),
-                    None => "Messages without a copy stay on its disk.".to_owned(),
-                }
-            ),
-            yes: "Forget it",
+                 copies at once. {loss}"
+            );
+            confirm(to, "forget", "Forget", name, &consequence)
         }
-        .ask(),
         _ if node.uptime.is_none() || !node.row.is_grapevine() => html! {},
         _ if node.is_draining => button(to, "undrain", "End the drain"),
-        _ => Question {
-            to,
-            fields: &[("action", "drain")],
-            label: "Drain",
-            of: name,
-            consequence: &format!(
+        _ => {
+            let consequence = format!(
                 "{name} refuses all publishers until the drain is ended, also after a restart. \
                  Consumers take what it has: {}.",
                 counted(unfinished, "message")
-            ),
-            yes: "Drain it",
+            );
+            confirm(to, "drain", "Drain", name, &consequence)
         }
-        .ask(),
     }
 }
 

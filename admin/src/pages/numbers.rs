@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 
 use maud::{Markup, html};
 
-use super::form::paused;
 use super::frame::{Frame, term};
 use super::list::Wanted;
 use crate::nsqadmin::{Figure, Figured};
@@ -13,6 +12,10 @@ use crate::words::{column_key, count, rate};
 /// The size of a curve in its units.
 const CURVE_WIDTH: f64 = 60.0;
 const CURVE_HEIGHT: f64 = 12.0;
+
+/// Figures over all topics, of the cluster or of one node.
+pub(super) const TOTALS: [Figure; 5] =
+    [Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Messages, Figure::Consumers];
 
 /// The figures of a whole page, side by side, each with its curve.
 pub(super) fn head(frame: &Frame, figures: &[Figure], of: &impl Figured) -> Markup {
@@ -120,10 +123,10 @@ pub(super) fn headed_table(
     }
 }
 
-/// The head of a row: a link to the page at `path`, and whether its subject is paused.
-pub(super) fn row_head(frame: &Frame, path: &[&str], is_paused: bool) -> Markup {
+/// The head of a row: a link to the page at `path`, and the `tags` of its subject.
+pub(super) fn row_head(frame: &Frame, path: &[&str], tags: Markup) -> Markup {
     let name = path.last().unwrap_or(&"");
-    html! { th scope="row" { a href=(frame.link(path)) { (name) } (paused(is_paused)) } }
+    html! { th scope="row" { a href=(frame.link(path)) { (name) } (tags) } }
 }
 
 /// The figures of one row, as cells. `row` is the row's name in `frame.past`.
@@ -186,13 +189,16 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use grapevine_protocol::documents::StatsTotals;
+
     use super::*;
-    use crate::nsqadmin::{Past, TopicFigures, row};
+    use crate::nsqadmin::{Past, row};
 
     #[test]
     fn a_figure_that_moves_has_a_rate_and_a_curve_and_one_at_rest_neither() {
         let (mut past, figures) = (Past::default(), [Figure::Messages, Figure::Waiting]);
-        let at = |messages| TopicFigures { messages, waiting: 3, ..TopicFigures::default() };
+        let at =
+            |messages| StatsTotals { message_count: messages, depth: 3, ..StatsTotals::default() };
         for second in 0..5 {
             let figures = row("t", &at(second * second), &figures);
             past.add(Duration::from_secs(second), 0, figures);

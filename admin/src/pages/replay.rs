@@ -3,26 +3,23 @@
 use grapevine_protocol::documents::SeekDocument;
 use maud::{Markup, html};
 
-use super::form::hidden;
+use super::form::{form, hidden};
 use super::frame::{Frame, Tab};
 use crate::words::{count, counted};
 
 /// The form that asks for a place. `place`: the last input.
 pub(super) fn replay_form(to: &str, place: &str) -> Markup {
-    html! {
-        form method="post" action=(to) {
-            (hidden(&[("action", "seek"), ("preview", "true")]))
-            p { "Consumers get all messages from a point in the past again. You see the numbers \
-                 before anything changes." }
-            p { label { "Replay from " input name="to" value=(place) required placeholder="90m"; } }
-            p class="small" {
-                "How long ago (" code { "90m" } ", " code { "2d" } ", " code { "yesterday" }
-                "), a time (" code { "2026-01-15 08:00" } "), " code { "oldest" }
-                ", or the id of a message. " code { "newest" } " drops all that waits."
-            }
-            button type="submit" { "Preview" }
+    let fields = html! {
+        p { "Consumers get all messages from a point in the past again. You see the numbers \
+             before anything changes." }
+        p { label { "Replay from " input name="to" value=(place) required placeholder="90m"; } }
+        p class="small" {
+            "How long ago (" code { "90m" } ", " code { "2d" } ", " code { "yesterday" }
+            "), a time (" code { "2026-01-15 08:00" } "), " code { "oldest" }
+            ", or the id of a message. " code { "newest" } " drops all that waits."
         }
-    }
+    };
+    form(to, &[("action", "seek"), ("preview", "true")], &fields, "Preview")
 }
 
 /// The page before a channel moves to `place`: what that would do, or why it is refused. `oldest`:

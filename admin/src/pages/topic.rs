@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::form::{Question, button, folded, name_field, paused};
+use super::form::{Question, confirm, folded, name_field, pause, paused};
 use super::frame::{Frame, Tab, headline};
 use super::graphs::{Kind, graphs};
 use super::list::{Listed, Wanted};
@@ -123,11 +123,9 @@ fn found(
 fn channel_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
     let row = |channel: &ChannelSums| {
         let (topic, name) = (&sums.topic_name, &channel.channel_name);
+        let tags = html! { (paused(channel.paused)) (frame.tag_of(topic, Some(name))) };
         html! { tr data-row=(name) {
-            th scope="row" {
-                a href=(frame.link(&["topics", topic, name])) { (name) }
-                (paused(channel.paused)) (frame.tag_of(topic, Some(name)))
-            }
+            (row_head(frame, &["topics", topic, name], tags))
             (cells(frame, name, &CHANNEL, channel))
         } }
     };
@@ -137,7 +135,7 @@ fn channel_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
 fn node_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
     let row = |node: &TopicSums| {
         html! { tr data-row=(node.node) {
-            (row_head(frame, &["nodes", &node.node], node.paused))
+            (row_head(frame, &["nodes", &node.node], paused(node.paused)))
             td { (node.hostname) }
             (cells(frame, &node.node, &NODE, node))
             @if frame.may_change { td { (tombstone(frame, node, &node.node)) } }
@@ -185,24 +183,15 @@ fn actions(to: &str, sums: &TopicSums, has_copies: bool) -> Markup {
         } }
         p class="small" { "0 leaves the number to policies and flags." }
     };
+    let held = counted(sums.depth, "message");
+    let emptied = format!("Drops {held} that the topic holds. Its channels keep theirs.");
     html! {
         section class="actions" aria-label="Actions on all nodes" {
             (publish(to))
             (new_channel(to))
             @if has_copies { (folded(to, ("copies", "Copies", "Set the copies"), &copies)) }
-            @if sums.paused { (button(to, "unpause", "Resume")) }
-            @else { (button(to, "pause", "Pause")) }
-            (Question {
-                to,
-                fields: &[("action", "empty")],
-                label: "Empty",
-                of: "the topic",
-                consequence: &format!(
-                    "Drops {} that the topic holds. Its channels keep theirs.",
-                    counted(sums.depth, "message")
-                ),
-                yes: "Empty it",
-            }.ask())
+            (pause(to, sums.paused))
+            (confirm(to, "empty", "Empty", "the topic", &emptied))
             (delete(to, &sums.topic_name, Some(sums)))
         }
     }
@@ -230,20 +219,13 @@ fn unfinished(sums: &TopicSums) -> i64 {
 }
 
 fn delete(to: &str, name: &str, sums: Option<&TopicSums>) -> Markup {
-    Question {
-        to,
-        fields: &[("action", "delete")],
-        label: "Delete",
-        of: "the topic",
-        consequence: &format!(
-            "Deletes {name} on every node, with its channels and {}. Connections of consumers \
-             that end: {}. This cannot be undone.",
-            counted(sums.map_or(0, unfinished), "unfinished message"),
-            count(sums.map_or(0, |sums| sums.figure(Figure::Consumers))),
-        ),
-        yes: "Delete it",
-    }
-    .ask()
+    let consequence = format!(
+        "Deletes {name} on every node, with its channels and {}. Connections of consumers that \
+         end: {}. This cannot be undone.",
+        counted(sums.map_or(0, unfinished), "unfinished message"),
+        count(sums.map_or(0, |sums| sums.figure(Figure::Consumers))),
+    );
+    confirm(to, "delete", "Delete", "the topic", &consequence)
 }
 
 /// Percentiles from publishing to FIN, if nodes measure them.

@@ -6,15 +6,11 @@ use super::content::TopicList;
 use super::form::{folded, name_field, paused};
 use super::frame::{Frame, Tab};
 use super::list::Wanted;
-use super::numbers::{cells, columns, head, number, text};
+use super::numbers::{TOTALS, cells, columns, head, number, row_head, text};
 use super::troubles::About;
 use crate::health::NodeState;
 use crate::nsqadmin::{Figure, Key, TopicRow, row};
 use crate::words::{count, counted};
-
-/// Figures over all topics.
-const HEAD: [Figure; 5] =
-    [Figure::Waiting, Figure::InFlight, Figure::Deferred, Figure::Messages, Figure::Consumers];
 
 /// Figures of each topic.
 const COLUMNS: [Figure; 4] =
@@ -31,7 +27,7 @@ pub(super) fn topics(frame: &Frame, list: &TopicList, wanted: &Wanted) -> String
         div class="actions" { @if frame.may_change { (new_topic(frame)) } }
         div {
             @if let Some(totals) = list.totals.as_ref().filter(|_| list.all > 0) {
-                (head(frame, &HEAD, totals))
+                (head(frame, &TOTALS, totals))
             }
         }
         (frame.left_out())
@@ -74,7 +70,7 @@ pub(super) fn new_topic(frame: &Frame) -> Markup {
 
 /// The figures that have a curve on this page.
 pub(super) fn moving(list: &TopicList) -> Vec<(Key, i64)> {
-    let totals = list.totals.iter().flat_map(|totals| row("", totals, &HEAD));
+    let totals = list.totals.iter().flat_map(|totals| row("", totals, &TOTALS));
     let rows = list.rows.iter().filter_map(|topic| {
         topic.figures.as_ref().map(|figures| row(&topic.name, figures, &COLUMNS[..3]))
     });
@@ -85,14 +81,12 @@ fn topic_table(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Markup {
     let figures =
         if list.rows.iter().any(|row| row.figures.is_some()) { &COLUMNS[..] } else { &[] };
     let row = |row @ TopicRow { name, figures, .. }: &TopicRow| {
+        let tags = html! {
+            (paused(row.is_paused)) (frame.tag_of(name, None))
+            @if row.has_paused_channel { " " span class="tag paused" { "channel paused" } }
+        };
         html! { tr data-row=(name) {
-            th scope="row" {
-                a href=(frame.link(&["topics", name])) { (name) }
-                (paused(figures.is_some_and(|it| it.is_paused))) (frame.tag_of(name, None))
-                @if figures.is_some_and(|it| it.has_paused_channel) {
-                    " " span class="tag paused" { "channel paused" }
-                }
-            }
+            (row_head(frame, &["topics", name], tags))
             @if let Some(figures) = figures { (cells(frame, name, &COLUMNS, figures)) }
             td class="n" { @if row.nodes == 0 { "none" } @else { (count(row.nodes)) } }
         } }
@@ -104,13 +98,13 @@ fn topic_table(frame: &Frame, list: &TopicList, wanted: &Wanted) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nsqadmin::{TopicFigures, TopicRow};
     use grapevine_http::Query;
+    use grapevine_protocol::documents::StatsTotals;
 
     #[test]
     fn a_list_says_how_much_there_is_and_what_was_not_found() {
-        let figures = Some(TopicFigures { waiting: 1_234, ..TopicFigures::default() });
-        let row = TopicRow { name: "orders".to_owned(), nodes: 1, figures };
+        let figures = Some(StatsTotals { depth: 1_234, ..StatsTotals::default() });
+        let row = TopicRow { name: "orders".to_owned(), nodes: 1, figures, ..TopicRow::default() };
         let list =
             TopicList { rows: vec![row], found: 1, all: 3, nodes: 2, ..TopicList::default() };
         let show = |list: &TopicList, query| {

@@ -53,19 +53,10 @@ pub(super) fn tag(kind: Option<Kind>) -> Markup {
 }
 
 impl Frame {
-    /// The troubles of a topic and its channels, or of one channel, the worst first.
-    pub(super) fn troubles_of<'a>(
-        &'a self,
-        topic: &'a str,
-        channel: Option<&'a str>,
-    ) -> impl Iterator<Item = &'a Trouble> {
-        let all = self.health.iter().flat_map(|health| &health.troubles);
-        all.filter(move |it| it.is_of_queue(topic, channel))
-    }
-
-    /// The tag of the worst of [`troubles_of`](Self::troubles_of).
+    /// The tag of the worst trouble of a topic and its channels, or of one channel.
     pub(super) fn tag_of(&self, topic: &str, channel: Option<&str>) -> Markup {
-        tag(self.troubles_of(topic, channel).next().map(|it| it.kind))
+        let mut all = self.health.iter().flat_map(|health| &health.troubles);
+        tag(all.find(|it| it.is_of_queue(topic, channel)).map(|it| it.kind))
     }
 
     /// The nodes that are down or cut off. Figures and changes leave them out.
