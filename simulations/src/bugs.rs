@@ -5,37 +5,48 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use grapevine_gossip::mutant::Mutant;
 use serde::Serialize;
 
 use crate::outcome::Outcome;
+use crate::parse;
 use crate::plan::Plan;
-use crate::swarm::{Population, baseline};
+use crate::swarm::{Population, baseline, in_threads};
 
 /// The rule that two runs of one plan must be equal.
 pub const TWICE_RULE: &str = "D1";
 
 /// Settings of a search.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Search {
     /// Bugs to look for.
+    #[arg(skip)]
     pub mutants: Vec<Mutant>,
-    /// Maximum number of seeds for each bug.
-    pub seeds_max: u64,
-    /// Time for all bugs together.
+    /// Time for all of them
+    #[arg(long, value_name = "TIME", value_parser = parse::time, default_value = "30s")]
     pub budget: Duration,
-    /// Threads.
-    pub jobs: usize,
-    /// Extra seeds after the first find, to see which other rules notice the bug.
+    /// Seeds to try for each
+    #[arg(long, default_value = "2000")]
+    pub seeds: u64,
+    /// Threads; as many as there are cores
+    #[arg(long, value_parser = parse::jobs)]
+    pub jobs: Option<usize>,
+    /// Go on after a find and show which rules notice which bugs
+    #[arg(long)]
+    pub matrix: bool,
+    /// Seeds to go on with, for the matrix
+    #[arg(long, default_value = "100")]
     pub more: u64,
-    /// Seeds that are run twice if no rule is broken. Some bugs only make runs differ.
-    pub twice: u64,
-    /// Number of seeds whose figures are compared with and without the bug. This finds bugs that
-    /// only cause delays. 0: no comparison.
+    /// Compare the figures of this many seeds with and without the bug, if none of them finds it
+    /// alone; 0: do not
+    #[arg(long, default_value = "1000")]
     pub population: u64,
+    /// Seeds that are run twice, for bugs that only make runs differ
+    #[arg(long, default_value = "5")]
+    pub twice: u64,
 }
 
 /// A bug that was found.
@@ -49,8 +60,8 @@ pub struct Found {
     pub seed: u64,
     /// Found only by comparing the figures of many runs (rules P1 to P4).
     pub is_of_many: bool,
-    /// Time of the search, including the run without the bug.
-    pub took: Duration,
+    /// Seconds of the search, including the run without the bug.
+    pub took_s: f64,
 }
 
 /// Result of the search for one bug.
@@ -84,20 +95,15 @@ impl Search {
         done: &(dyn Fn(&Bug) + Sync),
     ) -> Vec<Bug> {
         let deadline = Instant::now().checked_add(self.budget);
-        let (clean, figures) = (Mutex::default(), Mutex::default());
+        let (clean, figures) = (Mutex::default(), OnceLock::new());
         let searcher = Searcher { search: self, plan, run, deadline, clean, figures };
         let next = AtomicUsize::new(0);
         let results = Mutex::new(Vec::new());
-        std::thread::scope(|scope| {
-            for _ in 0..self.jobs.max(1) {
-                scope.spawn(|| {
-                    while let Some(&mutant) = self.mutants.get(next.fetch_add(1, Ordering::Relaxed))
-                    {
-                        let bug = searcher.one(mutant);
-                        done(&bug);
-                        results.lock().unwrap_or_else(PoisonError::into_inner).push(bug);
-                    }
-                });
+        in_threads(self.jobs, &|| {
+            while let Some(&mutant) = self.mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let bug = searcher.one(mutant);
+                done(&bug);
+                results.lock().unwrap_or_else(PoisonError::into_inner).push(bug);
             }
         });
         let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -115,7 +121,7 @@ struct Searcher<'a> {
     /// Whether each seed passes without a bug.
     clean: Mutex<BTreeMap<u64, bool>>,
     /// Figures of the first [`Search::population`] seeds without a bug. Computed when first needed.
-    figures: Mutex<Option<BTreeMap<String, f64>>>,
+    figures: OnceLock<Option<BTreeMap<String, f64>>>,
 }
 
 impl Searcher<'_> {
@@ -134,7 +140,7 @@ impl Searcher<'_> {
             is_cut_short: false,
             took: Duration::ZERO,
         };
-        let mut last = self.search.seeds_max;
+        let mut last = self.search.seeds;
         let mut population = Population::default();
         while bug.seeds < last {
             if self.is_over() {
@@ -161,9 +167,9 @@ impl Searcher<'_> {
             }
             *bug.rules.entry(rule.clone()).or_default() += 1;
             if bug.found.is_none() {
-                bug.found =
-                    Some(Found { rule, name, seed, is_of_many: false, took: started.elapsed() });
-                last = last.min(seed + 1 + self.search.more);
+                let took_s = started.elapsed().as_secs_f64();
+                bug.found = Some(Found { rule, name, seed, is_of_many: false, took_s });
+                last = last.min(seed + 1 + if self.search.matrix { self.search.more } else { 0 });
             }
         }
         bug.took = started.elapsed();
@@ -182,8 +188,7 @@ impl Searcher<'_> {
 
     /// Compares the figures of all runs so far with those of the same seeds without the bug.
     fn slower(&self, population: &Population, seeds: u64, started: Instant) -> Option<Found> {
-        let mut figures = self.figures.lock().unwrap_or_else(PoisonError::into_inner);
-        if figures.is_none() {
+        let figures = self.figures.get_or_init(|| {
             let mut clean = Population::default();
             for seed in 0..seeds {
                 if self.is_over() {
@@ -198,18 +203,14 @@ impl Searcher<'_> {
                     clean.add(&plan, &outcome);
                 }
             }
-            *figures = Some(baseline::figures(&clean));
-        }
+            Some(baseline::figures(&clean))
+        });
         let now = baseline::figures(population);
         let all = baseline::compare(figures.as_ref()?, &now);
         let worst = all.into_iter().find(|comparison| !comparison.is_kept)?;
-        Some(Found {
-            rule: worst.rule.to_owned(),
-            name: worst.name.to_owned(),
-            seed: seeds,
-            is_of_many: true,
-            took: started.elapsed(),
-        })
+        let (rule, name) = (worst.rule.to_owned(), worst.name.to_owned());
+        let took_s = started.elapsed().as_secs_f64();
+        Some(Found { rule, name, seed: seeds, is_of_many: true, took_s })
     }
 
     /// Whether the seed passes without a bug. The result is cached.
@@ -231,9 +232,10 @@ mod tests {
     fn search(mutants: &[Mutant]) -> Search {
         Search {
             mutants: mutants.to_vec(),
-            seeds_max: 50,
+            seeds: 50,
             budget: Duration::from_secs(60),
-            jobs: 2,
+            jobs: Some(2),
+            matrix: true,
             more: 0,
             twice: 5,
             population: 0,

@@ -72,13 +72,13 @@ fn run(command: &Command, answer: &mut Answer) -> Ending {
         Command::Replay(args) => replay::run(args, answer),
         Command::Shrink(args) => shrink::run(args, answer),
         Command::Render(args) => render::run(args, answer),
-        Command::Diff(args) => diff::run(args, answer),
+        Command::Diff { left, right } => diff::run(left, right, answer),
         Command::Mutants(args) => mutants::run(args, answer),
         Command::Report(args) => report::run(args, answer),
         Command::Bench(args) => bench::run(args, answer),
-        Command::Selftest(args) => selftest::run(args, answer),
-        Command::List(args) => knowledge::list(args, answer),
-        Command::Explain(args) => knowledge::explain(args, answer),
+        Command::Selftest { seeds } => selftest::run(*seeds, answer),
+        Command::List { scenario } => knowledge::list(scenario.as_deref(), answer),
+        Command::Explain { rule } => knowledge::explain(rule.as_deref(), answer),
         Command::Schema => {
             answer.print(crate::scenario::SCHEMA);
             Ok(Verdict::Pass)

@@ -14,6 +14,7 @@ pub mod expect;
 pub mod figure;
 mod packed;
 mod page;
+mod parse;
 pub mod render;
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a report has a budget")]
 pub mod report;

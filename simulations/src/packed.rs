@@ -19,7 +19,7 @@ pub(crate) fn pack(bytes: &[u8]) -> Vec<u8> {
     compress_to_vec(bytes, CompressionLevel::Fastest)
 }
 
-/// Compresses the bytes written to it. [`finish`](Self::finish) must be called at the end.
+/// Compresses the bytes written to it. A flush ends a frame, and must be the last call.
 pub(crate) struct Packer<W> {
     piece: Vec<u8>,
     to: W,
@@ -29,32 +29,22 @@ impl<W: Write> Packer<W> {
     pub(crate) const fn new(to: W) -> Self {
         Self { piece: Vec::new(), to }
     }
-
-    fn put(&mut self) -> io::Result<()> {
-        if !self.piece.is_empty() {
-            self.to.write_all(&pack(&self.piece))?;
-            self.piece.clear();
-        }
-        Ok(())
-    }
-
-    /// Writes the last frame.
-    pub(crate) fn finish(mut self) -> io::Result<()> {
-        self.put()?;
-        self.to.flush()
-    }
 }
 
 impl<W: Write> Write for Packer<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.piece.extend_from_slice(bytes);
         if self.piece.len() >= PIECE_BYTES {
-            self.put()?;
+            self.flush()?;
         }
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        if !self.piece.is_empty() {
+            self.to.write_all(&pack(&self.piece))?;
+            self.piece.clear();
+        }
         self.to.flush()
     }
 }
@@ -107,7 +97,7 @@ mod tests {
             let mut packed = Vec::new();
             let mut packer = Packer::new(&mut packed);
             text.lines().for_each(|line| writeln!(packer, "{line}").unwrap());
-            packer.finish().unwrap();
+            packer.flush().unwrap();
             if lines > 0 {
                 assert_eq!(unpack(&packed).unwrap(), text.as_bytes(), "{lines}");
                 assert!(packed.len() < text.len() / 2 + 100, "{} of {}", packed.len(), text.len());

@@ -6,46 +6,51 @@ mod population;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 pub use self::population::{Population, Quantiles};
 use crate::execute::Execute;
 use crate::outcome::Outcome;
+use crate::parse;
 use crate::plan::Plan;
 
 /// What to run, and when to stop.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub struct Order {
     /// Number of scenarios. Each seed is run with each of them.
+    #[arg(skip)]
     pub scenarios: usize,
     /// Seeds.
+    #[arg(skip)]
     pub seeds: Range<u64>,
-    /// Threads.
-    pub jobs: usize,
-    /// Time limit. No run starts later.
+    /// Threads; as many as there are cores
+    #[arg(long, value_parser = parse::jobs)]
+    pub jobs: Option<usize>,
+    /// Start no run after this time: 60s
+    #[arg(long, value_name = "TIME", value_parser = parse::time)]
     pub budget: Option<Duration>,
-    /// Stop after this many runs in a row without a new coverage point.
+    /// Stop after this many runs that reached nothing new
+    #[arg(long, value_name = "RUNS")]
     pub until_coverage_stable: Option<u64>,
-    /// Share of the runs that are repeated and compared, from 0 to 1.
+    /// Share of the runs that are done twice and compared event by event: twice=1.0
+    #[arg(long = "check", value_name = "twice=SHARE", value_parser = parse::twice)]
+    #[arg(default_value = "twice=0")]
     pub twice: f64,
-    /// Whether to continue after a failure.
+    /// Go on after a failure
+    #[arg(long)]
     pub keep_going: bool,
 }
 
 impl Order {
     /// Runs all these seeds of one scenario, also after failures.
-    pub fn all_of(seeds: Range<u64>, jobs: usize) -> Self {
-        Self {
-            scenarios: 1,
-            seeds,
-            jobs,
-            budget: None,
-            until_coverage_stable: None,
-            twice: 0.0,
-            keep_going: true,
-        }
+    pub fn all_of(seeds: Range<u64>, jobs: Option<usize>, budget: Option<Duration>) -> Self {
+        Self { scenarios: 1, seeds, jobs, budget, keep_going: true, ..Self::default() }
+    }
+
+    /// Number of requested runs.
+    pub fn runs(&self) -> u64 {
+        self.seeds.end.saturating_sub(self.seeds.start).saturating_mul(self.scenarios.max(1) as u64)
     }
 }
 
@@ -58,28 +63,15 @@ pub struct Item {
     pub seed: u64,
 }
 
-/// A run that broke a rule.
+/// A finished run.
 #[derive(Clone, Debug)]
-pub struct Failure {
-    /// The run.
+pub struct Run {
+    /// Its scenario and seed.
     pub item: Item,
     /// The plan that was executed.
     pub plan: Plan,
     /// Its result.
     pub outcome: Outcome,
-}
-
-/// A run that differed when it was repeated.
-#[derive(Clone, Debug)]
-pub struct Mismatch {
-    /// The run.
-    pub item: Item,
-    /// The plan that was executed.
-    pub plan: Plan,
-    /// First result.
-    pub first: Outcome,
-    /// Second result.
-    pub second: Outcome,
 }
 
 /// Why the swarm stopped.
@@ -107,13 +99,13 @@ pub struct Swarm {
     /// Number of requested runs.
     pub wanted: u64,
     /// The first failures, lowest seed first.
-    pub failures: Vec<Failure>,
+    pub failures: Vec<Run>,
     /// Number of runs that broke a rule.
     pub failed: u64,
     /// Number of repeated runs.
     pub repeated: u64,
-    /// Repeated runs that differed, lowest seed first.
-    pub mismatches: Vec<Mismatch>,
+    /// Repeated runs that differed, each with its second result, lowest seed first.
+    pub mismatches: Vec<(Run, Outcome)>,
     /// Why the swarm stopped.
     pub stopped: Stopped,
     /// Wall time.
@@ -129,39 +121,29 @@ impl Swarm {
         progress: &(dyn Fn(&Self) + Sync),
     ) -> Self {
         let started = Instant::now();
-        let seeds = order.seeds.end.saturating_sub(order.seeds.start);
-        let scenarios = order.scenarios.max(1) as u64;
-        let wanted = seeds.saturating_mul(scenarios);
+        let (wanted, scenarios) = (order.runs(), order.scenarios.max(1) as u64);
         let item_of = |index: u64| Item {
             scenario: usize::try_from(index % scenarios).unwrap_or_default(),
             seed: order.seeds.start + index / scenarios,
         };
         let swarm = Self { wanted, ..Self::default() };
         let gathered = Mutex::new(Gathering { swarm, ..Gathering::default() });
-        let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
-        let work = || {
-            loop {
-                let over = order.budget.is_some_and(|budget| started.elapsed() >= budget);
-                if over || stop.load(Ordering::Relaxed) {
-                    break;
-                }
-                // Indices are given out in order, so all lower ones have been given out before.
-                let index = next.fetch_add(1, Ordering::Relaxed);
-                if index >= wanted {
-                    break;
-                }
-                let run = Run::execute(item_of(index), order, plan, execute);
-                let mut gathering = gathered.lock().unwrap_or_else(PoisonError::into_inner);
-                gathering.take(index, run, order, started);
-                if gathering.swarm.stopped != Stopped::Done {
-                    stop.store(true, Ordering::Relaxed);
-                }
+        let gathering = || gathered.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_over = || order.budget.is_some_and(|budget| started.elapsed() >= budget);
+        in_threads(order.jobs, &|| {
+            while !is_over() {
+                let Some(index) = gathering().give_out() else { break };
+                let item = item_of(index);
+                let plan = plan(item);
+                let outcome = execute(&plan, None);
+                let second = is_repeated(item.seed, order.twice).then(|| execute(&plan, None));
+                let mut gathering = gathering();
+                gathering.take(index, (Run { item, plan, outcome }, second), order);
+                gathering.swarm.took = started.elapsed();
                 progress(&gathering.swarm);
             }
-        };
-        in_threads(order.jobs.max(1), &work);
-        let gathering = gathered.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let mut swarm = gathering.swarm;
+        });
+        let mut swarm = std::mem::take(&mut gathering().swarm);
         swarm.took = started.elapsed();
         if swarm.stopped == Stopped::Done && swarm.population.runs < wanted {
             swarm.stopped = Stopped::Budget;
@@ -170,37 +152,20 @@ impl Swarm {
     }
 }
 
-/// Calls `work` in this many threads. The current thread is one of them.
-pub(crate) fn in_threads(jobs: usize, work: &(dyn Fn() + Sync)) {
+/// The number of threads for `--jobs`: by default one for each core.
+pub(crate) fn threads(jobs: Option<usize>) -> usize {
+    jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
+}
+
+/// Calls `work` in each of the [`threads`]. The current thread is one of them.
+pub(crate) fn in_threads(jobs: Option<usize>, work: &(dyn Fn() + Sync)) {
     std::thread::scope(|scope| {
-        for _ in 1..jobs {
+        for _ in 1..threads(jobs) {
             // If a thread cannot start, the others do its work.
             let _ = std::thread::Builder::new().spawn_scoped(scope, work);
         }
         work();
     });
-}
-
-/// A finished run that is not collected yet.
-struct Run {
-    item: Item,
-    plan: Plan,
-    outcome: Outcome,
-    second: Option<Outcome>,
-}
-
-impl Run {
-    fn execute(
-        item: Item,
-        order: &Order,
-        plan: &(dyn Fn(Item) -> Plan + Sync),
-        execute: &Execute<'_>,
-    ) -> Self {
-        let plan = plan(item);
-        let outcome = execute(&plan, None);
-        let second = is_repeated(item.seed, order.twice).then(|| execute(&plan, None));
-        Self { item, plan, outcome, second }
-    }
 }
 
 /// Whether a seed is repeated. This depends only on the seed and the share.
@@ -213,48 +178,55 @@ fn is_repeated(seed: u64, share: f64) -> bool {
 #[derive(Default)]
 struct Gathering {
     swarm: Swarm,
+    /// Number of runs that were given out.
+    given: u64,
     /// Index of the next run to collect.
     next: u64,
     /// Runs that finished before one with a lower index. Their number is close to that of threads.
-    early: BTreeMap<u64, Run>,
+    early: BTreeMap<u64, (Run, Option<Outcome>)>,
 }
 
 impl Gathering {
-    fn take(&mut self, index: u64, run: Run, order: &Order, started: Instant) {
+    /// The index of a run to do. Indices are given out in order, so all lower ones were before.
+    fn give_out(&mut self) -> Option<u64> {
+        let is_open = self.swarm.stopped == Stopped::Done && self.given < self.swarm.wanted;
+        self.given += u64::from(is_open);
+        is_open.then(|| self.given - 1)
+    }
+
+    /// Takes a run, with its second result if it was repeated.
+    fn take(&mut self, index: u64, run: (Run, Option<Outcome>), order: &Order) {
         self.early.insert(index, run);
-        self.swarm.took = started.elapsed();
-        while let Some(run) = self.early.remove(&self.next) {
+        while let Some((run, second)) = self.early.remove(&self.next) {
             self.next += 1;
             // Later runs are not counted, since their number depends on the threads.
             if self.swarm.stopped == Stopped::Done {
-                self.swarm.count(run, order);
+                self.swarm.count(run, second, order);
             }
         }
     }
 }
 
 impl Swarm {
-    fn count(&mut self, run: Run, order: &Order) {
-        let Run { item, plan, outcome, second } = run;
-        self.population.add(&plan, &outcome);
+    fn count(&mut self, run: Run, second: Option<Outcome>, order: &Order) {
+        self.population.add(&run.plan, &run.outcome);
         let stable = order.until_coverage_stable;
         if stable.is_some_and(|runs| self.population.runs_without_news() >= runs) {
             self.stopped = Stopped::Stable;
         }
-        let failed = outcome.violation.is_some();
+        let failed = run.outcome.violation.is_some();
         let mut differs = false;
         if let Some(second) = second {
             self.repeated += 1;
-            differs = second != outcome;
+            differs = second != run.outcome;
             if differs && self.mismatches.len() < FAILURES_MAX {
-                let (plan, first) = (plan.clone(), outcome.clone());
-                self.mismatches.push(Mismatch { item, plan, first, second });
+                self.mismatches.push((run.clone(), second));
             }
         }
         if failed {
             self.failed += 1;
             if self.failures.len() < FAILURES_MAX {
-                self.failures.push(Failure { item, plan, outcome });
+                self.failures.push(run);
             }
         }
         if (failed || differs) && !order.keep_going {

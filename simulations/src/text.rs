@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::plan::Plan;
+use crate::outcome::Outcome;
+use crate::plan::{Plan, TimedFault};
 use crate::trace::What;
 
 /// `12,345`
@@ -71,6 +72,17 @@ pub(crate) fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, 
     plain.into()
 }
 
+/// The known name that is most like `name`, if their similarity (Jaro-Winkler) is above `least`.
+pub(crate) fn nearest<'a>(name: &str, known: &[&'a str], least: f64) -> Option<&'a str> {
+    let likeness = known.iter().map(|known| (strsim::jaro_winkler(name, known), *known));
+    likeness.filter(|it| it.0 > least).max_by(|a, b| a.0.total_cmp(&b.0)).map(|it| it.1)
+}
+
+/// The broken rule of a run; empty if all held.
+pub(crate) fn fail(outcome: &Outcome) -> String {
+    outcome.violation.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
 /// Describes an event from the view of its node.
 pub(crate) fn event(what: &What, plan: &Plan) -> String {
     let by = |stream: bool| if stream { "stream" } else { "datagram" };
@@ -94,18 +106,13 @@ pub(crate) fn event(what: &What, plan: &Plan) -> String {
         What::Life { to, epoch } => format!("is {to} (epoch {epoch:x})"),
         What::Fault { index, begins } => {
             let change = if *begins { "begins" } else { "ends" };
-            let fault = plan.faults.get(*index as usize);
-            let label = fault.map_or_else(
-                || format!("fault {index}"),
-                |fault| {
-                    let label = &fault.label;
-                    let class = fault.fault.name();
-                    let about = fault.fault.node().map(|node| format!(" of node {node}"));
-                    let label = if label.is_empty() { class.into() } else { name(label) };
-                    format!("fault {index}, {label}{}", about.unwrap_or_default())
-                },
-            );
-            format!("{label}: {change}")
+            let label =
+                plan.faults.get(*index as usize).map(|TimedFault { label, fault, .. }| {
+                    let about = fault.node().map(|node| format!(" of node {node}"));
+                    let label = if label.is_empty() { fault.name().into() } else { name(label) };
+                    format!(", {label}{}", about.unwrap_or_default())
+                });
+            format!("fault {index}{}: {change}", label.unwrap_or_default())
         }
         What::Heal => "everything is mended".to_owned(),
         What::Persist { epoch } => format!("has epoch {epoch:x} on its disk"),

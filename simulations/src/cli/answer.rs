@@ -1,7 +1,7 @@
 //! What a command answers: text or one JSON object, files, and signs of progress.
 
 use std::borrow::Cow;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -102,11 +102,6 @@ pub(super) fn err(text: &str) {
 /// Escapes control characters. Names from files could otherwise control the terminal.
 fn shown(text: &str) -> Cow<'_, str> {
     text::escaped(text, |c| c.is_control() && c != '\n' && c != '\t')
-}
-
-/// Whether stdout is a terminal.
-pub(super) fn is_watched() -> bool {
-    std::io::stdout().is_terminal()
 }
 
 /// A progress bar on stderr. Hidden if stderr is not a terminal.

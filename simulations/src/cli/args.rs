@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::scenario::span;
+use crate::bugs::Search;
+use crate::parse::{jobs, rate, seed, seeds, time};
+use crate::report::convergence;
+use crate::swarm::Order;
 
 /// Run a whole cluster in one process, break its network, and see what every node believes.
 ///
@@ -50,7 +53,12 @@ pub enum Command {
     /// Draw a run: one page that explains itself and works offline
     Render(RenderArgs),
     /// Show the first event in which two cases differ
-    Diff(DiffArgs),
+    Diff {
+        /// A case
+        left: PathBuf,
+        /// Another
+        right: PathBuf,
+    },
     /// Look for the bugs that are planted in a special build
     Mutants(MutantsArgs),
     /// Measure what the protocol promises, for clusters of several sizes, beside the targets
@@ -58,26 +66,23 @@ pub enum Command {
     /// How fast the simulator is, compared with its targets
     Bench(BenchArgs),
     /// Check the simulator itself: a broken cluster is caught, repeated runs are equal
-    Selftest(SelftestArgs),
+    Selftest {
+        /// Seeds that are run twice and in a second process
+        #[arg(long, default_value = "20")]
+        seeds: u64,
+    },
     /// The built-in scenarios
-    List(ListArgs),
+    List {
+        /// Print the file of this scenario, as a start for your own
+        scenario: Option<String>,
+    },
     /// The JSON Schema of scenario files, for editors
     Schema,
     /// What a rule means
-    Explain(ExplainArgs),
-}
-
-/// Which run.
-#[derive(Clone, Debug, Args)]
-pub struct Chosen {
-    /// Name of a built-in scenario, or a TOML file
-    pub scenario: String,
-    /// Decides everything the scenario leaves open
-    #[arg(long, value_parser = seed, default_value = "0")]
-    pub seed: u64,
-    /// Change a key of the scenario, e.g. net.loss=0.05; may be given several times
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    pub sets: Vec<String>,
+    Explain {
+        /// Id of a rule, e.g. S4; all of them if not given
+        rule: Option<String>,
+    },
 }
 
 /// What happens to failures.
@@ -97,9 +102,14 @@ pub struct Failures {
 /// Flags of `simulate run`.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// Which run.
-    #[command(flatten)]
-    pub chosen: Chosen,
+    /// Name of a built-in scenario, or a TOML file
+    pub scenario: String,
+    /// Decides everything the scenario leaves open
+    #[arg(long, value_parser = seed, default_value = "0")]
+    pub seed: u64,
+    /// Change a key of the scenario, e.g. net.loss=0.05; may be given several times
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub sets: Vec<String>,
     /// Draw the run as one page that explains itself and works offline
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
@@ -132,22 +142,9 @@ pub struct SwarmArgs {
     /// Change a key of every scenario, e.g. net.loss=0.05
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub sets: Vec<String>,
-    /// Threads; as many as there are cores
-    #[arg(long, value_parser = jobs)]
-    pub jobs: Option<usize>,
-    /// Start no run after this time: 60s
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    pub budget: Option<Duration>,
-    /// Stop after this many runs that reached nothing new
-    #[arg(long, value_name = "RUNS")]
-    pub until_coverage_stable: Option<u64>,
-    /// Share of the runs that are done twice and compared event by event: twice=1.0
-    #[arg(long = "check", value_name = "twice=SHARE", value_parser = twice)]
-    #[arg(default_value = "twice=0")]
-    pub twice: f64,
-    /// Go on after a failure
-    #[arg(long)]
-    pub keep_going: bool,
+    /// How the seeds are run.
+    #[command(flatten)]
+    pub order: Order,
     /// Compare the figures of all runs with those in this file; its seeds are run if none are given
     #[arg(long, value_name = "FILE")]
     pub baseline: Option<PathBuf>,
@@ -247,15 +244,6 @@ impl Format {
     }
 }
 
-/// Flags of `simulate diff`.
-#[derive(Clone, Debug, Args)]
-pub struct DiffArgs {
-    /// A case
-    pub left: PathBuf,
-    /// Another
-    pub right: PathBuf,
-}
-
 /// Flags of `simulate mutants`.
 #[derive(Clone, Debug, Args)]
 pub struct MutantsArgs {
@@ -271,28 +259,9 @@ pub struct MutantsArgs {
     /// Only these, e.g. M07; may be given several times
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Time for all of them
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "30s")]
-    pub budget: Duration,
-    /// Seeds to try for each
-    #[arg(long, default_value = "2000")]
-    pub seeds: u64,
-    /// Threads; as many as there are cores
-    #[arg(long, value_parser = jobs)]
-    pub jobs: Option<usize>,
-    /// Go on after a find and show which rules notice which bugs
-    #[arg(long)]
-    pub matrix: bool,
-    /// Seeds to go on with, for the matrix
-    #[arg(long, default_value = "100")]
-    pub more: u64,
-    /// Compare the figures of this many seeds with and without the bug, if none of them finds it
-    /// alone; 0: do not
-    #[arg(long, default_value = "1000")]
-    pub population: u64,
-    /// Seeds that are run twice, for bugs that only make runs differ
-    #[arg(long, default_value = "5")]
-    pub twice: u64,
+    /// How they are searched.
+    #[command(flatten)]
+    pub search: Search,
     /// Make each find small, and say how small and how fast
     #[arg(long)]
     pub shrink: bool,
@@ -319,28 +288,6 @@ pub enum SetName {
     All,
 }
 
-/// Flags of `simulate selftest`.
-#[derive(Clone, Debug, Args)]
-pub struct SelftestArgs {
-    /// Seeds that are run twice and in a second process
-    #[arg(long, default_value = "20")]
-    pub seeds: u64,
-}
-
-/// Flags of `simulate list`.
-#[derive(Clone, Debug, Args)]
-pub struct ListArgs {
-    /// Print the file of this scenario, as a start for your own
-    pub scenario: Option<String>,
-}
-
-/// Flags of `simulate explain`.
-#[derive(Clone, Debug, Args)]
-pub struct ExplainArgs {
-    /// Id of a rule, e.g. S4; all of them if not given
-    pub rule: Option<String>,
-}
-
 /// The moment that a replay shows.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Stop {
@@ -350,61 +297,6 @@ pub enum Stop {
     Time(Duration),
     /// The event with this number.
     Event(u64),
-}
-
-/// Parses a seed: `42` or `0x2a`.
-pub(super) fn seed(text: &str) -> Result<u64, String> {
-    let parsed = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
-        Some(hex) => u64::from_str_radix(&hex.replace('_', ""), 16),
-        None => text.replace('_', "").parse(),
-    };
-    parsed.map_err(|_| "a seed is a number such as 42 or 0x2a".to_owned())
-}
-
-/// Parses a range of seeds: `0..10000`, or `10000` for the same range.
-fn seeds(text: &str) -> Result<Range<u64>, String> {
-    let range = match text.split_once("..") {
-        Some((start, end)) => seed(start)?..seed(end)?,
-        None => 0..seed(text)?,
-    };
-    if range.is_empty() { Err("there is no seed in it".to_owned()) } else { Ok(range) }
-}
-
-/// Parses a time in the format of scenario files: `71.2s`, `500ms`, `40us`, `2m`, `1h`, `1d`.
-pub(super) fn time(text: &str) -> Result<Duration, String> {
-    span::parse(text)
-        .ok_or_else(|| "a time is a number with ns, us, ms, s, m, h or d: 71.2s".to_owned())
-}
-
-/// Slowest rate: a simulated second takes about 17 minutes. Much lower rates would overflow times.
-const RATE_MIN: f64 = 0.001;
-
-/// Parses a rate: `10x` or `10`.
-fn rate(text: &str) -> Result<f64, String> {
-    let number: f64 =
-        text.strip_suffix('x').unwrap_or(text).parse().map_err(|_| "a rate is like 10x")?;
-    if number >= RATE_MIN && number.is_finite() {
-        Ok(number)
-    } else {
-        Err(format!("a rate is {RATE_MIN}x or more, such as 10x"))
-    }
-}
-
-/// Maximum number of threads: more than the cores of any machine, and quick to start.
-const JOBS_MAX: usize = 1_024;
-
-/// Parses a number of threads.
-pub(super) fn jobs(text: &str) -> Result<usize, String> {
-    let jobs = text.parse().ok().filter(|jobs| (1..=JOBS_MAX).contains(jobs));
-    jobs.ok_or_else(|| format!("it is a number of threads from 1 to {JOBS_MAX}"))
-}
-
-/// Parses `twice=0.5`.
-fn twice(text: &str) -> Result<f64, String> {
-    let share = text.strip_prefix("twice=").and_then(|share| share.parse().ok());
-    share
-        .filter(|share| (0.0..=1.0).contains(share))
-        .ok_or_else(|| "it is twice= and a share from 0 to 1, such as twice=0.1".to_owned())
 }
 
 /// Parses `invariant`, `t=71.2s` or `event=812`.
@@ -425,22 +317,9 @@ pub struct ReportArgs {
     /// Change a key of the scenario, e.g. net.loss=0.05
     #[arg(long = "set", value_name = "KEY=VALUE", requires = "scenario")]
     pub sets: Vec<String>,
-    /// Sizes of clusters; add 1000 and wait some minutes
-    #[arg(long, value_name = "N,..", value_delimiter = ',', default_value = "10,100",
-          value_parser = nodes)]
-    pub nodes: Vec<usize>,
-    /// Only these figures: change,kill,...
-    #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
-    pub only: Vec<String>,
-    /// Runs of each experiment; of a scenario, of each value (50)
-    #[arg(long)]
-    pub runs: Option<u64>,
-    /// Start no run after this time: 5m
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    pub budget: Option<Duration>,
-    /// Threads; as many as there are cores
-    #[arg(long, value_parser = jobs)]
-    pub jobs: Option<usize>,
+    /// What is measured.
+    #[command(flatten)]
+    pub order: convergence::Order,
     /// Has no effect; docs/benchmarks.md compares real processes with simulated ones
     #[arg(long, value_name = "FILE", conflicts_with = "scenario")]
     pub fidelity: Option<PathBuf>,
@@ -479,16 +358,10 @@ pub enum Item {
     Thousand,
 }
 
-fn nodes(text: &str) -> Result<usize, String> {
-    let nodes: Option<usize> = text.trim().parse().ok();
-    nodes
-        .filter(|nodes| (3..=5_000).contains(nodes))
-        .ok_or_else(|| "sizes are numbers from 3 to 5000, such as 10,100,1000".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parse::twice;
 
     #[test]
     fn seeds_times_and_shares_are_read_as_people_write_them() {

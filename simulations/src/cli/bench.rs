@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use super::answer::{self, Answer};
 use super::args::{BenchArgs, Item};
 use super::source::Source;
-use super::{Ending, Verdict, selftest, summary, swarm};
+use super::{Ending, Verdict, selftest, summary};
 use crate::execute::execute;
 use crate::plan::{Plan, Workload};
 use crate::report::experiment::partition;
-use crate::swarm::{Item as Run, Order, Swarm};
+use crate::swarm::{Order, Swarm, threads};
 
 /// Five nodes for 60 s. A partition cuts off two of them for 20 s.
 const FIVE: (&str, &str) = ("partition-5", "fault.0.for=20s");
@@ -53,7 +53,7 @@ pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
         return child(answer);
     }
     let wanted = |item| args.only.is_empty() || args.only.contains(&item);
-    let jobs = args.jobs.unwrap_or_else(swarm::cores);
+    let jobs = threads(args.jobs);
     let mut readings = Vec::new();
     if wanted(Item::Five) {
         let source = Source::open(FIVE.0, &[FIVE.1.to_owned()])?;
@@ -68,18 +68,16 @@ pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
     }
     if wanted(Item::Hundred) {
         let partition = partition(100, "20s");
-        let hundred = |churn| {
-            let partition = &partition;
-            move |seed| {
+        for (what, target, churn) in [
+            ("runs/s: 100 nodes, 60 s, a partition", Some(4.0), 0.0),
+            ("runs/s: the same, and 3 changes/s", None, CHURN),
+        ] {
+            readings.push(rate((Item::Hundred, what, target), args.time, jobs, &|seed| {
                 let mut plan = Plan { end: Duration::from_secs(60), ..partition(seed) };
                 plan.workload = Workload { initial: 1, churn, ..plan.workload };
                 plan
-            }
-        };
-        let what = "runs/s: 100 nodes, 60 s, a partition";
-        readings.push(rate((Item::Hundred, what, Some(4.0)), args.time, jobs, &hundred(0.0)));
-        let what = "runs/s: the same, and 3 changes/s";
-        readings.push(rate((Item::Hundred, what, None), args.time, jobs, &hundred(CHURN)));
+            }));
+        }
     }
     if wanted(Item::Thousand) {
         readings.extend(thousand()?);
@@ -97,15 +95,9 @@ fn show(readings: &[Reading], jobs: usize, answer: &mut Answer) {
     for reading in readings {
         let sign = if reading.is_rate { ">=" } else { "<=" };
         let mark = if reading.is_met() { "ok" } else { "MISSED" };
-        table.add_row([
-            reading.what.to_owned(),
-            format!("{:.1} {}", reading.value, reading.unit),
-            reading
-                .target
-                .map(|target| format!("{sign} {target} {}", reading.unit))
-                .unwrap_or_default(),
-            mark.to_owned(),
-        ]);
+        let Reading { what, value, unit, target, .. } = *reading;
+        let target = target.map(|target| format!("{sign} {target} {unit}")).unwrap_or_default();
+        table.add_row([what, &format!("{value:.1} {unit}"), &target, mark]);
     }
     answer.say(&format!("{table}\n"));
     for broken in readings.iter().filter_map(|reading| reading.broken.as_ref()) {
@@ -136,8 +128,8 @@ fn rate(
     plan: &(dyn Fn(u64) -> Plan + Sync),
 ) -> Reading {
     let bar = answer::bar(budget.as_millis() as u64, "ms");
-    let order = Order { budget: Some(budget), ..Order::all_of(0..u64::MAX, jobs) };
-    let swarm = Swarm::run(&order, &|run: Run| plan(run.seed), &execute, &|swarm| {
+    let order = Order::all_of(0..u64::MAX, Some(jobs), Some(budget));
+    let swarm = Swarm::run(&order, &|run| plan(run.seed), &execute, &|swarm| {
         bar.set_position(swarm.took.as_millis() as u64);
     });
     bar.finish_and_clear();

@@ -3,33 +3,18 @@
 //! The hashes at the checkpoints give the rough position. Both plans are executed again, and only
 //! the events near that position are compared.
 
-use std::ops::Range;
-
+use super::run::Each;
 use super::window;
 use crate::execute::Execute;
 use crate::outcome::CHECKPOINT_EVENTS;
 use crate::plan::Plan;
-use crate::trace::{Record, Recorder};
+use crate::trace::Record;
 
 /// Equal events shown before the first that differs.
 const BEFORE_LINES: usize = 5;
 
 /// Events shown from the first that differs.
 const AFTER_LINES: usize = 3;
-
-/// The part of a run between two checkpoints.
-struct Span {
-    events: Range<u64>,
-    records: Vec<Record>,
-}
-
-impl Recorder for Span {
-    fn record(&mut self, record: &Record) {
-        if self.events.contains(&record.i) {
-            self.records.push(record.clone());
-        }
-    }
-}
 
 /// The place where two runs begin to differ.
 pub(super) struct Parting {
@@ -59,9 +44,10 @@ impl Parting {
         // One more event on each side, to be safe at the limits of the checkpoint.
         let events = start.saturating_sub(1)..start + CHECKPOINT_EVENTS + 2;
         let again = |plan: &Plan| {
-            let mut span = Span { events: events.clone(), records: Vec::new() };
-            execute(plan, Some(&mut span));
-            span.records
+            let mut near = Vec::new();
+            let mut keep = Each(|it| near.extend(events.contains(&it.i).then(|| it.clone())));
+            execute(plan, Some(&mut keep));
+            near
         };
         let (left, right) = (again(left.0), again(right.0));
         let at = left.iter().zip(&right).take_while(|(left, right)| left == right).count();
@@ -113,7 +99,7 @@ mod tests {
     use super::*;
     use crate::outcome::Outcome;
     use crate::testing::{failing_plan, outcome_of};
-    use crate::trace::What;
+    use crate::trace::{Recorder, What};
 
     /// Runs of 3,000 events. With an odd seed the events from 2,000 on differ.
     fn execute(plan: &Plan, recorder: Option<&mut dyn Recorder>) -> Outcome {

@@ -8,7 +8,6 @@ use std::path::Path;
 use serde_json::json;
 
 use super::answer::{self, Answer};
-use super::args::DiffArgs;
 use super::compare::Parting;
 use super::{Ending, Verdict, source};
 use crate::case::{COMMIT, Case, Exactness, is_one_program};
@@ -58,8 +57,8 @@ impl Side {
     }
 }
 
-pub(super) fn run(args: &DiffArgs, answer: &mut Answer) -> Ending {
-    let (left, right) = (Side::read(&args.left)?, Side::read(&args.right)?);
+pub(super) fn run(left: &Path, right: &Path, answer: &mut Answer) -> Ending {
+    let (left, right) = (Side::read(left)?, Side::read(right)?);
     let verdict = verdict(&left, &right);
     let text = comparison(&left, &right);
     let sides = [&left, &right];

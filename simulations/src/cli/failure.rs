@@ -13,6 +13,7 @@ use crate::outcome::{Outcome, Violation};
 use crate::plan::Plan;
 use crate::scenario::text_of;
 use crate::shrink::{Shrunk, shrink};
+use crate::text;
 
 /// Everything the user learns about a failure.
 #[derive(Clone, Debug, Serialize)]
@@ -122,7 +123,7 @@ impl Small {
     /// Writes a plan as a scenario file for `simulate run`.
     pub(super) fn write(shrunk: &Shrunk, path: &Path) -> Result<Self, String> {
         let plan = &shrunk.plan;
-        let fail = shrunk.outcome.violation.as_ref().map(ToString::to_string).unwrap_or_default();
+        let fail = text::fail(&shrunk.outcome);
         let text = format!(
             "# FAIL {fail}\n# simulate run --seed {:#x} {} (commit {COMMIT})\n{}",
             plan.seed,

@@ -1,17 +1,18 @@
 //! `simulate list` and `explain`: built-in documentation.
 
+use std::io::IsTerminal as _;
+
 use comfy_table::{ContentArrangement, Table, presets};
 
 use serde_json::json;
 
 use super::Ending;
-use super::answer::{self, Answer};
-use super::args::{ExplainArgs, ListArgs};
+use super::answer::Answer;
 use crate::rules;
 use crate::scenario::builtin;
 
-pub(super) fn list(args: &ListArgs, answer: &mut Answer) -> Ending {
-    if let Some(name) = &args.scenario {
+pub(super) fn list(name: Option<&str>, answer: &mut Answer) -> Ending {
+    if let Some(name) = name {
         let builtin = builtin::list().iter().find(|builtin| builtin.name == name);
         let builtin = builtin
             .ok_or_else(|| format!("there is no built-in scenario {name:?}; see simulate list"))?;
@@ -28,9 +29,9 @@ pub(super) fn list(args: &ListArgs, answer: &mut Answer) -> Ending {
     answer.document(&format!("{table}\n\n{hint}\n"), &json!({ "scenarios": all }))
 }
 
-pub(super) fn explain(args: &ExplainArgs, answer: &mut Answer) -> Ending {
+pub(super) fn explain(word: Option<&str>, answer: &mut Answer) -> Ending {
     let (all, mut table) = (Vec::from_iter(rules::explained()), table());
-    let Some(word) = &args.rule else {
+    let Some(word) = word else {
         table.add_rows(all.iter().map(|rule| [rule.id, rule.name, &rule.meaning]));
         return answer.document(&format!("{table}\n"), &json!({ "rules": all }));
     };
@@ -47,7 +48,7 @@ pub(super) fn explain(args: &ExplainArgs, answer: &mut Answer) -> Ending {
 pub(super) fn table() -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-    if !answer::is_watched() {
+    if !std::io::stdout().is_terminal() {
         table.set_width(100);
     }
     table

@@ -1,17 +1,18 @@
 //! `simulate mutants`: shows which planted bugs are found, by which rule, and how fast.
 
-use std::collections::BTreeMap;
-use std::time::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use comfy_table::Table;
 use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, Set, plant};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::answer::{self, Answer};
 use super::args::{MutantsArgs, SetName};
 use super::source::Source;
-use super::{Ending, Verdict, summary, swarm};
-use crate::bugs::{Bug, Search};
+use super::{Ending, Verdict, summary};
+use crate::bugs::{Bug, Found, Search};
 use crate::execute::execute;
 use crate::shrink::{self, shrink};
 use crate::text;
@@ -25,15 +26,7 @@ pub(super) fn run(args: &MutantsArgs, answer: &mut Answer) -> Ending {
         return Err(HOW_TO_BUILD.to_owned());
     }
     let source = Source::open(&args.scenario, &args.sets)?;
-    let search = Search {
-        mutants: chosen(args)?,
-        seeds_max: args.seeds,
-        budget: args.budget,
-        jobs: args.jobs.unwrap_or_else(swarm::cores),
-        more: if args.matrix { args.more } else { 0 },
-        twice: args.twice,
-        population: args.population,
-    };
+    let search = Search { mutants: chosen(args)?, ..args.search.clone() };
     let started = Instant::now();
     let bar = answer::bar(search.mutants.len() as u64, "bugs");
     let plan = |seed: u64| source.plan(seed);
@@ -45,18 +38,15 @@ pub(super) fn run(args: &MutantsArgs, answer: &mut Answer) -> Ending {
     });
     bar.finish_and_clear();
     let took = started.elapsed();
-    let small: BTreeMap<Mutant, Small> = if args.shrink {
-        all.iter().filter_map(|bug| Some((bug.mutant, Small::of(bug, &source)?))).collect()
-    } else {
-        BTreeMap::new()
-    };
+    let small = all.iter().filter(|_| args.shrink);
+    let small = small.filter_map(|bug| Some((bug.mutant, Small::of(bug, &source)?))).collect();
     let verdict = verdict(&all);
     answer.json(json!({
         "took_s": took.as_secs_f64(),
         "mutants": all.iter().map(|bug| json_of(bug, &small)).collect::<Vec<_>>(),
     }));
     answer.say(&format!("{}\n", table(&all, &small)));
-    if args.matrix {
+    if search.matrix {
         answer.say(&format!("{}\n", matrix(&all)));
     }
     let found = all.iter().filter(|bug| bug.found.is_some()).count();
@@ -107,22 +97,17 @@ fn table(all: &[Bug], small: &BTreeMap<Mutant, Small>) -> Table {
     table.set_header(["bug", "what is wrong", "found by", "seed", "time", "shrunk to"]);
     for bug in all {
         let (rule, seed, time) = match &bug.found {
-            Some(found) => (
-                format!("{} {}", found.rule, found.name),
-                if found.is_of_many {
-                    format!("0..{}", found.seed)
-                } else {
-                    found.seed.to_string()
-                },
-                text::time(found.took),
-            ),
-            None if bug.is_cut_short => {
-                ("time was over".to_owned(), format!("0..{}", bug.seeds), String::new())
+            Some(Found { rule, name, seed, is_of_many, took_s }) => {
+                let seed = if *is_of_many { format!("0..{seed}") } else { seed.to_string() };
+                (format!("{rule} {name}"), seed, text::time(Duration::from_secs_f64(*took_s)))
             }
-            None => ("NOT FOUND".to_owned(), format!("0..{}", bug.seeds), String::new()),
+            None => {
+                let why = if bug.is_cut_short { "time was over" } else { "NOT FOUND" };
+                (why.to_owned(), format!("0..{}", bug.seeds), String::new())
+            }
         };
         let shrunk = small.get(&bug.mutant).map(|small| {
-            format!("{} faults, {} nodes, {}", small.faults, small.nodes, text::ms(small.ms))
+            format!("{} faults, {} nodes, {}", small.faults, small.nodes, text::ms(small.took_ms))
         });
         let meaning = bug.mutant.meaning();
         let shrunk = shrunk.unwrap_or_default();
@@ -133,9 +118,7 @@ fn table(all: &[Bug], small: &BTreeMap<Mutant, Small>) -> Table {
 
 /// A table of rules (rows) and bugs (columns): in how many seeds the rule noticed the bug.
 fn matrix(all: &[Bug]) -> String {
-    let mut rules: Vec<&String> = all.iter().flat_map(|bug| bug.rules.keys()).collect();
-    rules.sort();
-    rules.dedup();
+    let rules = BTreeSet::from_iter(all.iter().flat_map(|bug| bug.rules.keys()));
     let mut text = String::from("    ");
     for bug in all {
         text.push_str(&format!("{:>4}", bug.mutant.id().replace("Canary", "C")));
@@ -161,27 +144,22 @@ fn json_of(bug: &Bug, small: &BTreeMap<Mutant, Small>) -> Value {
     json!({
         "id": bug.mutant.id(),
         "meaning": bug.mutant.meaning(),
-        "kill": bug.found.as_ref().map(|found| json!({
-            "rule": found.rule, "name": found.name, "seed": found.seed,
-            "is_of_many": found.is_of_many,
-            "took_s": found.took.as_secs_f64(),
-        })),
+        "kill": bug.found,
         "seeds": bug.seeds,
         "rules": bug.rules,
         "unclean": bug.unclean,
         "cut_short": bug.is_cut_short,
         "took_s": bug.took.as_secs_f64(),
-        "shrunk": small.get(&bug.mutant).map(|small| json!({
-            "faults": small.faults, "nodes": small.nodes, "took_ms": small.ms,
-        })),
+        "shrunk": small.get(&bug.mutant),
     })
 }
 
 /// Size of the smallest run that still finds a bug.
+#[derive(Serialize)]
 struct Small {
     faults: usize,
     nodes: usize,
-    ms: f64,
+    took_ms: f64,
 }
 
 impl Small {
@@ -197,13 +175,13 @@ impl Small {
         Some(Self {
             faults: shrunk.plan.faults.len(),
             nodes: shrunk.plan.nodes,
-            ms: started.elapsed().as_secs_f64() * 1e3,
+            took_ms: started.elapsed().as_secs_f64() * 1e3,
         })
     }
 
     fn text(all: &BTreeMap<Mutant, Self>) -> String {
         let mut faults: Vec<usize> = all.values().map(|small| small.faults).collect();
-        let mut times: Vec<f64> = all.values().map(|small| small.ms).collect();
+        let mut times: Vec<f64> = all.values().map(|small| small.took_ms).collect();
         faults.sort_unstable();
         times.sort_by(f64::total_cmp);
         let at = crate::expect::quantile_of(&faults, 0.5);

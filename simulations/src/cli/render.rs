@@ -6,49 +6,56 @@ use serde_json::json;
 
 use super::answer::{self, Answer};
 use super::args::{Format, RenderArgs};
-use super::run::{Recorders, again};
+use super::run::{Each, Recorders, again};
 use super::source::{self, Source};
-use super::trace_file::{self, Head, LastHash};
+use super::trace_file::{self, Head, hash_text};
 use super::{Ending, Verdict};
 use crate::case::{COMMIT, Case, Exactness};
-use crate::execute::execute;
-use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::render::{self, Film};
-use crate::trace::{Recorder, Trace};
+use crate::trace::Trace;
 
 pub(super) fn run(args: &RenderArgs, answer: &mut Answer) -> Ending {
     let drawn = Drawn::read(args)?;
-    let plan = &drawn.plan;
+    let from_file = format!("simulate render {}", source::quoted(&args.run));
+    let (plan, again, commit) = match &drawn {
+        Drawn::Scenario(plan, again) => (plan, again.clone(), COMMIT),
+        Drawn::Case(case) => (&case.plan, from_file, &*case.commit),
+        Drawn::Trace(head) => (&head.plan, from_file, &*head.commit),
+    };
     let path = args.output.clone().unwrap_or_else(|| default_path(&args.run, args.format));
     let spinner = answer::spinner("running it again, with the camera on");
-    let mut last = LastHash::default();
+    let mut last = None;
+    let mut keep_last = Each(|record| last = Some(record.h));
+    let recorders = Recorders::default().and(Some(&mut keep_last));
     let outcome = match args.format {
         Format::Html | Format::Svg => {
-            let mut film = Film::new(plan).named(drawn.again.clone());
-            let outcome = recorded(plan, &mut film, &mut last);
+            let mut film = Film::new(plan).named(again);
+            let outcome = recorders.and(Some(&mut film)).execute(plan);
             let picture = if args.format == Format::Html { render::html } else { render::svg };
             answer::write(&path, &picture(&film, plan, &outcome))?;
             outcome
         }
         Format::Shiviz | Format::Perfetto => {
             let mut trace = Trace::default();
-            let outcome = recorded(plan, &mut trace, &mut last);
+            let outcome = recorders.and(Some(&mut trace)).execute(plan);
             let log = if args.format == Format::Shiviz { render::shiviz } else { render::perfetto };
             answer::write(&path, &log(plan, &trace))?;
             outcome
         }
     };
     spinner.finish_and_clear();
-    let exactness = drawn.exactness(&outcome, &last);
-    let verdict = match exactness {
-        Some(Exactness::Broken) => Verdict::Nondeterminism,
-        Some(Exactness::Exact | Exactness::OtherProgram) | None => Verdict::Pass,
+    let exactness = match &drawn {
+        Drawn::Case(case) => Some(case.exactness(&outcome, COMMIT)),
+        Drawn::Trace(head) if head.last.is_some() => {
+            Some(Exactness::of(head.last == last.map(hash_text), commit, COMMIT))
+        }
+        // A scenario, or a trace that is cut off, has nothing to compare with.
+        Drawn::Scenario(..) | Drawn::Trace(_) => None,
     };
     let exact = exactness.map(|it| it == Exactness::Exact);
     answer.json(json!({ "file": path, "exact": exact }));
     answer.say(&format!("{}\n", path.display()));
-    let commit = drawn.recorded_by();
     match exactness {
         Some(Exactness::Broken) => answer::err(&format!(
             "NONDETERMINISM the picture is of another run than {}, and both are of commit \
@@ -62,75 +69,32 @@ pub(super) fn run(args: &RenderArgs, answer: &mut Answer) -> Ending {
         )),
         Some(Exactness::Exact) | None => {}
     }
-    Ok(verdict)
+    Ok(if exactness == Some(Exactness::Broken) { Verdict::Nondeterminism } else { Verdict::Pass })
 }
 
-/// Runs the plan with both recorders.
-fn recorded(plan: &Plan, picture: &mut impl Recorder, last: &mut LastHash) -> Outcome {
-    let mut recorders = Recorders::default();
-    recorders.add(Some(picture));
-    recorders.add(Some(last));
-    execute(plan, recorders.as_option())
-}
-
-/// The run to draw. The plan is enough, since it determines the run.
-struct Drawn {
-    plan: Plan,
-    /// The command that draws this run again.
-    again: String,
-    recorded: Recorded,
-}
-
-/// The recorded run, to compare with the repeated one.
-enum Recorded {
-    /// A scenario has no recorded run.
-    Nothing,
+/// The run to draw. Its plan is enough, since that determines the run.
+enum Drawn {
+    /// A plan, and the command that draws it again.
+    Scenario(Plan, String),
     Case(Box<Case>),
-    Trace(Box<Head>),
+    Trace(Head),
 }
 
 impl Drawn {
     fn read(args: &RenderArgs) -> Result<Self, String> {
         let path = Path::new(&args.run);
-        let is_case = source::is_case(path);
-        if !is_case && !trace_file::is_name(path) {
-            let source = Source::open(&args.run, &args.sets)?;
-            let plan = source.plan(args.seed.unwrap_or(0));
-            let again = again(&plan, &source);
-            return Ok(Self { plan, again, recorded: Recorded::Nothing });
+        if source::is_case(path) {
+            source::refuse_changes(&args.run, "case", args.seed, &args.sets)?;
+            return Ok(Self::Case(Box::new(source::case(path, "render")?)));
         }
-        let kind = if is_case { "case" } else { "trace" };
-        source::refuse_changes(&args.run, kind, args.seed, &args.sets)?;
-        let again = format!("simulate render {}", source::quoted(&args.run));
-        if is_case {
-            let case = source::case(path, "render")?;
-            let plan = case.plan.clone();
-            return Ok(Self { plan, again, recorded: Recorded::Case(Box::new(case)) });
+        if trace_file::is_name(path) {
+            source::refuse_changes(&args.run, "trace", args.seed, &args.sets)?;
+            return trace_file::read(path).map(Self::Trace);
         }
-        let head = trace_file::read(path)?;
-        let plan = head.plan.clone();
-        Ok(Self { plan, again, recorded: Recorded::Trace(Box::new(head)) })
-    }
-
-    /// Compares the drawn run with the recorded one. `None`: nothing to compare with.
-    fn exactness(&self, outcome: &Outcome, last: &LastHash) -> Option<Exactness> {
-        match &self.recorded {
-            Recorded::Nothing => None,
-            Recorded::Case(case) => Some(case.exactness(outcome, COMMIT)),
-            Recorded::Trace(head) if head.last.is_none() => None,
-            Recorded::Trace(head) => {
-                Some(Exactness::of(head.last == last.text(), &head.commit, COMMIT))
-            }
-        }
-    }
-
-    /// The commit of the program that wrote the file.
-    fn recorded_by(&self) -> &str {
-        match &self.recorded {
-            Recorded::Nothing => COMMIT,
-            Recorded::Case(case) => &case.commit,
-            Recorded::Trace(head) => &head.commit,
-        }
+        let source = Source::open(&args.run, &args.sets)?;
+        let plan = source.plan(args.seed.unwrap_or(0));
+        let again = again(&plan, &source);
+        Ok(Self::Scenario(plan, again))
     }
 }
 

@@ -41,10 +41,7 @@ fn replay(args: &ReplayArgs, plan: &Plan, answer: &mut Answer) -> Result<Outcome
         Some(until) => Some(Window::until(until, args.node, args.lines)),
         None => stop.map(|stop| Window::around(stop, args.node, args.lines)),
     };
-    let mut recorders = Recorders::default();
-    recorders.add(trace.as_mut());
-    recorders.add(window.as_mut());
-    let outcome = execute(plan, recorders.as_option());
+    let outcome = Recorders::default().and(trace.as_mut()).and(window.as_mut()).execute(plan);
     trace.map(|trace| answer.written(trace.finish()));
     let events = outcome.stats.events;
     match (stop, &window) {

@@ -1,20 +1,20 @@
 //! `simulate report`: measures the protocol's promises, or figures that depend on a key.
 
-use comfy_table::{Cell as TableCell, Table};
+use comfy_table::Table;
 use serde_json::{Value, json};
 
 use super::answer::{self, Answer};
 use super::args::ReportArgs;
 use super::failure::create_folder;
 use super::source::Source;
-use super::summary::right;
-use super::{Ending, Verdict, summary, swarm};
+use super::summary::row;
+use super::{Ending, Verdict, summary};
 use crate::case::{COMMIT, Case};
 use crate::report::convergence::{Cell, LINES, Order, Report, Unit};
 use crate::report::page::{self, amount, figure_text};
 use crate::report::sweep::Sweep;
 use crate::scenario;
-use crate::swarm::Failure;
+use crate::swarm::Run;
 use crate::text;
 
 /// Seeds for each value of a sweep.
@@ -28,12 +28,13 @@ pub(super) fn run(args: &ReportArgs, answer: &mut Answer) -> Ending {
 }
 
 fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
-    let order = order(args)?;
+    let order = &args.order;
+    refuse_unknown(&order.only)?;
     if args.fidelity.is_some() {
         answer::err("--fidelity has no effect; docs/benchmarks.md has real processes\n");
     }
     let bar = answer::bar(order.total(), "runs");
-    let report = Report::make(&order, &|| bar.inc(1));
+    let report = Report::make(order, &|| bar.inc(1));
     bar.finish_and_clear();
     let cases = write_cases(args, &report, answer);
     if let Some(path) = &args.html {
@@ -50,7 +51,7 @@ fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
 
     answer.say(&format!("{}\n", table(&report)));
     for (broken, case) in report.broken.iter().zip(&cases) {
-        answer.say(&format!("FAIL {}\n", violation_of(broken)));
+        answer.say(&format!("FAIL {}\n", text::fail(&broken.outcome)));
         if let Some(case) = case {
             let name = &broken.plan.name;
             answer.say(&format!("repro: simulate replay {case} ({name}, commit {COMMIT})\n"));
@@ -60,28 +61,18 @@ fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
     Ok(verdict)
 }
 
-fn order(args: &ReportArgs) -> Result<Order, String> {
+fn refuse_unknown(only: &[String]) -> Result<(), String> {
     let mut names: Vec<&str> = LINES.iter().map(|line| line.name).collect();
     names.dedup();
-    if let Some(unknown) = args.only.iter().find(|name| !names.contains(&name.as_str())) {
-        let names = names.join(", ");
-        return Err(format!("there is no figure {unknown:?}; there are {names}"));
+    match only.iter().find(|name| !names.contains(&name.as_str())) {
+        Some(name) => Err(format!("there is no figure {name:?}; there are {}", names.join(", "))),
+        None => Ok(()),
     }
-    let mut nodes = args.nodes.clone();
-    nodes.sort_unstable();
-    nodes.dedup();
-    Ok(Order {
-        nodes,
-        only: args.only.clone(),
-        runs: args.runs,
-        budget: args.budget,
-        jobs: args.jobs.unwrap_or_else(swarm::cores),
-    })
 }
 
 /// Writes a case for each run that broke a rule. `None`: the file could not be written.
 fn write_cases(args: &ReportArgs, report: &Report, answer: &mut Answer) -> Vec<Option<String>> {
-    let mut write = |Failure { plan, outcome, .. }: &Failure| {
+    let mut write = |Run { plan, outcome, .. }: &Run| {
         let path = args.cases.join(format!("{}-{:x}.sim", plan.name, plan.seed));
         let text = scenario::text_of(plan);
         let case = Case::new(&plan.name, &text, plan, outcome);
@@ -91,18 +82,11 @@ fn write_cases(args: &ReportArgs, report: &Report, answer: &mut Answer) -> Vec<O
     report.broken.iter().map(&mut write).collect()
 }
 
-fn violation_of(broken: &Failure) -> String {
-    broken.outcome.violation.as_ref().map(ToString::to_string).unwrap_or_default()
-}
-
 fn table(report: &Report) -> Table {
     let mut table = summary::table();
-    let sizes = report.lines.first().into_iter().flat_map(|(_, cells)| cells);
-    let head = sizes.map(|cell| right(format!("{} nodes", cell.nodes)));
-    table.set_header(std::iter::once(TableCell::new("")).chain(head));
+    table.set_header(row("", report.sizes().map(|nodes| format!("{nodes} nodes"))));
     for (line, cells) in &report.lines {
-        let cells = cells.iter().map(|cell| right(text_of(cell, line.unit)));
-        table.add_row(std::iter::once(TableCell::new(line.what)).chain(cells));
+        table.add_row(row(line.what, cells.iter().map(|cell| text_of(cell, line.unit))));
     }
     table
 }
@@ -172,12 +156,11 @@ fn json_of(report: &Report) -> Value {
 fn along_an_axis(args: &ReportArgs, name: &str, answer: &mut Answer) -> Ending {
     let source = Source::open(name, &args.sets)?;
     let refused = |error: String| format!("{name}: {error}");
-    let runs = args.runs.unwrap_or(SWEEP_RUNS);
-    let jobs = args.jobs.unwrap_or_else(swarm::cores);
+    let Order { runs, jobs, budget, .. } = args.order;
+    let runs = runs.unwrap_or(SWEEP_RUNS);
     let bar = answer::spinner("run by run");
-    let progress = || bar.inc(1);
     let sweep =
-        Sweep::make(source.scenario(), runs, jobs, args.budget, &progress).map_err(refused)?;
+        Sweep::make(&source.scenario, runs, jobs, budget, &|| bar.inc(1)).map_err(refused)?;
     bar.finish_and_clear();
     if let Some(path) = &args.html {
         answer.written(answer::write(path, &page::sweep(&sweep)));
@@ -215,15 +198,12 @@ fn along_an_axis(args: &ReportArgs, name: &str, answer: &mut Answer) -> Ending {
 fn table_of_sweep(sweep: &Sweep) -> Table {
     let mut table = summary::table();
     let names = sweep.y.iter().map(|figure| figure.name.clone());
-    let rest = ["runs", "failed"].map(str::to_owned);
-    let head = names.chain(rest).map(right);
-    table.set_header(std::iter::once(TableCell::new(&sweep.x)).chain(head));
+    table.set_header(row(&sweep.x, names.chain(["runs", "failed"].map(str::to_owned))));
     for point in &sweep.points {
         let figures = sweep.y.iter().zip(&point.figures);
         let texts = figures.map(|(figure, value)| figure_text(figure, *value));
         let counts = [point.runs, point.failed].map(text::count);
-        let cells = texts.chain(counts).map(right);
-        table.add_row(std::iter::once(TableCell::new(&point.value)).chain(cells));
+        table.add_row(row(&point.value, texts.chain(counts)));
     }
     table
 }

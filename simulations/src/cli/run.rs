@@ -20,8 +20,8 @@ use crate::trace::{Record, Recorder, Sample};
 use crate::{expect, text};
 
 pub(super) fn run(args: &RunArgs, answer: &mut Answer) -> Ending {
-    let source = Source::open(&args.chosen.scenario, &args.chosen.sets)?;
-    let plan = source.plan(args.chosen.seed);
+    let source = Source::open(&args.scenario, &args.sets)?;
+    let plan = source.plan(args.seed);
     let (outcome, took) = executed(args, &plan, &source, answer)?;
     if let Some(path) = &args.case {
         let case = Case::new(&source.name, &source.text, &plan, &outcome);
@@ -68,17 +68,14 @@ fn executed(
     let mut trace = args.trace.as_deref().map(|path| TraceFile::create(path, plan)).transpose()?;
     let mut film = args.html.as_ref().map(|_| Film::new(plan).named(again(plan, source)));
     let mut live = args.speed.map(|speed| Live::new(plan, speed));
-    let mut recorders = Recorders::default();
-    recorders.add(trace.as_mut());
-    recorders.add(film.as_mut());
-    recorders.add(live.as_mut());
+    let recorders = Recorders::default().and(trace.as_mut()).and(film.as_mut()).and(live.as_mut());
     let spinner = if args.speed.is_some() {
         indicatif::ProgressBar::hidden()
     } else {
         answer::spinner(&format!("{} with {} nodes", text::name(&plan.name), plan.nodes))
     };
     let started = Instant::now();
-    let outcome = execute(plan, recorders.as_option());
+    let outcome = recorders.execute(plan);
     let took = started.elapsed();
     spinner.finish_and_clear();
     trace.map(|trace| answer.written(trace.finish()));
@@ -108,21 +105,29 @@ fn headline(plan: &Plan, outcome: &Outcome, took: Duration) -> String {
     )
 }
 
+/// A recorder that calls a function for each event.
+pub(super) struct Each<F: FnMut(&Record)>(pub(super) F);
+
+impl<F: FnMut(&Record)> Recorder for Each<F> {
+    fn record(&mut self, record: &Record) {
+        self.0(record);
+    }
+}
+
 /// Passes every event to all recorders.
 #[derive(Default)]
 pub(super) struct Recorders<'a>(Vec<&'a mut dyn Recorder>);
 
 impl<'a> Recorders<'a> {
     /// Adds the recorder, if it is `Some`.
-    pub(super) fn add<R: Recorder>(&mut self, recorder: Option<&'a mut R>) {
-        if let Some(recorder) = recorder {
-            self.0.push(recorder);
-        }
+    pub(super) fn and(mut self, recorder: Option<&'a mut impl Recorder>) -> Self {
+        self.0.extend(recorder.map(|it| it as &mut dyn Recorder));
+        self
     }
 
-    /// `None` if the list is empty, since a run without a recorder is faster.
-    pub(super) fn as_option(&mut self) -> Option<&mut dyn Recorder> {
-        if self.0.is_empty() { None } else { Some(self) }
+    /// Runs the plan. An empty list is left out, since a run without a recorder is faster.
+    pub(super) fn execute(mut self, plan: &Plan) -> Outcome {
+        execute(plan, if self.0.is_empty() { None } else { Some(&mut self) })
     }
 }
 

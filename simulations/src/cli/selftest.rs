@@ -6,13 +6,12 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::answer::{self, Answer};
-use super::args::SelftestArgs;
 use super::source::Source;
 use super::{Ending, Verdict};
 use crate::case::{COMMIT, Case, Exactness};
 use crate::execute::execute;
 use crate::plan::{Link, Plan};
-use crate::swarm::{Item, Order, Swarm};
+use crate::swarm::{Order, Swarm};
 use crate::text;
 
 /// The scenario with every kind of fault.
@@ -29,27 +28,27 @@ const ENVIRONMENTS: [[(&str, &str); 4]; 2] = [
     ],
 ];
 
-pub(super) fn run(args: &SelftestArgs, answer: &mut Answer) -> Ending {
+/// The result of a check, and what it saw.
+type Check = (Verdict, String);
+
+pub(super) fn run(seeds: u64, answer: &mut Answer) -> Ending {
     let started = Instant::now();
     let source = Source::open(SCENARIO, &[])?;
     let mut worst = Verdict::Pass;
     let mut checks = Vec::new();
-    let mut say = |what: &str, result: Result<String, (Verdict, String)>| {
-        let (mark, verdict, text) = match result {
-            Ok(text) => ("ok  ", Verdict::Pass, text),
-            Err((verdict, text)) => ("FAIL", verdict, text),
-        };
+    let mut say = |what: &str, (verdict, text): Check| {
+        let mark = if verdict == Verdict::Pass { "ok  " } else { "FAIL" };
         worst = worst.max(verdict);
         answer.say(&format!("{mark} {what}: {text}\n"));
         checks.push(json!({ "what": what, "verdict": verdict, "text": text }));
     };
     say("canary", canary(&source));
-    let (swarm, result) = double_run(&source, args.seeds);
+    let (swarm, result) = double_run(&source, seeds);
     say("double run", result);
-    say("replay of a case", golden(&source));
+    say("replay of a case", golden(&source).unwrap_or_else(|error| (Verdict::Usage, error)));
     for environment in ENVIRONMENTS {
         let what = format!("another process, TZ={}, {}", environment[0].1, environment[1].1);
-        say(&what, other_process(args.seeds, &swarm, &environment)?);
+        say(&what, other_process(seeds, &swarm, &environment)?);
     }
     let took = started.elapsed();
     answer.json(json!({ "took_s": took.as_secs_f64(), "checks": checks }));
@@ -59,7 +58,7 @@ pub(super) fn run(args: &SelftestArgs, answer: &mut Answer) -> Ending {
 
 /// Checks that a rule is broken if nodes have no seed addresses and never meet. The network is good
 /// because some rules are off on a bad one.
-fn canary(source: &Source) -> Result<String, (Verdict, String)> {
+fn canary(source: &Source) -> Check {
     let mut plan = Plan { faults: Vec::new(), strangers: Vec::new(), ..source.plan(0) };
     plan.link = Link::LAN;
     plan.seeds.clear();
@@ -69,65 +68,55 @@ fn canary(source: &Source) -> Result<String, (Verdict, String)> {
     plan.heal_at = Some(Duration::from_secs(10));
     plan.end = Duration::from_secs(60);
     match execute(&plan, None).violation {
-        Some(violation) => {
-            Ok(format!("a cluster whose nodes never meet breaks {}", violation.rule))
+        Some(broken) => {
+            (Verdict::Pass, format!("a cluster whose nodes never meet breaks {}", broken.rule))
         }
-        None => Err((Verdict::Violation, "nodes that never meet break no rule".to_owned())),
+        None => (Verdict::Violation, "nodes that never meet break no rule".to_owned()),
     }
 }
 
-fn double_run(source: &Source, seeds: u64) -> (Swarm, Result<String, (Verdict, String)>) {
-    let order = Order { twice: 1.0, ..Order::all_of(0..seeds, 2) };
-    let plan = |item: Item| source.plan(item.seed);
-    let swarm = Swarm::run(&order, &plan, &execute, &|_| ());
-    let result = if let Some(mismatch) = swarm.mismatches.first() {
-        let seed = mismatch.item.seed;
-        Err((Verdict::Nondeterminism, format!("seed {seed:#x} is not the same run twice")))
-    } else if let Some(failure) = swarm.failures.first() {
-        let what = failure.outcome.violation.as_ref().map(ToString::to_string);
-        let seed = failure.item.seed;
-        Err((Verdict::Violation, format!("seed {seed:#x}: {}", what.unwrap_or_default())))
+fn double_run(source: &Source, seeds: u64) -> (Swarm, Check) {
+    let order = Order { twice: 1.0, ..Order::all_of(0..seeds, Some(2), None) };
+    let swarm = Swarm::run(&order, &|item| source.plan(item.seed), &execute, &|_| ());
+    let result = if let Some((run, _)) = swarm.mismatches.first() {
+        (Verdict::Nondeterminism, format!("seed {:#x} is not the same run twice", run.item.seed))
+    } else if let Some(run) = swarm.failures.first() {
+        (Verdict::Violation, format!("seed {:#x}: {}", run.item.seed, text::fail(&run.outcome)))
     } else {
-        Ok(format!("{} seeds of {SCENARIO} are the same run twice", swarm.repeated))
+        (Verdict::Pass, format!("{} seeds of {SCENARIO} are the same run twice", swarm.repeated))
     };
     (swarm, result)
 }
 
-fn golden(source: &Source) -> Result<String, (Verdict, String)> {
+fn golden(source: &Source) -> Result<Check, String> {
     let plan = source.plan(1);
     let outcome = execute(&plan, None);
     let case = Case::new(SCENARIO, &source.text, &plan, &outcome);
-    let bytes = case.to_bytes().map_err(|error| (Verdict::Usage, error.to_string()))?;
-    let case = Case::from_bytes(&bytes).map_err(|error| (Verdict::Usage, error))?;
+    let bytes = case.to_bytes().map_err(|error| error.to_string())?;
+    let case = Case::from_bytes(&bytes)?;
     let again = execute(&case.plan, None);
-    match case.exactness(&again, COMMIT) {
-        Exactness::Exact => Ok(format!("{} bytes, hash {:016x}", bytes.len(), again.hash)),
-        Exactness::Broken | Exactness::OtherProgram => Err((
-            Verdict::Nondeterminism,
-            format!("{:016x} became {:016x}", outcome.hash, again.hash),
-        )),
-    }
+    Ok(if case.exactness(&again, COMMIT) == Exactness::Exact {
+        (Verdict::Pass, format!("{} bytes, hash {:016x}", bytes.len(), again.hash))
+    } else {
+        (Verdict::Nondeterminism, format!("{:016x} became {:016x}", outcome.hash, again.hash))
+    })
 }
 
 /// Runs the same swarm in another process, with other memory addresses and threads. The digest must
 /// be the same.
-fn other_process(
-    seeds: u64,
-    swarm: &Swarm,
-    environment: &[(&str, &str)],
-) -> Result<Result<String, (Verdict, String)>, String> {
+fn other_process(seeds: u64, swarm: &Swarm, env: &[(&str, &str)]) -> Result<Check, String> {
     let (range, cases) = (format!("0..{seeds}"), std::env::temp_dir().display().to_string());
     let words = ["swarm", SCENARIO, "--json", "--keep-going", "--no-shrink", "--jobs", "3"];
     let words = [&words[..], &["--seeds", &range, "--cases", &cases]].concat();
-    let output = in_another_process(&words, environment)?;
+    let output = in_another_process(&words, env)?;
     let digest = serde_json::from_slice::<serde_json::Value>(&output.stdout)
         .ok()
         .and_then(|value| Some(value.get("digest")?.as_str()?.to_owned()));
     let own = format!("{:016x}", swarm.population.digest);
     Ok(match digest {
-        Some(digest) if digest == own => Ok(format!("digest {digest} of {seeds} seeds")),
-        Some(digest) => Err((Verdict::Nondeterminism, format!("digest {digest}, here {own}"))),
-        None => Err((Verdict::Usage, String::from_utf8_lossy(&output.stderr).into_owned())),
+        Some(digest) if digest == own => (Verdict::Pass, format!("digest {own} of {seeds} seeds")),
+        Some(digest) => (Verdict::Nondeterminism, format!("digest {digest}, here {own}")),
+        None => (Verdict::Usage, String::from_utf8_lossy(&output.stderr).into_owned()),
     })
 }
 

@@ -8,6 +8,7 @@ use super::failure::{Small, counted};
 use super::{Ending, Verdict, source};
 use crate::execute::execute;
 use crate::shrink::shrink;
+use crate::text;
 
 pub(super) fn run(args: &ShrinkArgs, answer: &mut Answer) -> Ending {
     let case = source::case(&args.case, "shrink")?;
@@ -30,7 +31,7 @@ pub(super) fn run(args: &ShrinkArgs, answer: &mut Answer) -> Ending {
     let path = args.output.clone().unwrap_or_else(|| args.case.with_extension("min.toml"));
     let small = answer.written(Small::write(&shrunk, &path));
     answer.json(json!({ "fail": shrunk.outcome.violation, "shrunk": small }));
-    let fail = shrunk.outcome.violation.as_ref().map(ToString::to_string).unwrap_or_default();
+    let fail = text::fail(&shrunk.outcome);
     answer.say(&format!(
         "FAIL {fail}\nshrunk: {}\n{} and {} before; {}\n",
         small.map_or_else(|| "no".to_owned(), |small| small.text()),

@@ -12,6 +12,7 @@ use crate::case::Case;
 use crate::packed;
 use crate::plan::Plan;
 use crate::scenario::{Scenario, builtin};
+use crate::text;
 
 /// A scenario with its name and text.
 #[derive(Clone, Debug)]
@@ -22,7 +23,8 @@ pub(super) struct Source {
     pub(super) text: String,
     /// Arguments of `--set`, as given.
     pub(super) sets: Vec<String>,
-    scenario: Scenario,
+    /// The parsed scenario, after `--set`.
+    pub(super) scenario: Scenario,
 }
 
 impl Source {
@@ -44,11 +46,6 @@ impl Source {
         Ok(Self { name: name.to_owned(), text, sets: sets.to_vec(), scenario })
     }
 
-    /// The parsed scenario, after `--set`.
-    pub(super) fn scenario(&self) -> &Scenario {
-        &self.scenario
-    }
-
     /// Makes the plan for a seed.
     pub(super) fn plan(&self, seed: u64) -> Plan {
         self.scenario.plan(seed)
@@ -56,11 +53,8 @@ impl Source {
 
     /// Command line arguments that select this scenario and its changes.
     pub(super) fn words(&self) -> String {
-        let mut words = String::new();
-        for set in &self.sets {
-            words.push_str(&format!("--set {} ", quoted(set)));
-        }
-        words + &quoted(&self.name)
+        let sets: String = self.sets.iter().map(|set| format!("--set {} ", quoted(set))).collect();
+        sets + &quoted(&self.name)
     }
 }
 
@@ -78,9 +72,9 @@ pub(super) fn is_case(path: &Path) -> bool {
 /// Reads a case. For other files the error says what to do.
 pub(super) fn case(path: &Path, command: &str) -> Result<Case, String> {
     let name = path.display().to_string();
+    let words = quoted(&name);
     let is_builtin = builtin::list().iter().any(|builtin| builtin.name == name);
     if is_builtin || path.extension().is_some_and(|extension| extension == "toml") {
-        let words = quoted(&name);
         let hint = match command {
             "replay" => format!("say which run of it: simulate replay --seed 0 {words}"),
             _ => format!("a case of it is written by: simulate run {words} --case FILE"),
@@ -88,9 +82,7 @@ pub(super) fn case(path: &Path, command: &str) -> Result<Case, String> {
         return Err(format!("{name} is a scenario, no case; {hint}"));
     }
     if trace_file::is_name(path) {
-        let words = quoted(&name);
-        let hint = format!("{name} is a trace, no case; simulate render {words} draws it");
-        return Err(hint);
+        return Err(format!("{name} is a trace, no case; simulate render {words} draws it"));
     }
     if !path.exists() {
         return Err(nothing(&name));
@@ -130,12 +122,8 @@ fn read(name: &str) -> Result<String, String> {
 /// Error for a name that is neither a file nor a built-in scenario.
 fn nothing(name: &str) -> String {
     let names: Vec<&str> = builtin::list().iter().map(|builtin| builtin.name).collect();
-    let near = names
-        .iter()
-        .map(|known| (strsim::jaro_winkler(name, known), known))
-        .filter(|(likeness, _)| *likeness > 0.8)
-        .max_by(|a, b| a.0.total_cmp(&b.0));
-    let hint = near.map_or_else(String::new, |(_, known)| format!("; did you mean {known}?"));
+    let near = text::nearest(name, &names, 0.8);
+    let hint = near.map_or_else(String::new, |known| format!("; did you mean {known}?"));
     format!(
         "there is no file {name:?}, neither a case nor a scenario{hint}\nbuilt-in: {}",
         names.join(", ")

@@ -20,6 +20,9 @@ const WIDTH: u16 = 96;
 /// Cell text for a figure without a measurement.
 const NOTHING: &str = "-";
 
+/// The quantiles of many runs: p50, p95, p99 and the maximum.
+const SHARES: [f64; 4] = [0.5, 0.95, 0.99, 1.0];
+
 /// An empty table in the common style.
 pub(super) fn table() -> Table {
     let mut table = Table::new();
@@ -38,23 +41,24 @@ pub(super) fn table() -> Table {
     table
 }
 
-/// A right-aligned cell.
-pub(super) fn right(text: impl ToString) -> Cell {
-    Cell::new(text).set_alignment(CellAlignment::Right)
+/// A row of a table: its name, and right-aligned figures.
+pub(super) fn row(name: &str, figures: impl IntoIterator<Item = impl ToString>) -> Vec<Cell> {
+    let figures = figures.into_iter().map(|it| Cell::new(it).set_alignment(CellAlignment::Right));
+    [Cell::new(name)].into_iter().chain(figures).collect()
 }
 
 /// The table of one run.
 pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
     let (stats, promises, mut table) = (&outcome.stats, expect::promises(plan, outcome), table());
     table.set_header(["", "measured", "promised"]);
-    let mut row = |what: &str, measured: &str, promised: &str| {
-        table.add_row([Cell::new(what), right(measured), right(promised)]);
+    let mut add = |what: &str, measured: &str, promised: &str| {
+        table.add_row(row(what, [measured, promised]));
     };
     // A run that panicked has only its number of events.
     let is_lost = outcome.violation.as_ref().is_some_and(|it| it.rule == PANIC_RULE);
     let datagrams = if is_lost { NOTHING.to_owned() } else { text::count(stats.datagrams) };
-    row("faults", &faults(plan), "");
-    row("events", &format!("{}, {datagrams} datagrams", text::count(stats.events)), "");
+    add("faults", &faults(plan), "");
+    add("events", &format!("{}, {datagrams} datagrams", text::count(stats.events)), "");
     for measure in MEASURES {
         let is_agreement = [MEMBERS.name, CONVERGE.name].contains(&measure.name);
         let mut readings = if is_lost { Vec::new() } else { (measure.readings)(stats) };
@@ -72,13 +76,13 @@ pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
         };
         let promised = promises.iter().filter(|promise| promise.measure.name == measure.name);
         let promised = Vec::from_iter(promised.map(|it| format!("<= {}", it.promised.text())));
-        row(&format!("{}{parts}", measure.label), &measured, &promised.join(", "));
+        add(&format!("{}{parts}", measure.label), &measured, &promised.join(", "));
     }
     if !rules_off(plan).is_empty() {
-        row("rules that were off: the network itself is bad", &rules_off(plan).join(", "), "");
+        add("rules that were off: the network itself is bad", &rules_off(plan).join(", "), "");
     }
     for (name, count) in &stats.messages {
-        row(&format!("messages {name}"), &text::count(*count), "");
+        add(&format!("messages {name}"), &text::count(*count), "");
     }
     table
 }
@@ -93,12 +97,12 @@ pub(super) fn faults(plan: &Plan) -> String {
     for class in groups.into_values() {
         *counts.entry(class).or_default() += 1;
     }
-    if counts.is_empty() {
-        return "none".to_owned();
-    }
-    let texts: Vec<String> =
-        counts.iter().map(|(class, count)| format!("{count} {class}")).collect();
-    texts.join(", ")
+    listed(counts.iter().map(|(class, count)| format!("{count} {class}")))
+}
+
+/// `a, b, c`, or `none`.
+fn listed(texts: impl Iterator<Item = String>) -> String {
+    texts.reduce(|all, text| format!("{all}, {text}")).unwrap_or_else(|| "none".to_owned())
 }
 
 /// Describes a run without a broken rule in one to three sentences.
@@ -178,9 +182,13 @@ pub(super) fn json_of_swarm(swarm: &Swarm) -> Value {
 fn with_figures(mut value: Value, population: &Population) -> Value {
     value["events"] = json!(population.events);
     for measure in MEASURES {
+        let all = population.of(measure);
+        let summary = all.at(SHARES).map(|[p50, p95, p99, max]| {
+            json!({ "count": all.count(), "p50": p50, "p95": p95, "p99": p99, "max": max })
+        });
         value[measure.key] = match measure.is_count() {
             true => json!(population.sum(measure)),
-            false => json!(population.of(measure).summary()),
+            false => json!(summary),
         };
     }
     value["coverage"] = json!(population.coverage);
@@ -192,9 +200,9 @@ pub(super) fn of_swarm(swarm: &Swarm) -> Table {
     let mut table = table();
     table.set_header(["", "p50", "p95", "p99", "max"]);
     for measure in MEASURES.iter().filter(|measure| !measure.is_count()) {
-        let all = swarm.population.of(measure).at([0.5, 0.95, 0.99, 1.0]);
+        let all = swarm.population.of(measure).at(SHARES);
         let all = all.map_or([NOTHING; 4].map(str::to_owned), |all| all.map(|it| measure.text(it)));
-        table.add_row([Cell::new(measure.label)].into_iter().chain(all.map(right)));
+        table.add_row(row(measure.label, all));
     }
     table
 }
@@ -203,27 +211,19 @@ pub(super) fn of_swarm(swarm: &Swarm) -> Table {
 pub(super) fn lines_of_swarm(swarm: &Swarm) -> String {
     let population = &swarm.population;
     let wall = swarm.took.as_secs_f64().max(1e-9);
-    let faults: Vec<String> =
-        population.faults.iter().map(|(class, runs)| format!("{class} {runs}")).collect();
+    let faults = listed(population.faults.iter().map(|(class, runs)| format!("{class} {runs}")));
     let news: Vec<String> = population.news.iter().map(ToString::to_string).collect();
     // The first steps show how fast coverage grows, the last one whether it still does.
     let news = match news.as_slice() {
         [first @ .., last] if first.len() > 12 => format!("{} ... {last}", first[..12].join(" ")),
         all => all.join(" "),
     };
-    let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
-    let off: Vec<String> = population
-        .rules_off
-        .iter()
-        .map(|(rule, runs)| format!("{rule} {}", text::count(*runs)))
-        .collect();
-    let off = if off.is_empty() {
+    let off = population.rules_off.iter();
+    let off = listed(off.map(|(rule, runs)| format!("{rule} {}", text::count(*runs))));
+    let off = if population.rules_off.is_empty() {
         String::new()
     } else {
-        format!(
-            "rules that were off as the network itself is bad, in how many runs: {}\n",
-            off.join(", ")
-        )
+        format!("rules that were off as the network itself is bad, in how many runs: {off}\n")
     };
     format!(
         "{} runs in {} ({:.0} runs/s), {} simulated ({:.0} times life), {} events\n\

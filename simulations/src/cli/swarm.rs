@@ -1,6 +1,6 @@
 //! `simulate swarm`: runs scenarios with many seeds.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::json;
@@ -15,8 +15,9 @@ use super::{Ending, Verdict};
 use crate::case::COMMIT;
 use crate::execute::execute;
 use crate::expect;
+use crate::outcome::Outcome;
 use crate::swarm::baseline::{self, Baseline, Comparison};
-use crate::swarm::{Item, Order, Stopped, Swarm};
+use crate::swarm::{Item, Order, Run, Stopped, Swarm};
 use crate::text;
 
 /// Number of seeds if neither seeds nor a budget are given.
@@ -28,23 +29,17 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
         .iter()
         .map(|name| Source::open(name, &args.sets))
         .collect::<Result<Vec<_>, _>>()?;
-    let baseline = args.baseline.as_deref().map(|path| opened(path, &sources)).transpose()?;
+    let scenarios = Vec::from_iter(sources.iter().map(Source::words));
+    let baseline = args.baseline.as_deref().map(|path| opened(path, &scenarios)).transpose()?;
     // Without seeds, the budget sets the length of the swarm.
-    let open_end = args.seeds.is_none() && baseline.is_none() && args.budget.is_some();
+    let open_end = args.seeds.is_none() && baseline.is_none() && args.order.budget.is_some();
     let default = match &baseline {
         Some(baseline) => baseline.seeds.0..baseline.seeds.1,
         None if open_end => 0..u64::MAX / sources.len() as u64,
         None => 0..SEEDS,
     };
-    let order = Order {
-        scenarios: sources.len(),
-        seeds: args.seeds.clone().unwrap_or(default),
-        jobs: args.jobs.unwrap_or_else(cores),
-        budget: args.budget,
-        until_coverage_stable: args.until_coverage_stable,
-        twice: args.twice,
-        keep_going: args.keep_going,
-    };
+    let seeds = args.seeds.clone().unwrap_or(default);
+    let order = Order { scenarios: sources.len(), seeds, ..args.order.clone() };
     let swarm = work(&order, &sources);
     let figures = baseline::figures(&swarm.population);
     let compared: Vec<_> =
@@ -54,7 +49,9 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
         Report::make(&sources[failure.item.scenario], plan, outcome, &args.failures, answer)
     });
     if let Some(path) = &args.write_baseline {
-        answer.written(write_baseline(path, &order, &swarm, &sources, figures));
+        let done = swarm.population.runs / sources.len() as u64;
+        let (seeds, commit) = ((order.seeds.start, order.seeds.start + done), COMMIT.to_owned());
+        answer.written(Baseline { scenarios, seeds, commit, figures }.write(path));
     }
     let missed = never_reached(&swarm, &sources);
     let verdict = match verdict(&swarm, open_end, &missed) {
@@ -73,8 +70,8 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
     for comparison in compared.iter().filter(|it| !it.is_kept) {
         answer.say(&format!("FAIL {comparison}\n"));
     }
-    if let Some(mismatch) = swarm.mismatches.first() {
-        show(mismatch, &sources[mismatch.item.scenario], answer);
+    if let Some((run, second)) = swarm.mismatches.first() {
+        show(run, second, &sources[run.item.scenario], answer);
     }
     if !args.quiet {
         answer.say(&(beside_baseline(&compared) + &sentence(&swarm, verdict, &missed)));
@@ -93,15 +90,9 @@ fn beside_baseline(compared: &[Comparison]) -> String {
     }
 }
 
-/// Names of the scenarios in a baseline.
-fn words_of(sources: &[Source]) -> Vec<String> {
-    sources.iter().map(Source::words).collect()
-}
-
 /// Reads a baseline. Refuses one of other scenarios.
-fn opened(path: &Path, sources: &[Source]) -> Result<Baseline, String> {
+fn opened(path: &Path, words: &[String]) -> Result<Baseline, String> {
     let baseline = Baseline::read(path)?;
-    let words = words_of(sources);
     if baseline.scenarios == words {
         return Ok(baseline);
     }
@@ -109,28 +100,8 @@ fn opened(path: &Path, sources: &[Source]) -> Result<Baseline, String> {
     Err(format!("{path} is of {theirs}, this swarm of {}", words.join(" ")))
 }
 
-fn write_baseline(
-    path: &Path,
-    order: &Order,
-    swarm: &Swarm,
-    sources: &[Source],
-    figures: BTreeMap<String, f64>,
-) -> Result<(), String> {
-    let done = swarm.population.runs / sources.len() as u64;
-    let seeds = (order.seeds.start, order.seeds.start + done);
-    let scenarios = words_of(sources);
-    let baseline = Baseline { scenarios, seeds, commit: COMMIT.to_owned(), figures };
-    baseline.write(path)
-}
-
-/// Default number of threads: one for each core.
-pub(super) fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
 fn work(order: &Order, sources: &[Source]) -> Swarm {
-    let runs = order.seeds.end.saturating_sub(order.seeds.start);
-    let wanted = runs.saturating_mul(sources.len() as u64);
+    let wanted = order.runs();
     let by_time = order.budget.filter(|_| wanted > u64::from(u32::MAX));
     let length = by_time.map_or(wanted, |budget| budget.as_millis() as u64);
     let unit = if by_time.is_some() { "ms" } else { "runs" };
@@ -152,16 +123,14 @@ fn work(order: &Order, sources: &[Source]) -> Swarm {
 
 /// Coverage points that a scenario requires and no run reached.
 fn never_reached(swarm: &Swarm, sources: &[Source]) -> Vec<String> {
-    let mut missed = Vec::new();
+    let mut missed = BTreeSet::new();
     for source in sources {
         let plan = source.plan(0);
         let reached = |point: &str| swarm.population.coverage.contains_key(point);
         let runs = swarm.population.runs / sources.len() as u64;
         missed.extend(expect::never_reached(&plan, runs, reached));
     }
-    missed.sort();
-    missed.dedup();
-    missed
+    Vec::from_iter(missed)
 }
 
 fn verdict(swarm: &Swarm, open_end: bool, missed: &[String]) -> Verdict {
@@ -231,17 +200,15 @@ fn failures(swarm: &Swarm, sources: &[Source], answer: &mut Answer) {
 }
 
 /// Prints the first event in which a repeated run differs.
-fn show(mismatch: &crate::swarm::Mismatch, source: &Source, answer: &mut Answer) {
-    let plan = &mismatch.plan;
+fn show(run: &Run, second: &Outcome, source: &Source, answer: &mut Answer) {
+    let (plan, first) = (&run.plan, &run.outcome);
     answer.say(&format!(
         "DIFFERS {} seed {:#x}: hash {:016x} and {:016x}\n",
-        source.name, mismatch.item.seed, mismatch.first.hash, mismatch.second.hash
+        source.name, run.item.seed, first.hash, second.hash
     ));
-    let (first, second) = (mismatch.first.track(), mismatch.second.track());
+    let (first, second) = (first.track(), second.track());
     match Parting::find((plan, &first), (plan, &second), &execute) {
-        Some(parting) => {
-            answer.say(&parting.text(("first run", plan), ("second run", plan)));
-        }
+        Some(parting) => answer.say(&parting.text(("first run", plan), ("second run", plan))),
         None => answer.say("The events are equal; the figures differ.\n"),
     }
 }

@@ -18,48 +18,31 @@ const PLAN_BYTES_MAX: u64 = 16 << 20;
 /// A recorder that writes each event to a file.
 pub(super) struct TraceFile {
     path: PathBuf,
-    file: Sink,
+    file: Box<dyn io::Write>,
     /// The first error. Nothing is written after it.
     error: Option<io::Error>,
-}
-
-enum Sink {
-    Plain(BufWriter<File>),
-    Packed(Packer<BufWriter<File>>),
 }
 
 impl TraceFile {
     /// Creates the file and writes the plan first. `.zst` at the end of the name: compressed.
     pub(super) fn create(path: &Path, plan: &Plan) -> Result<Self, String> {
         let file = BufWriter::new(File::create(path).map_err(at(path))?);
-        let packed = path.extension().is_some_and(|extension| extension == "zst");
-        let file = if packed { Sink::Packed(Packer::new(file)) } else { Sink::Plain(file) };
+        let file: Box<dyn io::Write> =
+            if is_packed(path) { Box::new(Packer::new(file)) } else { Box::new(file) };
         let mut created = Self { path: path.to_owned(), file, error: None };
         created.line(&json!({ "k": "run", "commit": COMMIT, "plan": plan }));
         Ok(created)
     }
 
     fn line(&mut self, value: &Value) {
-        if self.error.is_some() {
-            return;
+        if self.error.is_none() {
+            self.error = self.file.write_all((value.to_string() + "\n").as_bytes()).err();
         }
-        let mut text = value.to_string();
-        text.push('\n');
-        let written = match &mut self.file {
-            Sink::Plain(file) => file.write_all(text.as_bytes()),
-            Sink::Packed(packer) => packer.write_all(text.as_bytes()),
-        };
-        self.error = written.err();
     }
 
     /// Writes the buffered rest. Returns the first error of all writes.
-    pub(super) fn finish(self) -> Result<(), String> {
-        let finished = match (self.error, self.file) {
-            (Some(error), _) => Err(error),
-            (None, Sink::Plain(mut file)) => file.flush(),
-            (None, Sink::Packed(packer)) => packer.finish(),
-        };
-        finished.map_err(at(&self.path))
+    pub(super) fn finish(mut self) -> Result<(), String> {
+        self.error.map_or_else(|| self.file.flush(), Err).map_err(at(&self.path))
     }
 }
 
@@ -67,6 +50,10 @@ impl Recorder for TraceFile {
     fn record(&mut self, record: &Record) {
         self.line(&object(record));
     }
+}
+
+fn is_packed(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "zst")
 }
 
 /// Whether a file's name is that of a trace.
@@ -89,8 +76,7 @@ pub(super) struct Head {
 /// Reads the plan, the commit and the last hash of a trace.
 pub(super) fn read(path: &Path) -> Result<Head, String> {
     let file = File::open(path).map_err(at(path))?;
-    let packed = path.extension().is_some_and(|extension| extension == "zst");
-    let reader: Box<dyn io::Read> = if packed {
+    let reader: Box<dyn io::Read> = if is_packed(path) {
         Box::new(Unpacker::new(BufReader::new(file)).map_err(at(path))?)
     } else {
         Box::new(file)
@@ -118,23 +104,8 @@ fn last_hash(mut reader: impl io::BufRead) -> Option<String> {
     Some(value.get("h")?.as_str()?.to_owned())
 }
 
-/// A recorder that keeps only the hash of the last event.
-#[derive(Debug, Default)]
-pub(super) struct LastHash(Option<u64>);
-
-impl LastHash {
-    pub(super) fn text(&self) -> Option<String> {
-        self.0.map(hash_text)
-    }
-}
-
-impl Recorder for LastHash {
-    fn record(&mut self, record: &Record) {
-        self.0 = Some(record.h);
-    }
-}
-
-fn hash_text(hash: u64) -> String {
+/// A hash as a trace has it.
+pub(super) fn hash_text(hash: u64) -> String {
     format!("{hash:016x}")
 }
 

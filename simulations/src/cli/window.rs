@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::answer::Answer;
 use super::args::Stop;
-use super::{trace_file, window};
+use super::trace_file;
 use crate::plan::Plan;
 use crate::text;
 use crate::trace::{Record, Recorder, Sample, What};
@@ -36,23 +36,14 @@ impl Window {
 
     /// Keeps the last `lines` events before `until`.
     pub(super) fn until(until: Duration, node: Option<u32>, lines: usize) -> Self {
-        let stop = Stop::Time(until);
-        Self { stop, node, lines: (lines, 0), before: VecDeque::new(), after: Vec::new() }
+        Self { lines: (lines, 0), ..Self::around(Stop::Time(until), node, lines) }
     }
 
     /// The events as text, one a line.
     pub(super) fn text(&self, plan: &Plan) -> String {
-        let mut text = String::new();
-        for record in &self.before {
-            text.push_str(&line(record, plan));
-        }
-        if self.stop != Stop::Invariant {
-            text.push_str("  ---------- here\n");
-        }
-        for record in &self.after {
-            text.push_str(&line(record, plan));
-        }
-        text
+        let line = |record| line(record, plan);
+        let mark = (self.stop != Stop::Invariant).then(|| "  ---------- here\n".to_owned());
+        self.before.iter().map(line).chain(mark).chain(self.after.iter().map(line)).collect()
     }
 
     /// The events as JSON.
@@ -124,7 +115,7 @@ impl Recorder for Live<'_> {
         use What::{Fault, Heal, Life, Member};
         if matches!(record.what, Member { .. } | Life { .. } | Fault { .. } | Heal) {
             self.wait_until(record.t);
-            Answer::default().say(&window::line(record, self.plan));
+            Answer::default().say(&line(record, self.plan));
         }
     }
 

@@ -1,5 +1,6 @@
 //! A table of the protocol's promises and the measured figures.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -7,7 +8,8 @@ use serde::Serialize;
 use super::experiment::{self, Experiment};
 use crate::execute::execute;
 use crate::figure::{FALSE_DOWNS, Figure};
-use crate::swarm::{self, Failure, Population, Swarm};
+use crate::parse;
+use crate::swarm::{self, Population, Run, Swarm};
 
 /// Cluster sizes with targets. Other sizes use the targets of the next larger one, or of the last.
 pub const SIZES: [usize; 3] = [10, 100, 1_000];
@@ -16,17 +18,15 @@ pub const SIZES: [usize; 3] = [10, 100, 1_000];
 const DAY: f64 = 86_400.0;
 
 /// One line of the table.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Line {
     /// Name for `--only`.
     pub name: &'static str,
     /// Description.
     pub what: &'static str,
     /// The experiment that measures this line.
-    #[serde(skip)]
     pub experiment: Experiment,
     /// The measured figure, as in `[report]` of a scenario.
-    #[serde(skip)]
     figure: &'static str,
     /// Unit of the figure.
     pub unit: Unit,
@@ -90,18 +90,24 @@ lines! {
 }
 
 /// Settings of a report.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Order {
-    /// Sizes of clusters.
+    /// Sizes of clusters; add 1000 and wait some minutes
+    #[arg(long, value_name = "N,..", value_delimiter = ',', default_value = "10,100",
+          value_parser = parse::nodes)]
     pub nodes: Vec<usize>,
-    /// Names of the lines to measure; empty: all.
+    /// Only these figures: change,kill,...
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Runs of each experiment, instead of [`Experiment::runs`].
+    /// Runs of each experiment; of a scenario, of each value (50)
+    #[arg(long)]
     pub runs: Option<u64>,
-    /// Time limit. No run starts later.
+    /// Start no run after this time: 5m
+    #[arg(long, value_name = "TIME", value_parser = parse::time)]
     pub budget: Option<Duration>,
-    /// Threads.
-    pub jobs: usize,
+    /// Threads; as many as there are cores
+    #[arg(long, value_parser = parse::jobs)]
+    pub jobs: Option<usize>,
 }
 
 /// One figure for one cluster size.
@@ -127,7 +133,7 @@ pub struct Report {
     /// Lines, each with a cell for each size.
     pub lines: Vec<(Line, Vec<Cell>)>,
     /// Runs that broke a rule.
-    pub broken: Vec<Failure>,
+    pub broken: Vec<Run>,
     /// Number of finished and of requested runs.
     pub runs: (u64, u64),
     /// Simulated time times number of nodes, in days.
@@ -152,7 +158,7 @@ impl Report {
             // Each experiment gets a share of the remaining time, so that all are measured.
             let rest = (parts.len() - done) as u32;
             let budget = order.budget.map(|all| all.saturating_sub(started.elapsed()) / rest);
-            let order = swarm::Order { budget, ..swarm::Order::all_of(0..runs, order.jobs) };
+            let order = swarm::Order::all_of(0..runs, order.jobs, budget);
             let scenario = experiment.scenario(nodes);
             let swarm = Swarm::run(&order, &|it| scenario.plan(it.seed), &execute, &|_| progress());
             report.add(nodes, experiment, swarm);
@@ -182,6 +188,11 @@ impl Report {
         self.cells().filter(|cell| cell.value.is_none()).count()
     }
 
+    /// The sizes of clusters, in the order of the cells.
+    pub fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.lines.iter().take(1).flat_map(|(_, cells)| cells).map(|cell| cell.nodes)
+    }
+
     fn cells(&self) -> impl Iterator<Item = &Cell> {
         self.lines.iter().flat_map(|(_, cells)| cells)
     }
@@ -197,7 +208,7 @@ impl Order {
     /// Cluster size, experiment and number of runs of each part.
     fn parts(&self) -> Vec<(usize, Experiment, u64)> {
         let mut parts = Vec::new();
-        for &nodes in &self.nodes {
+        for &nodes in BTreeSet::from_iter(&self.nodes) {
             let wanted = |it: &&Experiment| self.lines().any(|line| line.experiment == **it);
             for experiment in experiment::ALL.iter().filter(wanted) {
                 parts.push((nodes, *experiment, self.runs.unwrap_or(experiment.runs(nodes))));
@@ -239,7 +250,7 @@ mod tests {
 
     fn order(only: &[&str]) -> Order {
         let only = only.iter().map(|&name| name.to_owned()).collect();
-        Order { nodes: vec![5], only, runs: Some(3), budget: None, jobs: 1 }
+        Order { nodes: vec![5], only, runs: Some(3), budget: None, jobs: Some(1) }
     }
 
     #[test]

@@ -21,10 +21,6 @@ const COLOURS: usize = 4;
 
 /// The table of promises, with a picture of each distribution.
 pub fn convergence(report: &Report) -> String {
-    let sizes: Vec<usize> = report
-        .lines
-        .first()
-        .map_or(Vec::new(), |(_, cells)| cells.iter().map(|c| c.nodes).collect());
     let missed = report.missed();
     let title = match missed {
         0 => "Every measured figure is within its target".to_owned(),
@@ -45,7 +41,7 @@ pub fn convergence(report: &Report) -> String {
             "5 ms to 20 s, each step to the right by the same factor."
         }
         div class="scroll" { table {
-            tr { th { } @for size in &sizes { th { (size) " nodes" } } }
+            tr { th { } @for size in report.sizes() { th { (size) " nodes" } } }
             @for (line, cells) in &report.lines {
                 tr {
                     td class="what" { (line.what) }
@@ -241,7 +237,7 @@ mod tests {
     #[test]
     fn the_page_of_a_report_shows_each_figure_beside_its_target_and_loads_nothing() {
         let only = vec!["kill".to_owned(), "idle".to_owned()];
-        let order = Order { nodes: vec![5], only, runs: Some(1), budget: None, jobs: 1 };
+        let order = Order { nodes: vec![5], only, runs: Some(1), budget: None, jobs: Some(1) };
         let report = Report::make(&order, &|| ());
         let page = convergence(&report);
         for part in ["5 nodes", "kill -9, until it is in no view, p50", "1.00 s", "<svg", "</svg>"]
@@ -256,7 +252,7 @@ mod tests {
         let text = "schema = 1\n[cluster]\nnodes = [3, 4]\n[run]\nend = \"15s\"\n\
                     [report]\nx = \"cluster.nodes\"\ny = [\"bytes.p99\", \"bytes.mean\"]\n";
         let scenario = Scenario::parse(text, "<mine>.toml").unwrap();
-        let page = sweep(&Sweep::make(&scenario, 2, 1, None, &|| ()).unwrap());
+        let page = sweep(&Sweep::make(&scenario, 2, Some(1), None, &|| ()).unwrap());
         assert!(page.contains("&lt;mine&gt; along cluster.nodes"), "names are text: {page}");
         assert!(page.contains("bytes.mean") && page.matches("<circle").count() == 4, "{page}");
     }

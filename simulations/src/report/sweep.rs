@@ -8,7 +8,8 @@ use crate::execute::execute;
 use crate::figure::Figure;
 use crate::scenario::Scenario;
 use crate::scenario::axis::number_of;
-use crate::swarm::{Item, Order, Swarm};
+use crate::swarm::{Order, Swarm};
+use crate::text;
 
 /// Figures for one value of the key.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -50,7 +51,7 @@ impl Sweep {
     pub fn make(
         scenario: &Scenario,
         runs: u64,
-        jobs: usize,
+        jobs: Option<usize>,
         budget: Option<Duration>,
         progress: &(dyn Fn() + Sync),
     ) -> Result<Self, String> {
@@ -70,9 +71,8 @@ impl Sweep {
         for value in axis.values {
             let at = scenario.set(&axis.path, &value).map_err(|error| error.to_string())?;
             let left = budget.map(|budget| budget.saturating_sub(started.elapsed()));
-            let order = Order { budget: left, ..Order::all_of(0..runs, jobs) };
-            let plan = |item: Item| at.plan(item.seed);
-            let swarm = Swarm::run(&order, &plan, &execute, &|_| progress());
+            let order = Order::all_of(0..runs, jobs, left);
+            let swarm = Swarm::run(&order, &|it| at.plan(it.seed), &execute, &|_| progress());
             sweep.is_cut_short |= swarm.population.runs < runs;
             sweep.points.push(Point::of(value, &swarm, &sweep.y));
         }
@@ -83,17 +83,13 @@ impl Sweep {
 
 impl Point {
     fn of(value: String, swarm: &Swarm, figures: &[Figure]) -> Self {
-        let failure = swarm.failures.first().and_then(|failure| {
-            let violation = failure.outcome.violation.as_ref()?;
-            Some((failure.item.seed, violation.to_string()))
-        });
         Self {
             number: number_of(&value),
             value,
             figures: figures.iter().map(|figure| figure.of(&swarm.population)).collect(),
             runs: swarm.population.runs,
             failed: swarm.failed,
-            failure,
+            failure: swarm.failures.first().map(|run| (run.item.seed, text::fail(&run.outcome))),
         }
     }
 }
@@ -108,7 +104,7 @@ mod tests {
                     for = [\"1s\", \"12s\"]\npartition = \"halves\"\n\
                     [report]\nx = \"fault.for\"\ny = [\"bytes.mean\", \"renewals\"]\n";
         let scenario = Scenario::parse(text, "mine.toml").unwrap();
-        let sweep = Sweep::make(&scenario, 3, 1, None, &|| ()).unwrap();
+        let sweep = Sweep::make(&scenario, 3, Some(1), None, &|| ()).unwrap();
         assert_eq!(sweep.x, "fault.0.for");
         let values: Vec<_> = sweep.points.iter().map(|point| (point.number, point.runs)).collect();
         assert_eq!(values, [(Some(1.0), 3), (Some(12.0), 3)]);

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
 
 use crate::figure::{MEASURES, Measure};
 use crate::outcome::Outcome;
@@ -52,21 +51,6 @@ impl Default for Quantiles {
     }
 }
 
-/// Quantiles of a distribution.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Summary {
-    /// Number of values.
-    pub count: u64,
-    /// Median.
-    pub p50: f64,
-    /// 95th percentile.
-    pub p95: f64,
-    /// 99th percentile.
-    pub p99: f64,
-    /// Maximum.
-    pub max: f64,
-}
-
 impl Quantiles {
     /// Values are stored in thousandths, so that times below 1 ms do not become 0.
     const SCALE: f64 = 1_000.0;
@@ -94,12 +78,6 @@ impl Quantiles {
     pub fn at<const N: usize>(&self, shares: [f64; N]) -> Option<[f64; N]> {
         let at = |share| self.0.value_at_quantile(share) as f64 / Self::SCALE;
         (!self.0.is_empty()).then(|| shares.map(at))
-    }
-
-    /// The most common quantiles; `None` without values.
-    pub fn summary(&self) -> Option<Summary> {
-        let [p50, p95, p99, max] = self.at([0.5, 0.95, 0.99, 1.0])?;
-        Some(Summary { count: self.count(), p50, p95, p99, max })
     }
 }
 
@@ -133,10 +111,8 @@ impl Population {
         for rule in grapevine_engine::rules_off(plan) {
             *self.rules_off.entry(rule).or_default() += 1;
         }
-        let mut bytes = [0; 16];
-        bytes[..8].copy_from_slice(&self.digest.to_le_bytes());
-        bytes[8..].copy_from_slice(&outcome.hash.to_le_bytes());
-        self.digest = xxhash_rust::xxh3::xxh3_64(&bytes);
+        let both = [self.digest, outcome.hash].map(u64::to_le_bytes);
+        self.digest = xxhash_rust::xxh3::xxh3_64(both.as_flattened());
     }
 
     /// All readings of a measure.
@@ -162,13 +138,11 @@ mod tests {
     #[test]
     fn quantiles_are_those_of_the_values_within_one_in_a_thousand() {
         let mut quantiles = Quantiles::default();
-        assert_eq!(quantiles.summary(), None);
+        assert_eq!(quantiles.at([0.5]), None);
         quantiles.extend((1..=1_000).map(f64::from));
-        let summary = quantiles.summary().unwrap();
-        assert_eq!(summary.count, 1_000);
-        for (measured, right) in
-            [(summary.p50, 500.0), (summary.p95, 950.0), (summary.p99, 990.0), (summary.max, 1e3)]
-        {
+        assert_eq!(quantiles.count(), 1_000);
+        let measured = quantiles.at([0.5, 0.95, 0.99, 1.0]).unwrap();
+        for (measured, right) in measured.into_iter().zip([500.0, 950.0, 990.0, 1e3]) {
             assert!((measured / right - 1.0_f64).abs() < 2e-3, "{measured} is not {right}");
         }
     }

@@ -1,3 +1,5 @@
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::*;
 use crate::testing::{failing_plan, outcome_of, violation};
 use crate::trace::Recorder;
@@ -6,7 +8,7 @@ fn order(seeds: Range<u64>) -> Order {
     Order {
         scenarios: 1,
         seeds,
-        jobs: 3,
+        jobs: Some(3),
         budget: None,
         until_coverage_stable: None,
         twice: 0.0,
@@ -32,12 +34,15 @@ fn passes(plan: &Plan) -> Outcome {
 
 #[test]
 fn the_result_does_not_depend_on_the_number_of_threads() {
-    let one = swarm(&Order { jobs: 1, ..order(0..40) }, passes);
-    let many = swarm(&Order { jobs: 4, ..order(0..40) }, passes);
+    let one = swarm(&Order { jobs: Some(1), ..order(0..40) }, passes);
+    let many = swarm(&Order { jobs: Some(4), ..order(0..40) }, passes);
     assert_eq!((one.population.runs, one.wanted, one.stopped), (40, 40, Stopped::Done));
     assert_eq!(one.population.digest, many.population.digest);
     assert_eq!(one.population.coverage, many.population.coverage);
-    let staleness = |of: &Swarm| of.population.of(&crate::figure::STALENESS).summary();
+    let staleness = |of: &Swarm| {
+        let quantiles = of.population.of(&crate::figure::STALENESS);
+        (quantiles.count(), quantiles.at([0.5, 0.95, 0.99, 1.0]))
+    };
     assert_eq!(staleness(&one), staleness(&many));
     assert_eq!(one.population.coverage.len(), 8);
     assert_eq!(one.population.news, [8]);
@@ -66,7 +71,7 @@ fn the_failure_that_is_reported_is_the_one_with_the_lowest_seed() {
         }
         outcome
     };
-    let first = swarm(&Order { jobs: 4, ..order(0..1_000) }, fails);
+    let first = swarm(&Order { jobs: Some(4), ..order(0..1_000) }, fails);
     assert_eq!(first.stopped, Stopped::Failed);
     assert_eq!(first.failures.len(), 1);
     assert_eq!(first.failures[0].item, Item { scenario: 0, seed: 11 });
@@ -89,7 +94,7 @@ fn a_run_that_differs_when_repeated_is_found() {
     };
     let twice = swarm(&Order { twice: 1.0, ..order(0..10) }, moody);
     assert_eq!(twice.mismatches.len(), 1);
-    assert_eq!(twice.mismatches[0].item.seed, 5);
+    assert_eq!(twice.mismatches[0].0.item.seed, 5);
     assert_eq!(twice.stopped, Stopped::Failed);
     assert_eq!(twice.repeated, 6);
 
