@@ -68,7 +68,8 @@ impl Scenario {
         for name in report.get("y").items() {
             Figure::parse(name.word().unwrap_or_default()).or_else(|why| name.refuse(why))?;
         }
-        if let Some(x) = report.get("x").word().filter(|x| scenario.find(x).is_none()) {
+        if let Some(x) = report.get("x").word().filter(|x| axis::find(&scenario.file, x).is_none())
+        {
             return report.get("x").refuse(format!("there is no key \"{x}\" in this file"));
         }
         for end in [End::Least, End::Most] {

@@ -244,8 +244,8 @@ fn traffic(film: &Film) -> Markup {
     let mut kinds: Vec<_> = film.traffic.kinds.iter().collect();
     kinds.sort_by_key(|(name, (_, bytes))| (std::cmp::Reverse(*bytes), **name));
     let rest: Vec<_> = kinds.drain(KINDS_MAX.min(kinds.len())..).collect();
-    let sum = |pick: fn(&(u64, u64)) -> u64| rest.iter().map(|(_, sums)| pick(sums)).sum::<u64>();
-    let (rest_number, rest_bytes) = (sum(|it| it.0), sum(|it| it.1));
+    let rest = rest.iter().fold((0, 0), |sum, (_, it)| (sum.0 + it.0, sum.1 + it.1));
+    kinds.extend((rest.0 > 0).then_some((&"others", &rest)));
     html! {
         @if !kinds.is_empty() {
             section {
@@ -260,13 +260,6 @@ fn traffic(film: &Film) -> Markup {
                                 td { (name) }
                                 td class="n" { (words::count(*number)) }
                                 td class="n" { (words::count(*bytes)) }
-                            }
-                        }
-                        @if rest_number > 0 {
-                            tr {
-                                td { "others" }
-                                td class="n" { (words::count(rest_number)) }
-                                td class="n" { (words::count(rest_bytes)) }
                             }
                         }
                         @for (reason, number) in &film.traffic.reasons {

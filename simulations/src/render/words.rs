@@ -1,6 +1,5 @@
 //! Formats numbers, nodes, times and faults as text.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use crate::plan::{DiskFate, DiskTrouble, Fault, Link, Partition, Plan, TimedFault};
@@ -80,26 +79,16 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
         Fault::Partition(partition) => self::partition(partition, plan.nodes, "can"),
         Fault::Link { from, to, link } => bad_link(from, to, link),
         Fault::Crash { node, restart, disk, moves } => {
-            let mut text = format!("node {node} is killed");
-            match restart {
-                Some(after) => {
-                    let after = time(after.as_nanos() as u64);
-                    let _ = write!(text, " and starts again {after} later");
-                }
-                None => text.push_str(" and stays away"),
-            }
-            text.push_str(&self::disk(*disk));
-            if *moves {
-                text.push_str(", at another address");
-            }
-            text
+            let then = restart.map(|after| format!("starts again {} later", text::time(after)));
+            let then = then.as_deref().unwrap_or("stays away");
+            let place = if *moves { ", at another address" } else { "" };
+            format!("node {node} is killed and {then}{}{place}", self::disk(*disk))
         }
         Fault::Start { node } => format!("node {node} joins"),
         Fault::Leave { node, .. } => format!("node {node} says goodbye and leaves"),
         Fault::Pause { node } => format!("node {node} stands still"),
         Fault::SlowCpu { node, per_input } => {
-            let each = time(per_input.as_nanos() as u64);
-            format!("node {node} is slow: {each} for every input")
+            format!("node {node} is slow: {} for every input", text::time(*per_input))
         }
         Fault::Clock { node, wall_jump_ms, rate } => {
             if *wall_jump_ms == 0 {
@@ -176,41 +165,25 @@ fn two_sides(one: &[usize], other: &[usize], cannot: &str) -> String {
 }
 
 fn bad_link(from: &[usize], to: &[usize], link: &Link) -> String {
-    let mut traits = Vec::new();
-    if link.loss > 0.0 {
-        traits.push(format!("lose {} % of datagrams", trimmed(link.loss * 100.0)));
-    }
-    if link.burst.is_some() {
-        traits.push("lose datagrams in bursts".into());
-    }
-    if link.dup > 0.0 {
-        traits.push("repeat datagrams".into());
-    }
-    if link.reorder > 0.0 {
-        traits.push("mix up their order".into());
-    }
-    if link.corrupt > 0.0 || link.truncate > 0.0 {
-        traits.push("damage datagrams".into());
-    }
-    if link.rate.is_some() {
-        traits.push("are narrow".into());
-    }
-    if link.nat {
-        traits.push("translate addresses".into());
-    }
-    if link.mtu.is_some() {
-        traits.push("swallow large datagrams".into());
-    }
-    if traits.is_empty() {
-        traits.push("are slower".into());
-    }
+    let traits = [
+        (link.loss > 0.0, &*format!("lose {} % of datagrams", trimmed(link.loss * 100.0))),
+        (link.burst.is_some(), "lose datagrams in bursts"),
+        (link.dup > 0.0, "repeat datagrams"),
+        (link.reorder > 0.0, "mix up their order"),
+        (link.corrupt > 0.0 || link.truncate > 0.0, "damage datagrams"),
+        (link.rate.is_some(), "are narrow"),
+        (link.nat, "translate addresses"),
+        (link.mtu.is_some(), "swallow large datagrams"),
+    ];
+    let traits = Vec::from_iter(traits.iter().filter(|it| it.0).map(|it| it.1.to_owned()));
+    let traits = if traits.is_empty() { "are slower".to_owned() } else { join(&traits) };
     let which = match (from, to) {
         ([], []) => "all links".to_owned(),
         (from, []) => format!("links from {}", the_nodes(from)),
         ([], to) => format!("links to {}", the_nodes(to)),
         (from, to) => format!("links from {} to {}", the_nodes(from), the_nodes(to)),
     };
-    format!("{which} {}", join(&traits))
+    format!("{which} {traits}")
 }
 
 fn disk(fate: DiskFate) -> String {
@@ -218,7 +191,7 @@ fn disk(fate: DiskFate) -> String {
         DiskFate::Keep => String::new(),
         DiskFate::PowerLoss => ", as after a power cut".into(),
         DiskFate::Lose => ", with an empty disk".into(),
-        DiskFate::Old(age) => format!(", with its disk of {} before", time(age.as_nanos() as u64)),
+        DiskFate::Old(age) => format!(", with its disk of {} before", text::time(age)),
         DiskFate::CloneOf(node) => format!(", with a copy of node {node}'s disk"),
     }
 }
@@ -226,7 +199,7 @@ fn disk(fate: DiskFate) -> String {
 fn broken(trouble: DiskTrouble) -> String {
     match trouble {
         DiskTrouble::Slow(each) => {
-            format!("is slow: {} for every write", time(each.as_nanos() as u64))
+            format!("is slow: {} for every write", text::time(each))
         }
         DiskTrouble::Full => "is full".into(),
         DiskTrouble::Torn(_) => "may tear writes".into(),

@@ -23,8 +23,9 @@ impl Scenario {
     /// The values of a key with a range, `"1s..60s"`, or a list of choices. For repeated tables
     /// such as `[[fault]]` without a number, the first one with this key is used.
     pub fn axis(&self, key: &str) -> Result<Axis, String> {
-        let (path, value) = self.find(key).ok_or_else(|| format!("there is no key {key:?}"))?;
-        let values = match &value {
+        let (path, value) =
+            find(&self.file, key).ok_or_else(|| format!("there is no key {key:?}"))?;
+        let values = match value {
             toml::Value::Array(choices) => choices.iter().map(text_of).collect(),
             toml::Value::String(range) => steps(range),
             _ => None,
@@ -35,15 +36,10 @@ impl Scenario {
         })?;
         Ok(Axis { path, values })
     }
-
-    /// Finds a key in the file. Returns its path, with all indices, and its value.
-    pub(super) fn find(&self, key: &str) -> Option<(String, toml::Value)> {
-        find(&self.file, key).map(|(path, value)| (path, value.clone()))
-    }
 }
 
 /// Finds a value and its path, with all indices.
-fn find<'a>(mut at: &'a toml::Value, key: &str) -> Option<(String, &'a toml::Value)> {
+pub(super) fn find<'a>(mut at: &'a toml::Value, key: &str) -> Option<(String, &'a toml::Value)> {
     let mut path = Vec::new();
     let parts: Vec<&str> = key.split('.').collect();
     for (number, part) in parts.iter().enumerate() {
@@ -77,21 +73,20 @@ fn text_of(choice: &toml::Value) -> Option<String> {
 
 fn steps(range: &str) -> Option<Vec<String>> {
     let (low, high) = range.split_once("..")?;
-    let texts: Vec<String> = if let (Some(low), Some(high)) = (span::parse(low), span::parse(high))
-    {
-        let walk = walk(low.as_secs_f64(), high.as_secs_f64());
-        walk.map(|seconds| span::format(Duration::from_millis((seconds * 1e3).round() as u64)))
+    let mut texts: Vec<String> =
+        if let (Some(low), Some(high)) = (span::parse(low), span::parse(high)) {
+            let walk = walk(low.as_secs_f64(), high.as_secs_f64());
+            walk.map(|seconds| span::format(Duration::from_millis((seconds * 1e3).round() as u64)))
+                .collect()
+        } else {
+            let is_whole = !low.contains('.') && !high.contains('.');
+            let walk = walk(low.trim().parse().ok()?, high.trim().parse().ok()?);
+            walk.map(|number| match is_whole {
+                true => format!("{number:.0}"),
+                false => drawn::rounded(number).to_string(),
+            })
             .collect()
-    } else {
-        let is_whole = !low.contains('.') && !high.contains('.');
-        let walk = walk(low.trim().parse().ok()?, high.trim().parse().ok()?);
-        walk.map(|number| match is_whole {
-            true => format!("{number:.0}"),
-            false => drawn::rounded(number).to_string(),
-        })
-        .collect()
-    };
-    let mut texts = texts;
+        };
     texts.dedup();
     Some(texts)
 }

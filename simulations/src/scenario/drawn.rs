@@ -76,17 +76,9 @@ impl Dice {
 
     /// The items in random order.
     pub(crate) fn shuffled(self, items: &[usize], place: &str, ids: &[u64]) -> Vec<usize> {
-        let mut ids = ids.to_vec();
-        ids.push(0);
-        let mut keyed: Vec<(u64, usize)> = items
-            .iter()
-            .map(|&item| {
-                *ids.last_mut().expect("just pushed") = item as u64;
-                (self.key(place, &ids), item)
-            })
-            .collect();
-        keyed.sort_unstable();
-        keyed.into_iter().map(|(_, item)| item).collect()
+        let mut items = items.to_vec();
+        items.sort_by_cached_key(|&item| (self.key(place, &[ids, &[item as u64]].concat()), item));
+        items
     }
 }
 
@@ -94,27 +86,22 @@ impl<T: Scalar> Drawn<T> {
     /// Draws the value.
     pub(crate) fn draw(&self, dice: Dice, place: &str, ids: &[u64]) -> T {
         match (self, dice.end) {
-            (_, Some(End::Least)) => self.least(),
-            (_, Some(End::Most)) => self.most(),
+            (_, Some(End::Least)) => self.bounds().0,
+            (_, Some(End::Most)) => self.bounds().1,
             (Self::Is(value), None) => *value,
             (Self::Range(low, high), None) => T::between(*low, *high, dice.share(place, ids)),
             (Self::OneOf(all), None) => all[dice.index(all.len(), place, ids)],
         }
     }
 
-    /// Minimum of the value.
-    pub(crate) fn least(&self) -> T {
+    /// Minimum and maximum of the value.
+    pub(crate) fn bounds(&self) -> (T, T) {
         match self {
-            Self::Is(value) | Self::Range(value, _) => *value,
-            Self::OneOf(all) => all.iter().copied().fold(all[0], |a, b| if b < a { b } else { a }),
-        }
-    }
-
-    /// Maximum of the value.
-    pub(crate) fn most(&self) -> T {
-        match self {
-            Self::Is(value) | Self::Range(_, value) => *value,
-            Self::OneOf(all) => all.iter().copied().fold(all[0], |a, b| if b > a { b } else { a }),
+            Self::Is(value) => (*value, *value),
+            Self::Range(low, high) => (*low, *high),
+            Self::OneOf(all) => all.iter().fold((all[0], all[0]), |(low, high), &it| {
+                (if it < low { it } else { low }, if it > high { it } else { high })
+            }),
         }
     }
 }

@@ -59,9 +59,8 @@ const NEAR: f64 = 0.75;
 impl Mistake {
     /// A `key` or a `word` that is not among the accepted ones.
     pub(super) fn unknown(path: &str, what: &str, name: &str, accepted: &[&str]) -> Self {
-        let likeness = accepted.iter().map(|known| (strsim::jaro_winkler(name, known), known));
-        let nearest = likeness.filter(|it| it.0 > NEAR).max_by(|a, b| a.0.total_cmp(&b.0));
-        let hint = nearest.map_or(String::new(), |(_, it)| format!("did you mean \"{it}\"?\n"));
+        let nearest = crate::text::nearest(name, accepted, NEAR);
+        let hint = nearest.map_or(String::new(), |it| format!("did you mean \"{it}\"?\n"));
         let message =
             format!("unknown {what} {name:?}\n{hint}accepted here: {}", accepted.join(", "));
         Self { path: path.to_owned(), message, is_in_name: what == "key" }

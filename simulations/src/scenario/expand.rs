@@ -134,9 +134,10 @@ fn window(chaos: &Key<'_>, heal: &Key<'_>) -> Checked<(Duration, Duration)> {
     }
     let (from, to) = bounds.map_or((CHAOS_BEGINS, CHAOS_BEGINS), |(from, to)| (from.1, to.1));
     if let Some(When::At(heal)) = heal.when().filter(|_| chaos.is_there())
-        && (from >= heal.least() || to > heal.least())
+        && let (heal, _) = heal.bounds()
+        && (from >= heal || to > heal)
     {
-        let [from, to, heal] = [from, to, heal.least()].map(span::format);
+        let [from, to, heal] = [from, to, heal].map(span::format);
         return key.refuse(format!(
             "it goes on from {from} to {to}, and everything is mended at {heal}: say chaos.window"
         ));

@@ -128,7 +128,7 @@ impl<'a> Key<'a> {
 
     /// The least and the greatest value that a seed may draw.
     pub(super) fn bounds<T: Scalar>(&self) -> Option<(T, T)> {
-        Drawn::of(self.value?).ok().map(|open| (open.least(), open.most()))
+        Drawn::of(self.value?).ok().map(|open| open.bounds())
     }
 
     pub(super) fn draw_from<T: Scalar>(&self, open: &Drawn<T>) -> T {

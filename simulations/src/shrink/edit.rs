@@ -104,18 +104,8 @@ fn renumbered(plan: &Plan, new: Renumber<'_>, count: usize) -> Plan {
             means_all || !side.is_empty()
         })
     });
-    next.core = plan.core.as_ref().map(|core| moved(core, new));
-    if next.core.as_ref().is_some_and(Vec::is_empty) {
-        next.core = None;
-    }
-    next.faults = plan
-        .faults
-        .iter()
-        .filter_map(|fault| {
-            let moved = renumber(&fault.fault, new)?;
-            Some(TimedFault { fault: moved, ..fault.clone() })
-        })
-        .collect();
+    next.core = plan.core.as_ref().map(|core| moved(core, new)).filter(|core| !core.is_empty());
+    next.faults.retain_mut(|it| renumber(&it.fault, new).map(|moved| it.fault = moved).is_some());
     if let Some(BrokerPlan { consumers, .. }) = &mut next.broker {
         *consumers = (*consumers).min(count.max(1));
     }
