@@ -126,7 +126,9 @@ fn functions_are_short_enough_to_read() {
         let lines = source.lines_before_tests();
         for (start, line) in lines.iter().enumerate() {
             let indent = line.len() - line.trim_start().len();
-            let declared = line.trim_start().split(['(', '<']).next().unwrap_or("");
+            let visible = line.trim_start().strip_prefix("pub(").and_then(|it| it.split_once(") "));
+            let plain = visible.map_or(line.trim_start(), |(_, rest)| rest);
+            let declared = plain.split(['(', '<']).next().unwrap_or("");
             let is_function = declared.split(' ').any(|word| word == "fn");
             if !is_function || declared.starts_with("//") || line.ends_with("{}") {
                 continue;

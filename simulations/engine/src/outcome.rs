@@ -51,7 +51,7 @@ pub struct Stats {
     pub events: u64,
     /// Datagrams sent.
     pub datagrams: u64,
-    /// Bytes of datagrams. Each counts 28 B for IP and UDP, and 42 B for encryption.
+    /// Bytes of datagrams. Each counts 28 B for IP and UDP, and 16 B for a seal.
     pub datagram_bytes: u64,
     /// Bytes of frames on streams.
     pub stream_bytes: u64,

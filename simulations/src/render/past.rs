@@ -13,24 +13,7 @@ pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) 
     let first = &plan.faults[cause.faults[0]];
     let lasted = time(cause.to - cause.from);
     if cause.faults.len() > 1 {
-        let times = words::number(cause.faults.len());
-        let end = film.healed.unwrap_or(cause.to);
-        let ending = ending(film, plan, outcome, end, "it was over");
-        if let Some(nodes) = killed(plan, cause).filter(|_| cause.is_at_once(plan)) {
-            let nodes = if nodes.len() == plan.nodes {
-                format!("All {}", some_nodes(&nodes))
-            } else {
-                sentence(&some_nodes(&nodes))
-            };
-            return format!("{nodes} were killed at {}. {ending}", time(cause.from));
-        }
-        if let Fault::Partition(partition) = &first.fault
-            && cause.faults.iter().all(|&index| plan.faults[index].fault == first.fault)
-        {
-            let cut = cut(partition, plan);
-            return format!("{} times within {lasted} {cut}. {ending}", sentence(&times));
-        }
-        return format!("{}, {times} times within {lasted}. {ending}", sentence(&cause.label));
+        return repeated(film, plan, outcome, cause);
     }
     let later = |node: usize, there: bool, what: &str| {
         let after = verdict(film, node, cause.from, there);
@@ -88,6 +71,29 @@ pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) 
             }
         }
     }
+}
+
+/// The same for a cause with several faults.
+fn repeated(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) -> String {
+    let (first, lasted) = (&plan.faults[cause.faults[0]], time(cause.to - cause.from));
+    let times = words::number(cause.faults.len());
+    let end = film.healed.unwrap_or(cause.to);
+    let ending = ending(film, plan, outcome, end, "it was over");
+    if let Some(nodes) = killed(plan, cause).filter(|_| cause.is_at_once(plan)) {
+        let nodes = if nodes.len() == plan.nodes {
+            format!("All {}", some_nodes(&nodes))
+        } else {
+            sentence(&some_nodes(&nodes))
+        };
+        return format!("{nodes} were killed at {}. {ending}", time(cause.from));
+    }
+    if let Fault::Partition(partition) = &first.fault
+        && cause.faults.iter().all(|&index| plan.faults[index].fault == first.fault)
+    {
+        let cut = cut(partition, plan);
+        return format!("{} times within {lasted} {cut}. {ending}", sentence(&times));
+    }
+    format!("{}, {times} times within {lasted}. {ending}", sentence(&cause.label))
 }
 
 /// Time from `from` until all agreed that a node is there, or gone.

@@ -127,7 +127,7 @@ impl World<'_> {
         for (node, topic, channel) in registrations {
             let topic = names::topic(topic);
             let channel = channel.map(names::channel);
-            self.local(node, |desk| desk.register(ProducerId::NSQD, &topic, channel.as_deref()))?;
+            self.local(node, |clerk| clerk.register(ProducerId::NSQD, &topic, channel.as_deref()))?;
         }
         Ok(())
     }

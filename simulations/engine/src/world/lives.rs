@@ -124,10 +124,10 @@ impl World<'_> {
         node.made.items.retain(|made| made.topic < Made::BURST || made.channel.is_none());
         node.foreign.iter_mut().for_each(|foreign| foreign.producer = None);
         let all = node.made.items.clone();
-        self.register(index, |desk| {
-            desk.did(Deed::Describes { producer: ProducerId::NSQD, what: &own });
-            desk.own.set_producer_info(own);
-            all.into_iter().for_each(|made| desk.change(ProducerId::NSQD, made, true));
+        self.register(index, |clerk| {
+            clerk.did(Deed::Describes { producer: ProducerId::NSQD, what: &own });
+            clerk.own.set_producer_info(own);
+            all.into_iter().for_each(|made| clerk.change(ProducerId::NSQD, made, true));
         });
         self.connect_foreign(index);
     }

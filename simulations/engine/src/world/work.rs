@@ -38,14 +38,14 @@ mod field {
 }
 
 /// A node's registrar, with the oracle, which must hear of all that is written there.
-pub(super) struct Desk<'a, 'r> {
+pub(super) struct Clerk<'a, 'r> {
     pub(super) own: &'a mut Registrar<'r>,
     oracle: &'a mut Oracle,
     index: usize,
     now: Moment,
 }
 
-impl Desk<'_, '_> {
+impl Clerk<'_, '_> {
     /// Tells the oracle what a client does at the node.
     pub(super) fn did(&mut self, deed: Deed<'_>) {
         self.oracle.sections.did(self.index, &deed, self.now);
@@ -135,7 +135,7 @@ impl World<'_> {
         };
         // All steps happen at one instant.
         steps.iter().for_each(|&is_made| had.change(now, made, is_made));
-        self.local(index, |desk| steps.iter().for_each(|&step| desk.change(producer, made, step)))
+        self.local(index, |clerk| steps.iter().for_each(|&step| clerk.change(producer, made, step)))
     }
 
     /// The connection of a foreign producer ends.
@@ -143,9 +143,9 @@ impl World<'_> {
         let Some(producer) = self.nodes[index].foreign[number].producer.take() else {
             return Ok(());
         };
-        self.local(index, |desk| {
-            desk.did(Deed::HangsUp { producer });
-            desk.own.producer_gone(producer);
+        self.local(index, |clerk| {
+            clerk.did(Deed::HangsUp { producer });
+            clerk.own.producer_gone(producer);
         })
     }
 
@@ -157,13 +157,13 @@ impl World<'_> {
         }
         let mut all = std::mem::take(&mut node.foreign);
         let is_first = all.iter().all(|foreign| foreign.producer.is_none());
-        self.register(index, |desk| {
+        self.register(index, |clerk| {
             for (number, foreign) in (1..).zip(&mut all).filter(|(_, it)| it.producer.is_none()) {
                 let what = producer(index, number);
-                let id = desk.own.producer_connected(what.clone());
-                desk.did(Deed::Describes { producer: id, what: &what });
+                let id = clerk.own.producer_connected(what.clone());
+                clerk.did(Deed::Describes { producer: id, what: &what });
                 foreign.producer = Some(id);
-                foreign.made.items.iter().for_each(|&made| desk.change(id, made, true));
+                foreign.made.items.iter().for_each(|&made| clerk.change(id, made, true));
             }
         });
         self.nodes[index].foreign = all;
@@ -179,10 +179,10 @@ impl World<'_> {
         }
         let foreign = self.nodes[index].foreign.iter();
         let producers: Vec<ProducerId> = foreign.filter_map(|foreign| foreign.producer).collect();
-        self.local(index, |desk| {
+        self.local(index, |clerk| {
             for producer in producers {
-                desk.did(Deed::Pings { producer });
-                desk.own.producer_seen(producer);
+                clerk.did(Deed::Pings { producer });
+                clerk.own.producer_seen(producer);
             }
         })
     }
@@ -226,7 +226,9 @@ impl World<'_> {
             node.made.note(now, made, is_made);
         }
         let all = all.into_iter().filter(|made| is_made || made.channel.is_none());
-        self.local(index, |desk| all.for_each(|made| desk.change(ProducerId::NSQD, made, is_made)))
+        self.local(index, |clerk| {
+            all.for_each(|made| clerk.change(ProducerId::NSQD, made, is_made))
+        })
     }
 
     /// An operator asks node `at` to hide node `of`'s producer of a topic.
@@ -238,22 +240,22 @@ impl World<'_> {
     ) -> Result<(), Violation> {
         let (topic, node) = (topic_name(topic), producer(of, 0).node());
         self.oracle.sections.did(of, &Deed::Hides { topic: &topic }, Moment(self.now));
-        self.local(at, |desk| desk.own.tombstone(&topic, &node))
+        self.local(at, |clerk| clerk.own.tombstone(&topic, &node))
     }
 
     /// Writes into a node's section, if its process runs. The outputs of the core stay in it.
-    pub(super) fn register(&mut self, index: usize, write: impl FnOnce(&mut Desk<'_, '_>)) {
+    pub(super) fn register(&mut self, index: usize, write: impl FnOnce(&mut Clerk<'_, '_>)) {
         let (node, oracle, now) = (&mut self.nodes[index], &mut self.oracle, Moment(self.now));
         let Some(cluster) = node.cluster.as_mut() else { return };
         cluster
-            .local(node.clock.read(self.now), |own| write(&mut Desk { own, oracle, index, now }));
+            .local(node.clock.read(self.now), |own| write(&mut Clerk { own, oracle, index, now }));
     }
 
     /// Writes local facts into a node's section, unless its process is paused or down.
     pub(super) fn local(
         &mut self,
         index: usize,
-        write: impl FnOnce(&mut Desk<'_, '_>),
+        write: impl FnOnce(&mut Clerk<'_, '_>),
     ) -> Result<(), Violation> {
         let outside = self.note_progress(Some(index as u32));
         if !self.nodes[index].is_up() {

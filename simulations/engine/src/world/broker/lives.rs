@@ -53,12 +53,12 @@ impl World<'_> {
         }
         host.shell = Some(shell);
         self.with_brokers(|world, b| world.begin_copies(b, index))?;
-        self.register(index, |desk| {
+        self.register(index, |clerk| {
             for (topic, channels) in found {
                 let topic = names::topic(topic);
-                desk.register(ProducerId::NSQD, &topic, None);
+                clerk.register(ProducerId::NSQD, &topic, None);
                 for channel in channels {
-                    desk.register(ProducerId::NSQD, &topic, Some(&names::channel(channel)));
+                    clerk.register(ProducerId::NSQD, &topic, Some(&names::channel(channel)));
                 }
             }
         });
