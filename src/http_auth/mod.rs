@@ -18,6 +18,7 @@ use http::{HeaderMap, Method};
 use parking_lot::Mutex;
 
 use self::attempts::{Attempts, Source};
+pub(crate) use self::refusal::lead_to;
 use self::refusal::{Refusal, Sender};
 use self::sessions::{Logouts, Session};
 use crate::auth::{Client, Permissions, Secret};

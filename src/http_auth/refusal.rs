@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use grapevine_http::{Need, json, plain};
 use grapevine_protocol::documents::ErrorDocument;
 use http::header::{ACCEPT, CACHE_CONTROL, LOCATION, WWW_AUTHENTICATE};
@@ -112,10 +112,11 @@ fn shows_pages(parts: &Parts) -> bool {
 fn to_login(pages: &str, parts: &Parts) -> Response {
     let wanted = parts.uri.path_and_query().map_or("", |wanted| wanted.as_str());
     let wanted = utf8_percent_encode(wanted, NON_ALPHANUMERIC);
-    let mut response = plain(StatusCode::SEE_OTHER, "");
-    let headers = response.headers_mut();
-    let to = HeaderValue::try_from(format!("{pages}/login?next={wanted}"));
-    headers.insert(LOCATION, to.expect("escaped text is a header"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+    ([(CACHE_CONTROL, "no-store")], lead_to(&format!("{pages}/login?next={wanted}")))
+        .into_response()
+}
+
+/// Redirects a browser to `path`.
+pub(crate) fn lead_to(path: &str) -> Response {
+    ([(LOCATION, path)], plain(StatusCode::SEE_OTHER, "")).into_response()
 }

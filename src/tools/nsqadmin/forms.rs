@@ -4,10 +4,9 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::response::Response;
 use grapevine_admin::pages::{self, Action, Draft};
-use grapevine_http::{ApiError, Query, plain, read_body};
+use grapevine_http::{ApiError, Query, read_body};
 use grapevine_protocol::documents::SeekDocument;
-use http::header::LOCATION;
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
 
 use super::advice::advice_on;
 use super::api::Names;
@@ -15,6 +14,7 @@ use super::changes::Change;
 use super::failure::Failure;
 use super::web::{Visit, html};
 use crate::config::check_new_policies;
+use crate::http_auth::lead_to;
 use crate::tools::servers::{escaped, query_of};
 
 /// Maximum size of a form. The longest have the policies, or a message.
@@ -65,10 +65,7 @@ impl<'a> Form<'a> {
                     to += &format!("&{name}={count}");
                 }
             }
-            let mut response = plain(StatusCode::SEE_OTHER, "");
-            let to = HeaderValue::try_from(to).map_err(|_| ApiError::INTERNAL_ERROR)?;
-            response.headers_mut().insert(LOCATION, to);
-            return Ok(response);
+            return Ok(lead_to(&to));
         }
         let failed = Vec::from_iter(report.failed.into_iter().map(|it| (it.address, it.reason)));
         let names = [Some(change.topic), change.channel, change.node].into_iter().flatten();

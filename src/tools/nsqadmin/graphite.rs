@@ -13,7 +13,7 @@ use grapevine_protocol::read_go_json;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tracing::warn;
 
 use super::Admin;
@@ -38,11 +38,6 @@ pub(super) struct Graphite {
 #[derive(Debug, Deserialize)]
 struct Series {
     datapoints: Vec<(Option<f64>, f64)>,
-}
-
-#[derive(Serialize)]
-struct Rate {
-    rate: String,
 }
 
 impl Graphite {
@@ -130,7 +125,7 @@ pub(super) async fn rate(
         return Err(ApiError::INTERNAL_ERROR);
     };
     match graphite.rate(target, admin.options.statsd_interval).await {
-        Ok(rate) => Ok(json(&Rate { rate })),
+        Ok(rate) => Ok(json(&serde_json::json!({ "rate": rate }))),
         Err(error) => {
             warn!(%error, "graphite gives no rate");
             Err(ApiError::INTERNAL_ERROR)

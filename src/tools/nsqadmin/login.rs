@@ -7,14 +7,14 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use grapevine_admin::pages::{self, Frame, User};
-use grapevine_http::{Api, ApiError, Query, Remote, Routes, forwarded_prefix, plain, read_body};
-use http::header::{LOCATION, RETRY_AFTER, SET_COOKIE};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use grapevine_http::{Api, ApiError, Query, Remote, Routes, forwarded_prefix, read_body};
+use http::header::{REFRESH, RETRY_AFTER, SET_COOKIE};
+use http::{HeaderMap, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::web::html;
 use crate::auth::Secret;
-use crate::http_auth::{HttpAuth, LoginError, Visitor};
+use crate::http_auth::{HttpAuth, LoginError, Visitor, lead_to};
 
 /// Maximum size of the form, which has a secret and the next page.
 const FORM_BYTES_MAX: usize = 16 << 10;
@@ -91,11 +91,8 @@ async fn show(
         let next = utf8_percent_encode(next, NON_ALPHANUMERIC);
         let frame = login.frame(&visitor, &headers);
         let again = format!("0; url={}/login?again=1&next={next}", frame.base);
-        let page = pages::before_login(&frame);
-        let mut response = html(StatusCode::OK, page);
-        let again = HeaderValue::try_from(again).expect("escaped text is a header");
-        response.headers_mut().insert(HeaderName::from_static("refresh"), again);
-        return response;
+        let page = html(StatusCode::OK, pages::before_login(&frame));
+        return ([(REFRESH, again)], page).into_response();
     }
     let problem = visitor.name.as_ref().map(|name| {
         format!("{name} may not see everything: that needs the role read. Another secret may do.")
@@ -121,16 +118,14 @@ async fn log_in(
         html(status, pages::login(&login.frame(&visitor, &headers), next, Some(why)))
     };
     match login.auth.log_in(&secret, &remote, &headers, visitor.is_tls) {
-        Ok(cookie) => with_cookie(lead_to(next), &cookie),
+        Ok(cookie) => ([(SET_COOKIE, cookie)], lead_to(next)).into_response(),
         Err(LoginError::Unknown) => {
             refused(StatusCode::FORBIDDEN, "No client of the auth file has this secret.")
         }
         Err(LoginError::Wait(time)) => {
             let seconds = time.as_secs() + 1;
             let why = format!("Too many wrong secrets from your address. Wait {seconds} s.");
-            let mut response = refused(StatusCode::TOO_MANY_REQUESTS, &why);
-            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
-            response
+            ([(RETRY_AFTER, seconds)], refused(StatusCode::TOO_MANY_REQUESTS, &why)).into_response()
         }
     }
 }
@@ -138,18 +133,5 @@ async fn log_in(
 /// `POST /logout`
 async fn log_out(State(login): State<Login>, headers: HeaderMap) -> Response {
     let cookie = login.auth.log_out(&headers);
-    with_cookie(lead_to(&format!("{}/login?again=1", login.base)), &cookie)
-}
-
-fn with_cookie(mut response: Response, cookie: &str) -> Response {
-    let cookie = HeaderValue::try_from(cookie).expect("a cookie is a header");
-    response.headers_mut().insert(SET_COOKIE, cookie);
-    response
-}
-
-fn lead_to(path: &str) -> Response {
-    let mut response = plain(StatusCode::SEE_OTHER, "");
-    let path = HeaderValue::try_from(path).expect("a path without blanks is a header");
-    response.headers_mut().insert(LOCATION, path);
-    response
+    ([(SET_COOKIE, cookie)], lead_to(&format!("{}/login?again=1", login.base))).into_response()
 }
