@@ -2,7 +2,7 @@
 
 mod cluster;
 pub(crate) mod logging;
-mod manual;
+pub(crate) mod manual;
 mod parent;
 mod server;
 pub(crate) mod terminal;
@@ -64,18 +64,6 @@ const COMMANDS: &[Tool] = &[
 /// Commands about the program itself; listed last.
 const ABOUT: &[Tool] = &[
     Tool {
-        name: "man",
-        about: "write manual pages of all commands to a folder",
-        flags: manual::Folder::command,
-        main: manual::man,
-    },
-    Tool {
-        name: "completions",
-        about: "print what completes commands and flags in bash, zsh or fish",
-        flags: manual::Shell::command,
-        main: manual::completions,
-    },
-    Tool {
         name: "help",
         about: "this text; `grapevine <command> -help` lists its flags",
         flags: || Command::new("grapevine help"),
@@ -107,7 +95,7 @@ fn commands() -> impl Iterator<Item = &'static Tool> {
 
 /// Programs that a link of their name starts too.
 pub(crate) fn linked() -> impl Iterator<Item = &'static Tool> {
-    SERVERS.iter().chain(tools::OF_NSQ).chain(tools::MORE_OF_NSQ)
+    SERVERS.iter().chain(tools::OF_NSQ)
 }
 
 fn usage() -> String {

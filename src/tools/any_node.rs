@@ -3,16 +3,16 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-use grapevine_protocol::documents::{Member, MembersDocument};
+use grapevine_protocol::documents::{LookupDocument, Member, MembersDocument, Producer};
 use serde::de::DeserializeOwned;
 
 use super::command_line::positive;
 use super::secret::SecretFlag;
-use super::servers::{Servers, Unanswered};
+use super::servers::{Servers, Unanswered, escaped, joined};
 use crate::config::is_host_port;
 
 /// Where to ask, and how to answer.
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Parser, Clone, Debug)]
 pub(super) struct AnyNode {
     /// HTTP address of any node, or of an nsqlookupd (may be given multiple times: the first that
     /// answers is asked)
@@ -81,6 +81,16 @@ impl AnyNode {
         let (asked, view) = view.map_err(|refused| in_one_line(&refused))?;
         Ok((reaching(servers, &asked, &view), view.members))
     }
+
+    /// The HTTP addresses of the nodes that have a topic, and the way to them.
+    pub(super) async fn nodes_of(&self, topic: &str) -> Result<(Servers, Vec<String>), String> {
+        let (servers, path) = (self.servers(), format!("/lookup?topic={}", escaped(topic)));
+        let found = self.ask::<LookupDocument>(&servers, &path).await;
+        match &found.map_err(|refused| in_one_line(&refused))?.1.producers[..] {
+            [] => Err(format!("no node has topic {topic}")),
+            nodes => Ok((servers, nodes.iter().map(Producer::http_address).collect())),
+        }
+    }
 }
 
 /// Sends requests for the node with this `view` to the address at which it was `asked`. That may
@@ -97,7 +107,7 @@ pub(super) fn reaching(servers: Servers, asked: &str, view: &MembersDocument) ->
 
 /// Joins the errors in one line.
 pub(super) fn in_one_line(refused: &[Unanswered]) -> String {
-    let mut line = refused.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    let mut line = joined(refused);
     // No server has the path.
     if refused.iter().all(|refused| refused.reason == "NOT_FOUND") {
         line += "; an nsqd of NSQ knows no other nodes, so name its nsqlookupd";

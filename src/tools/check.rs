@@ -15,7 +15,7 @@ use grapevine_storage::{
 };
 use parking_lot::Mutex;
 
-use super::command_line::{self, Checked};
+use super::command_line::{self, Started};
 use crate::cli::{EXIT_FAILURE, logging, terminal};
 use crate::node::{Clock, stored_policies};
 
@@ -28,7 +28,6 @@ const READ_TOGETHER: u64 = 1_000;
 const CACHE_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine check [flags] PATH")]
 pub(super) struct CheckFlags {
     /// take damaged parts out, and write damaged journals anew; copy the data path first
     #[arg(long)]
@@ -36,56 +35,39 @@ pub(super) struct CheckFlags {
     /// write the data path in format 1, for builds that do not know the journal
     #[arg(long, value_name = "int")]
     write_format: Option<String>,
-    #[arg(skip)]
-    path: String,
-}
-
-impl Checked for CheckFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        let [path] = <[String; 1]>::try_from(rest).map_err(|_| "name one data path")?;
-        self.path = path;
-        if self.write_format.as_ref().is_some_and(|format| format != "1") {
-            return Err("-write-format takes only 1; a node writes format 2 itself".to_owned());
-        }
-        Ok(())
-    }
 }
 
 /// Checks a data path whose node is stopped. Exit code 1 if something is damaged or unreadable.
-pub(super) fn main(flags: CheckFlags) -> ExitCode {
-    logging::install("", Arc::default());
-    match check(&flags) {
-        Ok(0) if flags.write_format.is_some() => {
-            terminal::out(
-                "The data path has format 1. The next start of this build converts it.\n",
-            );
-            ExitCode::SUCCESS
-        }
-        Ok(0) => {
-            terminal::out("Nothing is damaged.\n");
-            ExitCode::SUCCESS
-        }
-        Ok(count) => {
-            let ending = match flags.repair {
-                true => "mended; messages that are gone stay gone",
-                false => {
-                    "-repair mends what can be mended; lost messages are listed until all channels \
-                     have passed them"
-                }
-            };
-            terminal::out(&format!("{count} found: {ending}.\n"));
-            ExitCode::from(EXIT_FAILURE)
-        }
-        Err(why) => command_line::ended("check", Err(why)),
+pub(super) fn main(flags: CheckFlags, words: &[String]) -> Started {
+    let [path] = words else { return Err("name one data path".to_owned()) };
+    if flags.write_format.as_ref().is_some_and(|format| format != "1") {
+        return Err("-write-format takes only 1; a node writes format 2 itself".to_owned());
     }
+    logging::install("", Arc::default());
+    let count = match check(&flags, path) {
+        Ok(count) => count,
+        Err(why) => return Ok(command_line::ended("check", Err(why))),
+    };
+    terminal::out(&match count {
+        0 if flags.write_format.is_some() => {
+            "The data path has format 1. The next start of this build converts it.\n".to_owned()
+        }
+        0 => "Nothing is damaged.\n".to_owned(),
+        _ if flags.repair => format!("{count} found: mended; messages that are gone stay gone.\n"),
+        _ => format!(
+            "{count} found: -repair mends what can be mended; lost messages are listed until all \
+             channels have passed them.\n"
+        ),
+    });
+    Ok(if count == 0 { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILURE) })
 }
 
 /// Checks all topics and copies. Returns the number of findings.
-fn check(flags: &CheckFlags) -> Result<usize, String> {
-    let data_path = DataPath::open(&flags.path).map_err(|error| error.to_string())?;
+fn check(flags: &CheckFlags, path: &str) -> Result<usize, String> {
+    let data_path = DataPath::open(path).map_err(|error| error.to_string())?;
     let failed = |error: io::Error| error.to_string();
     if ["topics", "chapters", "node.id"].iter().all(|name| !data_path.dir().join(name).exists()) {
-        return Err(format!("{} is not the data path of a node", flags.path));
+        return Err(format!("{path} is not the data path of a node"));
     }
     data_path.check_format().map_err(failed)?;
     if flags.repair {
@@ -254,15 +236,12 @@ mod tests {
             .rewrite(&Frame { topic, ..Frame::default() }, false)
             .unwrap();
         drop((log, files));
-        let flags = |repair| CheckFlags {
-            repair,
-            write_format: None,
-            path: folder.path().display().to_string(),
-        };
-        assert_eq!(check(&flags(false)), Ok(0));
+        let flags = |repair| CheckFlags { repair, write_format: None };
+        let path = folder.path().to_str().unwrap();
+        assert_eq!(check(&flags(false), path), Ok(0));
         let policies = folder.path().join("policies");
         std::fs::write(&policies, b"\0\0").unwrap();
-        assert_eq!(check(&flags(false)), Ok(1), "a node would not start");
+        assert_eq!(check(&flags(false), path), Ok(1), "a node would not start");
         std::fs::remove_file(policies).unwrap();
 
         let topic = folder.path().join("topics/t.topic");
@@ -273,13 +252,13 @@ mod tests {
         let mut journal = std::fs::read(topic.join("journal")).unwrap();
         journal[50] ^= 1;
         std::fs::write(topic.join("journal"), &journal).unwrap();
-        assert_eq!(check(&flags(false)), Ok(2), "a record and a frame");
+        assert_eq!(check(&flags(false), path), Ok(2), "a record and a frame");
         assert_eq!(std::fs::read(&segment).unwrap(), bytes, "it was only read");
-        assert_eq!(check(&flags(true)), Ok(2));
+        assert_eq!(check(&flags(true), path), Ok(2));
         assert!(topic.join("00000000000000000004.seg").exists(), "the good rest");
-        assert_eq!(check(&flags(false)), Ok(0));
+        assert_eq!(check(&flags(false), path), Ok(0));
         for path in ["/no/such".into(), topic.display().to_string()] {
-            assert!(check(&CheckFlags { path, ..flags(false) }).is_err(), "no data path");
+            assert!(check(&flags(false), &path).is_err(), "no data path");
         }
     }
 }

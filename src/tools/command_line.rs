@@ -2,11 +2,12 @@
 
 use std::fmt::Display;
 use std::io::Write as _;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
-use grapevine_client::{Options, Subscription};
+use grapevine_client::{Delivery, Options, Subscription};
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use jiff::Zoned;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,8 +20,8 @@ use crate::config::values::{boolean, duration, integer};
 /// Exit code that a shell reports after SIGPIPE: 128 plus the signal's number.
 pub(super) const EXIT_PIPE: u8 = 141;
 
-/// Checks that need more than one flag.
-pub(crate) trait Checked {
+/// The flags of one of NSQ's tools.
+pub(super) trait NsqTool: Parser {
     /// Checks all flags together, and `rest`, the words after them. Most tools of NSQ ignore
     /// `rest`.
     ///
@@ -28,7 +29,17 @@ pub(crate) trait Checked {
     ///
     /// Why the tool cannot start, in one line with the flag's name.
     fn check(&mut self, rest: Vec<String>) -> Result<(), String>;
+
+    /// Runs the tool, after the check.
+    fn run(self) -> ExitCode;
 }
+
+/// The exit code of one of Grapevine's own tools, or the mistake in its command line, in one line.
+pub(crate) type Started = Result<ExitCode, String>;
+
+/// The flags of a tool that takes words only.
+#[derive(Parser)]
+pub(crate) struct NoFlags;
 
 /// The flags of one of NSQ's tools, `-version` among them.
 pub(super) fn command_of_nsq<T: CommandFactory>() -> Command {
@@ -42,7 +53,7 @@ pub(super) fn command_of_nsq<T: CommandFactory>() -> Command {
 ///
 /// The exit code, after a message was printed: 0 for `-h` and `-version`, 2 for a wrong flag or
 /// value, 1 for flags that do not fit together. A bad value wins over `-version`.
-pub(super) fn read<T: Parser + Checked>(args: Vec<String>) -> Result<T, ExitCode> {
+pub(super) fn read<T: NsqTool>(args: Vec<String>) -> Result<T, ExitCode> {
     let command = command_of_nsq::<T>();
     let mistake = mistake(&command);
     let words = Words::split(&command, args).map_err(|error| mistake(&error.0))?;
@@ -68,23 +79,35 @@ pub(super) fn read<T: Parser + Checked>(args: Vec<String>) -> Result<T, ExitCode
     Ok(flags)
 }
 
-/// Reads the flags of a tool that NSQ does not have, before and after its words.
+/// Runs a tool that NSQ does not have: `main` gets its flags and its other words.
+pub(super) fn start<T: Parser>(
+    usage: &'static str,
+    args: Vec<String>,
+    main: fn(T, &[String]) -> Started,
+) -> ExitCode {
+    let command = T::command().name(usage);
+    match read_own(&command, args) {
+        Ok((flags, words)) => main(flags, &words).unwrap_or_else(|why| mistake(&command)(&why)),
+        Err(code) => code,
+    }
+}
+
+/// Reads the flags of such a tool, before and after its words.
 ///
 /// # Errors
 ///
 /// The exit code, after a message was printed: 0 for `-h`, 2 for every mistake.
-pub(crate) fn read_own<T: Parser + Checked>(args: Vec<String>) -> Result<T, ExitCode> {
-    let command = T::command();
-    let mistake = mistake(&command);
+fn read_own<T: Parser>(command: &Command, args: Vec<String>) -> Result<(T, Vec<String>), ExitCode> {
+    let mistake = mistake(command);
     if args == ["-version"] || args == ["--version"] {
         terminal::out(&format!("grapevine v{}\n", env!("CARGO_PKG_VERSION")));
         return Err(ExitCode::SUCCESS);
     }
     let (mut flags, mut words, mut rest) = (Vec::new(), Vec::new(), args);
     loop {
-        let split = Words::split(&command, rest).map_err(|error| mistake(&error.0))?;
+        let split = Words::split(command, rest).map_err(|error| mistake(&error.0))?;
         if split.is_help {
-            terminal::err(&go_flags::usage(&command));
+            terminal::err(&go_flags::usage(command));
             return Err(ExitCode::SUCCESS);
         }
         flags.extend(split.flags);
@@ -94,13 +117,24 @@ pub(crate) fn read_own<T: Parser + Checked>(args: Vec<String>) -> Result<T, Exit
         }
         words.push(rest.remove(0));
     }
-    let mut flags: T = go_flags::values(&flags).map_err(|error| mistake(&error.0))?;
-    flags.check(words).map_err(|why| mistake(&why))?;
-    Ok(flags)
+    Ok((go_flags::values(&flags).map_err(|error| mistake(&error.0))?, words))
+}
+
+/// The only word of a tool, which names a folder for `purpose`.
+pub(crate) fn one_folder<'a>(words: &'a [String], purpose: &str) -> Result<&'a Path, String> {
+    match words {
+        [folder] if !folder.is_empty() => Ok(Path::new(folder)),
+        _ => Err(format!("name one folder for {purpose}")),
+    }
+}
+
+/// Refuses `words` that a tool has no use for.
+pub(super) fn no_more(words: &[String]) -> Result<(), String> {
+    words.first().map_or(Ok(()), |word| Err(format!("there is nothing to do with {word:?}")))
 }
 
 /// Prints what is wrong with a command line.
-fn mistake(command: &Command) -> impl Fn(&str) -> ExitCode {
+pub(crate) fn mistake(command: &Command) -> impl Fn(&str) -> ExitCode {
     move |what| {
         terminal::err(&FlagError(what.to_owned()).with_hint(command));
         ExitCode::from(EXIT_USAGE)
@@ -243,8 +277,8 @@ pub(super) fn positive(text: &str) -> Result<Duration, String> {
         .map(|value| if text.starts_with('-') { Duration::ZERO } else { value })
 }
 
-/// Resolves at the first SIGTERM or SIGINT after this call, which must be made within [`block_on`].
-pub(super) fn stopped() -> impl Future<Output = ()> {
+/// Resolves at the first SIGTERM or SIGINT after this call, which must be made within a runtime.
+pub(crate) fn stopped() -> impl Future<Output = ()> {
     let caught = |kind| signal(kind).expect("the runtime listens for signals");
     let mut terminated = caught(SignalKind::terminate());
     let mut interrupted = caught(SignalKind::interrupt());
@@ -266,6 +300,16 @@ pub(crate) fn ended(command: &str, result: Result<(), String>) -> ExitCode {
 /// Runs the `work` of a command of Grapevine's own to its [end](ended).
 pub(super) fn run(command: &str, work: impl Future<Output = Result<(), String>>) -> ExitCode {
     block_on(async { ended(command, work.await) })
+}
+
+/// Runs the `work` of one of NSQ's tools, which [`fail`]s with an error.
+pub(super) fn run_or_fail(work: impl Future<Output = Result<(), String>>) -> ExitCode {
+    block_on(async { work.await.map_or_else(|why| fail(&why), |()| ExitCode::SUCCESS) })
+}
+
+/// Requeues a message at once.
+pub(super) fn give_back(delivery: Delivery) {
+    delivery.requeue_after(Duration::ZERO);
 }
 
 /// The output of `-json`.
@@ -303,10 +347,14 @@ mod tests {
         sources: Sources,
     }
 
-    impl Checked for Flags {
+    impl NsqTool for Flags {
         fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
             self.count += i64::try_from(rest.len()).unwrap();
             self.sources.check()
+        }
+
+        fn run(self) -> ExitCode {
+            ExitCode::SUCCESS
         }
     }
 
@@ -334,15 +382,19 @@ mod tests {
     #[test]
     fn our_own_tools_take_flags_behind_their_words_too() {
         let args = ["a", "-count=5", "b", "-nsqd-tcp-address=a:1"].map(str::to_owned);
-        let flags: Flags = read_own(args.to_vec()).unwrap();
-        assert_eq!((flags.count, &*flags.sources.nsqd_tcp_addresses), (7, &["a:1".to_owned()][..]));
+        let (flags, words) = read_own::<Flags>(&Flags::command(), args.to_vec()).unwrap();
+        assert_eq!((flags.count, &*flags.sources.nsqd_tcp_addresses), (5, &["a:1".to_owned()][..]));
+        assert_eq!(words, ["a", "b"]);
         for (word, code) in [
             ("-h", ExitCode::SUCCESS),
             ("-version", ExitCode::SUCCESS),
             ("-x", ExitCode::from(EXIT_USAGE)),
         ] {
-            assert_eq!(read_own::<Flags>(vec![word.to_owned()]).err(), Some(code), "{word}");
+            let read = read_own::<Flags>(&Flags::command(), vec![word.to_owned()]);
+            assert_eq!(read.err(), Some(code), "{word}");
         }
+        let refused = start::<NoFlags>("tool", vec!["a".to_owned()], |_, _| Err("no".to_owned()));
+        assert_eq!(refused, ExitCode::from(EXIT_USAGE));
     }
 
     #[test]

@@ -4,18 +4,17 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use clap::Parser;
-use grapevine_protocol::documents::{Member, MembersDocument};
+use grapevine_protocol::documents::Member;
 use serde::Serialize;
 
-use super::any_node::{AnyNode, in_one_line};
-use super::command_line::{self, Checked};
+use super::any_node::AnyNode;
+use super::command_line::{self, Started};
 use super::table::table;
 use crate::cli::terminal;
 use crate::config::key_entry;
 use crate::config::values::count;
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine key new|status")]
 pub(super) struct KeyFlags {
     #[command(flatten)]
     node: AnyNode,
@@ -25,41 +24,27 @@ pub(super) struct KeyFlags {
     /// new: whether nodes seal with this key; false: they only accept it, as a rotation begins
     #[arg(long = "use", default_value = "true")]
     is_used: bool,
-    #[arg(skip)]
-    is_new: bool,
-}
-
-impl Checked for KeyFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        self.node.check()?;
-        self.is_new = match rest.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-            ["new"] => true,
-            ["status"] => false,
-            _ => return Err("say `new` or `status`".to_owned()),
-        };
-        match self.id {
-            1..=255 => Ok(()),
-            _ => Err("-id must be 1 to 255".to_owned()),
-        }
-    }
 }
 
 /// Prints a new key, or the keys of all nodes. The exit code is 1 if no node answers.
-pub(super) fn main(flags: KeyFlags) -> ExitCode {
-    if flags.is_new {
-        let id = u8::try_from(flags.id).expect("at most 255");
-        terminal::out(&key_entry(id, &rand::random(), flags.is_used));
-        return ExitCode::SUCCESS;
+pub(super) fn main(mut flags: KeyFlags, words: &[String]) -> Started {
+    flags.node.check()?;
+    if words != ["new"] && words != ["status"] {
+        return Err("say `new` or `status`".to_owned());
     }
-    command_line::run("key", async {
-        let view = flags.node.ask::<MembersDocument>(&flags.node.servers(), "/members").await;
-        let (_, MembersDocument { members, .. }) = view.map_err(|refused| in_one_line(&refused))?;
+    let id = u8::try_from(flags.id).ok().filter(|id| *id > 0).ok_or("-id must be 1 to 255")?;
+    if words == ["new"] {
+        terminal::out(&key_entry(id, &rand::random(), flags.is_used));
+        return Ok(ExitCode::SUCCESS);
+    }
+    Ok(command_line::run("key", async {
+        let (_, members) = flags.node.members().await?;
         terminal::out(&match flags.node.json {
             true => command_line::json_line(&keys(&members)),
             false => text(&members, &keys(&members)),
         });
         Ok(())
-    })
+    }))
 }
 
 /// How many members use a key, and whether it may be used or removed. Id 0: gossip without a key.

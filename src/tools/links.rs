@@ -3,32 +3,11 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Parser;
-
-use super::command_line::{Checked, ended};
+use super::command_line::{NoFlags, Started, ended, one_folder};
 use crate::cli::{self, terminal};
-
-#[derive(Debug, Parser)]
-#[command(name = "grapevine links FOLDER")]
-pub(super) struct LinksFlags {
-    #[arg(skip)]
-    folder: PathBuf,
-}
-
-impl Checked for LinksFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        match <[String; 1]>::try_from(rest) {
-            Ok([folder]) if !folder.is_empty() => {
-                self.folder = folder.into();
-                Ok(())
-            }
-            _ => Err("name one folder for the links, such as ~/bin".to_owned()),
-        }
-    }
-}
 
 /// The result of making a link.
 #[derive(Debug, Eq, PartialEq)]
@@ -41,24 +20,25 @@ enum Outcome {
 }
 
 /// Makes the links that are not there yet. Exit code 1 if one of the names leads elsewhere.
-pub(super) fn main(LinksFlags { folder }: LinksFlags) -> ExitCode {
+pub(super) fn main(_: NoFlags, words: &[String]) -> Started {
+    let folder = one_folder(words, "the links, such as ~/bin")?;
     let failed = |what: &dyn std::fmt::Display| ended("links", Err(what.to_string()));
     let program = match std::env::current_exe() {
         Ok(program) => program,
-        Err(error) => return failed(&format!("cannot tell where this program is: {error}")),
+        Err(error) => return Ok(failed(&format!("cannot tell where this program is: {error}"))),
     };
     let mut made = Vec::new();
     let mut kept = Vec::new();
     let mut code = ExitCode::SUCCESS;
     for name in cli::linked().map(|tool| tool.name) {
-        match link(&program, &folder, name) {
+        match link(&program, folder, name) {
             Ok(Outcome::Made) => made.push(name),
             Ok(Outcome::Kept) => kept.push(name),
             Ok(Outcome::Taken(by)) => {
                 let path = folder.join(name);
                 code = failed(&format!("{} is {by}, and stays", path.display()));
             }
-            Err(error) => return failed(&format!("{}: {error}", folder.join(name).display())),
+            Err(error) => return Ok(failed(&format!("{}: {error}", folder.join(name).display()))),
         }
     }
     for (what, names) in [("made", made), ("already there", kept)] {
@@ -66,7 +46,7 @@ pub(super) fn main(LinksFlags { folder }: LinksFlags) -> ExitCode {
             terminal::out(&format!("{}: {what}: {}\n", folder.display(), names.join(", ")));
         }
     }
-    code
+    Ok(code)
 }
 
 /// Makes `folder/name` lead to `program`, unless the name is taken.

@@ -1,14 +1,11 @@
 //! `grapevine lookup`: which nodes have a topic.
 
-use std::process::ExitCode;
-
-use clap::Parser;
 use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};
-use super::command_line::{self, Checked};
+use super::command_line::{self, Started};
 use super::servers::escaped;
 use super::table::table;
 use crate::cli::terminal;
@@ -19,26 +16,6 @@ const SIMILAR_MAX: usize = 5;
 /// Similarity above which a name is shown, from 0 to 1.
 const LIKENESS_MIN: f64 = 0.8;
 
-#[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine lookup [flags] TOPIC")]
-pub(super) struct LookupFlags {
-    #[command(flatten)]
-    node: AnyNode,
-    #[arg(skip)]
-    topic: String,
-}
-
-impl Checked for LookupFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        self.node.check()?;
-        let [topic] =
-            <[String; 1]>::try_from(rest).map_err(|_| "name one topic, after the flags")?;
-        TopicName::new(&topic).map_err(|error| format!("{topic:?}: {error}"))?;
-        self.topic = topic;
-        Ok(())
-    }
-}
-
 /// The output of `-json`: nsqlookupd's answer, and the topic.
 #[derive(Debug, Serialize)]
 struct Found<'a> {
@@ -48,23 +25,24 @@ struct Found<'a> {
 }
 
 /// Prints the nodes. Exit code 1 if no node has the topic.
-pub(super) fn main(flags: LookupFlags) -> ExitCode {
-    command_line::run("lookup", look_up(&flags))
+pub(super) fn main(mut node: AnyNode, words: &[String]) -> Started {
+    node.check()?;
+    let [topic] = words else { return Err("name one topic, after the flags".to_owned()) };
+    TopicName::new(topic).map_err(|error| format!("{topic:?}: {error}"))?;
+    Ok(command_line::run("lookup", look_up(&node, topic)))
 }
 
-async fn look_up(flags: &LookupFlags) -> Result<(), String> {
-    let (servers, topic) = (flags.node.servers(), &flags.topic);
-    let path = format!("/lookup?topic={}", escaped(topic));
-    let found = flags.node.ask::<LookupDocument>(&servers, &path).await;
-    let found = match found {
+async fn look_up(node: &AnyNode, topic: &str) -> Result<(), String> {
+    let (servers, path) = (node.servers(), format!("/lookup?topic={}", escaped(topic)));
+    let found = match node.ask(&servers, &path).await {
         Ok((_, found)) => found,
-        Err(refused) => match refused.iter().find(|refused| refused.reason == "TOPIC_NOT_FOUND") {
-            Some(_) => LookupDocument::default(),
-            None => return Err(in_one_line(&refused)),
-        },
+        Err(refused) if refused.iter().any(|it| it.reason == "TOPIC_NOT_FOUND") => {
+            LookupDocument::default()
+        }
+        Err(refused) => return Err(in_one_line(&refused)),
     };
     let is_nowhere = found.producers.is_empty();
-    if flags.node.json {
+    if node.json {
         terminal::out(&command_line::json_line(&Found { topic, found }));
     } else if !is_nowhere {
         terminal::out(&text(topic, &found));
@@ -72,7 +50,7 @@ async fn look_up(flags: &LookupFlags) -> Result<(), String> {
     if !is_nowhere {
         return Ok(());
     }
-    let topics = flags.node.ask::<TopicsDocument>(&servers, "/topics").await;
+    let topics = node.ask::<TopicsDocument>(&servers, "/topics").await;
     let topics = topics.map(|(_, document)| document.topics).unwrap_or_default();
     Err(format!("no node has topic {topic}{}", hint(topic, &topics)))
 }

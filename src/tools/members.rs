@@ -1,6 +1,5 @@
 //! `grapevine members` lists and forgets members; `grapevine drain` empties a node.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
@@ -10,7 +9,7 @@ use grapevine_protocol::documents::{Member, SeekDocument};
 use serde::Deserialize;
 
 use super::any_node::{Progress, nodes_up};
-use super::command_line::{Checked, json_line, run};
+use super::command_line::{Started, json_line, run};
 use super::patience::Patience;
 use super::plan::{Consent, Deed, Step, verb};
 use super::servers::Servers;
@@ -23,25 +22,6 @@ use crate::config::did_you_mean;
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine members [forget NODE] [flags]")]
-pub(super) struct MembersFlags {
-    #[command(flatten)]
-    consent: Consent,
-    #[arg(skip)]
-    forgotten: Option<String>,
-}
-
-impl Checked for MembersFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        if !rest.is_empty() {
-            self.forgotten = Some(one_node(verb(&rest, &["forget"])?.1)?);
-        }
-        self.consent.node.check()
-    }
-}
-
-#[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine drain [flags] NODE")]
 pub(super) struct DrainFlags {
     #[command(flatten)]
     consent: Consent,
@@ -54,23 +34,11 @@ pub(super) struct DrainFlags {
     /// the node stops when it is empty
     #[arg(long)]
     exit_when_empty: bool,
-    #[arg(skip)]
-    name: String,
 }
 
-impl Checked for DrainFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        if self.undo && (self.wait || self.exit_when_empty) {
-            return Err("-undo goes with neither -wait nor -exit-when-empty".to_owned());
-        }
-        self.name = one_node(&rest)?;
-        self.consent.node.check()
-    }
-}
-
-fn one_node(words: &[String]) -> Result<String, String> {
+fn one_node(words: &[String]) -> Result<&str, String> {
     match words {
-        [name] => Ok(name.clone()),
+        [name] => Ok(name),
         _ => Err("name one node, as `grapevine members` shows it".to_owned()),
     }
 }
@@ -99,15 +67,20 @@ fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Memb
 }
 
 /// Lists the members, or forgets one. Exit code 1 if that fails.
-pub(super) fn members(MembersFlags { consent, forgotten }: MembersFlags) -> ExitCode {
-    run("members", async {
+pub(super) fn members(mut consent: Consent, words: &[String]) -> Started {
+    let forgotten = match words {
+        [] => None,
+        _ => Some(one_node(verb(words, &["forget"])?.1)?),
+    };
+    consent.node.check()?;
+    Ok(run("members", async {
         let (servers, members) = consent.node.members().await?;
         if let Some(name) = forgotten {
-            return forget(&consent, &servers, &members, find(&members, &name, true)?).await;
+            return forget(&consent, &servers, &members, find(&members, name, true)?).await;
         }
         terminal::out(&if consent.node.json { json_line(&members) } else { text(members) });
         Ok(())
-    })
+    }))
 }
 
 fn text(mut members: Vec<Member>) -> String {
@@ -167,11 +140,15 @@ struct Drain {
 }
 
 /// Begins or ends a drain. Exit code 1 if that fails.
-pub(super) fn drain(flags: DrainFlags) -> ExitCode {
-    let consent = &flags.consent;
-    run("drain", async {
+pub(super) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
+    if flags.undo && (flags.wait || flags.exit_when_empty) {
+        return Err("-undo goes with neither -wait nor -exit-when-empty".to_owned());
+    }
+    let (name, consent) = (one_node(words)?, &mut flags.consent);
+    consent.node.check()?;
+    Ok(run("drain", async {
         let (servers, members) = consent.node.members().await?;
-        let node = find(&members, &flags.name, false)?.name();
+        let node = find(&members, name, false)?.name();
         let open = Vec::from_iter(members.iter().filter(|it| !it.draining).cloned());
         if !flags.undo && nodes_up(&open) == [&*node] {
             consent
@@ -192,7 +169,7 @@ pub(super) fn drain(flags: DrainFlags) -> ExitCode {
             consent.say(&format!("{node}: {end}\n"));
         }
         Ok(())
-    })
+    }))
 }
 
 /// Waits until a node is empty, or has stopped if it `exits`.

@@ -24,7 +24,7 @@ mod policy;
 mod publish;
 mod replay;
 mod secret;
-mod servers;
+pub(crate) mod servers;
 mod status;
 mod survey;
 mod table;
@@ -34,7 +34,10 @@ use std::process::ExitCode;
 
 use clap::{Command, CommandFactory};
 
-use command_line::{command_of_nsq, read, read_own};
+use self::any_node::AnyNode;
+use self::command_line::{NoFlags, NsqTool, command_of_nsq, read, start};
+use self::plan::Consent;
+use crate::cli::manual;
 
 /// A command of this program.
 pub(crate) struct Tool {
@@ -48,78 +51,85 @@ pub(crate) struct Tool {
     pub(crate) main: fn(Vec<String>) -> ExitCode,
 }
 
-/// A list of commands. `$read` reads the flags of each, and `$command` describes them.
-macro_rules! tools {
-    ($read:ident, $command:ident: $($name:literal $flags:ty, $main:path, $about:literal;)*) => {
-        &[$(Tool {
-            name: $name,
-            about: $about,
-            flags: $command::<$flags>,
-            main: |args| $read::<$flags>(args).map_or_else(|code| code, $main),
-        }),*]
-    };
+const fn of_nsq<T: NsqTool>(name: &'static str, about: &'static str) -> Tool {
+    let main = |args| read(args).map_or_else(|code| code, T::run);
+    Tool { name, about, flags: command_of_nsq::<T>, main }
 }
 
 /// The tools of NSQ.
-pub(crate) const OF_NSQ: &[Tool] = tools! { read, command_of_nsq:
-    "nsq_stat" nsq_stat::StatFlags, nsq_stat::main, "print a table of one channel over all nodes";
-    "nsq_tail" nsq_tail::TailFlags, nsq_tail::main, "print messages as they come";
-    "nsq_to_file" nsq_to_file::ToFileFlags, nsq_to_file::main, "write messages to files";
-    "nsq_to_http" nsq_to_http::ToHttpFlags, nsq_to_http::main,
-        "send each message of a topic as an HTTP request";
-    "nsq_to_nsq" nsq_to_nsq::CopyFlags, nsq_to_nsq::main, "copy topics to other nodes";
-};
-
-/// The tools of NSQ that read their flags in another way.
-pub(crate) const MORE_OF_NSQ: &[Tool] = &[
+pub(crate) const OF_NSQ: &[Tool] = &[
+    of_nsq::<nsq_stat::StatFlags>("nsq_stat", "print a table of one channel over all nodes"),
+    of_nsq::<nsq_tail::TailFlags>("nsq_tail", "print messages as they come"),
+    of_nsq::<nsq_to_file::ToFileFlags>("nsq_to_file", "write messages to files"),
+    of_nsq::<nsq_to_http::ToHttpFlags>(
+        "nsq_to_http",
+        "send each message of a topic as an HTTP request",
+    ),
+    of_nsq::<nsq_to_nsq::CopyFlags>("nsq_to_nsq", "copy topics to other nodes"),
     Tool {
         name: "to_nsq",
         about: "publish the lines of standard input",
         flags: command_of_nsq::<to_nsq::ToNsqFlags>,
-        main: to_nsq::main,
+        main: |args| start("to_nsq", args, to_nsq::main),
     },
     Tool {
         name: "nsqadmin",
         about: "show topics, channels and nodes in a browser, and change them",
-        flags: command::<nsqadmin::NsqadminOptions>,
+        flags: nsqadmin::NsqadminOptions::command,
         main: nsqadmin::main,
     },
 ];
 
-/// The tools that only Grapevine has.
-pub(crate) const OWN: &[Tool] = tools! { read_own, command:
-    "status" status::StatusFlags, status::main,
-        "say what is wrong in the cluster; show its nodes and deepest channels";
-    "members" members::MembersFlags, members::members,
-        "list all members, or forget one that will not return (members forget NODE)";
-    "drain" members::DrainFlags, members::drain,
-        "let a node refuse publishers, so that consumers empty it";
-    "lookup" lookup::LookupFlags, lookup::main, "show which nodes have a topic";
-    "pub" publish::PubFlags, publish::main, "publish one message";
-    "peek" peek::PeekFlags, peek::main,
-        "show messages of a channel on all nodes, and leave them there";
-    "seek" changes::SeekFlags, changes::seek,
-        "move a channel on all nodes, to get old messages again or skip some";
-    "pause" changes::PauseFlags, changes::pause,
-        "stop the delivery of a topic or channel on all nodes";
-    "resume" changes::ResumeFlags, changes::resume, "end a pause on all nodes";
-    "empty" changes::EmptyFlags, changes::empty,
-        "drop the messages of a topic or channel on all nodes, after counting them";
-    "delete" changes::DeleteFlags, changes::delete,
-        "delete a topic or channel on all nodes, after counting its messages";
-    "dead" dead::DeadFlags, dead::main,
-        "handle the dead letters of a channel (dead list, return, drop, make)";
-    "policy" policy::PolicyFlags, policy::main,
-        "show or change the policies of all nodes (policy get, set, edit, remove)";
-    "check" check::CheckFlags, check::main,
-        "say what is damaged in the data path of a stopped node, and mend it";
-    "bench" bench::BenchFlags, bench::main, "measure any nsqd, or two side by side";
-    "key" key::KeyFlags, key::main,
-        "make a key for gossip, or show which nodes have which (key new, key status)";
-    "links" links::LinksFlags, links::main,
-        "make links named like NSQ's programs, in a folder of your PATH";
-};
-
-fn command<T: CommandFactory>() -> Command {
-    T::command()
+/// A list of commands, each with its name, usage line, flags, function and description.
+macro_rules! tools {
+    ($($name:literal $usage:literal $flags:ty, $main:path, $about:literal;)*) => {
+        &[$(Tool {
+            name: $name,
+            about: $about,
+            flags: || <$flags>::command().name($usage),
+            main: |args| start::<$flags>($usage, args, $main),
+        }),*]
+    };
 }
+
+/// The tools that only Grapevine has.
+pub(crate) const OWN: &[Tool] = tools! {
+    "status" "grapevine status" status::StatusFlags, status::main,
+        "say what is wrong in the cluster; show its nodes and deepest channels";
+    "members" "grapevine members [forget NODE] [flags]" Consent, members::members,
+        "list all members, or forget one that will not return (members forget NODE)";
+    "drain" "grapevine drain [flags] NODE" members::DrainFlags, members::drain,
+        "let a node refuse publishers, so that consumers empty it";
+    "lookup" "grapevine lookup [flags] TOPIC" AnyNode, lookup::main,
+        "show which nodes have a topic";
+    "pub" "grapevine pub [flags] TOPIC [BODY]" publish::PubFlags, publish::main,
+        "publish one message";
+    "peek" "grapevine peek [flags] TOPIC CHANNEL" peek::PeekFlags, peek::main,
+        "show messages of a channel on all nodes, and leave them there";
+    "seek" "grapevine seek [flags] TOPIC CHANNEL PLACE" changes::SeekFlags, changes::seek,
+        "move a channel on all nodes, to get old messages again or skip some";
+    "pause" "grapevine pause [flags] TOPIC [CHANNEL]" Consent, changes::pause,
+        "stop the delivery of a topic or channel on all nodes";
+    "resume" "grapevine resume [flags] TOPIC [CHANNEL]" Consent, changes::resume,
+        "end a pause on all nodes";
+    "empty" "grapevine empty [flags] TOPIC [CHANNEL]" Consent, changes::empty,
+        "drop the messages of a topic or channel on all nodes, after counting them";
+    "delete" "grapevine delete [flags] TOPIC [CHANNEL]" Consent, changes::delete,
+        "delete a topic or channel on all nodes, after counting its messages";
+    "dead" "grapevine dead list|return|drop|make [flags] TOPIC CHANNEL" dead::DeadFlags, dead::main,
+        "handle the dead letters of a channel (dead list, return, drop, make)";
+    "policy" "grapevine policy get|set FILE|edit|remove [flags]" Consent, policy::main,
+        "show or change the policies of all nodes (policy get, set, edit, remove)";
+    "check" "grapevine check [flags] PATH" check::CheckFlags, check::main,
+        "say what is damaged in the data path of a stopped node, and mend it";
+    "bench" "grapevine bench" bench::BenchFlags, bench::main,
+        "measure any nsqd, or two side by side";
+    "key" "grapevine key new|status" key::KeyFlags, key::main,
+        "make a key for gossip, or show which nodes have which (key new, key status)";
+    "links" "grapevine links FOLDER" NoFlags, links::main,
+        "make links named like NSQ's programs, in a folder of your PATH";
+    "man" "grapevine man FOLDER" NoFlags, manual::man,
+        "write manual pages of all commands to a folder";
+    "completions" "grapevine completions bash|zsh|fish" NoFlags, manual::completions,
+        "print what completes commands and flags in bash, zsh or fish";
+};

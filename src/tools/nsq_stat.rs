@@ -4,13 +4,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use grapevine_protocol::documents::{ChannelStats, LookupDocument, StatsDocument};
+use grapevine_admin::nsqadmin::{self, ChannelSums, HostStats};
+use grapevine_protocol::documents::{LookupDocument, StatsDocument};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::command_line::{self, Checked, one_kind, positive};
+use super::command_line::{self, NsqTool, one_kind, positive};
+use super::patience::Patience;
 use super::secret::SecretFlag;
 use super::servers::{Servers, escaped};
+use crate::node::wall_ns;
 
 /// The header is repeated after this many polls.
 const HEADER_EVERY: u64 = 25;
@@ -51,7 +54,7 @@ pub(super) struct StatFlags {
     secret: SecretFlag,
 }
 
-impl Checked for StatFlags {
+impl NsqTool for StatFlags {
     /// Checks in the order of the official tool.
     fn check(&mut self, _rest: Vec<String>) -> Result<(), String> {
         if self.topic.is_empty() || self.channel.is_empty() {
@@ -77,68 +80,42 @@ impl Checked for StatFlags {
         }
         self.secret.check()
     }
-}
 
-/// Sums over all nodes, from one poll.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-struct Sums {
-    depth: i64,
-    backend_depth: i64,
-    in_flight: i64,
-    deferred: i64,
-    requeued: u64,
-    timed_out: u64,
-    messages: u64,
-    clients: i64,
-}
-
-impl Sums {
-    fn add(&mut self, channel: &ChannelStats) {
-        self.depth += channel.depth;
-        self.backend_depth += channel.backend_depth;
-        self.in_flight += channel.in_flight_count;
-        self.deferred += channel.deferred_count;
-        self.requeued += channel.requeue_count;
-        self.timed_out += channel.timeout_count;
-        self.messages += channel.message_count;
-        self.clients += channel.client_count;
-    }
-
-    /// The row, with rates since `before`.
-    fn row(&self, before: &Self, interval: Duration) -> String {
-        // A restarted node counts from 0 again, so this can be negative.
-        let came = self.messages as i64 - before.messages as i64;
-        let left = came - (self.depth - before.depth);
-        // Cut off, not rounded, as in Go.
-        let rate = |count: i64| (count as f64 / interval.as_secs_f64()) as i64;
-        format!(
-            "{:7} {:7} | {:7} {:7} {:7} {:5} {:5} | {:7} {:7} {:12} {:7}\n",
-            rate(came),
-            rate(left),
-            self.depth,
-            self.depth - self.backend_depth,
-            self.backend_depth,
-            self.in_flight,
-            self.deferred,
-            self.requeued,
-            self.timed_out,
-            self.messages,
-            self.clients
-        )
+    /// Prints rows until `-count` of them or a signal.
+    fn run(self) -> ExitCode {
+        command_line::block_on(async {
+            let stopped = command_line::stopped();
+            let mut hangup = signal(SignalKind::hangup()).expect("the runtime listens for signals");
+            tokio::select! {
+                ended = print_rows(&self) => ended.err().unwrap_or(ExitCode::SUCCESS),
+                () = stopped => ExitCode::SUCCESS,
+                _ = hangup.recv() => ExitCode::SUCCESS,
+            }
+        })
     }
 }
 
-/// Prints rows until `-count` of them or a signal.
-pub(super) fn main(flags: StatFlags) -> ExitCode {
-    command_line::block_on(async {
-        let stopped = command_line::stopped();
-        let mut hung_up = signal(SignalKind::hangup()).expect("the runtime listens for signals");
-        tokio::select! {
-            ended = print_rows(&flags) => ended.err().unwrap_or(ExitCode::SUCCESS),
-            () = stopped => ExitCode::SUCCESS,
-            _ = hung_up.recv() => ExitCode::SUCCESS,
-        }
-    })
+/// The row of a poll, with rates since `before`.
+fn row(now: &ChannelSums, before: &ChannelSums, interval: Duration) -> String {
+    // A restarted node counts from 0 again, so this can be negative.
+    let came = now.message_count as i64 - before.message_count as i64;
+    let left = came - (now.depth - before.depth);
+    // Cut off, not rounded, as in Go.
+    let rate = |count: i64| (count as f64 / interval.as_secs_f64()) as i64;
+    format!(
+        "{:7} {:7} | {:7} {:7} {:7} {:5} {:5} | {:7} {:7} {:12} {:7}\n",
+        rate(came),
+        rate(left),
+        now.depth,
+        now.depth - now.backend_depth,
+        now.backend_depth,
+        now.in_flight_count,
+        now.deferred_count,
+        now.requeue_count,
+        now.timeout_count,
+        now.message_count,
+        now.client_count
+    )
 }
 
 async fn print_rows(flags: &StatFlags) -> Result<(), ExitCode> {
@@ -149,15 +126,15 @@ async fn print_rows(flags: &StatFlags) -> Result<(), ExitCode> {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let rows_max = flags.count.map_or(u64::MAX, |count| u64::from(count.unsigned_abs()));
     let mut before = None;
-    for row in 0..=rows_max {
+    for poll in 0..=rows_max {
         ticks.tick().await;
         let found = ask(&servers, flags).await.map_err(|why| command_line::fail(&why))?;
         let mut text = String::new();
-        if row % HEADER_EVERY == 0 {
+        if poll % HEADER_EVERY == 0 {
             text.push_str(HEADER);
         }
-        if let Some(before) = before.replace(found) {
-            text.push_str(&found.row(&before, flags.interval));
+        if let Some(before) = before.replace(found.clone()) {
+            text.push_str(&row(&found, &before, flags.interval));
         }
         command_line::print(text.as_bytes())?;
     }
@@ -165,7 +142,7 @@ async fn print_rows(flags: &StatFlags) -> Result<(), ExitCode> {
 }
 
 /// Sums the channel over all nodes.
-async fn ask(servers: &Servers, flags: &StatFlags) -> Result<Sums, String> {
+async fn ask(servers: &Servers, flags: &StatFlags) -> Result<ChannelSums, String> {
     let StatFlags { topic, channel, nsqds, lookupds, .. } = flags;
     let nodes = match lookupds.is_empty() {
         true => nsqds.clone(),
@@ -173,14 +150,10 @@ async fn ask(servers: &Servers, flags: &StatFlags) -> Result<Sums, String> {
     };
     let (name, of) = (escaped(topic), escaped(channel));
     let path = format!("/stats?format=json&include_clients=false&topic={name}&channel={of}");
-    let mut sums = None;
-    for stats in servers.get_all::<StatsDocument>(&nodes, &path, |_| {}).await {
+    let mut hosts = Vec::new();
+    for (node, stats) in servers.get_all::<StatsDocument>(&nodes, &path, Patience::Full).await {
         let stats = stats.map_err(|error| format!("ERROR: failed to get nsqd stats - {error}"))?;
-        let topics = stats.topics.iter().flatten().filter(|found| found.topic_name == *topic);
-        let channels = topics.flat_map(|topic| &topic.channels);
-        for found in channels.filter(|found| found.channel_name == *channel) {
-            sums.get_or_insert_with(Sums::default).add(found);
-        }
+        hosts.push(HostStats::new(node, String::new(), stats));
     }
     let none = || {
         format!(
@@ -188,7 +161,7 @@ async fn ask(servers: &Servers, flags: &StatFlags) -> Result<Sums, String> {
             nodes.join(", ")
         )
     };
-    sums.ok_or_else(none)
+    nsqadmin::channel(topic, channel, &hosts, wall_ns()).ok_or_else(none)
 }
 
 /// HTTP addresses of the nodes that have the topic, each once.
@@ -199,7 +172,7 @@ async fn producers(
 ) -> Result<Vec<String>, String> {
     let path = format!("/lookup?topic={}", escaped(topic));
     let mut nodes = Vec::new();
-    for found in servers.get_all::<LookupDocument>(lookupds, &path, |_| {}).await {
+    for (_, found) in servers.get_all::<LookupDocument>(lookupds, &path, Patience::Full).await {
         let found =
             found.map_err(|error| format!("ERROR: failed to get topic producers - {error}"))?;
         for producer in found.producers {
@@ -221,21 +194,22 @@ mod tests {
 
     #[test]
     fn a_row_has_the_official_columns_and_rates_that_are_cut_off() {
-        let before = Sums { depth: 5, messages: 100, ..Sums::default() };
-        let now = Sums {
+        let before = ChannelSums { depth: 5, message_count: 100, ..ChannelSums::default() };
+        let now = ChannelSums {
             depth: 8,
             backend_depth: 2,
-            in_flight: 3,
-            deferred: 4,
-            requeued: 5,
-            timed_out: 6,
-            messages: 111,
-            clients: 7,
+            in_flight_count: 3,
+            deferred_count: 4,
+            requeue_count: 5,
+            timeout_count: 6,
+            message_count: 111,
+            client_count: 7,
+            ..ChannelSums::default()
         };
         let expected = "      5       4 |       8       6       2     3     4 \
             |       5       6          111       7\n";
-        assert_eq!(now.row(&before, Duration::from_secs(2)), expected);
-        let restarted = Sums::default().row(&now, Duration::from_secs(2));
+        assert_eq!(row(&now, &before, Duration::from_secs(2)), expected);
+        let restarted = row(&ChannelSums::default(), &now, Duration::from_secs(2));
         assert!(restarted.starts_with("    -55     -51 |"), "{restarted}");
         assert_eq!(HEADER.lines().last().map(str::len), Some(expected.len() - 1));
     }

@@ -14,7 +14,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
 
-use super::command_line::{Checked, EXIT_PIPE, Sources, block_on, fail, print, stopped};
+use super::command_line::{EXIT_PIPE, NsqTool, Sources, block_on, fail, give_back, print, stopped};
 use crate::config::values::integer;
 
 /// Maximum number of messages that are printed with one write.
@@ -43,7 +43,7 @@ pub(super) struct TailFlags {
     sources: Sources,
 }
 
-impl Checked for TailFlags {
+impl NsqTool for TailFlags {
     fn check(&mut self, _: Vec<String>) -> Result<(), String> {
         self.sources.check()?;
         if self.topics.is_empty() {
@@ -57,12 +57,12 @@ impl Checked for TailFlags {
         }
         Ok(())
     }
-}
 
-/// Prints until a signal, until one topic has shown `-n` messages, or until the reader of the
-/// output ends.
-pub(super) fn main(flags: TailFlags) -> ExitCode {
-    block_on(async { run(flags).await.err().unwrap_or(ExitCode::SUCCESS) })
+    /// Prints until a signal, until one topic has shown `-n` messages, or until the reader of the
+    /// output ends.
+    fn run(self) -> ExitCode {
+        block_on(async { run(self).await.err().unwrap_or(ExitCode::SUCCESS) })
+    }
 }
 
 async fn run(flags: TailFlags) -> Result<(), ExitCode> {
@@ -164,10 +164,6 @@ fn lines<'a>(prefix: &str, bodies: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
         lines.push(b'\n');
     }
     lines
-}
-
-fn give_back(delivery: Delivery) {
-    delivery.requeue_after(Duration::ZERO);
 }
 
 #[cfg(test)]

@@ -27,12 +27,27 @@ pub(super) enum Patience {
     Brief,
 }
 
+/// The address of each server, with its answer or its error.
+pub(super) type Replies<T> = Vec<(String, Result<T, Unanswered>)>;
+
+/// Separates the answers from the errors.
+pub(super) fn split<T>(replies: Replies<T>) -> (Vec<(String, T)>, Vec<Unanswered>) {
+    let (mut answers, mut errors) = (Vec::new(), Vec::new());
+    for (address, reply) in replies {
+        match reply {
+            Ok(answer) => answers.push((address, answer)),
+            Err(error) => errors.push(error),
+        }
+    }
+    (answers, errors)
+}
+
 /// Asks all `addresses`. The answers are in the same order.
 pub(super) async fn side_by_side<T, F>(
     addresses: &[String],
     patience: Patience,
     ask: impl Fn(String) -> F,
-) -> Vec<(String, Result<T, Unanswered>)>
+) -> Replies<T>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Unanswered>> + Send + 'static,

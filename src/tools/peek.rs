@@ -1,16 +1,15 @@
 //! `grapevine peek` shows messages of a channel on all nodes.
 
-use std::process::ExitCode;
-
 use clap::Parser;
-use grapevine_protocol::documents::{LookupDocument, MessageView, MessagesDocument, Producer};
+use grapevine_protocol::documents::MessagesDocument;
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::any_node::{AnyNode, in_one_line};
-use super::command_line::{Checked, json_line, run};
+use super::command_line::{Started, json_line, run};
+use super::patience::{Patience, Replies, split};
 use super::plan::Queue;
-use super::servers::{Servers, escaped, query_of};
+use super::servers::query_of;
 use super::table::table;
 use crate::cli::terminal;
 use crate::config::values::count;
@@ -19,7 +18,6 @@ use crate::config::values::count;
 pub(super) const BODY_CHARS_MAX: usize = 60;
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine peek [flags] TOPIC CHANNEL")]
 pub(super) struct PeekFlags {
     #[command(flatten)]
     node: AnyNode,
@@ -35,75 +33,48 @@ pub(super) struct PeekFlags {
     /// only the message with this id; -json has its whole body
     #[arg(long, value_name = "string", default_value = "")]
     id: String,
-    #[arg(skip)]
-    queue: Queue,
 }
 
-impl Checked for PeekFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        self.queue = Queue::channel(&rest)?;
-        self.node.check()
-    }
-}
-
-/// Messages of one node, as `-json` prints them.
+/// The answer of one node, as `-json` prints it.
 #[derive(Debug, Serialize)]
-struct OfNode {
-    node: String,
-    messages: Vec<MessageView>,
+pub(super) struct OfNode<T> {
+    pub(super) node: String,
+    #[serde(flatten)]
+    pub(super) found: T,
 }
 
 /// Prints messages of a channel. Exit code 1 if a node does not answer.
-pub(super) fn main(flags: PeekFlags) -> ExitCode {
-    run("peek", look(&flags))
+pub(super) fn main(flags: PeekFlags, words: &[String]) -> Started {
+    let PeekFlags { mut node, state, count, contains, id } = flags;
+    let (queue, count) = (Queue::channel(words)?, count.to_string());
+    node.check()?;
+    let filter = [("count", &*count), ("state", &state), ("contains", &contains), ("id", &id)];
+    let path = format!("/channel/peek?{}&{}", queue.query(), query_of(&filter));
+    Ok(run("peek", async {
+        let (servers, nodes) = node.nodes_of(&queue.topic).await?;
+        show(servers.get_all(&nodes, &path, Patience::Full).await, node.json, text)
+    }))
 }
 
-/// The nodes that have a topic, by their HTTP addresses.
-pub(super) async fn nodes_of(
-    node: &AnyNode,
-    servers: &Servers,
-    topic: &str,
-) -> Result<Vec<String>, String> {
-    let path = format!("/lookup?topic={}", escaped(topic));
-    let found = node.ask::<LookupDocument>(servers, &path).await;
-    let (_, found) = found.map_err(|refused| in_one_line(&refused))?;
-    let nodes: Vec<String> = found.producers.iter().map(Producer::http_address).collect();
-    if nodes.is_empty() { Err(format!("no node has topic {topic}")) } else { Ok(nodes) }
-}
-
-async fn look(flags: &PeekFlags) -> Result<(), String> {
-    let servers = flags.node.servers();
-    let nodes = nodes_of(&flags.node, &servers, &flags.queue.topic).await?;
-    let PeekFlags { state, contains, id, count, .. } = flags;
-    let filter = query_of(&[
-        ("count", &count.to_string()),
-        ("state", state),
-        ("contains", contains),
-        ("id", id),
-    ]);
-    let path = format!("/channel/peek?{}&{filter}", flags.queue.query());
-    let answers = servers.get_all::<MessagesDocument>(&nodes, &path, |_| {}).await;
-    let (mut shown, mut refused) = (Vec::new(), Vec::new());
-    for (node, answer) in nodes.into_iter().zip(answers) {
-        match answer {
-            Ok(MessagesDocument { messages }) => shown.push(OfNode { node, messages }),
-            Err(error) => refused.push(error),
-        }
-    }
-    if !shown.is_empty() || refused.is_empty() {
-        terminal::out(&match flags.node.json {
-            true => json_line(&shown),
-            false => text(&shown),
-        });
+/// Prints the answers of nodes, as JSON or as `text`. The error names the other nodes.
+pub(super) fn show<T: Serialize>(
+    replies: Replies<T>,
+    is_json: bool,
+    text: fn(&[OfNode<T>]) -> String,
+) -> Result<(), String> {
+    let (found, refused) = split(replies);
+    let shown = Vec::from_iter(found.into_iter().map(|(node, found)| OfNode { node, found }));
+    if !shown.is_empty() {
+        terminal::out(&if is_json { json_line(&shown) } else { text(&shown) });
     }
     if refused.is_empty() { Ok(()) } else { Err(in_one_line(&refused)) }
 }
 
-fn text(shown: &[OfNode]) -> String {
+fn text(shown: &[OfNode<MessagesDocument>]) -> String {
     let head = ["node", "state", "published", "attempts", "bytes", "id", "body"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
-    for OfNode { node, messages } in shown {
-        rows.extend(messages.iter().map(|message| {
+    for OfNode { node, found } in shown {
+        rows.extend(found.messages.iter().map(|message| {
             let body = message.body.chars().take(BODY_CHARS_MAX);
             vec![
                 node.clone(),
@@ -129,6 +100,8 @@ pub(super) fn time(nanos: i64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_protocol::documents::MessageView;
+
     use super::*;
 
     #[test]
@@ -142,7 +115,8 @@ mod tests {
             body: "a\nb\x1b[".to_owned(),
             ..MessageView::default()
         };
-        let shown = [OfNode { node: "n:4151".to_owned(), messages: vec![message] }];
+        let found = MessagesDocument { messages: vec![message] };
+        let shown = [OfNode { node: "n:4151".to_owned(), found }];
         let lines = [
             "node    state    published             attempts  bytes  id                body",
             "n:4151  waiting  2027-01-15T08:00:00Z         2      5  00000000000000ff  a b [",

@@ -8,12 +8,13 @@ use grapevine_protocol::{ChannelName, TopicName};
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::json_line;
+use super::patience::Replies;
 use super::servers::{Servers, Unanswered, query_of};
 use crate::cli::terminal;
 use crate::config::did_you_mean;
 
 /// The flags of a command that changes something.
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Parser, Clone, Debug)]
 pub(super) struct Consent {
     #[command(flatten)]
     pub(super) node: AnyNode,
@@ -32,6 +33,20 @@ pub(super) struct Step {
     pub(super) path: String,
     /// What the change would do, or why the node refuses it.
     pub(super) preview: Result<SeekDocument, Unanswered>,
+}
+
+impl Step {
+    /// A step for each node, unless `count` finds nothing to change in its answer.
+    pub(super) fn at_each<T>(
+        replies: Replies<T>,
+        path: &str,
+        count: impl Fn(T) -> Option<SeekDocument>,
+    ) -> Vec<Self> {
+        let steps = replies.into_iter().filter_map(|(node, reply)| {
+            Some(Self { node, path: path.to_owned(), preview: reply.map(&count).transpose()? })
+        });
+        steps.collect()
+    }
 }
 
 /// The words for a change.
@@ -141,7 +156,7 @@ impl Consent {
 }
 
 /// A topic, or one of its channels.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Queue {
     pub(super) topic: String,
     pub(super) channel: Option<String>,

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use clap::Parser;
 use grapevine_admin::words::{counted, listed};
 use grapevine_protocol::documents::PolicyDocument;
 use http::Method;
 
 use super::any_node::{in_one_line, nodes_up};
-use super::command_line::{Checked, json_line, run};
+use super::command_line::{Started, json_line, no_more, run};
+use super::patience::{Patience, split};
 use super::plan::{Consent, verb};
 use super::servers::Servers;
 use super::table::plain;
@@ -28,29 +28,6 @@ const SPREAD: (Duration, Duration) = (Duration::from_secs(10), Duration::from_mi
 /// Words of the settings that drop waiting messages.
 const DROPPING: [&str; 2] = ["message_ttl", "drop_oldest"];
 
-#[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine policy get|set FILE|edit|remove [flags]")]
-pub(super) struct PolicyFlags {
-    #[command(flatten)]
-    consent: Consent,
-    #[arg(skip)]
-    verb: &'static str,
-    #[arg(skip)]
-    file: String,
-}
-
-impl Checked for PolicyFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        (self.verb, self.file) = match verb(&rest, &["get", "set", "edit", "remove"])? {
-            ("set", [file]) => ("set", if file == "-" { "/dev/stdin" } else { file }.to_owned()),
-            ("set", _) => return Err("name one file with policies; - is stdin".to_owned()),
-            (verb, []) => (verb, String::new()),
-            (_, [word, ..]) => return Err(format!("there is nothing to do with {word:?}")),
-        };
-        self.consent.node.check()
-    }
-}
-
 /// The nodes that are up.
 struct Nodes {
     servers: Servers,
@@ -58,19 +35,25 @@ struct Nodes {
 }
 
 /// Runs the command. Exit code 1 if it fails.
-pub(super) fn main(PolicyFlags { consent, verb, file }: PolicyFlags) -> ExitCode {
-    run("policy", async {
+pub(super) fn main(mut consent: Consent, words: &[String]) -> Started {
+    let (verb, file) = match verb(words, &["get", "set", "edit", "remove"])? {
+        ("set", [file]) => ("set", if file == "-" { "/dev/stdin" } else { file }),
+        ("set", _) => return Err("name one file with policies; - is stdin".to_owned()),
+        (verb, rest) => no_more(rest).map(|()| (verb, ""))?,
+    };
+    consent.node.check()?;
+    Ok(run("policy", async {
         let (servers, members) = consent.node.members().await?;
         let nodes = Nodes { servers, names: nodes_up(&members) };
         let (_, old) = nodes.newest().await?;
         match verb {
             "get" => terminal::out(&if consent.node.json { json_line(&old) } else { old.text }),
-            "set" => nodes.replace(&consent, &old, read(Path::new(&file))?).await?,
+            "set" => nodes.replace(&consent, &old, read(Path::new(file))?).await?,
             "edit" => edit(&nodes, &consent, &old).await?,
             _ => nodes.replace(&consent, &old, String::new()).await?,
         }
         Ok(())
-    })
+    }))
 }
 
 fn read(file: &Path) -> Result<String, String> {
@@ -110,11 +93,10 @@ async fn edit(nodes: &Nodes, consent: &Consent, old: &PolicyDocument) -> Result<
 
 impl Nodes {
     /// The newest policies, and a node that has them.
-    async fn newest(&self) -> Result<(&String, PolicyDocument), String> {
-        let answers = self.servers.get_all::<PolicyDocument>(&self.names, DOCUMENT, |_| {}).await;
-        let refused = Vec::from_iter(answers.iter().filter_map(|it| it.clone().err()));
-        let found = self.names.iter().zip(answers).filter_map(|(node, it)| Some((node, it.ok()?)));
-        found.max_by_key(|(_, it)| it.version).ok_or_else(|| match refused.is_empty() {
+    async fn newest(&self) -> Result<(String, PolicyDocument), String> {
+        let answers = self.servers.get_all::<PolicyDocument>(&self.names, DOCUMENT, Patience::Full);
+        let (found, refused) = split(answers.await);
+        found.into_iter().max_by_key(|(_, it)| it.version).ok_or_else(|| match refused.is_empty() {
             true => "no node is up".to_owned(),
             false => in_one_line(&refused),
         })
@@ -155,7 +137,7 @@ impl Nodes {
             return Err(format!("not saved: {} has changed the policies meanwhile", now.origin));
         }
         let method = if new.is_empty() { Method::DELETE } else { Method::PUT };
-        let sent = self.servers.send(method, node, "/config/policy", Bytes::from(new)).await;
+        let sent = self.servers.send(method, &node, "/config/policy", Bytes::from(new)).await;
         sent.map_err(|error| error.to_string())?;
         let late = self.late(old.version).await;
         let saved = Vec::from_iter(self.names.iter().filter(|node| !late.contains(node)));
@@ -168,9 +150,9 @@ impl Nodes {
     async fn late(&self, old: u64) -> Vec<String> {
         let (end, mut late) = (Instant::now() + SPREAD.0, self.names.clone());
         loop {
-            let answers = self.servers.get_all::<PolicyDocument>(&late, DOCUMENT, |_| {}).await;
-            let mut answers = answers.into_iter();
-            late.retain(|_| answers.next().and_then(Result::ok).is_none_or(|it| it.version <= old));
+            let answers = self.servers.get_all::<PolicyDocument>(&late, DOCUMENT, Patience::Full);
+            let (found, _) = split(answers.await);
+            late.retain(|node| !found.iter().any(|(at, it)| at == node && it.version > old));
             if late.is_empty() || Instant::now() >= end {
                 return late;
             }

@@ -1,7 +1,6 @@
 //! `grapevine pub` publishes one message at a node that takes it.
 
 use std::io::{IsTerminal as _, Read as _};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +9,7 @@ use grapevine_admin::words::counted;
 use grapevine_protocol::documents::NodesDocument;
 
 use super::any_node::{AnyNode, in_one_line};
-use super::command_line::{Checked, json_line, run};
+use super::command_line::{Started, json_line, run};
 use super::plan::Queue;
 use super::servers::query_of;
 use crate::cli::terminal;
@@ -20,7 +19,6 @@ use crate::config::values::duration;
 const BODY_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine pub [flags] TOPIC [BODY]")]
 pub(super) struct PubFlags {
     #[command(flatten)]
     node: AnyNode,
@@ -33,31 +31,23 @@ pub(super) struct PubFlags {
     /// the message's id, for the policy once
     #[arg(long, value_name = "string", default_value = "")]
     id: String,
-    #[arg(skip)]
-    queue: Queue,
-    #[arg(skip)]
-    body: Option<String>,
-}
-
-impl Checked for PubFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        if !matches!(rest.len(), 1 | 2) || rest.len() == 1 && std::io::stdin().is_terminal() {
-            return Err("name a topic and one message in quotes, or pipe the message in".to_owned());
-        }
-        (self.queue, self.body) = (Queue::named(&rest[..1])?, rest.get(1).cloned());
-        self.node.check()
-    }
 }
 
 /// Publishes the message. Exit code 1 if no node takes it.
-pub(super) fn main(PubFlags { node: any, defer, key, id, queue, body }: PubFlags) -> ExitCode {
-    run("pub", async {
-        let body = body.map_or_else(stdin, |body| Ok(Bytes::from(body)))?;
+pub(super) fn main(
+    PubFlags { node: mut any, defer, key, id }: PubFlags,
+    words: &[String],
+) -> Started {
+    if !matches!(words.len(), 1 | 2) || words.len() == 1 && std::io::stdin().is_terminal() {
+        return Err("name a topic and one message in quotes, or pipe the message in".to_owned());
+    }
+    let queue = Queue::named(&words[..1])?;
+    any.check()?;
+    Ok(run("pub", async {
+        let body = words.get(1).map_or_else(stdin, |body| Ok(Bytes::from(body.clone())))?;
         let servers = any.servers();
-        let (asked, listed) = match any.ask::<NodesDocument>(&servers, "/nodes").await {
-            Ok(found) => found,
-            Err(refused) => return Err(in_one_line(&refused)),
-        };
+        let listed = any.ask::<NodesDocument>(&servers, "/nodes").await;
+        let (asked, listed) = listed.map_err(|refused| in_one_line(&refused))?;
         let mut nodes = listed.producers;
         nodes.sort_by_key(|it| !it.topics.contains(&queue.topic));
         let mut nodes = Vec::from_iter(nodes.iter().map(|it| it.producer.http_address()));
@@ -79,7 +69,7 @@ pub(super) fn main(PubFlags { node: any, defer, key, id, queue, body }: PubFlags
             Err(refused) => return Err(in_one_line(&refused)),
         }
         Ok(())
-    })
+    }))
 }
 
 fn stdin() -> Result<Bytes, String> {

@@ -3,6 +3,7 @@
 use grapevine_broker::Target;
 use jiff::Timestamp;
 
+use super::patience::Patience;
 use super::plan::Step;
 use super::servers::{Servers, escaped};
 use crate::config::values::duration;
@@ -17,9 +18,7 @@ const NO_MESSAGE: &str = "MESSAGE_NOT_FOUND";
 pub(super) async fn plan(servers: &Servers, nodes: &[String], query: &str, to: &str) -> Vec<Step> {
     let ask = async |nodes: &[String], to: &str| {
         let path = format!("/channel/seek?{query}&to={}", escaped(to));
-        let previews = servers.get_all(nodes, &path, |_| {}).await;
-        let moves = nodes.iter().cloned().zip(previews);
-        Vec::from_iter(moves.map(|(node, preview)| Step { node, path: path.clone(), preview }))
+        Step::at_each(servers.get_all(nodes, &path, Patience::Full).await, &path, Some)
     };
     // All nodes go to the same time, also if their zones differ.
     let to = match place(to, wall_ns()) {

@@ -4,7 +4,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use grapevine_net::task::Tasks;
 use grapevine_net::url::without_passwords;
 use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, tls};
 use grapevine_protocol::documents::{DROPPED_HEADER, SeekDocument};
@@ -13,16 +12,11 @@ use http::Method;
 use rustls::ClientConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+
+use super::patience::{Patience, Replies, side_by_side};
 
 /// Maximum size of an answer. `/stats` of a node with a million channels is not longer.
 const BODY_BYTES_MAX: usize = 512 << 20;
-
-/// Maximum number of servers that are asked at the same time.
-const ASKED_MAX: usize = 64;
-
-/// Maximum time between two calls of `done`.
-const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum length of a server's text in an error.
 const SAID_CHARS_MAX: usize = 200;
@@ -33,11 +27,11 @@ const GOSSIP_AGE: &str = "x-nsq-gossip-age";
 /// A request that failed or was refused.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{}: {reason}", without_passwords(address))]
-pub(super) struct Unanswered {
+pub(crate) struct Unanswered {
     pub(super) address: String,
     pub(super) reason: String,
     /// The HTTP status, if there was one.
-    pub(super) status: Option<u16>,
+    pub(crate) status: Option<u16>,
 }
 
 impl Unanswered {
@@ -52,6 +46,11 @@ impl Unanswered {
     }
 }
 
+/// All errors on one line.
+pub(super) fn joined(errors: &[Unanswered]) -> String {
+    errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
 /// How NSQ's servers refuse a request.
 #[derive(Deserialize)]
 struct Refusal {
@@ -60,7 +59,7 @@ struct Refusal {
 
 /// Sends requests to servers.
 #[derive(Clone, Debug)]
-pub(super) struct Servers {
+pub(crate) struct Servers {
     limits: Limits,
     /// Maximum number of connections that are kept from one GET to the next.
     kept_max: usize,
@@ -74,7 +73,7 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub(super) fn new(connect_timeout: Duration, request_timeout: Duration) -> Self {
+    pub(crate) fn new(connect_timeout: Duration, request_timeout: Duration) -> Self {
         let limits = Limits { connect_timeout, request_timeout, body_bytes_max: BODY_BYTES_MAX };
         Self {
             limits,
@@ -119,7 +118,7 @@ impl Servers {
     }
 
     /// The JSON document that `address` has at `path`.
-    pub(super) async fn get<T: DeserializeOwned>(
+    pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         address: &str,
         path: &str,
@@ -228,38 +227,18 @@ impl Servers {
         }
     }
 
-    /// Gets the documents of many servers at the same time, in the order of `addresses`. Calls
-    /// `done` repeatedly with the number of servers that have answered or failed.
+    /// Gets the documents of many servers at the same time, in the order of `addresses`.
     pub(super) async fn get_all<T: DeserializeOwned + Send + 'static>(
         &self,
         addresses: &[String],
         path: &str,
-        mut done: impl FnMut(usize),
-    ) -> Vec<Result<T, Unanswered>> {
-        let mut asking = Tasks::default();
-        let mut answers: Vec<Option<_>> = addresses.iter().map(|_| None).collect();
-        let mut waiting = addresses.iter().cloned().enumerate();
-        let mut count = 0;
-        loop {
-            while asking.len() < ASKED_MAX
-                && let Some((index, address)) = waiting.next()
-            {
-                let (servers, path) = (self.clone(), path.to_owned());
-                asking.spawn(async move { (index, servers.get(&address, &path).await) });
-            }
-            match timeout(REPORT_INTERVAL, asking.join_next()).await {
-                Ok(None) => break,
-                Ok(Some(answer)) => {
-                    let (index, answer) = answer.expect("asking does not panic");
-                    answers[index] = Some(answer);
-                    count += 1;
-                }
-                // No answer yet: only report the progress.
-                Err(_) => {}
-            }
-            done(count);
-        }
-        answers.into_iter().flatten().collect()
+        patience: Patience,
+    ) -> Replies<T> {
+        side_by_side(addresses, patience, |address| {
+            let (servers, path) = (self.clone(), path.to_owned());
+            async move { servers.get(&address, &path).await }
+        })
+        .await
     }
 }
 

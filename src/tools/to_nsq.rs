@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -14,7 +13,7 @@ use grapevine_protocol::TopicName;
 use memchr::memchr;
 use tokio::sync::mpsc;
 
-use super::command_line::{self, Checked, client_option, client_options, fail, log, user_agent};
+use super::command_line::{self, Started, client_option, client_options, fail, log, user_agent};
 use super::secret::SecretFlag;
 use crate::config::values::integer;
 
@@ -52,13 +51,6 @@ pub(super) struct ToNsqFlags {
     secret: SecretFlag,
 }
 
-impl Checked for ToNsqFlags {
-    /// Errors are found by [`destination`](Self::destination), to end the tool with 1, not with 2.
-    fn check(&mut self, _rest: Vec<String>) -> Result<(), String> {
-        Ok(())
-    }
-}
-
 impl ToNsqFlags {
     /// The topic, and the nodes that get the records.
     fn destination(&mut self) -> Result<(TopicName, Vec<Producer>), String> {
@@ -83,36 +75,16 @@ impl ToNsqFlags {
     }
 }
 
-/// Runs `to_nsq` with the words after its name.
-pub(super) fn main(args: Vec<String>) -> ExitCode {
-    let mut flags: ToNsqFlags = match command_line::read_own(args) {
-        Ok(flags) => flags,
-        Err(code) => return code,
-    };
+/// Runs `to_nsq`. Flags that do not fit together end it with 1, not with 2.
+pub(super) fn main(mut flags: ToNsqFlags, _: &[String]) -> Started {
     let (topic, nodes) = match flags.destination() {
         Ok(destination) => destination,
-        Err(why) => return fail(&why),
+        Err(why) => return Ok(fail(&why)),
     };
     if flags.rate > 0 {
         log(&format!("Throttling messages rate to max:{}/second", flags.rate));
     }
-    command_line::block_on(async move {
-        match publish_input(&flags, &topic, &nodes).await {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => fail(&error),
-        }
-    })
-}
-
-/// Why not all of the input was published.
-#[derive(Debug, thiserror::Error)]
-enum ToNsqError {
-    #[error("{0}")]
-    Client(#[from] ClientError),
-    #[error("standard input: {0}")]
-    Input(#[from] io::Error),
-    #[error("stopped; whether the last {0} records have arrived is not known")]
-    Unanswered(usize),
+    Ok(command_line::run_or_fail(publish_input(&flags, &topic, &nodes)))
 }
 
 /// Publishes standard input until its end or a signal.
@@ -120,13 +92,13 @@ async fn publish_input(
     flags: &ToNsqFlags,
     topic: &TopicName,
     nodes: &[Producer],
-) -> Result<(), ToNsqError> {
+) -> Result<(), String> {
     let delimiter = flags.delimiter.bytes().next().unwrap_or(b'\n');
     let mut input = Input::open(delimiter, flags.rate);
     let mut stopped = pin!(command_line::stopped());
     loop {
         let batch = tokio::select! {
-            batch = input.next() => batch?,
+            batch = input.next() => batch.map_err(|error| format!("standard input: {error}"))?,
             () = &mut stopped => return Ok(()),
         };
         if batch.is_empty() {
@@ -134,11 +106,14 @@ async fn publish_input(
         }
         let mut publishing = pin!(publish_to_all(nodes, topic, &batch));
         tokio::select! {
-            done = &mut publishing => done?,
+            done = &mut publishing => done.map_err(|error| error.to_string())?,
             () = &mut stopped => {
                 return match tokio::time::timeout(STOP_TIMEOUT, publishing).await {
-                    Ok(done) => Ok(done?),
-                    Err(_) => Err(ToNsqError::Unanswered(batch.len())),
+                    Ok(done) => done.map_err(|error| error.to_string()),
+                    Err(_) => Err(format!(
+                        "stopped; whether the last {} records have arrived is not known",
+                        batch.len()
+                    )),
                 };
             }
         }

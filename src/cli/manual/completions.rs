@@ -2,14 +2,11 @@
 //!
 //! The generators for clap do not support flags with one dash, as NSQ has them.
 
-use std::fmt::Write as _;
 use std::process::ExitCode;
-
-use clap::Parser;
 
 use super::Subcommand;
 use crate::cli::{commands, linked, terminal};
-use crate::tools::command_line::{self, Checked};
+use crate::tools::command_line::{NoFlags, Started};
 
 const BASH: &str = include_str!("complete.bash");
 const ZSH: &str = include_str!("complete.zsh");
@@ -20,36 +17,15 @@ const PLACES: &str = "# places\n";
 /// Placeholder for the names of the links.
 const LINKS: &str = "@links@";
 
-/// The words after `grapevine completions`.
-#[derive(Debug, Parser)]
-#[command(name = "grapevine completions bash|zsh|fish")]
-pub(in crate::cli) struct Shell {
-    #[arg(skip)]
-    script: String,
-}
-
-impl Checked for Shell {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        let names: Vec<&str> = rest.iter().map(String::as_str).collect();
-        self.script = match *names {
-            ["bash"] => script(BASH, in_bash),
-            ["zsh"] => script(ZSH, in_zsh),
-            ["fish"] => script(FISH, in_fish),
-            _ => return Err("name one shell: bash, zsh or fish".to_owned()),
-        };
-        Ok(())
-    }
-}
-
 /// Prints the script of a shell.
-pub(in crate::cli) fn main(args: Vec<String>) -> ExitCode {
-    match command_line::read_own::<Shell>(args) {
-        Ok(shell) => {
-            terminal::out(&shell.script);
-            ExitCode::SUCCESS
-        }
-        Err(code) => code,
-    }
+pub(crate) fn main(_: NoFlags, words: &[String]) -> Started {
+    terminal::out(&match words {
+        [shell] if shell == "bash" => script(BASH, in_bash),
+        [shell] if shell == "zsh" => script(ZSH, in_zsh),
+        [shell] if shell == "fish" => script(FISH, in_fish),
+        _ => return Err("name one shell: bash, zsh or fish".to_owned()),
+    });
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The words that can follow a command.
@@ -140,24 +116,16 @@ fn in_zsh(words: &Words) -> String {
 fn in_fish(words: &Words) -> String {
     let quoted = |text: &str| format!("'{}'", text.replace('\\', r"\\").replace('\'', r"\'"));
     let (program, rest) = words.place.split_once(' ').unwrap_or((&words.place, ""));
+    let start = format!("complete -c {program} -n '__grapevine_at");
     let mut text = String::new();
     for (name, about) in &words.commands {
-        let about = quoted(about);
-        writeln!(
-            text,
-            "complete -c {program} -n '__grapevine_at exactly {rest}' -f -a {name} -d {about}"
-        )
-        .expect("a String takes everything");
+        text += &format!("{start} exactly {rest}' -f -a {name} -d {}\n", quoted(about));
     }
     for (name, about, has_value) in &words.flags {
         let kind = if name.starts_with("--") { "-l" } else { "-o" };
         let (name, about) = (name.trim_start_matches('-'), quoted(about));
         let value = if *has_value { " -r" } else { "" };
-        writeln!(
-            text,
-            "complete -c {program} -n '__grapevine_at after {rest}' {kind} {name}{value} -d {about}"
-        )
-        .expect("a String takes everything");
+        text += &format!("{start} after {rest}' {kind} {name}{value} -d {about}\n");
     }
     text
 }

@@ -1,48 +1,23 @@
 //! `grapevine man`: a manual page for each command.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::path::Path;
 
-use clap::Parser;
 use roff::{Inline, Roff, bold, italic, roman};
 
 use super::{Flag, Subcommand};
 use crate::cli::{commands, terminal};
 use crate::config::file::key;
 use crate::tools::Tool;
-use crate::tools::command_line::{self, Checked};
-
-/// The words after `grapevine man`.
-#[derive(Debug, Parser)]
-#[command(name = "grapevine man FOLDER")]
-pub(in crate::cli) struct Folder {
-    #[arg(skip)]
-    folder: PathBuf,
-}
-
-impl Checked for Folder {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        match <[String; 1]>::try_from(rest) {
-            Ok([folder]) if !folder.is_empty() => {
-                self.folder = folder.into();
-                Ok(())
-            }
-            _ => Err("name one folder for the pages, such as ~/.local/share/man/man1".to_owned()),
-        }
-    }
-}
+use crate::tools::command_line::{NoFlags, Started, ended, one_folder};
 
 /// Writes the pages and replaces those of an earlier run.
-pub(in crate::cli) fn main(args: Vec<String>) -> ExitCode {
-    let folder = match command_line::read_own::<Folder>(args) {
-        Ok(words) => words.folder,
-        Err(code) => return code,
-    };
-    let (written, folder) = (write(&folder), folder.display());
+pub(crate) fn main(_: NoFlags, words: &[String]) -> Started {
+    let folder = one_folder(words, "the pages, such as ~/.local/share/man/man1")?;
+    let (written, folder) = (write(folder), folder.display());
     let said =
         written.map(|pages| terminal::out(&format!("{folder}: {pages} pages, from grapevine.1\n")));
-    command_line::ended("man", said.map_err(|error| format!("{folder}: {error}")))
+    Ok(ended("man", said.map_err(|error| format!("{folder}: {error}"))))
 }
 
 fn write(folder: &Path) -> std::io::Result<usize> {

@@ -5,8 +5,8 @@ mod man;
 #[cfg(test)]
 mod tables;
 
-pub(super) use completions::{Shell, main as completions};
-pub(super) use man::{Folder, main as man};
+pub(crate) use completions::main as completions;
+pub(crate) use man::main as man;
 
 use clap::{Arg, Command};
 

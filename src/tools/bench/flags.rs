@@ -1,14 +1,15 @@
 //! The command line of `grapevine bench`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum as _};
 use grapevine_client::Options;
 
 use super::workloads::Workload;
 use crate::config::is_host_port;
 use crate::config::values::{count, duration};
-use crate::tools::command_line::{Checked, client_option, client_options, user_agent};
+use crate::tools::command_line::{client_option, client_options, user_agent};
 use crate::tools::secret::SecretFlag;
 
 /// Maximum size of a batch. Each connection keeps one in memory.
@@ -22,7 +23,7 @@ const TRY: &str = "To try it, with a node for this alone:
 
 /// What is measured, and how.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine bench", after_help = TRY)]
+#[command(after_help = TRY)]
 pub(in crate::tools) struct BenchFlags {
     /// HTTP address of the server, any nsqd
     #[arg(long, value_name = "string", default_value = "127.0.0.1:4151")]
@@ -90,11 +91,9 @@ pub(in crate::tools) struct BenchFlags {
     pub(super) options: Options,
 }
 
-impl Checked for BenchFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        if let Some(word) = rest.first() {
-            return Err(format!("there is nothing to do with {word:?}"));
-        }
+impl BenchFlags {
+    /// Checks all flags together. The error is one line with a flag's name.
+    pub(super) fn check(&mut self) -> Result<(), String> {
         self.check_addresses()?;
         let ranges = [
             ("rounds", self.rounds, 1, 1_000),
@@ -122,7 +121,7 @@ impl Checked for BenchFlags {
             return Err(format!("-batch={}: want at most {most} of this -size", self.batch));
         }
         self.workloads = match self.only.as_str() {
-            "" => Workload::ALL.to_vec(),
+            "" => Workload::value_variants().to_vec(),
             names => workloads(names)?,
         };
         self.options = client_options("client-opt", &self.client_options)?;
@@ -132,9 +131,7 @@ impl Checked for BenchFlags {
         self.options.write_timeout = self.options.write_timeout.max(WRITE_TIMEOUT);
         Ok(())
     }
-}
 
-impl BenchFlags {
     fn check_addresses(&self) -> Result<(), String> {
         let addresses = [
             ("nsqd-http-address", &self.nsqd_http_address, false),
@@ -157,17 +154,18 @@ impl BenchFlags {
 
 /// Reads names such as `latency,single`. Each workload comes once, in the order of the table.
 fn workloads(names: &str) -> Result<Vec<Workload>, String> {
-    let names: Vec<&str> = names.split(',').map(str::trim).collect();
-    let all = Workload::ALL.map(Workload::name);
-    match names.iter().find(|name| !all.contains(name)) {
-        Some(name) => {
-            Err(format!("-only: no workload is called {name:?}; want {}", all.join(", ")))
-        }
-        None => {
-            let is_named = |workload: &Workload| names.contains(&workload.name());
-            Ok(Workload::ALL.into_iter().filter(is_named).collect())
-        }
-    }
+    let read = |name: &str| {
+        Workload::from_str(name, false).map_err(|_| {
+            let all = Vec::from_iter(Workload::value_variants().iter().map(|it| it.name()));
+            format!("-only: no workload is called {name:?}; want {}", all.join(", "))
+        })
+    };
+    names
+        .split(',')
+        .map(str::trim)
+        .map(read)
+        .collect::<Result<BTreeSet<_>, _>>()
+        .map(Vec::from_iter)
 }
 
 #[cfg(test)]
@@ -177,12 +175,12 @@ mod tests {
     fn check(line: &str) -> Result<BenchFlags, String> {
         let mut flags = BenchFlags::try_parse_from(format!("bench {line}").split_whitespace())
             .map_err(|error| error.to_string())?;
-        flags.check(Vec::new()).map(|()| flags)
+        flags.check().map(|()| flags)
     }
 
     #[test]
     fn workloads_are_all_or_those_that_are_named() {
-        assert_eq!(check("").unwrap().workloads, Workload::ALL);
+        assert_eq!(check("").unwrap().workloads, Workload::value_variants());
         let two = check("--only=latency,batches").unwrap().workloads;
         assert_eq!(two, [Workload::Batches, Workload::Latency]);
     }

@@ -18,15 +18,14 @@ mod workloads;
 use std::process::ExitCode;
 
 use grapevine_client::ClientError;
-use grapevine_protocol::go_json;
 
 use super::any_node::Progress;
-use super::command_line;
+use super::command_line::{self, Started, ended, json_line};
 use super::servers::Unanswered;
-use crate::cli::{EXIT_FAILURE, raise_file_limit, terminal};
+use crate::cli::{raise_file_limit, terminal};
 pub(super) use flags::BenchFlags;
 use halt::Halt;
-use results::Results;
+use results::BenchDocument;
 use target::Target;
 
 /// Why a bench ends early.
@@ -43,30 +42,23 @@ enum Broken {
 }
 
 /// Measures one server, or two in turn. Exit code 1 if one of them is down or refuses the load.
-pub(super) fn main(flags: BenchFlags) -> ExitCode {
-    command_line::block_on(async {
+pub(super) fn main(mut flags: BenchFlags, words: &[String]) -> Started {
+    command_line::no_more(words)?;
+    flags.check()?;
+    Ok(command_line::block_on(async {
         // Each connection is an open file.
         raise_file_limit();
-        let results = match bench(&flags).await {
-            Ok(results) => results,
-            Err(why) => {
-                terminal::err(&format!("grapevine bench: {why}\n"));
-                return ExitCode::from(EXIT_FAILURE);
-            }
+        let text = match bench(&flags).await {
+            Ok(results) if flags.json => json_line(&results),
+            Ok(results) => screen::text(&results, &flags),
+            Err(why) => return ended("bench", Err(why)),
         };
-        let text = match flags.json {
-            true => String::from_utf8_lossy(&go_json(&results.document())).into_owned() + "\n",
-            false => screen::text(&results.document(), &flags),
-        };
-        match command_line::print(text.as_bytes()) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(code) => code,
-        }
-    })
+        command_line::print(text.as_bytes()).err().unwrap_or(ExitCode::SUCCESS)
+    }))
 }
 
 /// Runs all rounds, or those until a signal, then removes the topics.
-async fn bench(flags: &BenchFlags) -> Result<Results, String> {
+async fn bench(flags: &BenchFlags) -> Result<BenchDocument, String> {
     let find = async |http, tcp| Target::find(http, tcp, flags).await;
     let first = find(&flags.nsqd_http_address, &flags.nsqd_tcp_address).await;
     let mut targets = vec![first.map_err(|error| error.to_string())?];
@@ -74,7 +66,7 @@ async fn bench(flags: &BenchFlags) -> Result<Results, String> {
         let second = find(&flags.against, &flags.against_tcp_address).await;
         targets.push(second.map_err(|error| error.to_string())?);
     }
-    let mut results = Results::new(&targets);
+    let mut results = BenchDocument::new(&targets);
     let outcome = rounds(flags, &targets, &Halt::at_signals(), &mut results).await;
     let mut left = Vec::new();
     for target in &targets {
@@ -83,7 +75,7 @@ async fn bench(flags: &BenchFlags) -> Result<Results, String> {
         }
     }
     match outcome {
-        Ok(()) => results.is_complete = true,
+        Ok(()) => results.complete = true,
         Err(Broken::Stopped) => {}
         Err(error) => {
             left.insert(0, error.to_string());
@@ -101,7 +93,7 @@ async fn rounds(
     flags: &BenchFlags,
     targets: &[Target],
     halt: &Halt,
-    results: &mut Results,
+    results: &mut BenchDocument,
 ) -> Result<(), Broken> {
     let mut progress = Progress::of_long_work();
     for round in 1..=flags.rounds {

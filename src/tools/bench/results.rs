@@ -1,7 +1,5 @@
 //! The figures of all rounds.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 
 use super::target::Target;
@@ -52,22 +50,14 @@ impl Figure {
     }
 }
 
-/// The figures measured so far.
-#[derive(Debug)]
-pub(super) struct Results {
-    pub(super) is_complete: bool,
-    servers: Vec<ServerDocument>,
-    /// For each server, one value per round.
-    figures: BTreeMap<(Workload, Figure), Vec<Vec<f64>>>,
-}
-
-/// The output of `-json`. Names do not change; new ones may be added.
+/// The figures measured so far, as `-json` prints them. Names do not change; new ones may be added.
 #[derive(Debug, Serialize)]
 pub(super) struct BenchDocument {
     /// False if a signal stopped the bench early.
     pub(super) complete: bool,
     /// The measured server, then that of `-against`.
     pub(super) servers: Vec<ServerDocument>,
+    /// In the order of the table.
     pub(super) figures: Vec<FigureDocument>,
 }
 
@@ -89,37 +79,29 @@ pub(super) struct FigureDocument {
     pub(super) rounds: Vec<Vec<f64>>,
 }
 
-impl Results {
+impl BenchDocument {
     pub(super) fn new(targets: &[Target]) -> Self {
         let server = |target: &Target| ServerDocument {
             address: target.address.clone(),
             version: target.version.clone(),
             process: target.process.map(|process| process.id),
         };
-        let servers = targets.iter().map(server).collect();
-        Self { is_complete: false, servers, figures: BTreeMap::new() }
+        Self { complete: false, servers: targets.iter().map(server).collect(), figures: Vec::new() }
     }
 
     /// Adds a round of a server.
     pub(super) fn add(&mut self, workload: Workload, server: usize, figures: Vec<(Figure, f64)>) {
+        let (all, count) = (&mut self.figures, self.servers.len());
         for (figure, value) in figures {
-            let rounds = self.figures.entry((workload, figure)).or_default();
-            rounds.resize(self.servers.len(), Vec::new());
-            rounds[server].push((value * 1e4).round() / 1e4);
-        }
-    }
-
-    pub(super) fn document(&self) -> BenchDocument {
-        let figures = self.figures.iter().map(|(&(workload, figure), rounds)| FigureDocument {
-            workload,
-            figure,
-            values: rounds.iter().map(|rounds| figure.of_rounds(rounds)).collect(),
-            rounds: rounds.clone(),
-        });
-        BenchDocument {
-            complete: self.is_complete,
-            servers: self.servers.clone(),
-            figures: figures.collect(),
+            let found =
+                all.binary_search_by_key(&(workload, figure), |it| (it.workload, it.figure));
+            let (Ok(index) | Err(index)) = found;
+            if found.is_err() {
+                let (values, rounds) = (vec![None; count], vec![Vec::new(); count]);
+                all.insert(index, FigureDocument { workload, figure, values, rounds });
+            }
+            all[index].rounds[server].push((value * 1e4).round() / 1e4);
+            all[index].values[server] = figure.of_rounds(&all[index].rounds[server]);
         }
     }
 }
@@ -154,12 +136,12 @@ mod tests {
             process,
         };
         let servers = vec![server(Some(7)), server(None)];
-        let mut results = Results { is_complete: true, servers, figures: BTreeMap::new() };
+        let mut results = BenchDocument { complete: true, servers, figures: Vec::new() };
         for value in [5.0, 1.0, 2.000_01] {
             let figures = vec![(Figure::Memory, value), (Figure::PublishCpu, value)];
             results.add(Workload::FanOut, 0, figures);
         }
-        let document = serde_json::to_value(results.document()).unwrap();
+        let document = serde_json::to_value(results).unwrap();
         assert_eq!(document["servers"][1]["process"], json!(null));
         let figure = |name: &str, value: f64| {
             let rounds = [vec![5.0, 1.0, 2.0], vec![]];

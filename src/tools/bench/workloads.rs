@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use clap::ValueEnum;
 use grapevine_client::Connection;
 use grapevine_protocol::{ChannelName, TopicName};
 use serde::Serialize;
@@ -23,7 +24,7 @@ const CONSUMED_MAX: Duration = Duration::from_secs(120);
 pub(super) const PIPELINED: u64 = 100;
 
 /// A kind of work. The order is that of the table.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Workload {
     /// MPUBs into one channel, which is then consumed.
@@ -43,27 +44,9 @@ pub(super) enum Workload {
 }
 
 impl Workload {
-    pub(super) const ALL: [Self; 7] = [
-        Self::Batches,
-        Self::FanOut,
-        Self::Single,
-        Self::Pipelined,
-        Self::Latency,
-        Self::Topics,
-        Self::Connections,
-    ];
-
     /// The name in `-only` and in the JSON.
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Batches => "batches",
-            Self::FanOut => "fan-out",
-            Self::Single => "single",
-            Self::Pipelined => "pipelined",
-            Self::Latency => "latency",
-            Self::Topics => "topics",
-            Self::Connections => "connections",
-        }
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().expect("no workload is skipped").get_name().to_owned()
     }
 }
 

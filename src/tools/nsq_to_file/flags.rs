@@ -1,5 +1,6 @@
 //! The command line, and the settings made from it.
 
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::names::{FileNames, NameFlags};
 use super::rotation::Rotation;
 use crate::config::LogLevel;
 use crate::config::values::{duration, integer};
-use crate::tools::command_line::{Checked, Sources, positive};
+use crate::tools::command_line::{NsqTool, Sources, fail, positive};
 
 /// Flags with the official names, defaults and descriptions.
 /// Source: apps/nsq_to_file/nsq_to_file.go (nsq v1.3.0).
@@ -29,18 +30,18 @@ pub(in crate::tools) struct ToFileFlags {
     topic_pattern: String,
     /// how frequently the topic list should be refreshed
     #[arg(long, value_name = "duration", default_value = "1m0s", value_parser = positive)]
-    topic_refresh: Duration,
+    pub(super) topic_refresh: Duration,
     /// nsq channel
     #[arg(long, value_name = "string", default_value = "nsq_to_file")]
     channel: String,
     #[command(flatten)]
-    sources: Sources,
+    pub(super) sources: Sources,
     /// timeout for HTTP connect
     #[arg(long, value_name = "duration", default_value = "2s", value_parser = positive)]
-    http_client_connect_timeout: Duration,
+    pub(super) http_client_connect_timeout: Duration,
     /// timeout for HTTP request
     #[arg(long, value_name = "duration", default_value = "5s", value_parser = positive)]
-    http_client_request_timeout: Duration,
+    pub(super) http_client_request_timeout: Duration,
     /// directory to write output files to
     #[arg(long, value_name = "string", default_value = "/tmp")]
     output_dir: String,
@@ -75,7 +76,7 @@ pub(in crate::tools) struct ToFileFlags {
     rotate_interval: Duration,
     /// sync file to disk every duration
     #[arg(long, value_name = "duration", default_value = "30s", value_parser = positive)]
-    sync_interval: Duration,
+    pub(super) sync_interval: Duration,
     /// set log verbosity: debug, info, warn, error, or fatal
     #[arg(long, value_name = "string", default_value = "info")]
     log_level: String,
@@ -84,28 +85,28 @@ pub(in crate::tools) struct ToFileFlags {
     pub(super) log_prefix: String,
 }
 
-/// The settings that the flags stand for.
+/// The flags, and what was read from their texts.
 #[derive(Debug)]
 pub(super) struct Settings {
+    pub(super) flags: ToFileFlags,
     /// If empty, all topics that the lookups know and the pattern matches.
     pub(super) topics: Vec<TopicName>,
     pub(super) pattern: Option<Regex>,
-    pub(super) refresh: Duration,
     pub(super) channel: ChannelName,
-    pub(super) sources: Sources,
-    pub(super) connect_timeout: Duration,
-    pub(super) request_timeout: Duration,
     pub(super) files: Arc<FileFlags>,
-    pub(super) sync_interval: Duration,
     pub(super) log_level: LogLevel,
 }
 
-impl Checked for ToFileFlags {
+impl NsqTool for ToFileFlags {
     fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
         match rest.is_empty() {
             true => Ok(()),
             false => Err(format!("unknown arguments: [{}]", rest.join(" "))),
         }
+    }
+
+    fn run(self) -> ExitCode {
+        self.settings().map_or_else(|why| fail(&why), super::main)
     }
 }
 
@@ -145,15 +146,11 @@ impl ToFileFlags {
         Ok(Settings {
             topics: self.topics.iter().map(|name| topic(name)).collect::<Result<_, _>>()?,
             pattern: self.pattern()?,
-            refresh: self.topic_refresh,
             channel: ChannelName::new(&self.channel)
                 .map_err(|error| format!("--channel={}: {error}", self.channel))?,
-            connect_timeout: self.http_client_connect_timeout,
-            request_timeout: self.http_client_request_timeout,
             files: Arc::new(self.files()?),
-            sync_interval: self.sync_interval,
             log_level,
-            sources: self.sources,
+            flags: self,
         })
     }
 

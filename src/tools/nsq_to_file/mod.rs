@@ -52,15 +52,10 @@ const MSG_TIMEOUT: Duration = Duration::from_secs(60);
 const FOUND_MAX: usize = 64;
 
 /// Runs until a signal, or until a file cannot be written.
-pub(super) fn main(flags: ToFileFlags) -> ExitCode {
-    let prefix = flags.log_prefix.clone();
-    let settings = match flags.settings() {
-        Ok(settings) => settings,
-        Err(why) => return fail(&why),
-    };
+fn main(settings: Settings) -> ExitCode {
     let live = Live::default();
     live.set_log_level(settings.log_level);
-    logging::install(prefix.as_str(), Arc::new(live));
+    logging::install(settings.flags.log_prefix.as_str(), Arc::new(live));
     // Repairs come before messages, so that records of this run go to readable files.
     mend_leftovers(&settings.files);
     block_on(run(Arc::new(settings)))
@@ -124,11 +119,13 @@ fn find_topics(settings: &Settings, found: &mpsc::Sender<TopicName>) -> Tasks<()
         tasks.spawn(async move { send(topics, &found).await });
         return tasks;
     }
-    let servers = Servers::new(settings.connect_timeout, settings.request_timeout);
-    let servers = settings.sources.secret.given_to(servers);
-    for address in settings.sources.lookupd_http_addresses.clone() {
+    let flags = &settings.flags;
+    let servers =
+        Servers::new(flags.http_client_connect_timeout, flags.http_client_request_timeout);
+    let servers = flags.sources.secret.given_to(servers);
+    for address in flags.sources.lookupd_http_addresses.clone() {
         let (servers, found) = (servers.clone(), found.clone());
-        let mut ticks = interval(settings.refresh);
+        let mut ticks = interval(flags.topic_refresh);
         tasks.spawn(async move {
             loop {
                 ticks.tick().await;
@@ -168,10 +165,10 @@ async fn archive(
     let (files, name) = (Arc::clone(&settings.files), topic.clone());
     let files = task::blocking(move || Archive::new(files, &name)).await;
     let files = files.map_err(|panic| failed(&panic))?.map_err(|error| failed(&error))?;
-    let subscription = settings.sources.subscription(topic.clone(), channel, "nsq_to_file");
+    let subscription = settings.flags.sources.subscription(topic.clone(), channel, "nsq_to_file");
     let timeout = Some(subscription.options.msg_timeout).filter(|timeout| !timeout.is_zero());
     // Otherwise messages would time out while they wait for the sync.
-    let sync_interval = settings.sync_interval.min(timeout.unwrap_or(MSG_TIMEOUT) / 2);
+    let sync_interval = settings.flags.sync_interval.min(timeout.unwrap_or(MSG_TIMEOUT) / 2);
     let consumer = Consumer::start(subscription).await.map_err(|error| failed(&error))?;
     let topic = Topic::new(consumer, files, orders, sync_interval);
     topic.run().await.map_err(|error| failed(&error))

@@ -14,7 +14,7 @@ use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-use super::command_line::{self, Checked, Sources, fail};
+use super::command_line::{NsqTool, Sources, run_or_fail};
 use super::forward::{Blame, Failure, Forwarder, Mode, Outlet, run, status_every};
 use crate::config::values::{duration, integer};
 use request::{Endpoint, redirected, without_password};
@@ -73,7 +73,7 @@ pub(super) struct ToHttpFlags {
     http_client_request_timeout: Duration,
 }
 
-impl Checked for ToHttpFlags {
+impl NsqTool for ToHttpFlags {
     fn check(&mut self, _rest: Vec<String>) -> Result<(), String> {
         if self.topic.is_empty() || self.channel.is_empty() {
             return Err("--topic and --channel are required".to_owned());
@@ -100,16 +100,10 @@ impl Checked for ToHttpFlags {
         }
         status_every(self.status_every).map(drop)
     }
-}
 
-/// Runs `nsq_to_http` with the words after its name.
-pub(super) fn main(flags: ToHttpFlags) -> ExitCode {
-    command_line::block_on(async {
-        match forward(flags).await {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(why) => fail(&why),
-        }
-    })
+    fn run(self) -> ExitCode {
+        run_or_fail(forward(self))
+    }
 }
 
 /// Forwards messages until a signal.

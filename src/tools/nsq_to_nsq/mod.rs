@@ -13,7 +13,7 @@ use grapevine_client::{ClientError, Delivery, Producer};
 use grapevine_protocol::{ChannelName, TopicName};
 
 use super::command_line::{
-    self, Checked, Sources, client_option, client_options, fail, log, user_agent,
+    NsqTool, Sources, client_option, client_options, log, run_or_fail, user_agent,
 };
 use super::forward::{Blame, Failure, Forwarder, Mode, Outlet, run, status_every};
 use crate::config::values::integer;
@@ -64,7 +64,7 @@ pub(super) struct CopyFlags {
     whitelist_json_fields: Vec<String>,
 }
 
-impl Checked for CopyFlags {
+impl NsqTool for CopyFlags {
     fn check(&mut self, _rest: Vec<String>) -> Result<(), String> {
         if self.topics.is_empty() || self.channel.is_empty() {
             return Err("--topic and --channel are required".to_owned());
@@ -75,16 +75,10 @@ impl Checked for CopyFlags {
         }
         status_every(self.status_every).map(drop)
     }
-}
 
-/// Runs `nsq_to_nsq` with the words after its name.
-pub(super) fn main(flags: CopyFlags) -> ExitCode {
-    command_line::block_on(async {
-        match copy(flags).await {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(why) => fail(&why),
-        }
-    })
+    fn run(self) -> ExitCode {
+        run_or_fail(copy(self))
+    }
 }
 
 /// Copies the messages of all topics.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::extract::Path;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use grapevine_admin::nsqadmin::{self, TopicSums};
 use grapevine_admin::pages::{Action, Content, Wanted};
 use grapevine_http::{ApiError, Query, json, read_body};
@@ -16,13 +16,13 @@ use tracing::info;
 use super::Admin;
 use super::caller::Caller;
 use super::changes::{Change, Report};
-use super::failure::{Failure, joined};
+use super::failure::Failure;
 use super::on_behalf::OnBehalf;
 use super::subject::Subject;
 use super::upstreams::{Answers, Host, hosts};
 use crate::node::wall_ns;
 use crate::tools::patience::Patience;
-use crate::tools::servers::Unanswered;
+use crate::tools::servers::{Unanswered, escaped, joined};
 
 /// Maximum size of a request, which has names and an action.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -99,8 +99,7 @@ impl Admin {
         patience: Patience,
     ) -> Result<Answers<Option<TopicSums>>, Failure> {
         let hosts = self.upstreams.hosts_of(name, patience).await?;
-        let which =
-            format!("&include_clients=false&topic={}", crate::tools::servers::escaped(name));
+        let which = format!("&include_clients=false&topic={}", escaped(name));
         let stats = self.upstreams.stats(&hosts.value, &which, patience).await?;
         let sums = stats.map(|stats| nsqadmin::topic(name, &stats, wall_ns()));
         Ok(sums.after(hosts.missing))
@@ -114,7 +113,6 @@ impl Admin {
         patience: Patience,
     ) -> Result<Answers<Option<nsqadmin::ChannelSums>>, Failure> {
         let hosts = self.upstreams.hosts_of(topic, patience).await?;
-        let escaped = crate::tools::servers::escaped;
         let which = format!("&topic={}&channel={}", escaped(topic), escaped(name));
         let stats = self.upstreams.stats(&hosts.value, &which, patience).await?;
         let sums = stats.map(|stats| nsqadmin::channel(topic, name, &stats, wall_ns()));
@@ -168,10 +166,7 @@ fn outcome(report: &Result<Report, Failure>) -> String {
 /// `GET /api/topics/<topic>`
 pub(super) async fn topic(OnBehalf(admin): OnBehalf, Path(name): Path<String>) -> Answer {
     let found = admin.topic(&name, Patience::Full).await?;
-    match found.value {
-        Some(sums) => Ok(with_warning(sums, &found.missing)),
-        None => Err(ApiError::not_found("TOPIC_NOT_FOUND").into()),
-    }
+    Ok(with_warning(found.value.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?, &found.missing))
 }
 
 /// `GET /api/topics/<topic>/<channel>`
@@ -180,10 +175,7 @@ pub(super) async fn channel(
     Path((topic, name)): Path<(String, String)>,
 ) -> Answer {
     let found = admin.channel(&topic, &name, Patience::Full).await?;
-    match found.value {
-        Some(sums) => Ok(with_warning(sums, &found.missing)),
-        None => Err(ApiError::not_found("CHANNEL_NOT_FOUND").into()),
-    }
+    Ok(with_warning(found.value.ok_or(ApiError::not_found("CHANNEL_NOT_FOUND"))?, &found.missing))
 }
 
 /// `GET /api/nodes`
@@ -237,23 +229,20 @@ pub(super) async fn channels(OnBehalf(admin): OnBehalf, query: Query) -> Answer 
 
 /// `GET /api/health`: what is wrong in the cluster.
 pub(super) async fn health(OnBehalf(admin): OnBehalf) -> Answer {
-    Ok(judged(&admin).await?.1)
+    judged(&admin, StatusCode::OK).await
 }
 
 /// `GET /health/cluster` of a node: the same, with 503 if the cluster is not well.
 pub(super) async fn probe(OnBehalf(admin): OnBehalf) -> Answer {
-    let (is_well, mut response) = judged(&admin).await?;
-    if !is_well {
-        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-    }
-    Ok(response)
+    judged(&admin, StatusCode::SERVICE_UNAVAILABLE).await
 }
 
-async fn judged(admin: &Admin) -> Result<(bool, Response), Failure> {
+async fn judged(admin: &Admin, if_unwell: StatusCode) -> Answer {
     let look = admin.looks.at(&Subject::Nodes, admin).await;
     let found = look.found.as_ref().as_ref().map_err(Failure::clone)?;
     let health = look.health().unwrap_or_default();
-    Ok((health.is_well, with_warning(&*health, &found.missing)))
+    let status = if health.is_well { StatusCode::OK } else { if_unwell };
+    Ok((status, with_warning(&*health, &found.missing)).into_response())
 }
 
 /// `GET /api/counter`

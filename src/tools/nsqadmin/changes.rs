@@ -11,7 +11,7 @@ use super::failure::Failure;
 use super::upstreams::{GOSSIP, Upstreams};
 use crate::node::lookup::api::LookupSource;
 use crate::node::{place, wall_ns};
-use crate::tools::patience::Patience;
+use crate::tools::patience::{Patience, Replies};
 use crate::tools::plan::Step;
 use crate::tools::replay;
 use crate::tools::servers::{Unanswered, escaped, query_of};
@@ -53,7 +53,7 @@ const NO_PLACE: [&str; 4] =
 
 impl Report {
     /// Adds answers. A refusal for a reason in `expected` is neither done nor failed.
-    fn add(&mut self, answers: Vec<(String, Result<SeekDocument, Unanswered>)>, expected: &[&str]) {
+    fn add(&mut self, answers: Replies<SeekDocument>, expected: &[&str]) {
         for (address, answer) in answers {
             match answer {
                 Ok(counts) => {
@@ -143,7 +143,7 @@ impl<'a> Change<'a> {
     async fn create(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         let (topic, mut report) = (Self { channel: None, ..*self }, Report::default());
         if upstreams.has_only_nodes() {
-            let nodes = upstreams.named_nodes();
+            let nodes = &upstreams.named_nodes;
             report.add(upstreams.post(nodes, &topic.path("create")).await, &[]);
             if self.channel.is_some() {
                 report.add(upstreams.post(nodes, &self.path("create")).await, &[]);
@@ -168,12 +168,17 @@ impl<'a> Change<'a> {
         report.or_failure("nsqd", self.not_found())
     }
 
-    async fn act(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+    /// Sends the change to the nodes of the topic. `expected` is as for [`Report::add`].
+    async fn post(&self, upstreams: &Upstreams, expected: &[&str]) -> Result<Report, Failure> {
         let mut report = Report::default();
         let nodes = self.nodes(upstreams, &mut report).await?;
+        report.add(upstreams.post(&nodes, &self.path(self.action.name())).await, expected);
+        Ok(report)
+    }
+
+    async fn act(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
         // A node from the command line may not have the topic.
-        let answers = upstreams.post(&nodes, &self.path(self.action.name())).await;
-        report.add(answers, &["TOPIC_NOT_FOUND"]);
+        let mut report = self.post(upstreams, &["TOPIC_NOT_FOUND"]).await?;
         if !report.done.is_empty() {
             let lacks = |error: &mut Unanswered| error.reason == "CHANNEL_NOT_FOUND";
             report.lacking = report.failed.extract_if(.., lacks).collect();
@@ -192,10 +197,7 @@ impl<'a> Change<'a> {
 
     /// One node has the message.
     async fn make_letter(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        let mut report = Report::default();
-        let nodes = self.nodes(upstreams, &mut report).await?;
-        let answers = upstreams.post(&nodes, &self.path(self.action.name())).await;
-        report.add(answers, &["TOPIC_NOT_FOUND", "MESSAGE_NOT_FOUND"]);
+        let report = self.post(upstreams, &["TOPIC_NOT_FOUND", "MESSAGE_NOT_FOUND"]).await?;
         report.or_failure("nsqd", "MESSAGE_NOT_FOUND")
     }
 
@@ -305,15 +307,12 @@ impl<'a> Change<'a> {
     }
 
     /// Makes the change on all lookups or, within a node, in gossip, which tells all nodes.
-    async fn tell_lookups(
-        &self,
-        upstreams: &Upstreams,
-    ) -> Vec<(String, Result<SeekDocument, Unanswered>)> {
+    async fn tell_lookups(&self, upstreams: &Upstreams) -> Replies<SeekDocument> {
         let mut path = self.path(self.action.name());
         if let Some(node) = self.node {
             path += &format!("&node={}", escaped(node));
         }
-        match upstreams.gossip() {
+        match upstreams.gossip.as_deref() {
             Some(gossip) => {
                 self.say(gossip);
                 vec![(GOSSIP.to_owned(), Ok(SeekDocument::default()))]

@@ -5,7 +5,7 @@ use grapevine_http::{ApiError, json};
 use grapevine_protocol::documents::ErrorDocument;
 use http::StatusCode;
 
-use crate::tools::servers::Unanswered;
+use crate::tools::servers::{Unanswered, joined};
 
 /// Why a request failed.
 #[derive(Clone, Debug)]
@@ -69,13 +69,6 @@ impl Failure {
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        let mut response = json(&ErrorDocument { message: &self.message() });
-        *response.status_mut() = self.status();
-        response
+        (self.status(), json(&ErrorDocument { message: &self.message() })).into_response()
     }
-}
-
-/// All errors on one line.
-pub(super) fn joined(errors: &[Unanswered]) -> String {
-    errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }

@@ -39,7 +39,7 @@ use self::looks::Looks;
 use self::notify::Notifier;
 use self::on_behalf::Callers;
 use self::subject::Subject;
-use self::upstreams::{Gossip, Upstreams};
+use self::upstreams::Upstreams;
 use super::command_line;
 use super::servers::Servers;
 use crate::cli;
@@ -54,7 +54,6 @@ pub(super) use self::flags::NsqadminOptions;
 const STOP_MAX: Duration = Duration::from_secs(2);
 
 /// State that all requests share.
-#[derive(Debug)]
 struct Admin {
     options: Arc<NsqadminOptions>,
     upstreams: Upstreams,
@@ -140,15 +139,25 @@ impl Admin {
         }
         servers = options.secret.given_to(servers);
         let endpoint = &options.notification_http_endpoint;
+        let upstreams = Upstreams::new(servers, options.lookupds.clone(), options.nsqds.clone());
         Ok(Self {
-            upstreams: Upstreams::new(servers, options.lookupds.clone(), options.nsqds.clone()),
             notifier: Arc::new(Notifier::start(endpoint, limits, options.tls.clone())?),
             graphite: Graphite::new(&options.graphite_url, limits)?.map(Arc::new),
+            ..Self::asking(upstreams, options)
+        })
+    }
+
+    /// An admin without notifications and graphs.
+    fn asking(upstreams: Upstreams, options: NsqadminOptions) -> Self {
+        Self {
+            options: Arc::new(options),
+            upstreams,
+            notifier: Arc::default(),
+            graphite: None,
             looks: Looks::new(),
             viewers: Viewers::default(),
             callers: Callers::default(),
-            options: Arc::new(options),
-        })
+        }
     }
 }
 
@@ -176,15 +185,7 @@ pub(crate) fn of_node(gossip: Arc<dyn LookupSource>, node: &Node) -> Api {
     if !node.tls_root_ca_file.is_empty() {
         servers = servers.with_tls(Arc::clone(tls));
     }
-    let admin = Admin {
-        upstreams: Upstreams::of_node(servers, Gossip(gossip)),
-        notifier: Arc::default(),
-        graphite: None,
-        looks: Looks::new(),
-        viewers: Viewers::default(),
-        callers: Callers::default(),
-        options: Arc::new(options),
-    };
+    let admin = Admin::asking(Upstreams::of_node(servers, gossip), options);
     with_login(routes(Arc::new(admin)), auth, PATH_OF_NODE)
 }
 
@@ -253,7 +254,7 @@ fn routes(admin: Arc<Admin>) -> Api {
         .delete(at("/api/nodes/{node}"), api::tombstone)
         .with_body();
     // A node has its own `/config`.
-    if admin.upstreams.gossip().is_none() {
+    if admin.upstreams.gossip.is_none() {
         routes = routes
             .get(at("/config/{opt}"), settings::show)
             .put(at("/config/{opt}"), settings::change);

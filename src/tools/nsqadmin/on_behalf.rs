@@ -19,7 +19,7 @@ use crate::http_auth::Visitor;
 const CALLERS_MAX: usize = 100;
 
 /// An [`Admin`] for each secret, because answers for one caller may be forbidden to another.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Callers {
     by_secret: Mutex<HashMap<Digest, (Instant, Arc<Admin>)>>,
 }
@@ -77,7 +77,7 @@ impl Upstreams {
         if let Some(gossip) = self.gossip.clone() {
             let own = self.servers.own();
             credentials = credentials.only_for(move |address| {
-                let members = gossip.0.members().members;
+                let members = gossip.members().members;
                 own.as_deref() == Some(address)
                     || members.iter().any(|member| member.producer.http_address() == address)
             });

@@ -114,7 +114,7 @@ impl Subject {
             Self::Counter => admin.counter().await,
             Self::Lookup => {
                 let lookups = admin.upstreams.lookups().to_vec();
-                let is_gossip = admin.upstreams.gossip().is_some();
+                let is_gossip = admin.upstreams.gossip.is_some();
                 let found = admin.inactive_topics(Patience::Page).await?;
                 let content = |inactive| Content::Lookup { lookups, is_gossip, inactive };
                 Ok(Found::plain(found.map(content)))

@@ -14,11 +14,10 @@ use grapevine_protocol::documents::{
 };
 use grapevine_protocol::{ChannelName, TopicName};
 use parking_lot::RwLock;
-use serde::de::DeserializeOwned;
 
 use super::failure::Failure;
 use crate::node::lookup::api::LookupSource;
-use crate::tools::patience::{Patience, side_by_side};
+use crate::tools::patience::{Patience, Replies, side_by_side, split};
 use crate::tools::servers::{Servers, Unanswered, escaped};
 use crate::tools::survey;
 
@@ -61,40 +60,27 @@ pub(super) struct Host {
     pub(super) hostname: String,
 }
 
-/// A node's own knowledge of the cluster.
-#[derive(Clone)]
-pub(super) struct Gossip(pub(super) Arc<dyn LookupSource>);
-
-impl std::fmt::Debug for Gossip {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Gossip")
-    }
-}
-
 /// The servers to ask: lookups or, in their place, a node's gossip or named nodes.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Upstreams {
     pub(super) servers: Servers,
     lookups: Arc<RwLock<Arc<Vec<String>>>>,
-    nodes: Arc<[String]>,
-    pub(super) gossip: Option<Gossip>,
+    /// The nodes that the command line names.
+    pub(super) named_nodes: Arc<[String]>,
+    /// A node's own knowledge of the cluster, in place of lookups.
+    pub(super) gossip: Option<Arc<dyn LookupSource>>,
 }
 
 impl Upstreams {
     pub(super) fn new(servers: Servers, lookups: Vec<String>, nodes: Vec<String>) -> Self {
         let servers = servers.keeping(KEPT_MAX);
         let lookups = Arc::new(RwLock::new(Arc::new(lookups)));
-        Self { servers, lookups, nodes: nodes.into(), gossip: None }
+        Self { servers, lookups, named_nodes: nodes.into(), gossip: None }
     }
 
     /// For a node, which needs no lookup.
-    pub(super) fn of_node(servers: Servers, gossip: Gossip) -> Self {
+    pub(super) fn of_node(servers: Servers, gossip: Arc<dyn LookupSource>) -> Self {
         Self { gossip: Some(gossip), ..Self::new(servers, Vec::new(), Vec::new()) }
-    }
-
-    /// The gossip of this process, in place of lookups.
-    pub(super) fn gossip(&self) -> Option<&dyn LookupSource> {
-        self.gossip.as_ref().map(|gossip| &*gossip.0)
     }
 
     /// Whether only nodes are named. Topics that no node has are then unknown.
@@ -109,25 +95,6 @@ impl Upstreams {
 
     pub(super) fn set_lookups(&self, lookups: Vec<String>) {
         *self.lookups.write() = Arc::new(lookups);
-    }
-
-    /// The nodes that the command line names.
-    pub(super) fn named_nodes(&self) -> &[String] {
-        &self.nodes
-    }
-
-    /// The document that each of `addresses` has at `path`.
-    async fn documents<T: DeserializeOwned + Send + 'static>(
-        &self,
-        addresses: &[String],
-        path: &str,
-        patience: Patience,
-    ) -> Vec<(String, Result<T, Unanswered>)> {
-        side_by_side(addresses, patience, |address| {
-            let (servers, path) = (self.servers.clone(), path.to_owned());
-            async move { servers.get(&address, &path).await }
-        })
-        .await
     }
 
     /// Every node that is up, with its topics. Lookups name no topics of one that drains.
@@ -157,25 +124,26 @@ impl Upstreams {
 
     /// The members that the lookups see. NSQ's own lookups have none.
     async fn members(&self, patience: Patience) -> Vec<Member> {
-        if let Some(gossip) = self.gossip() {
+        if let Some(gossip) = &self.gossip {
             return gossip.members().members;
         }
-        let views = self.documents::<MembersDocument>(&self.lookups(), "/members", patience).await;
+        let views =
+            self.servers.get_all::<MembersDocument>(&self.lookups(), "/members", patience).await;
         views.into_iter().flat_map(|(_, view)| view.unwrap_or_default().members).collect()
     }
 
     /// The nodes that take messages.
     async fn listed(&self, patience: Patience) -> Result<Answers<Vec<NodeRow>>, Failure> {
-        if let Some(gossip) = self.gossip() {
+        if let Some(gossip) = &self.gossip {
             let document = NodesDocument { producers: gossip.nodes() };
             return Ok(certain(nsqadmin::nodes(vec![(GOSSIP.to_owned(), document)])));
         }
         let lookups = self.lookups();
         if !lookups.is_empty() {
-            let answers = self.documents::<NodesDocument>(&lookups, "/nodes", patience).await;
+            let answers = self.servers.get_all::<NodesDocument>(&lookups, "/nodes", patience).await;
             return Ok(heard("nsqlookupd", answers)?.map(nsqadmin::nodes));
         }
-        let rows = side_by_side(&self.nodes, patience, |address| {
+        let rows = side_by_side(&self.named_nodes, patience, |address| {
             let servers = self.servers.clone();
             async move {
                 let info = servers.get::<InfoDocument>(&address, "/info").await?;
@@ -191,10 +159,8 @@ impl Upstreams {
 
     /// How each server sees the cluster. NSQ's own servers have no such view and are left out.
     pub(super) async fn views(&self, nodes: &[NodeRow]) -> Answers<Vec<(String, View)>> {
-        let mut addresses: Vec<String> = nodes.iter().map(|row| row.address.clone()).collect();
-        addresses.extend(self.lookups().iter().cloned());
-        addresses.sort_unstable();
-        addresses.dedup();
+        let nodes = nodes.iter().map(|row| row.address.clone());
+        let addresses = distinct(nodes.chain(self.lookups().iter().cloned()));
         let answers = side_by_side(&addresses, Patience::Page, |address| {
             let servers = self.servers.clone();
             async move {
@@ -211,7 +177,7 @@ impl Upstreams {
         nodes: &[NodeRow],
     ) -> Answers<Vec<(String, ReplicasDocument)>> {
         let addresses: Vec<String> = nodes.iter().map(|row| row.address.clone()).collect();
-        of_grapevine(self.documents(&addresses, "/replicas", Patience::Page).await)
+        of_grapevine(self.servers.get_all(&addresses, "/replicas", Patience::Page).await)
     }
 
     /// The topics of all nodes, as each of these members knows them.
@@ -219,11 +185,8 @@ impl Upstreams {
         &self,
         members: &[(String, String)],
     ) -> BTreeMap<String, NodesDocument> {
-        let mut asked: Vec<String> = members.iter().flat_map(|(a, b)| [a, b]).cloned().collect();
-        asked.sort_unstable();
-        asked.dedup();
-        let answers = self.documents(&asked, "/nodes", Patience::Brief).await.into_iter();
-        answers.filter_map(|(member, nodes)| Some((member, nodes.ok()?))).collect()
+        let asked = distinct(members.iter().flat_map(|(a, b)| [a, b]).cloned());
+        BTreeMap::from_iter(split(self.servers.get_all(&asked, "/nodes", Patience::Brief).await).0)
     }
 
     /// Messages that each of these draining nodes still has.
@@ -232,45 +195,37 @@ impl Upstreams {
         struct Drain {
             unfinished: u64,
         }
-        let answers = self.documents::<Drain>(nodes, "/drain", Patience::Brief).await;
+        let answers = self.servers.get_all::<Drain>(nodes, "/drain", Patience::Brief).await;
         answers.into_iter().map(|(_, drain)| drain.ok().map(|drain| drain.unfinished)).collect()
     }
 
     /// Names of all topics, in order.
     pub(super) async fn topics(&self, patience: Patience) -> Result<Answers<Vec<String>>, Failure> {
-        if let Some(gossip) = self.gossip() {
+        if let Some(gossip) = &self.gossip {
             return Ok(certain(gossip.topics()));
         }
         let lookups = self.lookups();
-        let mut names: Answers<Vec<String>> = if lookups.is_empty() {
-            self.nodes(patience).await?.map(|nodes| {
-                let topics = nodes.iter().flat_map(NodeRow::live_topics);
-                topics.map(ToOwned::to_owned).collect()
-            })
-        } else {
-            let answers = self.documents::<TopicsDocument>(&lookups, "/topics", patience).await;
-            heard("nsqlookupd", answers)?
-                .map(|answers| answers.into_iter().flat_map(|(_, found)| found.topics).collect())
-        };
-        names.value.sort_unstable();
-        names.value.dedup();
-        Ok(names)
+        if lookups.is_empty() {
+            return Ok(self.nodes(patience).await?.map(|nodes| {
+                distinct(nodes.iter().flat_map(NodeRow::live_topics).map(ToOwned::to_owned))
+            }));
+        }
+        let answers = self.servers.get_all::<TopicsDocument>(&lookups, "/topics", patience).await;
+        let found = heard("nsqlookupd", answers)?;
+        Ok(found.map(|found| distinct(found.into_iter().flat_map(|(_, it)| it.topics))))
     }
 
     /// Channels of a topic that lookups remember.
     pub(super) async fn channels(&self, topic: &str) -> Result<Answers<Vec<String>>, Failure> {
-        if let Some(gossip) = self.gossip() {
+        if let Some(gossip) = &self.gossip {
             return Ok(certain(gossip.channels(topic)));
         }
         let path = format!("/channels?topic={}", escaped(topic));
         let lookups = self.lookups();
-        let answers = self.documents::<ChannelsDocument>(&lookups, &path, Patience::Full).await;
-        let mut names = heard("nsqlookupd", answers)?.map(|answers| {
-            answers.into_iter().flat_map(|(_, found)| found.channels).collect::<Vec<_>>()
-        });
-        names.value.sort_unstable();
-        names.value.dedup();
-        Ok(names)
+        let answers =
+            self.servers.get_all::<ChannelsDocument>(&lookups, &path, Patience::Full).await;
+        let found = heard("nsqlookupd", answers)?;
+        Ok(found.map(|found| distinct(found.into_iter().flat_map(|(_, it)| it.channels))))
     }
 
     /// The nodes of a topic. If nodes are named, all of them.
@@ -283,20 +238,21 @@ impl Upstreams {
         topic: &str,
         patience: Patience,
     ) -> Result<Answers<Vec<Host>>, Failure> {
-        if let Some(gossip) = self.gossip() {
+        if let Some(gossip) = &self.gossip {
             let found = gossip.lookup(topic).ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
             return Ok(certain(producers_of([found])));
         }
         let lookups = self.lookups();
         if lookups.is_empty() {
-            let answers = self.documents::<InfoDocument>(&self.nodes, "/info", patience).await;
+            let answers =
+                self.servers.get_all::<InfoDocument>(&self.named_nodes, "/info", patience).await;
             return Ok(heard("nsqd", answers)?.map(|answers| {
                 let hosts = answers.into_iter();
                 hosts.map(|(node, info)| Host { node, hostname: info.hostname }).collect()
             }));
         }
         let path = format!("/lookup?topic={}", escaped(topic));
-        let mut answers = self.documents::<LookupDocument>(&lookups, &path, patience).await;
+        let mut answers = self.servers.get_all::<LookupDocument>(&lookups, &path, patience).await;
         // A lookup that does not know the topic has answered that there is no node.
         let is_unknown = |answer: &_| is_said(answer, "TOPIC_NOT_FOUND");
         if answers.iter().all(|(_, answer)| is_unknown(answer)) {
@@ -316,7 +272,7 @@ impl Upstreams {
     ) -> Result<Answers<Vec<HostStats>>, Failure> {
         let path = format!("/stats?format=json&include_mem=false{which}");
         let nodes: Vec<String> = hosts.iter().map(|host| host.node.clone()).collect();
-        let answers = self.documents::<StatsDocument>(&nodes, &path, patience).await;
+        let answers = self.servers.get_all::<StatsDocument>(&nodes, &path, patience).await;
         let name = |node: &str| {
             let host = hosts.iter().find(|host| host.node == node);
             host.map(|host| host.hostname.clone()).unwrap_or_default()
@@ -335,7 +291,7 @@ impl Upstreams {
         query: &str,
     ) -> Result<Answers<Vec<(String, MessagesDocument)>>, Failure> {
         let path = format!("/channel/peek?{query}");
-        let mut answers = self.documents(nodes, &path, Patience::Page).await;
+        let mut answers = self.servers.get_all(nodes, &path, Patience::Page).await;
         // A node may have the topic without this channel.
         if answers.iter().any(|(_, answer)| answer.is_ok()) {
             answers.retain(|(_, answer)| !is_said(answer, "CHANNEL_NOT_FOUND"));
@@ -346,7 +302,7 @@ impl Upstreams {
     /// The queues that `nodes` report. Stock nsqds have no reports.
     pub(super) async fn queues(&self, nodes: &[String], selection: &Selection) -> Vec<Queue> {
         let path = format!("/health/report{}", selection.query());
-        let reports = self.documents::<Report>(nodes, &path, Patience::Page).await;
+        let reports = self.servers.get_all::<Report>(nodes, &path, Patience::Page).await;
         reports.into_iter().flat_map(|(_, report)| report.unwrap_or_default().queues).collect()
     }
 
@@ -363,8 +319,7 @@ impl Upstreams {
         {
             hosts.value.extend(more.value);
         }
-        Ok(hosts
-            .map(|hosts| Vec::from_iter(BTreeSet::from_iter(hosts.into_iter().map(|it| it.node)))))
+        Ok(hosts.map(|hosts| distinct(hosts.into_iter().map(|it| it.node))))
     }
 
     /// Dead letters that a channel has on each of `nodes`. Most nodes have none.
@@ -373,12 +328,11 @@ impl Upstreams {
         nodes: &[String],
         query: &str,
     ) -> Answers<Vec<(String, LettersDocument)>> {
-        let mut answers = self.documents(nodes, &format!("/dead?{query}"), Patience::Page).await;
+        let mut answers =
+            self.servers.get_all(nodes, &format!("/dead?{query}"), Patience::Page).await;
         answers.retain(|(_, answer)| !is_said(answer, "NO_DEAD_LETTERS"));
-        heard("nsqd", answers).unwrap_or_else(|failure| match failure {
-            Failure::Upstream { errors, .. } => Answers { value: Vec::new(), missing: errors },
-            Failure::Refused(_) | Failure::NoJson(_) => certain(Vec::new()),
-        })
+        let (value, missing) = split(answers);
+        Answers { value, missing }
     }
 
     /// The policies that each node has, the newest first.
@@ -386,18 +340,14 @@ impl Upstreams {
         let nodes = self.nodes(Patience::Page).await?;
         let names = Vec::from_iter(nodes.value.into_iter().map(|row| row.address));
         let path = "/config/policy?format=json";
-        let answers = self.documents::<PolicyDocument>(&names, path, Patience::Page).await;
+        let answers = self.servers.get_all::<PolicyDocument>(&names, path, Patience::Page).await;
         let mut found = heard("nsqd", answers)?.after(nodes.missing);
         found.value.sort_by_key(|(_, document)| std::cmp::Reverse(document.version));
         Ok(found)
     }
 
     /// Sends a POST for `path` to each of `addresses`.
-    pub(super) async fn post(
-        &self,
-        addresses: &[String],
-        path: &str,
-    ) -> Vec<(String, Result<SeekDocument, Unanswered>)> {
+    pub(super) async fn post(&self, addresses: &[String], path: &str) -> Replies<SeekDocument> {
         side_by_side(addresses, Patience::Full, |address| {
             let (servers, path) = (self.servers.clone(), path.to_owned());
             async move { servers.post(&address, &path).await }
@@ -409,6 +359,11 @@ impl Upstreams {
 /// Whether a server has refused a request with this code.
 fn is_said<T>(answer: &Result<T, Unanswered>, code: &str) -> bool {
     answer.as_ref().is_err_and(|error| error.reason == code)
+}
+
+/// The names in order, each once.
+fn distinct(names: impl Iterator<Item = String>) -> Vec<String> {
+    Vec::from_iter(BTreeSet::from_iter(names))
 }
 
 /// A value that needs no other server.
@@ -453,17 +408,8 @@ fn producer(info: InfoDocument) -> Producer {
 /// # Errors
 ///
 /// There are errors only.
-fn heard<T>(
-    kind: &'static str,
-    answers: Vec<(String, Result<T, Unanswered>)>,
-) -> Result<Answers<Vec<(String, T)>>, Failure> {
-    let (mut value, mut missing) = (Vec::new(), Vec::new());
-    for (address, answer) in answers {
-        match answer {
-            Ok(answer) => value.push((address, answer)),
-            Err(error) => missing.push(error),
-        }
-    }
+fn heard<T>(kind: &'static str, answers: Replies<T>) -> Result<Answers<Vec<(String, T)>>, Failure> {
+    let (value, missing) = split(answers);
     match value.is_empty() && !missing.is_empty() {
         true => Err(Failure::Upstream { kind, errors: missing }),
         false => Ok(Answers { value, missing }),
@@ -471,14 +417,8 @@ fn heard<T>(
 }
 
 /// Separates the answers from the errors. Servers of NSQ do not have the path and are left out.
-fn of_grapevine<T>(answers: Vec<(String, Result<T, Unanswered>)>) -> Answers<Vec<(String, T)>> {
-    let mut heard = Answers { value: Vec::new(), missing: Vec::new() };
-    for (address, answer) in answers {
-        match answer {
-            Ok(answer) => heard.value.push((address, answer)),
-            Err(error) if error.status == Some(404) => {}
-            Err(error) => heard.missing.push(error),
-        }
-    }
-    heard
+fn of_grapevine<T>(answers: Replies<T>) -> Answers<Vec<(String, T)>> {
+    let (value, mut missing) = split(answers);
+    missing.retain(|error| error.status != Some(404));
+    Answers { value, missing }
 }

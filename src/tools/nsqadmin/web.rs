@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use grapevine_admin::pages::{self, Action, Filter, Frame, Wanted};
 use grapevine_http::{ApiError, EVENT_STREAM, Presence, Query, forwarded_prefix, plain};
 use grapevine_protocol::documents::SeekDocument;
-use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::StatusCode;
+use http::header::{
+    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS,
+};
 
 use super::advice::advice_on;
 use super::caller::Caller;
@@ -23,10 +25,9 @@ use crate::tools::survey;
 
 /// Scripts, styles and pictures may only come from this server. Other sites cannot frame a page to
 /// make users press its buttons.
-const POLICY: HeaderValue = HeaderValue::from_static(
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-     form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
-);
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+                      connect-src 'self'; form-action 'self'; frame-ancestors 'none'; \
+                      base-uri 'none'";
 
 /// The request for a page, as all handlers need it.
 pub(super) struct Visit {
@@ -143,16 +144,13 @@ impl Visit {
 }
 
 pub(super) fn html(status: StatusCode, page: String) -> Response {
-    let mut response = plain(status, page);
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
-    headers.insert(HeaderName::from_static("content-security-policy"), POLICY);
-    headers.insert(
-        HeaderName::from_static("x-content-type-options"),
-        HeaderValue::from_static("nosniff"),
-    );
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+    let headers = [
+        (CONTENT_TYPE, "text/html; charset=utf-8"),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (CACHE_CONTROL, "no-store"),
+    ];
+    (headers, plain(status, page)).into_response()
 }
 
 /// The page about `subject`, or its updates.
@@ -164,7 +162,7 @@ pub(super) async fn show(mut visit: Visit, subject: Subject) -> Response {
     match &*look.found {
         Ok(found) => {
             // Scripts that watch NSQ's nsqadmin get 200 for each name.
-            let is_unknown = found.content.is_unknown() && visit.admin.upstreams.gossip().is_some();
+            let is_unknown = found.content.is_unknown() && visit.admin.upstreams.gossip.is_some();
             let status = if is_unknown { StatusCode::NOT_FOUND } else { StatusCode::OK };
             html(status, found.content.page(&frame, &visit.wanted()))
         }
@@ -274,16 +272,10 @@ pub(super) async fn asset(State(admin): State<Arc<Admin>>, Path(name): Path<Stri
         return plain(StatusCode::NOT_FOUND, "NOT_FOUND");
     };
     // `name` is one of the known assets, so the path stays in the folder.
-    let own = admin.options.static_dir().map(|folder| folder.join(&name));
-    let text = match own {
-        Some(file) => {
-            tokio::fs::read_to_string(file).await.unwrap_or_else(|_| asset.text.to_owned())
-        }
-        None => asset.text.to_owned(),
+    let own = match admin.options.static_dir() {
+        Some(folder) => tokio::fs::read_to_string(folder.join(&name)).await.ok(),
+        None => None,
     };
-    let mut response = plain(StatusCode::OK, text);
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(asset.content_type));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("max-age=60"));
-    response
+    let headers = [(CONTENT_TYPE, asset.content_type), (CACHE_CONTROL, "max-age=60")];
+    (headers, plain(StatusCode::OK, own.unwrap_or_else(|| asset.text.to_owned()))).into_response()
 }

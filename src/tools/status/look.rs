@@ -1,6 +1,8 @@
 //! Asks every node of a cluster, starting from any node.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use grapevine_admin::health::{Health, Heard, Selection};
@@ -9,12 +11,15 @@ use grapevine_protocol::documents::{MembersDocument, NodesDocument};
 
 use super::cluster::{ClusterDocument, Disagreement, Figures, disagreements, document};
 use crate::tools::any_node::{AnyNode, Progress, in_one_line, reaching};
-use crate::tools::patience::Patience;
+use crate::tools::patience::{Patience, side_by_side, split};
 use crate::tools::servers::Servers;
 use crate::tools::survey::{self, STATS};
 
 /// Time for a change to reach every node.
 const NEWS_TIME: Duration = Duration::from_secs(1);
+
+/// Time between two updates of the progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The members that each node sees, with its name.
 type Views = Vec<(String, MembersDocument)>;
@@ -61,17 +66,31 @@ async fn ask(
     let served = nodes.iter().filter(|it| it.row.producer.http_port > 0);
     let (names, ids): (Vec<_>, Vec<_>) =
         served.map(|it| (it.row.address.clone(), it.id.clone())).unzip();
-    let stats = servers.get_all(&names, STATS, |done| {
-        progress.say(&format!("{done} of {} nodes have answered", names.len()));
-    });
-    let views = servers.get_all::<MembersDocument>(&names, "/members", |_| {});
+    let views = servers.get_all::<MembersDocument>(&names, "/members", Patience::Full);
     let reports = survey::ask(servers, nodes, &Selection::Troubled, Patience::Full);
-    let (stats, views, ()) = tokio::join!(stats, views, reports);
-    figures.extend(names.iter().zip(stats).filter_map(|(name, it)| Some((name.clone(), it.ok()?))));
-    let views = names.into_iter().zip(ids).zip(views);
-    views
-        .filter_map(|((name, id), view)| Some((name, view.ok().filter(|it| it.node == id)?)))
-        .collect()
+    let (stats, views, ()) = tokio::join!(figures_of(servers, &names, progress), views, reports);
+    figures.extend(stats);
+    let views = views.into_iter().zip(ids);
+    views.filter_map(|((name, it), id)| Some((name, it.ok().filter(|it| it.node == id)?))).collect()
+}
+
+/// Asks `nodes` for their figures, and shows how many have answered or failed.
+async fn figures_of(servers: &Servers, nodes: &[String], progress: &mut Progress) -> Figures {
+    let done = Arc::new(AtomicUsize::new(0));
+    let mut asking = std::pin::pin!(side_by_side(nodes, Patience::Full, |address| {
+        let (servers, done) = (servers.clone(), Arc::clone(&done));
+        async move {
+            let stats = servers.get(&address, STATS).await;
+            done.fetch_add(1, Relaxed);
+            stats
+        }
+    }));
+    loop {
+        if let Ok(replies) = tokio::time::timeout(PROGRESS_INTERVAL, &mut asking).await {
+            return Figures::from_iter(split(replies).0);
+        }
+        progress.say(&format!("{} of {} nodes have answered", done.load(Relaxed), nodes.len()));
+    }
 }
 
 /// Finds nodes with wrong information. If there are any, looks again after a moment.
@@ -90,7 +109,6 @@ async fn lasting(
     }
     progress.say("nodes disagree; looking again");
     tokio::time::sleep(NEWS_TIME).await;
-    let now = servers.get_all::<MembersDocument>(&names, "/members", |_| {}).await;
-    let now = names.into_iter().zip(now).filter_map(|(name, view)| Some((name, view.ok()?)));
-    disagreements(&before, &Vec::from_iter(now))
+    let (now, _) = split(servers.get_all(&names, "/members", Patience::Full).await);
+    disagreements(&before, &now)
 }

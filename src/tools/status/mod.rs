@@ -9,12 +9,11 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use super::any_node::{AnyNode, Progress};
-use super::command_line::{self, Checked};
+use super::command_line::{self, Started};
 use crate::cli::{EXIT_FAILURE, terminal};
 use crate::config::values::count;
 
 #[derive(Clone, Debug, Parser)]
-#[command(name = "grapevine status")]
 // A node that hangs is named within five seconds.
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("3s")))]
 pub(super) struct StatusFlags {
@@ -25,18 +24,11 @@ pub(super) struct StatusFlags {
     channels: u64,
 }
 
-impl Checked for StatusFlags {
-    fn check(&mut self, rest: Vec<String>) -> Result<(), String> {
-        match rest.first() {
-            Some(word) => Err(format!("there is nothing to do with {word:?}")),
-            None => self.node.check(),
-        }
-    }
-}
-
 /// Shows the cluster. Exit code 1 if it cannot be seen, or something is wrong with it.
-pub(super) fn main(flags: StatusFlags) -> ExitCode {
-    command_line::block_on(async {
+pub(super) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
+    command_line::no_more(words)?;
+    flags.node.check()?;
+    Ok(command_line::block_on(async {
         let mut cluster = match look::look(&flags.node, &mut Progress::new()).await {
             Ok(cluster) => cluster,
             Err(why) => return command_line::ended("status", Err(why)),
@@ -53,5 +45,5 @@ pub(super) fn main(flags: StatusFlags) -> ExitCode {
             true => ExitCode::SUCCESS,
             false => ExitCode::from(EXIT_FAILURE),
         }
-    })
+    }))
 }
