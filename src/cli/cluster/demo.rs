@@ -10,12 +10,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use grapevine_client::{Options, Producer};
 use grapevine_net::task::Tasks;
+use grapevine_protocol::documents::LookupDocument;
 use grapevine_protocol::{ChannelName, TopicName};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::consumer::consume;
 use self::tally::{BATCH_LEN, Tally};
-use super::local_node::{self, LocalNode};
+use super::local_node::{ANSWER_MAX, LocalNode};
 use crate::cli::terminal;
 
 const TOPIC: &str = "demo";
@@ -33,9 +35,6 @@ const BREAK_DELAY: Duration = Duration::from_millis(300);
 /// The demo fails if a change of the cluster is not visible after this time.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 
-/// Timeout of a publish. A healthy node on this machine answers within milliseconds.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
-
 /// Indexes of the nodes that a node's `/lookup` lists; `None` if it does not answer.
 type View = Option<Vec<usize>>;
 
@@ -45,7 +44,7 @@ type View = Option<Vec<usize>>;
 ///
 /// The cluster does not do what the demo shows.
 pub(super) async fn run(nodes: &mut [LocalNode], duration: Duration) -> io::Result<bool> {
-    let tally = Arc::new(Tally::default());
+    let tally = Arc::new(Mutex::new(Tally::default()));
     let (preferred, prefers) = watch::channel(Some(0));
     let (ready, is_ready) = watch::channel(true);
     let topic = TopicName::new(TOPIC).map_err(io::Error::other)?;
@@ -72,10 +71,10 @@ pub(super) async fn run(nodes: &mut [LocalNode], duration: Duration) -> io::Resu
     show.say(&format!("the consumer takes a break; {name} takes {BATCH_LEN} messages more"));
     ready.send_replace(false);
     tokio::time::sleep(BREAK_DELAY).await;
-    let batch = show.tally.next_batch();
+    let batch = Vec::from_iter((0..BATCH_LEN).map(|_| show.tally.lock().next()));
     let bodies: Vec<_> = batch.iter().copied().map(body).collect();
     producers[victim].publish_all(&topic, &bodies).await.map_err(io::Error::other)?;
-    show.tally.acknowledged(victim, &batch);
+    show.tally.lock().acknowledge(victim, &batch);
     show.nodes[victim].kill().await?;
     ready.send_replace(true);
     let killed = Instant::now();
@@ -106,19 +105,19 @@ pub(super) async fn run(nodes: &mut [LocalNode], duration: Duration) -> io::Resu
 async fn publish(
     producers: Vec<Producer>,
     topic: TopicName,
-    tally: Arc<Tally>,
+    tally: Arc<Mutex<Tally>>,
     prefers: watch::Receiver<Option<usize>>,
 ) {
     let mut interval = tokio::time::interval(PUBLISH_INTERVAL);
-    let mut message = tally.next();
+    let mut message = tally.lock().next();
     loop {
         interval.tick().await;
         let Some(preferred) = *prefers.borrow() else { continue };
         for index in (0..producers.len()).map(|step| (preferred + step) % producers.len()) {
             let publishing = producers[index].publish(&topic, body(message));
             if let Ok(Ok(())) = tokio::time::timeout(ANSWER_MAX, publishing).await {
-                tally.acknowledged(index, &[message]);
-                message = tally.next();
+                tally.lock().acknowledge(index, &[message]);
+                message = tally.lock().next();
                 break;
             }
             // Not acknowledged: this node may have stored it or not, so the next one gets it too.
@@ -134,7 +133,7 @@ fn body(number: u64) -> Bytes {
 /// Writes the progress of the demo to the terminal.
 struct Show<'a> {
     nodes: &'a mut [LocalNode],
-    tally: Arc<Tally>,
+    tally: Arc<Mutex<Tally>>,
     started: Instant,
     /// Time from `started` to the next row.
     next_row: Duration,
@@ -189,7 +188,7 @@ impl Show<'_> {
     /// Shows rows until every acknowledged message is consumed, at most for [`CHANGE_MAX`].
     async fn rows_until_consumed(&mut self) {
         let end = self.started.elapsed() + CHANGE_MAX;
-        while self.tally.missing() > 0 && self.started.elapsed() < end {
+        while self.tally.lock().missing() > 0 && self.started.elapsed() < end {
             self.row_at_its_time().await;
         }
         self.row_at_its_time().await;
@@ -207,8 +206,8 @@ impl Show<'_> {
         while self.next_row <= elapsed {
             self.next_row += ROW_INTERVAL;
         }
-        let through = self.tally.take_row();
-        let through: Vec<_> = through
+        let mut tally = self.tally.lock();
+        let through: Vec<_> = std::mem::take(&mut tally.row)
             .iter()
             .map(|(node, count)| format!("{} {count}", self.nodes[*node].name))
             .collect();
@@ -216,9 +215,9 @@ impl Show<'_> {
         terminal::out(&format!(
             "{:4.0}s {:>7}  {:<28} {:>8}   {}\n",
             secs(elapsed),
-            self.tally.acknowledged_count(),
+            tally.acknowledged.len(),
             through.join(", "),
-            self.tally.consumed_count(),
+            tally.consumed.len(),
             views.join("").trim_end()
         ));
     }
@@ -233,24 +232,19 @@ impl Show<'_> {
     }
 
     async fn view(&self, node: &LocalNode) -> View {
-        let answer = local_node::get_json(node.http(), &format!("/lookup?topic={TOPIC}")).await;
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(Vec::new()),
-            Err(_) => return None,
+        let found = match node.get::<LookupDocument>(&format!("/lookup?topic={TOPIC}")).await {
+            Ok(found) => found.producers,
+            Err(error) => return (error.status == Some(404)).then(Vec::new),
         };
-        let ports = answer["producers"].as_array()?.iter().map(|it| it["tcp_port"].as_u64());
-        let index = |port: Option<u64>| {
-            self.nodes.iter().position(|node| Some(u64::from(node.ports.tcp)) == port)
-        };
-        let mut found: Vec<usize> = ports.filter_map(index).collect();
+        let index = |port| self.nodes.iter().position(|node| port == i32::from(node.ports.tcp));
+        let mut found = Vec::from_iter(found.iter().filter_map(|it| index(it.tcp_port)));
         found.sort_unstable();
         Some(found)
     }
 
     /// Writes the results. Returns whether no message was lost.
     fn summary(&self, name: &str, hidden: Duration, back: Duration) -> io::Result<bool> {
-        let tally = &self.tally;
+        let tally = self.tally.lock();
         let missing = tally.missing();
         terminal::out(&format!(
             "\n{name} was gone from every /lookup {:.1} s after kill -9, \
@@ -258,9 +252,9 @@ impl Show<'_> {
              {} messages were acknowledged, {} of them consumed, {} came twice.\n",
             secs(hidden),
             secs(back),
-            tally.acknowledged_count(),
-            tally.acknowledged_count() - missing,
-            tally.repeated_count()
+            tally.acknowledged.len(),
+            tally.acknowledged.len() - missing,
+            tally.repeated_count
         ));
         if missing == 0 {
             terminal::out("Nothing was lost.\n");

@@ -8,16 +8,19 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use grapevine_net::{HttpClient, Limits};
 use rustix::process::{Pid, Signal};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 use tokio::process::{Child, Command};
 
 use crate::cli::{parent, terminal};
 use crate::config::key_entry;
+use crate::tools::servers::{Servers, Unanswered};
 
 /// Time for a node to stop before it is killed.
 const STOP_MAX: Duration = Duration::from_secs(10);
+
+/// Timeout of a request. A healthy node on this machine answers within milliseconds.
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Lines of a node's log that are shown when something went wrong.
 const LOG_LINES_SHOWN: usize = 10;
@@ -88,6 +91,11 @@ impl LocalNode {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports.http))
     }
 
+    /// The JSON document that the node has at `path`.
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Unanswered> {
+        Servers::new(ANSWER_MAX, ANSWER_MAX).get(&self.http().to_string(), path).await
+    }
+
     /// Starts the process.
     ///
     /// # Errors
@@ -135,28 +143,19 @@ impl LocalNode {
     /// Waits for the process to end. Returns whether it ended cleanly and in time.
     pub(super) async fn stopped(&mut self) -> bool {
         let Some(mut child) = self.child.take() else { return true };
-        let ended = tokio::time::timeout(STOP_MAX, child.wait()).await;
-        match ended {
-            Ok(Ok(status)) if status.success() => true,
-            Ok(Ok(status)) => {
-                terminal::err(&format!("{} ended with {status}\n", self.name));
-                self.show_log();
-                false
-            }
+        let what = match tokio::time::timeout(STOP_MAX, child.wait()).await {
+            Ok(Ok(status)) if status.success() => return true,
+            Ok(Ok(status)) => format!("ended with {status}"),
             Ok(Err(error)) => {
                 terminal::err(&format!("{}: {error}\n", self.name));
-                false
+                return false;
             }
-            Err(_) => {
-                terminal::err(&format!(
-                    "{} did not stop within {STOP_MAX:?} and is killed\n",
-                    self.name
-                ));
-                self.show_log();
-                // Dropping the child kills it.
-                false
-            }
-        }
+            // Dropping the child kills it.
+            Err(_) => format!("did not stop within {STOP_MAX:?} and is killed"),
+        };
+        terminal::err(&format!("{} {what}\n", self.name));
+        self.show_log();
+        false
     }
 
     /// # Errors
@@ -224,41 +223,13 @@ pub(super) fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let total = u32::from(PORTS.end - PORTS.start);
     // Programs that search at the same time start at different ports.
     let offset = std::process::id().wrapping_mul(41) % total;
-    let mut found = Vec::with_capacity(count);
-    for step in 0..total {
-        if found.len() == count {
-            return Ok(found);
-        }
-        let port = u16::try_from((offset + step) % total).expect("less than the number of ports");
-        let port = PORTS.start + port;
-        if is_free(port) {
-            found.push(port);
-        }
+    let first = PORTS.start + u16::try_from(offset).expect("less than the number of ports");
+    let ports = (first..PORTS.end).chain(PORTS.start..first);
+    let found = Vec::from_iter(ports.filter(|port| is_free(*port)).take(count));
+    if found.len() == count {
+        return Ok(found);
     }
     Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no {count} free ports in {PORTS:?}")))
-}
-
-/// A healthy node on this machine answers within milliseconds. Answers above 4 MiB are not read.
-const LIMITS: Limits = Limits {
-    connect_timeout: Duration::from_secs(2),
-    request_timeout: Duration::from_secs(2),
-    body_bytes_max: 4 << 20,
-};
-
-/// The JSON document that `address` answers for `path`.
-///
-/// # Errors
-///
-/// No connection, no answer in time, no JSON, or a status other than 200; 404 is
-/// [`io::ErrorKind::NotFound`].
-pub(super) async fn get_json(address: SocketAddr, path: &str) -> io::Result<Value> {
-    let url = format!("http://{address}{path}");
-    let answer = HttpClient::new(LIMITS, None).get(&url, &[]).await.map_err(io::Error::other)?;
-    match answer.status {
-        200 => Ok(serde_json::from_slice(&answer.body)?),
-        404 => Err(io::Error::from(io::ErrorKind::NotFound)),
-        status => Err(io::Error::other(format!("HTTP status {status}"))),
-    }
 }
 
 #[cfg(test)]

@@ -8,12 +8,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
-use tokio::signal::unix::{SignalKind, signal};
+use grapevine_protocol::documents::NodesDocument;
 
 use self::local_node::LocalNode;
-use super::{EXIT_FAILURE, EXIT_USAGE, terminal};
-use crate::config::go_flags::{self, FlagError, Words};
+use super::{EXIT_FAILURE, terminal};
+use crate::config::go_flags::{self, Words};
 use crate::config::values::{count, duration};
+use crate::tools::command_line::{ended, mistake, stopped};
 
 /// Maximum of `-nodes`. More nodes on one machine show nothing new.
 const NODES_MAX: u64 = 16;
@@ -39,15 +40,12 @@ pub(super) struct ClusterFlags {
 impl ClusterFlags {
     /// Reads the flags. The error is the exit code, after help or a bad command line.
     fn read(args: impl IntoIterator<Item = String>) -> Result<Self, ExitCode> {
-        let usage = || go_flags::usage(&Self::command());
-        let mistake = |message: &str| {
-            terminal::err(&FlagError(message.to_owned()).with_hint(&Self::command()));
-            ExitCode::from(EXIT_USAGE)
-        };
-        let words = Words::split(&Self::command(), args).map_err(|e| mistake(&e.to_string()))?;
+        let command = Self::command();
+        let mistake = mistake(&command);
+        let words = Words::split(&command, args).map_err(|e| mistake(&e.to_string()))?;
         let flags: Self = go_flags::values(&words.flags).map_err(|e| mistake(&e.to_string()))?;
         if words.is_help {
-            terminal::err(&usage());
+            terminal::err(&go_flags::usage(&command));
             return Err(ExitCode::SUCCESS);
         }
         if let Some(word) = words.rest.first() {
@@ -75,17 +73,13 @@ pub(super) fn main(args: Vec<String>) -> ExitCode {
     match runtime.and_then(|runtime| runtime.block_on(run(&flags))) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_FAILURE),
-        Err(error) => {
-            terminal::err(&format!("grapevine cluster: {error}\n"));
-            ExitCode::from(EXIT_FAILURE)
-        }
+        Err(error) => ended("cluster", Err(error.to_string())),
     }
 }
 
 /// Returns whether everything worked and every node stopped cleanly.
 async fn run(flags: &ClusterFlags) -> io::Result<bool> {
-    let mut interrupted = signal(SignalKind::interrupt())?;
-    let mut terminated = signal(SignalKind::terminate())?;
+    let stopped = stopped();
     let folder = tempfile::Builder::new().prefix("grapevine-cluster-").tempdir()?;
     let node_count = usize::try_from(flags.nodes).expect("at most NODES_MAX");
     let mut nodes = LocalNode::reserve(folder.path(), node_count, !flags.demo)?;
@@ -110,8 +104,7 @@ async fn run(flags: &ClusterFlags) -> io::Result<bool> {
     };
     let outcome = tokio::select! {
         outcome = work => outcome,
-        _ = interrupted.recv() => Ok(!flags.demo),
-        _ = terminated.recv() => Ok(!flags.demo),
+        () = stopped => Ok(!flags.demo),
     };
 
     for node in &nodes {
@@ -137,9 +130,9 @@ async fn wait_until_formed(nodes: &mut [LocalNode]) -> io::Result<Duration> {
     let expected = nodes.len();
     for index in 0..expected {
         loop {
-            let known = local_node::get_json(nodes[index].http(), "/nodes").await;
-            let known = known.ok().and_then(|body| body["producers"].as_array().map(Vec::len));
-            if known == Some(expected) {
+            let known = nodes[index].get::<NodesDocument>("/nodes").await;
+            let known = known.map_or(0, |known| known.producers.len());
+            if known == expected {
                 break;
             }
             for node in nodes.iter_mut() {
@@ -147,7 +140,6 @@ async fn wait_until_formed(nodes: &mut [LocalNode]) -> io::Result<Duration> {
             }
             if started.elapsed() > FORMING_MAX {
                 let name = &nodes[index].name;
-                let known = known.unwrap_or_default();
                 let what =
                     format!("{name} knows {known} of {expected} nodes after {FORMING_MAX:?}");
                 return Err(io::Error::other(what));
@@ -192,6 +184,7 @@ Ctrl-C stops the nodes and removes their files.
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::EXIT_USAGE;
 
     fn read(line: &str) -> Result<ClusterFlags, ExitCode> {
         ClusterFlags::read(line.split_whitespace().map(ToOwned::to_owned))

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use grapevine_client::{ClientError, Consumer, Options, Subscription};
 use grapevine_protocol::{ChannelName, TopicName};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::tally::Tally;
@@ -25,7 +26,7 @@ pub(super) async fn consume(
     topic: TopicName,
     channel: ChannelName,
     lookups: Vec<String>,
-    tally: Arc<Tally>,
+    tally: Arc<Mutex<Tally>>,
     mut is_ready: watch::Receiver<bool>,
 ) -> Result<(), ClientError> {
     let options = Options {
@@ -48,7 +49,7 @@ pub(super) async fn consume(
                 let number = std::str::from_utf8(delivery.body()).map(str::parse);
                 delivery.finish();
                 if let Ok(Ok(number)) = number {
-                    tally.consumed(number);
+                    tally.lock().consume(number);
                 }
             }
         }
