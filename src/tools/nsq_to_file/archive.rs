@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::folders::{At as _, FileError};
 use super::leftovers;
-use super::names::{DatedName, FileNames, NameError, NameFlags, REVISION_MAX};
+use super::names::{DatedName, FileNames, NameFlags, REVISION_MAX};
 use super::records::RecordFile;
 use super::rotation::{Now, Rotation};
 
@@ -43,22 +43,13 @@ struct Open {
     since: Instant,
 }
 
-/// Repairs files of all topics that killed runs have left in the output folder.
-pub(super) fn mend_leftovers(flags: &FileFlags) {
-    if let Ok(names) = FileNames::of_all_topics(&flags.names) {
-        leftovers::mend_all(&flags.output, &names.finder(), flags.gzip.is_some());
-    }
-}
-
 impl Archive {
     /// The files of `topic`. First moves those that a killed run has left in the work folder to the
     /// output folder.
-    pub(super) fn new(flags: Arc<FileFlags>, topic: &str) -> Result<Self, ArchiveError> {
-        let names = FileNames::new(&flags.names, topic)?;
+    pub(super) fn new(flags: Arc<FileFlags>, topic: &str) -> Result<Self, String> {
+        let names = FileNames::new(&flags.names, topic).map_err(|error| error.to_string())?;
         if let Some(work) = &flags.work {
-            let folders = (work.as_path(), flags.output.as_path());
-            let is_gzip = flags.gzip.is_some();
-            leftovers::hand_over_all(folders, &names.finder(), is_gzip, flags.skip_empty)?;
+            leftovers::hand_over_all(work, &flags, &names.finder()).map_err(|it| it.to_string())?;
         }
         Ok(Self { flags, names, open: None, last: None, has_lost: false })
     }
@@ -173,13 +164,4 @@ impl Archive {
             _ => RecordFile::append(&output).map(Some),
         }
     }
-}
-
-/// Why a topic's archive cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ArchiveError {
-    #[error(transparent)]
-    Name(#[from] NameError),
-    #[error(transparent)]
-    File(#[from] FileError),
 }

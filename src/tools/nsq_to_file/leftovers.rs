@@ -8,17 +8,19 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
+use super::archive::FileFlags;
 use super::folders::{self, At as _, FileError};
 use super::marked::{MarkedFile, has_mark};
-use super::names::{DatedName, Finder, REVISION_MAX};
+use super::names::{DatedName, FileNames, Finder, REVISION_MAX};
 
 /// Repairs the ends of files that killed runs have left in the output folder. Other files, and
 /// those that a run writes to, are not touched.
-pub(super) fn mend_all(output: &Path, finder: &Finder, is_gzip: bool) {
-    for path in find(output, finder) {
-        let path = output.join(path);
+pub(super) fn mend_leftovers(flags: &FileFlags) {
+    let Ok(names) = FileNames::of_all_topics(&flags.names) else { return };
+    for path in find(&flags.output, &names.finder()) {
+        let path = flags.output.join(path);
         if has_mark(&path)
-            && let Some(file) = adopt(&path, is_gzip)
+            && let Some(file) = adopt(&path, flags.gzip.is_some())
         {
             file.end();
             tracing::info!(path = %path.display(), "a run that was killed has left this file");
@@ -27,25 +29,24 @@ pub(super) fn mend_all(output: &Path, finder: &Finder, is_gzip: bool) {
 }
 
 /// Moves files that killed runs have left in the work folder to the output folder. Empty ones are
-/// deleted if `skip_empty`.
+/// deleted with `-skip-empty-files`.
 pub(super) fn hand_over_all(
-    (work, output): (&Path, &Path),
+    work: &Path,
+    flags: &FileFlags,
     finder: &Finder,
-    is_gzip: bool,
-    skip_empty: bool,
 ) -> Result<(), FileError> {
     for path in find(work, finder) {
         let Some((name, revision)) = finder.read(&path) else { continue };
         let path = work.join(path);
         let is_empty = fs::metadata(&path).is_ok_and(|file| file.len() == 0);
-        let Some(file) = adopt(&path, is_gzip) else { continue };
-        if is_empty && skip_empty {
+        let Some(file) = adopt(&path, flags.gzip.is_some()) else { continue };
+        if is_empty && flags.skip_empty {
             fs::remove_file(&path).at("delete", &path)?;
             continue;
         }
         file.end();
         // The file is still locked, so a run that starts at the same time leaves it alone.
-        hand_over(&path, output, &name, revision)?;
+        hand_over(&path, &flags.output, &name, revision)?;
     }
     Ok(())
 }

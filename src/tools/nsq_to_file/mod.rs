@@ -32,9 +32,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, timeout};
 
-use self::archive::{Archive, mend_leftovers};
+use self::archive::Archive;
 use self::flags::Settings;
 pub(super) use self::flags::ToFileFlags;
+use self::leftovers::mend_leftovers;
 use self::topic::{Orders, Topic};
 use super::command_line::{block_on, fail, stopped};
 use super::servers::Servers;

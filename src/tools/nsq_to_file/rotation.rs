@@ -1,6 +1,5 @@
 //! Decides when a file is closed and the next one opened.
 
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use jiff::Zoned;
@@ -30,17 +29,6 @@ pub(super) struct Rotation {
     pub(super) interval: Option<Duration>,
 }
 
-/// Why a file is closed.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Reason {
-    /// The time gives another name.
-    Name,
-    /// The file has been open for too long.
-    Interval,
-    /// The file is full.
-    Size,
-}
-
 impl Rotation {
     /// Whether a file is full.
     pub(super) fn is_full(&self, size: u64) -> bool {
@@ -54,25 +42,15 @@ impl Rotation {
         opened: Instant,
         size: u64,
         now: Instant,
-    ) -> Option<Reason> {
+    ) -> Option<&'static str> {
         let age = now.saturating_duration_since(opened);
         if name != current {
-            Some(Reason::Name)
+            Some("the time gives another name")
         } else if self.interval.is_some_and(|interval| age > interval) {
-            Some(Reason::Interval)
+            Some("it is older than -rotate-interval")
         } else {
-            self.is_full(size).then_some(Reason::Size)
+            self.is_full(size).then_some("it is larger than -rotate-size")
         }
-    }
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Name => "the time gives another name",
-            Self::Interval => "it is older than -rotate-interval",
-            Self::Size => "it is larger than -rotate-size",
-        })
     }
 }
 
@@ -100,9 +78,9 @@ mod tests {
         let rotation = Rotation { size: Some(10), interval: Some(Duration::from_secs(5)) };
         for (name, now, size, reason) in [
             (&noon, after(5), 10, None),
-            (&noon, after(5), 11, Some(Reason::Size)),
-            (&noon, after(6), 0, Some(Reason::Interval)),
-            (&one, after(0), 0, Some(Reason::Name)),
+            (&noon, after(5), 11, Some("it is larger than -rotate-size")),
+            (&noon, after(6), 0, Some("it is older than -rotate-interval")),
+            (&one, after(0), 0, Some("the time gives another name")),
         ] {
             assert_eq!(rotation.reason((&noon, name), start, size, now), reason);
         }

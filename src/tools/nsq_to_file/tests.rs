@@ -8,8 +8,9 @@ use std::sync::Arc;
 use flate2::read::MultiGzDecoder;
 use tempfile::TempDir;
 
-use super::archive::{Archive, FileFlags, mend_leftovers};
+use super::archive::{Archive, FileFlags};
 use super::datetime::DateTimeFormat;
+use super::leftovers::mend_leftovers;
 use super::names::NameFlags;
 use super::rotation::{Now, Rotation};
 

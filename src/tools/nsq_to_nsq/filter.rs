@@ -15,22 +15,14 @@ const SHOWN_BYTES_MAX: usize = 200;
 /// The condition for passing a message on, and the fields that stay in it.
 #[derive(Debug, Default)]
 pub(super) struct Filter {
-    required: Option<Required>,
+    /// The field that a message must have; none, if it is empty.
+    field: String,
+    /// The value that this field must have; any, if it is empty.
+    value: String,
+    /// `value` as a number.
+    number: Option<Decimal>,
     /// The only fields that are passed on; all, if it is empty.
     kept: BTreeSet<String>,
-}
-
-#[derive(Debug)]
-struct Required {
-    field: String,
-    /// `None`: any value.
-    value: Option<RequiredValue>,
-}
-
-#[derive(Debug)]
-struct RequiredValue {
-    text: String,
-    number: Option<Decimal>,
 }
 
 /// The decision about a message.
@@ -50,15 +42,12 @@ impl Filter {
     /// From `-require-json-field`, `-require-json-value` and `-whitelist-json-field`. An empty
     /// value, or a value without a field, has no effect.
     pub(super) fn new(field: String, value: String, kept: Vec<String>) -> Self {
-        let number = Decimal::read(&value);
-        let value = (!value.is_empty()).then_some(RequiredValue { text: value, number });
-        let required = (!field.is_empty()).then_some(Required { field, value });
-        Self { required, kept: kept.into_iter().collect() }
+        Self { field, number: Decimal::read(&value), value, kept: kept.into_iter().collect() }
     }
 
     /// Decides about the message `body`.
     pub(super) fn judge(&self, body: &Bytes) -> Verdict {
-        if self.required.is_none() && self.kept.is_empty() {
+        if self.field.is_empty() && self.kept.is_empty() {
             return Verdict::Pass(body.clone());
         }
         // `null` is an object without fields, as Go reads it.
@@ -66,11 +55,11 @@ impl Filter {
             Ok(fields) => fields.unwrap_or_default(),
             Err(error) => return Verdict::Unreadable(format!("{error}: {}", shown(body))),
         };
-        if let Some(Required { field, value }) = &self.required {
-            match (fields.get(field), value) {
-                (None, Some(_)) => return Verdict::Undecided,
-                (None, None) => return Verdict::Drop,
-                (Some(found), Some(value)) if !value.is(found.get()) => return Verdict::Drop,
+        if !self.field.is_empty() {
+            match (fields.get(&self.field), self.value.is_empty()) {
+                (None, false) => return Verdict::Undecided,
+                (None, true) => return Verdict::Drop,
+                (Some(found), false) if !self.is_value(found.get()) => return Verdict::Drop,
                 (Some(_), _) => {}
             }
         }
@@ -79,17 +68,15 @@ impl Filter {
         }
         let mut left = Vec::with_capacity(body.len());
         let kept = fields.iter().filter(|(key, _)| self.kept.contains(*key));
-        json::write_object(kept, &mut left, |value, left| json::write(value, left));
+        json::write_object(kept.map(|(key, value)| (key, &**value)), 0, &mut left);
         Verdict::Pass(left.into())
     }
-}
 
-impl RequiredValue {
-    /// Whether this is the value `json`: the same text or an equal number.
-    fn is(&self, json: &str) -> bool {
+    /// Whether `json` is the required value: the same text or an equal number.
+    fn is_value(&self, json: &str) -> bool {
         match json.as_bytes().first() {
             Some(b'"') => {
-                serde_json::from_str::<Cow<'_, str>>(json).is_ok_and(|it| it == self.text)
+                serde_json::from_str::<Cow<'_, str>>(json).is_ok_and(|it| it == self.value)
             }
             Some(b'-' | b'0'..=b'9') => self.number.is_some() && self.number == Decimal::read(json),
             _ => false,

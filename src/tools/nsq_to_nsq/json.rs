@@ -13,19 +13,13 @@ const DEPTH_MAX: usize = 64;
 /// Whole numbers with at most this many digits are exact as floats.
 const EXACT_DIGITS: usize = 15;
 
-/// Appends `value` to `json`.
-pub(super) fn write(value: &RawValue, json: &mut Vec<u8>) {
-    write_within(value, 0, json);
-}
-
-fn write_within(value: &RawValue, depth: usize, json: &mut Vec<u8>) {
+/// Appends `value`, which is nested `depth` levels deep, to `json`.
+fn write(value: &RawValue, depth: usize, json: &mut Vec<u8>) {
     let text = value.get();
     match text.as_bytes().first() {
         Some(b'{') if depth < DEPTH_MAX => {
             if let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(text) {
-                return write_object(fields, json, |value, json| {
-                    write_within(value, depth + 1, json);
-                });
+                return write_object(fields, depth + 1, json);
             }
         }
         Some(b'[') if depth < DEPTH_MAX => {
@@ -35,7 +29,7 @@ fn write_within(value: &RawValue, depth: usize, json: &mut Vec<u8>) {
                     if index > 0 {
                         json.push(b',');
                     }
-                    write_within(value, depth + 1, json);
+                    write(value, depth + 1, json);
                 }
                 return json.push(b']');
             }
@@ -51,11 +45,11 @@ fn write_within(value: &RawValue, depth: usize, json: &mut Vec<u8>) {
     json.extend(text.as_bytes());
 }
 
-/// Appends an object with `fields`, in their order, to `json`.
-pub(super) fn write_object<K: AsRef<str>, V>(
-    fields: impl IntoIterator<Item = (K, V)>,
+/// Appends an object with `fields`, in their order, to `json`. `depth` is that of the values.
+pub(super) fn write_object<'a>(
+    fields: impl IntoIterator<Item = (impl AsRef<str>, &'a RawValue)>,
+    depth: usize,
     json: &mut Vec<u8>,
-    mut write: impl FnMut(V, &mut Vec<u8>),
 ) {
     json.push(b'{');
     for (index, (key, value)) in fields.into_iter().enumerate() {
@@ -64,7 +58,7 @@ pub(super) fn write_object<K: AsRef<str>, V>(
         }
         json.extend(go_json(&key.as_ref()));
         json.push(b':');
-        write(value, json);
+        write(value, depth, json);
     }
     json.push(b'}');
 }
@@ -124,7 +118,7 @@ mod tests {
 
     fn written(json: &str) -> String {
         let mut out = Vec::new();
-        write(serde_json::from_str(json).unwrap(), &mut out);
+        write(serde_json::from_str(json).unwrap(), 0, &mut out);
         String::from_utf8(out).unwrap()
     }
 
