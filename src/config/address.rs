@@ -19,9 +19,9 @@ pub enum Address {
     Unix(PathBuf),
 }
 
-impl Address {
+impl From<&str> for Address {
     /// Reads an address as nsqd's `util.TypeOfAddr` does. Every text is valid.
-    pub fn parse(text: &str) -> Self {
+    fn from(text: &str) -> Self {
         if text.is_empty() {
             Self::Off
         } else if is_host_port(text) {
@@ -30,7 +30,9 @@ impl Address {
             Self::Unix(PathBuf::from(text))
         }
     }
+}
 
+impl Address {
     /// Whether nothing listens.
     pub fn is_off(&self) -> bool {
         *self == Self::Off
@@ -68,19 +70,19 @@ mod tests {
 
     #[test]
     fn what_is_not_host_and_port_is_a_unix_socket_and_nothing_turns_it_off() {
-        assert_eq!(Address::parse(""), Address::Off);
+        assert_eq!(Address::from(""), Address::Off);
         for tcp in ["0.0.0.0:4150", "localhost:0", ":4150", "[::1]:4150"] {
-            assert_eq!(Address::parse(tcp), Address::Tcp(tcp.to_owned()));
+            assert_eq!(Address::from(tcp), Address::Tcp(tcp.to_owned()));
         }
         for unix in ["/run/nsqd.sock", "nsqd.sock", "/run/odd:1", "::1"] {
-            assert_eq!(Address::parse(unix), Address::Unix(PathBuf::from(unix)));
+            assert_eq!(Address::from(unix), Address::Unix(PathBuf::from(unix)));
         }
     }
 
     #[test]
     fn an_address_is_shown_as_it_was_written() {
         for text in ["", ":4150", "[::1]:4150", "/run/nsqd.sock"] {
-            assert_eq!(Address::parse(text).to_string(), text);
+            assert_eq!(Address::from(text).to_string(), text);
         }
     }
 }

@@ -4,8 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use super::address::is_host_port;
-use super::options::address;
-use super::validate::malformed;
+use super::validate::{malformed, validate_network_only};
 use super::{Address, Given};
 
 /// The flags that every member of a cluster has.
@@ -13,7 +12,6 @@ use super::{Address, Given};
 pub struct GossipOptions {
     /// host:port for gossip between nodes, UDP and TCP; empty: this node stays alone
     #[arg(long = "gossip-address", value_name = "string", default_value = "0.0.0.0:4162")]
-    #[arg(value_parser = address)]
     pub address: Address,
     /// gossip host:port of any other node; one that answers is enough, and those that do not are
     /// tried again for ever (may be given multiple times)
@@ -36,9 +34,7 @@ pub struct GossipOptions {
 impl GossipOptions {
     /// Checks that the addresses are `host:port`.
     pub(super) fn validate(&self) -> Result<(), String> {
-        if let Address::Unix(path) = &self.address {
-            return Err(malformed("gossip-address", &path.to_string_lossy()));
-        }
+        validate_network_only(&[("gossip-address", &self.address)])?;
         let is_good = |seed: &&String| is_host_port(seed) && !seed.starts_with(':');
         match self.seed_addresses.iter().find(|seed| !is_good(seed)) {
             Some(seed) => Err(malformed("gossip-seed-address", seed)),

@@ -21,19 +21,6 @@ pub enum LogLevel {
     Fatal = 5,
 }
 
-impl LogLevel {
-    /// The level with this number; an unknown number is [`LogLevel::Fatal`].
-    pub(crate) fn from_number(number: u8) -> Self {
-        match number {
-            1 => Self::Debug,
-            2 => Self::Info,
-            3 => Self::Warn,
-            4 => Self::Error,
-            _ => Self::Fatal,
-        }
-    }
-}
-
 impl FromStr for LogLevel {
     type Err = String;
 
@@ -154,17 +141,6 @@ pub enum Durability {
     Memory,
     /// On the device. The message survives a loss of power.
     Fsync,
-}
-
-impl Durability {
-    /// The value of `-durability` that selects this.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Os => "os",
-            Self::Memory => "memory",
-            Self::Fsync => "fsync",
-        }
-    }
 }
 
 impl FromStr for Durability {

@@ -1,11 +1,12 @@
 //! The values of `GET` and `PUT /config/<option>`, and the few that change while the node runs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use clap::{Arg, Command, CommandFactory as _};
 use grapevine_protocol::read_go_json;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::go_flags::{default_text, is_list, kind};
@@ -62,23 +63,12 @@ pub enum SetError {
 /// Options that change while the node runs, and ports that are known only once it listens.
 ///
 /// Shared by every clone of the [`Options`] it belongs to.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Live {
-    log_level: AtomicU8,
+    log_level: Mutex<LogLevel>,
     nsqlookupd_tcp_addresses: watch::Sender<Arc<Vec<String>>>,
     tcp_port: AtomicU16,
     http_port: AtomicU16,
-}
-
-impl Default for Live {
-    fn default() -> Self {
-        Self {
-            log_level: AtomicU8::new(LogLevel::default() as u8),
-            nsqlookupd_tcp_addresses: watch::Sender::default(),
-            tcp_port: AtomicU16::new(0),
-            http_port: AtomicU16::new(0),
-        }
-    }
 }
 
 impl Live {
@@ -90,14 +80,14 @@ impl Live {
 
     /// Changes how much is logged, in every thread.
     pub fn set_log_level(&self, level: LogLevel) {
-        self.log_level.store(level as u8, Ordering::Relaxed);
+        *self.log_level.lock() = level;
         // `tracing` caches for each call site whether its level is enabled.
         tracing::callsite::rebuild_interest_cache();
     }
 
     /// How much is logged.
     pub fn log_level(&self) -> LogLevel {
-        LogLevel::from_number(self.log_level.load(Ordering::Relaxed))
+        *self.log_level.lock()
     }
 
     /// The nsqlookupds to register with.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use super::options::{address, os_hostname};
-use super::validate::{auth_file_without_effect, malformed, validate_http_auth};
+use super::options::os_hostname;
+use super::validate::{auth_file_without_effect, validate_http_auth, validate_network_only};
 use super::values::duration;
 use super::{Address, Basics, GossipOptions, Live, LogFormat, ServerOptions};
 
@@ -21,10 +21,10 @@ pub struct LookupdOptions {
     #[command(flatten)]
     pub(crate) basics: Basics,
     /// host:port where nsqds register; empty turns it off
-    #[arg(long, value_name = "string", default_value = "0.0.0.0:4160", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "0.0.0.0:4160")]
     pub tcp_address: Address,
     /// host:port of the HTTP API; empty turns it off
-    #[arg(long, value_name = "string", default_value = "0.0.0.0:4161", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "0.0.0.0:4161")]
     pub http_address: Address,
     /// host name or address that nsqds are told for this nsqlookupd
     #[arg(long, value_name = "string", default_value_t = os_hostname())]
@@ -75,13 +75,8 @@ impl ServerOptions for LookupdOptions {
     }
 
     fn check(&mut self) -> Result<(), String> {
-        for (flag, address) in
-            [("tcp-address", &self.tcp_address), ("http-address", &self.http_address)]
-        {
-            if let Address::Unix(path) = address {
-                return Err(malformed(flag, &path.to_string_lossy()));
-            }
-        }
+        let listeners = [("tcp-address", &self.tcp_address), ("http-address", &self.http_address)];
+        validate_network_only(&listeners)?;
         validate_http_auth(&self.auth_file, self.http_auth)?;
         if self.broadcast_address.trim().is_empty() {
             self.broadcast_address = os_hostname();

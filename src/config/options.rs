@@ -31,13 +31,13 @@ pub struct Options {
     #[arg(long, value_name = "int", default_value_t = hostname_hash(), value_parser = integer)]
     pub node_id: i64,
     /// host:port, or path of a unix socket, where NSQ clients connect; empty turns it off
-    #[arg(long, value_name = "string", default_value = "0.0.0.0:4150", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "0.0.0.0:4150")]
     pub tcp_address: Address,
     /// host:port, or path of a unix socket, of the HTTP API and the web admin; empty turns it off
-    #[arg(long, value_name = "string", default_value = "0.0.0.0:4151", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "0.0.0.0:4151")]
     pub http_address: Address,
     /// the same over TLS; only with -tls-cert and -tls-key
-    #[arg(long, value_name = "string", default_value = "0.0.0.0:4152", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "0.0.0.0:4152")]
     pub https_address: Address,
     /// host name or address that clients and tools are told for this node
     #[arg(long, value_name = "string", default_value_t = os_hostname())]
@@ -217,17 +217,17 @@ pub struct Options {
     #[arg(long)]
     pub http_auth: bool,
     /// host:port of nsqlookupd's HTTP API, answered for the whole cluster; empty turns it off
-    #[arg(long, value_name = "string", default_value = "0.0.0.0:4161", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "0.0.0.0:4161")]
     pub lookup_http_address: Address,
     /// host:port where stock nsqds can register, as with nsqlookupd; empty turns it off
-    #[arg(long, value_name = "string", default_value = "0.0.0.0:4160", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "0.0.0.0:4160")]
     pub lookup_tcp_address: Address,
     /// host:port where NSQ clients get the messages of all nodes; empty turns it off
-    #[arg(long, value_name = "string", default_value = "", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "")]
     pub gateway_tcp_address: Address,
     /// host:port for clients outside: a /lookup that names the gateway, /pub, /mpub and /message/*;
     /// empty turns it off
-    #[arg(long, value_name = "string", default_value = "", value_parser = address)]
+    #[arg(long, value_name = "string", default_value = "")]
     pub gateway_http_address: Address,
     /// host that this /lookup names; empty: the host of the request
     #[arg(long, value_name = "string", default_value = "")]
@@ -328,10 +328,6 @@ impl ServerOptions for Options {
         self.live.set_nsqlookupd_tcp_addresses(self.nsqlookupd_tcp_addresses.clone());
         Ok(())
     }
-}
-
-pub(super) fn address(text: &str) -> Result<Address, Infallible> {
-    Ok(Address::parse(text))
 }
 
 /// Reads a folder. An empty path, which clap's own parser refuses, is the working directory.

@@ -99,17 +99,12 @@ impl Options {
                 return Err(malformed(flag, &text));
             }
         }
-        let network_only = [
+        validate_network_only(&[
             ("lookup-http-address", &self.lookup_http_address),
             ("lookup-tcp-address", &self.lookup_tcp_address),
             ("gateway-tcp-address", &self.gateway_tcp_address),
             ("gateway-http-address", &self.gateway_http_address),
-        ];
-        for (flag, address) in network_only {
-            if let Address::Unix(path) = address {
-                return Err(malformed(flag, &path.to_string_lossy()));
-            }
-        }
+        ])?;
         if self.nsqlookupd_tcp_addresses.len() > NSQLOOKUPDS_MAX {
             return Err(format!(
                 "--lookupd-tcp-address is given more than {NSQLOOKUPDS_MAX} times"
@@ -117,6 +112,14 @@ impl Options {
         }
         self.gossip.validate()
     }
+}
+
+/// Checks that none of these listeners is a unix socket.
+pub(super) fn validate_network_only(listeners: &[(&str, &Address)]) -> Result<(), String> {
+    listeners.iter().try_for_each(|(flag, address)| match address {
+        Address::Unix(path) => Err(malformed(flag, &path.to_string_lossy())),
+        Address::Off | Address::Tcp(_) => Ok(()),
+    })
 }
 
 /// Checks that `-http-auth` comes with an `-auth-file`.
