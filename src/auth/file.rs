@@ -5,12 +5,13 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
-use grapevine_protocol::{AuthGrant, Authorization};
+use grapevine_http::Need;
+use grapevine_protocol::{AuthGrant, Authorization, Verb};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::de::{Deserialize, Deserializer, Error as _};
 use toml::Spanned;
 
-use super::{BadGrant, HttpClient, Permissions, Roles};
+use super::{BadGrant, Permissions, Roles};
 use crate::config::{line, toml_error};
 
 /// Maximum size: 16 MiB, some 50,000 clients. A larger file is a mistake, such as a log.
@@ -34,7 +35,7 @@ pub(crate) struct AuthClients {
 pub(crate) struct Client {
     /// Permissions over TCP.
     pub(crate) permissions: Arc<Permissions>,
-    /// The client's `http`; `None` if the file does not have it.
+    /// The client's `http`; without it, the client may publish to the same topics as over TCP.
     roles: Option<Roles>,
     /// Name shown to people: the identity, or the client's number in the file.
     pub(crate) name: Arc<str>,
@@ -141,9 +142,18 @@ impl AuthClients {
 }
 
 impl Client {
-    /// The client's rights over HTTP.
-    pub(crate) fn over_http(&self) -> HttpClient<'_> {
-        HttpClient { roles: self.roles, permissions: &self.permissions }
+    /// Whether the client may send an HTTP request with this need.
+    ///
+    /// `topic` comes from the query of a publish; without one, the handler refuses the request.
+    /// Every client may find producers, because consumers must.
+    pub(crate) fn allow(&self, need: Need, topic: Option<&str>) -> bool {
+        match (need, self.roles) {
+            (Need::Discovery, _) => true,
+            (Need::Publish, None) => {
+                topic.is_none_or(|topic| self.permissions.allow(Verb::Pub, topic, ""))
+            }
+            (_, roles) => roles.unwrap_or_default().allow(need),
+        }
     }
 }
 
@@ -223,7 +233,6 @@ fn from_hex(text: &str) -> Option<Digest> {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_http::Need;
     use grapevine_protocol::Verb;
 
     use super::*;
@@ -266,7 +275,7 @@ mod tests {
     #[test]
     fn without_http_a_client_publishes_where_it_may_over_tcp_and_finds_producers() {
         let clients = AuthClients::parse(FILE).unwrap();
-        let joe = clients.find(b"s3cret").unwrap().over_http();
+        let joe = clients.find(b"s3cret").unwrap();
         assert!(joe.allow(Need::Publish, Some("orders")) && joe.allow(Need::Discovery, None));
         assert!(joe.allow(Need::Publish, None), "the handler says that the topic is missing");
         assert!(!joe.allow(Need::Publish, Some("other")));
@@ -279,7 +288,7 @@ mod tests {
         let text = FILE.replace("identity = ", "http = [\"read\"]\nidentity = ");
         let text = format!("{text}\n[everyone]\nhttp = [\"lookup\"]\n");
         let clients = AuthClients::parse(&text).unwrap();
-        let joe = clients.find(b"s3cret").unwrap().over_http();
+        let joe = clients.find(b"s3cret").unwrap();
         assert!(joe.allow(Need::Read, None) && !joe.allow(Need::Publish, Some("orders")));
         assert!(clients.everyone().allow(Need::Discovery) && !clients.everyone().allow(Need::Read));
     }

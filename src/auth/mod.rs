@@ -9,5 +9,5 @@ mod secret;
 
 pub(crate) use file::{AUTH_FILE_BYTES_MAX, AuthClients, Client, Digest};
 pub(crate) use permit::{BadGrant, Compiled, Permissions, pattern};
-pub(crate) use roles::{HttpClient, Roles};
+pub(crate) use roles::Roles;
 pub(crate) use secret::Secret;

@@ -1,9 +1,6 @@
 //! Roles of clients over HTTP.
 
 use grapevine_http::Need;
-use grapevine_protocol::Verb;
-
-use super::Permissions;
 
 /// All roles, for error messages.
 const ROLES: &str = "lookup, read, publish, consume, admin";
@@ -53,30 +50,6 @@ impl Roles {
             Need::Consume => self.can_consume || self.is_admin,
             Need::Read => self.can_read || self.is_admin,
             Need::Admin => self.is_admin,
-        }
-    }
-}
-
-/// Rights over HTTP of a client in the auth file.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HttpClient<'a> {
-    /// `None`: the client may publish to the same topics as over TCP.
-    pub(super) roles: Option<Roles>,
-    pub(super) permissions: &'a Permissions,
-}
-
-impl HttpClient<'_> {
-    /// Whether the client may send a request with this need.
-    ///
-    /// `topic` comes from the query of a publish; without one, the handler refuses the request.
-    /// Every client may find producers, because consumers must.
-    pub(crate) fn allow(&self, need: Need, topic: Option<&str>) -> bool {
-        match (need, self.roles) {
-            (Need::Discovery, _) => true,
-            (Need::Publish, None) => {
-                topic.is_none_or(|topic| self.permissions.allow(Verb::Pub, topic, ""))
-            }
-            (_, roles) => roles.unwrap_or_default().allow(need),
         }
     }
 }

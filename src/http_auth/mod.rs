@@ -156,7 +156,7 @@ impl Guard for Entrance {
             let topic = || Query::parse(parts.uri.query()).ok()?.first("topic").map(str::to_owned);
             let topic = (need == Need::Publish).then(topic).flatten();
             everyone.allow(need)
-                || client.is_some_and(|client| client.over_http().allow(need, topic.as_deref()))
+                || client.is_some_and(|client| client.allow(need, topic.as_deref()))
         };
         let limited = client.filter(|_| need == Need::Consume && !may(need));
         let consumes_only = limited.map(|client| Arc::clone(&client.permissions));
