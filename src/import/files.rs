@@ -202,11 +202,6 @@ pub(super) fn free_old_files_dir(dir: &Path) -> Result<String, ImportError> {
     Err(ImportError::Io { path: dir.join(OLD_FILES_DIR), error })
 }
 
-/// Creates the directory for old files, unless it exists.
-pub(super) fn create_old_files_dir(to: &Path) -> Result<(), ImportError> {
-    grapevine_storage::create_dir(to).map_err(ImportError::at(to))
-}
-
 /// Moves a file of nsqd from `dir` to `to`. A missing file is no error: it has been moved before.
 pub(super) fn move_aside(dir: &Path, to: &Path, file: &OldFile) -> Result<(), ImportError> {
     let path = dir.join(&file.name);
@@ -284,7 +279,7 @@ mod tests {
         assert_eq!(names, ["nsqd.617.dat", "nsqd.dat"]);
 
         let to = folder.path().join(free_old_files_dir(folder.path()).unwrap());
-        create_old_files_dir(&to).unwrap();
+        grapevine_storage::create_dir(&to).unwrap();
         for _ in 0..2 {
             for file in &found.files {
                 move_aside(folder.path(), &to, file).unwrap();

@@ -44,7 +44,7 @@ pub fn take_over(
     limits: &ImportLimits,
     startup: &Startup,
 ) -> Result<(), ImportError> {
-    let import = Import { data_path, staging: Staging::of(data_path), ids, limits, startup };
+    let import = Import::new(data_path, ids, limits, startup);
     import.run(&mut || Ok(())).inspect_err(|error| {
         if matches!(error, ImportError::Interrupted) {
             return;
@@ -76,7 +76,6 @@ pub(super) struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    #[cfg(test)]
     pub(super) fn new(
         data_path: &'a DataPath,
         ids: &'a IdSource,
@@ -107,12 +106,13 @@ impl<'a> Import<'a> {
         self.finish(&commit, step)
     }
 
-    /// Loads the progress of an interrupted import, and drops it if nsqd's files have changed.
+    /// Loads the progress of an interrupted import, unless it is damaged or of other files.
     fn finished(&self, found: &Found) -> std::io::Result<Finished> {
         if self.staging.exists()? {
             let note = self.staging.kept()?;
-            let finished = note.and_then(|note| Finished::read(&note, &found.files));
-            if let Some(finished) = finished.filter(|_| !found.is_nothing()) {
+            let finished = note.and_then(|note| serde_json::from_slice::<Finished>(&note).ok());
+            let finished = finished.filter(|it| it.files == found.files && !found.is_nothing());
+            if let Some(finished) = finished {
                 let topics = finished.topics.len();
                 info!(topics, "import of nsqd's data path was interrupted; going on");
                 return Ok(finished);
@@ -120,7 +120,7 @@ impl<'a> Import<'a> {
             info!("import of nsqd's data path was interrupted; starting over");
             self.staging.remove()?;
         }
-        Ok(Finished::of(&found.files))
+        Ok(Finished { files: found.files.clone(), topics: BTreeMap::new() })
     }
 
     /// All steps up to the commit.
@@ -203,7 +203,8 @@ impl<'a> Import<'a> {
     }
 
     fn keep(&self, finished: &Finished) -> Result<(), ImportError> {
-        self.staging.keep(&finished.note()).map_err(ImportError::at(self.staging.path()))
+        let note = serde_json::to_vec(finished).expect("strings and numbers");
+        self.staging.keep(&note).map_err(ImportError::at(self.staging.path()))
     }
 
     /// All steps after the commit. Each can be repeated.
@@ -216,7 +217,7 @@ impl<'a> Import<'a> {
         }
         self.staging.sync_places().map_err(ImportError::at(dir))?;
         let old_files = dir.join(&commit.old_files);
-        files::create_old_files_dir(&old_files)?;
+        grapevine_storage::create_dir(&old_files).map_err(ImportError::at(&old_files))?;
         for file in &commit.files {
             files::move_aside(dir, &old_files, file)?;
             step()?;
@@ -260,27 +261,10 @@ const NOTE_PERIOD: Duration = Duration::from_secs(5);
 pub(super) type Step<'a> = &'a mut dyn FnMut() -> Result<(), ImportError>;
 
 /// Progress of an import, saved for the next start.
-#[derive(Debug, Default, Deserialize, Serialize)]
-pub(super) struct Finished {
+#[derive(Debug, Deserialize, Serialize)]
+struct Finished {
     /// The files of nsqd that are imported. If one has changed, the progress is of no use.
     files: Vec<OldFile>,
     /// Topics that are complete in the staging directory.
-    pub(super) topics: BTreeMap<String, Imported>,
-}
-
-impl Finished {
-    /// An import of `files` without a finished topic.
-    pub(super) fn of(files: &[OldFile]) -> Self {
-        Self { files: files.to_vec(), topics: BTreeMap::new() }
-    }
-
-    /// Decodes saved progress; `None` if it is damaged or of other files.
-    pub(super) fn read(note: &[u8], files: &[OldFile]) -> Option<Self> {
-        serde_json::from_slice(note).ok().filter(|noted: &Self| noted.files == files)
-    }
-
-    /// Encodes the progress.
-    pub(super) fn note(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("strings and numbers")
-    }
+    topics: BTreeMap<String, Imported>,
 }

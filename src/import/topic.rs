@@ -167,7 +167,7 @@ impl Writer<'_> {
         self.ids.next_channel();
         self.begin_part();
         let mut entries = Vec::new();
-        let unread = self.queue(&planned.queue, Pick::Tried, &mut |record, (cursor, id)| {
+        self.queue(&planned.queue, Pick::Tried, &mut |record, (cursor, id)| {
             entries.push(SavedMessage {
                 cursor,
                 part: PartId::OWN,
@@ -177,7 +177,6 @@ impl Writer<'_> {
                 deliver_at: 0,
             });
         })?;
-        report(self.name, &unread);
         if entries.len() == ATTEMPTS_MAX {
             let queue = &planned.queue.name;
             warn!(queue, kept = ATTEMPTS_MAX, "attempts of further messages start over");
@@ -193,7 +192,7 @@ impl Writer<'_> {
         queue: &DiskQueue,
         pick: Pick,
         taken: &mut dyn FnMut(&QueueRecord<'_>, (Cursor, u64)),
-    ) -> Result<Vec<Unread>, ImportError> {
+    ) -> Result<(), ImportError> {
         let mut tried = 0;
         let mut oversized = 0_u64;
         let message_bytes_max = self.limits.message_bytes_max;
@@ -216,14 +215,18 @@ impl Writer<'_> {
             taken(record, (self.end(), id));
             self.push(record, id)
         })?;
-        if oversized > 0 && pick != Pick::New {
+        if pick == Pick::New {
+            return Ok(()); // the first pass over this queue has logged its flaws
+        }
+        if oversized > 0 {
             let queue = &queue.name;
             warn!(queue, messages = oversized, "messages larger than -max-msg-size taken over");
         }
-        if pick == Pick::All {
-            report(self.name, &unread);
+        for Unread { path, offset, bytes, reason } in unread {
+            let (topic, file) = (self.name, path.display());
+            warn!(%topic, %file, offset, bytes, reason, "part of a queue of nsqd not read");
         }
-        Ok(unread)
+        Ok(())
     }
 
     fn push(&mut self, record: &QueueRecord<'_>, id: u64) -> Result<(), ImportError> {
@@ -258,19 +261,6 @@ impl Writer<'_> {
 
     fn begin_part(&mut self) {
         self.parts.push(Part { from: self.end(), ..Part::default() });
-    }
-}
-
-fn report(topic: &TopicName, unread: &[Unread]) {
-    for part in unread {
-        warn!(
-            %topic,
-            file = %part.path.display(),
-            offset = part.offset,
-            bytes = part.bytes,
-            reason = part.reason,
-            "part of a queue of nsqd not read"
-        );
     }
 }
 
