@@ -183,8 +183,6 @@ impl Options {
 
     /// Warnings for the log about flags that were given and have no effect.
     pub(super) fn without_effect(&self) -> Vec<&'static str> {
-        let is_aware = self.enable_experiment.iter().any(|name| name == EXPERIMENT);
-        let is_nowhere = self.topology_zone.is_empty() && self.topology_region.is_empty();
         let has_tls = !self.tls_cert.is_empty();
         let has_copies = ReplicasRule::most_replicas(&self.replicas) > 1;
         let given = |flags: &[&str]| flags.iter().any(|it| self.basics.given.contains_key(*it));
@@ -233,8 +231,20 @@ impl Options {
                 "-e2e-processing-latency-window-time has no effect without \
                  -e2e-processing-latency-percentile",
             ),
+        ];
+        let phrases = phrases.into_iter().chain(self.topology_without_effect(has_copies));
+        let held = phrases.filter(|(holds, _)| *holds).map(|(_, phrase)| phrase);
+        held.chain(self.gossip.without_effect(&self.basics.given)).collect()
+    }
+
+    /// The warnings about zones and regions, each with whether it applies.
+    fn topology_without_effect(&self, has_copies: bool) -> [(bool, &'static str); 3] {
+        let is_aware = self.enable_experiment.iter().any(|name| name == EXPERIMENT);
+        let is_nowhere = self.topology_zone.is_empty() && self.topology_region.is_empty();
+        let is_given = |flag: &str| self.basics.given.contains_key(flag);
+        [
             (
-                given(&["topology-region", "topology-zone"])
+                (is_given("topology-region") || is_given("topology-zone"))
                     && !is_nowhere
                     && !is_aware
                     && !has_copies,
@@ -250,8 +260,6 @@ impl Options {
                 self.enable_experiment.iter().any(|name| name != EXPERIMENT),
                 "only -enable-experiment=topology-aware-consumption has an effect",
             ),
-        ];
-        let held = phrases.into_iter().filter(|(holds, _)| *holds).map(|(_, phrase)| phrase);
-        held.chain(self.gossip.without_effect(&self.basics.given)).collect()
+        ]
     }
 }

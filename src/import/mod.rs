@@ -7,7 +7,6 @@
 //! |---|---|
 //! | `take_over` | [`take_over`]: the steps, and how a start after a crash continues |
 //! | `files` | recognizes nsqd's files, and moves them aside |
-//! | `finished` | the topics that an interrupted import has finished |
 //! | `plan` | the topics and channels to import, each with its queue |
 //! | `disk_queue` | a queue: its positions, and the messages in its files |
 //! | `queue_file` | the records of one file |
