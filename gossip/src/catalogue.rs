@@ -21,7 +21,6 @@ use crate::config::Timings;
 use crate::repair::Digest;
 use crate::section::{Applied, Delta, Key, Name, Section, Snapshot, Value};
 use crate::wish::{Wish, Wishes};
-use audit::Audit;
 use owners::Owners;
 
 pub(crate) use self::replica::HeadOf;
@@ -55,8 +54,9 @@ pub struct Catalogue {
     is_full: bool,
     /// Names of forgotten sections.
     orphans: Vec<Key>,
-    /// `None` without an audit.
-    audit: Option<Audit>,
+    /// Owners whose sections may have changed since the auditor last asked; `None` without an
+    /// audit.
+    touched: Option<BTreeSet<NodeId>>,
 }
 
 impl Catalogue {
@@ -79,7 +79,7 @@ impl Catalogue {
             dirty_producers: false,
             is_full: false,
             orphans: Vec::new(),
-            audit: None,
+            touched: None,
         }
     }
 
@@ -172,8 +172,7 @@ impl Catalogue {
     /// Applies a delta to the replica of `owner`, which is never this node.
     pub fn apply_delta(&mut self, owner: NodeId, delta: &Delta) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own section");
-        let replica = self.replica_mut(owner);
-        let applied = replica.section.apply_delta(delta);
+        let applied = self.replica_mut(owner).section.apply_delta(delta);
         self.after_apply(owner, &applied);
         applied
     }
@@ -181,8 +180,7 @@ impl Catalogue {
     /// As [`apply_delta`](Self::apply_delta), for a whole section.
     pub fn apply_snapshot(&mut self, owner: NodeId, snapshot: &Snapshot) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own section");
-        let replica = self.replica_mut(owner);
-        let applied = replica.section.apply_snapshot(snapshot);
+        let applied = self.replica_mut(owner).section.apply_snapshot(snapshot);
         self.after_apply(owner, &applied);
         applied
     }
@@ -342,9 +340,9 @@ impl Catalogue {
     fn replica_mut(&mut self, owner: NodeId) -> &mut Replica {
         self.replicas.entry(owner).or_insert_with(|| {
             let mut replica = Replica::default();
-            if let Some(audit) = &mut self.audit {
+            if let Some(touched) = &mut self.touched {
                 replica.section.begin_audit();
-                audit.touch(owner);
+                touched.insert(owner);
             }
             self.inactive.insert(owner, 0);
             replica
@@ -384,7 +382,7 @@ impl Catalogue {
                     self.owners_of.remove(&key.topic);
                 }
             }
-            if self.audit.is_none() {
+            if self.touched.is_none() {
                 self.dirty_topics.insert(Arc::clone(&key.topic));
             }
         }
@@ -396,7 +394,7 @@ impl Catalogue {
     /// Marks every topic of `owner` as dirty, because the state of its producers changed.
     fn all_changed(&mut self, owner: NodeId) {
         self.dirty_producers = true;
-        if self.audit.is_some() {
+        if self.touched.is_some() {
             return;
         }
         let is_own = owner == self.me;

@@ -13,16 +13,8 @@
 
 use std::cell::Cell;
 
-macro_rules! names {
-    ($(#[$doc:meta])* $list:ident: $($name:literal,)*) => {
-        $(#[$doc])*
-        pub const $list: &[&str] = &[$($name,)*];
-    };
-}
-
-names! {
-    /// Every point that [`sometimes!`](crate::sometimes!) marks, named after the event.
-    POINTS:
+/// Every point that [`sometimes!`](crate::sometimes!) marks, named after the event.
+pub const POINTS: &[&str] = &[
     // Joining and identity.
     "join_by_seed",
     "join_by_peer",
@@ -100,11 +92,10 @@ names! {
     "slowness_lowered",
     "peers_remembered",
     "leave_told",
-}
+];
 
-names! {
-    /// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation.
-    SITES:
+/// Every site that [`buggify!`](crate::buggify!) asks about, named after the deviation.
+pub const SITES: &[&str] = &[
     "flush_late",
     "small_deltas",
     "snapshot_instead_of_delta",
@@ -120,7 +111,7 @@ names! {
     "wish_late",
     "deletions_forgotten_early",
     "detached_forgotten_early",
-}
+];
 
 /// Each point has one bit in a `u128`.
 const _: () = assert!(POINTS.len() <= 128, "more points than flags");

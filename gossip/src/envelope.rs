@@ -111,11 +111,8 @@ pub struct Sender {
 
 /// Reads the sender without any check. `None` if the envelope is too short.
 pub fn claimed_sender(bytes: &[u8]) -> Option<Sender> {
-    let mut words = bytes.get(SENDER_AT..CLUSTER_AT)?.chunks_exact(8).map(|word| {
-        let mut bytes = [0; 8];
-        bytes.copy_from_slice(word);
-        u64::from_be_bytes(bytes)
-    });
+    let (words, _) = bytes.get(SENDER_AT..CLUSTER_AT)?.as_chunks();
+    let mut words = words.iter().map(|word| u64::from_be_bytes(*word));
     Some(Sender { node: NodeId(words.next()?), epoch: words.next()?, counter: words.next()? })
 }
 
@@ -196,15 +193,8 @@ impl Seal {
 
     /// Puts `body` into an envelope of this version.
     pub fn seal_in(&self, version: u8, sender: Sender, body: &[u8]) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
-        bytes.extend_from_slice(&[version, KEY_NONE]);
-        // The checksum is filled in below.
-        bytes.extend_from_slice(&[0; SENDER_AT - CHECK_AT]);
-        for word in [sender.node.0, sender.epoch, sender.counter] {
-            bytes.extend_from_slice(&word.to_be_bytes());
-        }
-        bytes.extend_from_slice(&self.mark.cluster);
-        bytes.extend_from_slice(body);
+        let header = header_of(KEY_NONE, sender, self.mark.in_version(version));
+        let mut bytes = [&header[..], body].concat();
         let check = check_of(&bytes);
         bytes[CHECK_AT..SENDER_AT].copy_from_slice(&check);
         bytes
@@ -248,7 +238,7 @@ impl Seal {
     }
 }
 
-/// The header of a sealed envelope.
+/// The header of an envelope, with 0 in place of the checksum.
 fn header_of(key: u8, sender: Sender, mark: Mark) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..CHECK_AT].copy_from_slice(&[mark.version, key]);

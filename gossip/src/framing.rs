@@ -57,11 +57,6 @@ impl Splitter {
         self.buffer.advance(LENGTH_BYTES);
         Ok(Some(self.buffer.split_to(bytes).to_vec()))
     }
-
-    /// Whether the stream may end here: no frame has begun.
-    pub fn is_between_frames(&self) -> bool {
-        self.buffer.is_empty()
-    }
 }
 
 #[cfg(test)]
@@ -85,7 +80,7 @@ mod tests {
                 }
             }
             assert_eq!(found, frames, "in steps of {step}");
-            assert!(splitter.is_between_frames());
+            assert!(splitter.buffer.is_empty(), "no frame has begun");
         }
     }
 

@@ -5,16 +5,7 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A hash of `bytes` (XXH3, 64 bits).
-pub(crate) fn hash(key: u64, bytes: &[u8]) -> u64 {
-    xxh3_64_with_seed(bytes, key)
-}
-
-/// A hash of `words`, which depends on their number too.
+/// A hash of `words` (XXH3, 64 bits), which depends on their number too.
 pub(crate) fn hash_words<const N: usize>(key: u64, words: [u64; N]) -> u64 {
-    let mut bytes = [[0; 8]; N];
-    for (bytes, word) in bytes.iter_mut().zip(words) {
-        *bytes = word.to_le_bytes();
-    }
-    hash(key, bytes.as_flattened())
+    xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), key)
 }

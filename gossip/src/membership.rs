@@ -31,9 +31,9 @@ use crate::codec::SwimCodec;
 use crate::config::Timings;
 use crate::identity::Identity;
 use crate::keyed::hash_words;
-use crate::message::MemberState;
+use crate::message::{Liveness, MemberState};
 use changes::{KnownMembers, STATES_FEW};
-use effects::{Effects, refused};
+use effects::{Effects, log_refusal};
 
 pub use self::packets::Packets;
 
@@ -162,9 +162,7 @@ impl Membership {
             }
             let is_probe = matches!(timer, Timer::ProbeRandomMember(_));
             let unanswered = self.effects.probing.filter(|_| is_probe);
-            if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
-                refused(&error, "failure detector timer");
-            }
+            log_refusal("failure detector timer", self.foca.handle_timer(timer, &mut self.effects));
             if let Some((member, _)) = unanswered {
                 self.tell_old_suspicion(&member);
             }
@@ -173,10 +171,8 @@ impl Membership {
             let members = self.foca.iter_membership_state().map(Member::id);
             let identity = members.copied().find(|id| effects::grave(id) == dead);
             let Some(identity) = identity else { continue };
-            let timer = Timer::RemoveDown(identity);
-            if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
-                refused(&error, "failure detector timer");
-            }
+            let buried = self.foca.handle_timer(Timer::RemoveDown(identity), &mut self.effects);
+            log_refusal("failure detector timer", buried);
         }
         self.after_foca();
     }
@@ -235,17 +231,14 @@ impl Membership {
         let is_little = updates.len() <= STATES_FEW
             || self.foca.updates_backlog() + updates.len() <= RUMOURS_MAX;
         let broadcast = broadcast && is_little;
-        if let Err(error) = self.foca.apply_many(updates.into_iter(), broadcast, &mut self.effects)
-        {
-            refused(&error, "member update");
-        }
+        let applied = self.foca.apply_many(updates.into_iter(), broadcast, &mut self.effects);
+        log_refusal("member update", applied);
         self.after_foca();
     }
 
     /// Marks `identity` as down, and tells others.
     pub fn declare_down(&mut self, now: Moment, identity: Identity) {
-        let down =
-            MemberState { identity, incarnation: 0, liveness: crate::message::Liveness::Down };
+        let down = MemberState { identity, incarnation: 0, liveness: Liveness::Down };
         self.apply(now, &[down], true);
     }
 
@@ -277,9 +270,7 @@ impl Membership {
     pub fn change_identity(&mut self, now: Moment, identity: Identity) {
         self.effects.advance(now);
         self.view_hash.set(None);
-        if let Err(error) = self.foca.change_identity(identity, &mut self.effects) {
-            refused(&error, "identity change");
-        }
+        log_refusal("identity change", self.foca.change_identity(identity, &mut self.effects));
         self.tick(now);
     }
 
@@ -287,9 +278,7 @@ impl Membership {
     pub fn leave(&mut self, now: Moment) {
         self.effects.advance(now);
         if !self.has_left {
-            if let Err(error) = self.foca.leave_cluster(&mut self.effects) {
-                refused(&error, "leave");
-            }
+            log_refusal("leave", self.foca.leave_cluster(&mut self.effects));
             self.has_left = true;
             self.effects.clear_timers();
         }
@@ -297,11 +286,7 @@ impl Membership {
 
     /// All known members and their states, this node first.
     pub fn states(&self) -> Vec<MemberState> {
-        let me = MemberState {
-            identity: self.me(),
-            incarnation: 0,
-            liveness: crate::message::Liveness::Alive,
-        };
+        let me = MemberState { identity: self.me(), incarnation: 0, liveness: Liveness::Alive };
         std::iter::once(me)
             .chain(self.foca.iter_membership_state().map(MemberState::from))
             .collect()
@@ -420,10 +405,8 @@ impl Membership {
     /// empty update is enough.
     fn reconnect_foca(&mut self) {
         mutant!(M02, return);
-        let nothing = std::iter::empty();
-        if let Err(error) = self.foca.apply_many(nothing, false, &mut self.effects) {
-            refused(&error, "reconnect after renewal");
-        }
+        let applied = self.foca.apply_many(std::iter::empty(), false, &mut self.effects);
+        log_refusal("reconnect after renewal", applied);
     }
 
     /// Whether the member of a suspicion timer is no longer suspected in that incarnation.

@@ -58,8 +58,8 @@ impl Producer {
         format!("{}:{}", self.broadcast_address, self.http_port)
     }
 
-    /// Whether every text field is at most [`PRODUCER_FIELD_BYTES_MAX`] bytes.
-    pub(crate) fn is_bounded(&self) -> bool {
+    /// The text fields.
+    pub(crate) const fn texts(&self) -> [&String; 6] {
         [
             &self.remote_address,
             &self.hostname,
@@ -68,8 +68,11 @@ impl Producer {
             &self.topology_zone,
             &self.topology_region,
         ]
-        .iter()
-        .all(|field| field.len() <= PRODUCER_FIELD_BYTES_MAX)
+    }
+
+    /// Whether every text field is at most [`PRODUCER_FIELD_BYTES_MAX`] bytes.
+    pub(crate) fn is_bounded(&self) -> bool {
+        self.texts().iter().all(|text| text.len() <= PRODUCER_FIELD_BYTES_MAX)
     }
 
     /// Cuts every text field to [`PRODUCER_FIELD_BYTES_MAX`] bytes.
@@ -82,9 +85,7 @@ impl Producer {
             &mut self.topology_zone,
             &mut self.topology_region,
         ] {
-            if field.len() > PRODUCER_FIELD_BYTES_MAX {
-                field.truncate(field.floor_char_boundary(PRODUCER_FIELD_BYTES_MAX));
-            }
+            field.truncate(field.floor_char_boundary(PRODUCER_FIELD_BYTES_MAX));
         }
     }
 }

@@ -54,7 +54,8 @@ impl Registrar<'_> {
         self.write_record(ProducerId::NSQD, producer);
     }
 
-    /// Sets whether this node's nsqd drains, that is takes no new messages.
+    /// Sets whether this node's nsqd drains, that is takes no new messages. `/nodes`, which
+    /// publishers read, leaves out a draining nsqd. `/lookup`, which consumers read, does not.
     pub fn set_draining(&mut self, draining: bool) {
         if draining {
             sometimes!("draining");
@@ -149,17 +150,15 @@ impl Registrar<'_> {
     /// it, in all sections.
     pub fn delete_registrations(&mut self, topic: &str, channel: Option<&str>) {
         let what = || channel.map_or(What::DeleteTopic, |name| What::DeleteChannel(name.into()));
-        self.wish_everywhere(topic, |_| vec![what()]);
+        self.wish_everywhere(topic, |_| Some(what()));
     }
 
     /// `/topic/tombstone`: hides the producer at `node` (`broadcast_address:http_port`).
     pub fn tombstone(&mut self, topic: &str, node: &str) {
         let wall_ns = self.now.wall_ns;
-        self.wish_everywhere(topic, |record| match record {
-            Some((id, record)) if record.producer.node() == node => {
-                vec![What::Tombstone(id, wall_ns)]
-            }
-            Some(_) | None => vec![],
+        self.wish_everywhere(topic, |producer| {
+            let (id, record) = producer?;
+            (record.producer.node() == node).then_some(What::Tombstone(id, wall_ns))
         });
     }
 
@@ -169,7 +168,7 @@ impl Registrar<'_> {
     fn wish_everywhere(
         &mut self,
         topic: &str,
-        what: impl Fn(Option<(ProducerId, &ProducerRecord)>) -> Vec<What>,
+        what: impl Fn(Option<(ProducerId, &ProducerRecord)>) -> Option<What>,
     ) {
         let me = self.catalogue.me();
         for owner in std::iter::once(me).chain(self.catalogue.other_owners(topic)) {
@@ -178,8 +177,8 @@ impl Registrar<'_> {
                 Some(Value::Producer(record)) => Some((key.producer, &**record)),
                 Some(Value::Registered { .. }) | None => None,
             });
-            let mut wanted = what(None);
-            wanted.extend(records.flat_map(|(id, record)| what(Some((id, record)))));
+            let mut wanted = Vec::from_iter(what(None));
+            wanted.extend(records.filter_map(|(id, record)| what(Some((id, record)))));
             wanted.dedup();
             let (epoch, as_of) = (section.epoch, section.ver);
             for what in wanted {

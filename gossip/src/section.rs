@@ -70,10 +70,7 @@ impl Section {
         if !self.is_audited {
             self.is_audited = true;
             let hashes = self.entries.iter().map(|(key, entry)| entry_hash(key, entry));
-            let live_hash = hashes.fold(0, |all, hash| all ^ hash);
-            if live_hash != 0 {
-                self.entries.live_hash = live_hash;
-            }
+            self.entries.live_hash = hashes.fold(0, |all, hash| all ^ hash);
         }
     }
 
@@ -94,7 +91,7 @@ impl Section {
         if !key.is_valid() {
             return false;
         }
-        let unchanged = match self.entries.get(&key) {
+        let unchanged = match self.entries.at(&key) {
             Some(entry) => entry.value == value,
             None => value.is_none(),
         };
@@ -228,7 +225,7 @@ impl Section {
 
     /// The value of a key that is live.
     pub fn get(&self, key: &Key) -> Option<&Value> {
-        self.entries.get(key)?.value.as_ref()
+        self.entries.at(key)?.value.as_ref()
     }
 
     /// The record of one of the owner's producers.
@@ -241,7 +238,7 @@ impl Section {
 
     /// The last write of `key`, deletions included.
     pub fn entry(&self, key: &Key) -> Option<&Entry> {
-        self.entries.get(key)
+        self.entries.at(key)
     }
 
     /// Live keys of `topic` with their entries, in order.
@@ -274,7 +271,7 @@ impl Section {
 
     /// Whether it holds no key at all.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.len() == 0
     }
 
     fn put(&mut self, key: Key, entry: Entry) {
@@ -287,9 +284,8 @@ impl Section {
     }
 
     fn remove(&mut self, key: &Key) {
-        if self.entries.get(key).is_some() {
-            let old = self.entries.remove(key);
-            self.note(key.clone(), old.as_ref(), None);
+        if let Some(old) = self.entries.remove(key) {
+            self.note(key.clone(), Some(&old), None);
         }
     }
 
@@ -299,10 +295,7 @@ impl Section {
             return;
         }
         let entries = before.into_iter().chain(&after);
-        let change = entries.fold(0, |hash, entry| hash ^ entry_hash(&key, entry));
-        if change != 0 {
-            self.entries.live_hash ^= change;
-        }
+        self.entries.live_hash ^= entries.fold(0, |hash, entry| hash ^ entry_hash(&key, entry));
         let touch = Touch { key, before: before.map(|entry| entry.ver), after };
         self.untold.get_or_insert_default().touches.push(touch);
     }
@@ -310,7 +303,7 @@ impl Section {
     /// Whether the owner may write `key`. With a new key, the section must still fit the largest
     /// snapshot. Deletions are forgotten early if that makes room.
     fn has_room_for(&mut self, key: &Key, value: Option<&Value>) -> bool {
-        if value.is_none() || self.entries.get(key).is_some() {
+        if value.is_none() || self.entries.at(key).is_some() {
             return true;
         }
         let fits = |section: &Self| {

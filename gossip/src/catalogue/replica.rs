@@ -107,8 +107,8 @@ impl Catalogue {
             replica.counted = self.digest.replace(owner, replica.counted, replica.head());
             self.inactive.recount(owner, || replica.section.len());
         }
-        if let Some(audit) = &mut self.audit {
-            audit.touch(owner);
+        if let Some(touched) = &mut self.touched {
+            touched.insert(owner);
         }
     }
 }

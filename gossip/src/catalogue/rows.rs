@@ -6,20 +6,11 @@ use std::sync::Arc;
 
 use grapevine_protocol::is_ephemeral;
 
-use super::owners::Owners;
 use super::{Catalogue, Replica};
 use crate::NodeId;
 use crate::producer::ProducerRecord;
-use crate::section::{Key, ProducerId, Section, Value};
+use crate::section::{ProducerId, Section, Value};
 use crate::view::{LookupView, TopicRow};
-
-/// A registration as this node shows it.
-struct Seen<'a> {
-    key: &'a Key,
-    /// The producer's record, if the producer is listed.
-    record: Option<&'a Arc<ProducerRecord>>,
-    tombstoned_at_ns: Option<i64>,
-}
 
 impl Catalogue {
     /// Brings `view` up to date with what has changed since the last call.
@@ -35,22 +26,8 @@ impl Catalogue {
     /// The row of `topic`; `None` if no section has the topic or its name.
     pub fn row(&self, topic: &str) -> Option<TopicRow> {
         let mut row = TopicRow::default();
-        let any = self.registrations(topic, |seen| {
-            let Seen { key, record, tombstoned_at_ns } = seen;
-            if !key.channel.is_empty() {
-                row.add_channel(&key.channel, record);
-            } else if let Some(record) = record {
-                row.add_producer(record, tombstoned_at_ns);
-            }
-        });
-        any.then_some(row)
-    }
-
-    /// Calls `show` for each visible registration of `topic`. Returns false if there is none.
-    fn registrations<'a>(&'a self, topic: &str, mut show: impl FnMut(Seen<'a>)) -> bool {
-        let owners = self.owners_of.get(topic).into_iter().flat_map(Owners::iter);
         let mut any = false;
-        for owner in owners {
+        for owner in self.owners(topic) {
             let Some(section) = self.section(owner) else { continue };
             let shown = self.shows(owner);
             // Keys are sorted by producer, so one lookup of its record serves them all.
@@ -73,10 +50,14 @@ impl Catalogue {
                     continue;
                 }
                 any = true;
-                show(Seen { key, record, tombstoned_at_ns });
+                if !key.channel.is_empty() {
+                    row.add_channel(&key.channel, record);
+                } else if let Some(record) = record {
+                    row.add_producer(record, tombstoned_at_ns);
+                }
             }
         }
-        any
+        any.then_some(row)
     }
 
     /// Every producer that may be shown, each address once, in order of address.
@@ -124,7 +105,7 @@ mod tests {
     use super::*;
     use crate::config::Timings;
     use crate::producer::{KeyIds, Producer};
-    use crate::section::{Delta, Op};
+    use crate::section::{Delta, Key, Op};
 
     /// What node `me` lists if nodes 1 and 2 publish these records.
     fn listed(me: u64, records: [&ProducerRecord; 2]) -> Vec<Arc<ProducerRecord>> {

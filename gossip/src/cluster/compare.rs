@@ -263,9 +263,8 @@ impl Cluster {
         owner: NodeId,
         epoch: u64,
         wanted: u64,
-        by_stream: bool,
     ) {
-        if self.begins_pull(now, &Head { owner, epoch, ver: wanted, by_stream }) {
+        if self.begins_pull(now, &Head { owner, epoch, ver: wanted, by_stream: false }) {
             self.send_pulls(now, peer, &[owner]);
         }
     }
@@ -327,7 +326,7 @@ impl Cluster {
         if let Some(PullInFlight { epoch, wanted, by_stream: true, .. }) = self.pulls.get(&owner) {
             let (epoch, wanted) = (*epoch, *wanted);
             self.pulls.remove(&owner);
-            self.pull(now, peer, owner, epoch, wanted, false);
+            self.pull(now, peer, owner, epoch, wanted);
         }
     }
 

@@ -173,7 +173,7 @@ impl Cluster {
             Applied::Gap { .. } => {
                 self.count("gap");
                 sometimes!("gap");
-                self.pull(now, peer, *owner, delta.epoch, delta.to, false);
+                self.pull(now, peer, *owner, delta.epoch, delta.to);
             }
             Applied::Invalid => self.count("dropped_invalid_delta"),
             Applied::Changed(_) => self.advanced(now, peer, *owner, before, passes_on),
@@ -230,7 +230,7 @@ impl Cluster {
             } else if !pull.by_stream {
                 let (epoch, wanted) = (pull.epoch, pull.wanted);
                 self.pulls.remove(&owner);
-                self.pull(now, peer, owner, epoch, wanted, false);
+                self.pull(now, peer, owner, epoch, wanted);
             }
         }
     }
@@ -384,18 +384,14 @@ impl Cluster {
             Part::Head(Head { owner, epoch, ver, by_stream })
         }))
     }
-}
 
-impl Cluster {
     /// Up to `count` different active members, at random.
     pub(super) fn some_members(&mut self, count: usize) -> Vec<Identity> {
         mutant!(X03, self.rng = crate::mutant::rng_of_the_process());
         let mut members: Vec<Identity> = self.membership.active().values().copied().collect();
         members.partial_shuffle(&mut self.rng, count).0.to_vec()
     }
-}
 
-impl Cluster {
     /// Sends a message.
     pub(super) fn send(&mut self, to: SocketAddr, message: Message) {
         self.send_body(to, &encode(&Datagram { swim: &[], message: Some(message) }));

@@ -10,7 +10,7 @@ use rand::RngExt;
 use super::{Boot, Cluster, ClusterEvent, Output};
 use crate::NodeId;
 use crate::identity::{Identity, is_epoch_jump};
-use crate::message::{Message, Purpose};
+use crate::message::Purpose;
 
 /// Most addresses used of one seed name.
 const SEED_ADDRS_MAX: usize = 64;
@@ -51,7 +51,7 @@ const STARTING: Duration = Duration::from_secs(30);
 const STARTING_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Rounds of calls to seeds. The rounds go on after the join, for seeds that are not members.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Join {
     next_round: Option<Moment>,
     /// Seeds whose names are being looked up in this round.
@@ -93,26 +93,10 @@ pub(super) struct Join {
 impl Join {
     pub(super) fn new(boot: &Boot) -> Self {
         Self {
-            next_round: None,
-            resolving: 0,
-            named: Vec::new(),
-            candidates: Vec::new(),
-            next_call: None,
-            is_calling: false,
-            had_candidates: false,
-            begun: None,
-            has_nameless: false,
-            has_closed: false,
-            had_strangers: false,
             peers: boot.peers.clone(),
-            seeds_at: Vec::new(),
-            told_apart: Vec::new(),
-            seeds: Default::default(),
             pause: boot.timings.join_backoff.0,
-            is_synced: false,
             own_addrs: vec![boot.addr],
-            epoch_pending: None,
-            address_rival: None,
+            ..Self::default()
         }
     }
 
@@ -410,11 +394,7 @@ impl Cluster {
     }
 
     fn stop_as_rival(&mut self, now: Moment) {
-        let me = self.membership.me();
-        let members: Vec<Identity> = self.membership.active().values().copied().collect();
-        for member in members {
-            self.send(member.addr, Message::Leave(me));
-        }
+        self.say_goodbye();
         sometimes!("twin_detected");
         self.is_stopped = true;
         // A stopped node updates no replicas, so it answers only for itself.

@@ -22,8 +22,8 @@ const TOLD_MAX: usize = 64;
 /// Members that the other end lists, and nodes that left, each with its epoch.
 #[derive(Debug, Default)]
 pub(super) struct Listed {
-    members: Vec<MemberState>,
-    left: Vec<(NodeId, u64)>,
+    pub(super) members: Vec<MemberState>,
+    pub(super) left: Vec<(NodeId, u64)>,
 }
 
 impl Cluster {
@@ -51,12 +51,10 @@ impl Cluster {
             self.write(id, &Frame::EpochTaken { epoch });
             return self.close(id);
         }
-        if let Some(conn) = self.streams.conn(id) {
-            conn.hello = Some(caller);
-        }
+        conn.hello = Some(caller);
         if purpose != Purpose::Pull {
-            let theirs = self.streams.conn(id).map(|conn| conn.cluster);
-            self.share_id(identity.node, theirs.unwrap_or_default());
+            let theirs = conn.cluster;
+            self.share_id(identity.node, theirs);
             let alive = MemberState { identity, incarnation: 0, liveness: Liveness::Alive };
             self.membership.apply(now, &[alive], true);
         }
@@ -149,12 +147,6 @@ impl Cluster {
                  seed joins them"
             );
         }
-    }
-}
-
-impl Listed {
-    pub(super) fn new(members: Vec<MemberState>, left: Vec<(NodeId, u64)>) -> Self {
-        Self { members, left }
     }
 }
 

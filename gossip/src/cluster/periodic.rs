@@ -77,7 +77,7 @@ const RUMOURS_TAKE_MAX: Duration = Duration::from_secs(4);
 const PEERS_MAX: usize = 64;
 
 /// Deadlines and state of periodic work.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Periodic {
     next_tick: Moment,
     pub(super) next_digest: Moment,
@@ -115,18 +115,9 @@ impl Periodic {
             next_digest: soon(timings.digest_period),
             next_reconnect: soon(timings.reconnect_period),
             next_peers: now + FIRST_PEERS_PERIOD,
-            peers: Vec::new(),
-            digest_order: Vec::new(),
-            refusals: Vec::new(),
-            leave: None,
-            slowness: 0,
-            has_lagged: false,
             young_until: now + YOUNG,
-            equal: 0,
             grown_at: now + YOUNG_MAX,
-            has_grown: false,
-            synced_at: None,
-            differs_since: None,
+            ..Self::default()
         }
     }
 
@@ -441,16 +432,19 @@ impl Cluster {
 
     #[inline(never)]
     fn leave_round(&mut self, now: Moment, rounds: u32) {
-        let members: Vec<Identity> = self.membership.active().values().copied().collect();
-        if rounds == 0 || members.is_empty() {
+        if rounds == 0 || self.membership.active().is_empty() {
             return self.end_leave();
         }
-        let me = self.membership.me();
         sometimes!("leave_told");
-        for member in members {
-            self.send(member.addr, Message::Leave(me));
-        }
+        self.say_goodbye();
         self.periodic.leave = Some((now + self.boot.timings.leave_round, rounds - 1));
+    }
+
+    /// Sends `Leave` to every member.
+    pub(super) fn say_goodbye(&mut self) {
+        for member in Vec::from_iter(self.membership.active().values().copied()) {
+            self.send(member.addr, Message::Leave(self.membership.me()));
+        }
     }
 
     /// Finishes leaving. Nothing more is sent.

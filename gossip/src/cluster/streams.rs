@@ -14,6 +14,7 @@ use super::{Cluster, ConnId, Output};
 use crate::NodeId;
 use crate::codec::{decode_frame, encode};
 use crate::envelope::OpenError;
+use crate::framing::STREAM_BYTES_MAX;
 use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
 use crate::message::{Ask, FRAME_BYTES_MAX, Frame, Head, Purpose};
@@ -39,9 +40,6 @@ pub(super) const STAGED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// others lack them too, and comparing by stream is ten times cheaper.
 const PASSED_ON_MAX: usize = 64;
 
-/// Maximum bytes of frames from one stream: four times as many as an exchange sends.
-const STREAM_BYTES_MAX: usize = 64 * 1024 * 1024;
-
 /// Maximum number of stored addresses that lead to this node. A machine has a few.
 const OWN_ADDRS_MAX: usize = 64;
 
@@ -55,7 +53,7 @@ pub(super) struct Streams {
 impl Streams {
     /// Streams opened by this node, streams opened by others, bytes of unfinished snapshots.
     pub(super) fn sizes(&self) -> (usize, usize, usize) {
-        let inbound = self.conns.values().filter(|c| matches!(c.role, Role::Acceptor)).count();
+        let inbound = self.conns.values().filter(|c| c.is_acceptor()).count();
         let staged = self.conns.values().filter_map(|conn| conn.staged.as_ref());
         (self.conns.len() - inbound, inbound, staged.map(|(_, _, bytes)| bytes).sum())
     }
@@ -65,7 +63,7 @@ impl Streams {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Conn {
     role: Role,
     seal: StreamSeal,
@@ -91,34 +89,20 @@ pub(super) struct Conn {
     pub(super) unproven: Option<Listed>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum Role {
     /// Opened by this node to compare all sections, or to request some.
     Opener { to: SocketAddr, purpose: Purpose },
     /// Opened by this node only to find out whether the connection is refused.
     Probe { identity: Identity, attempt: u32 },
     /// Opened by another node.
+    #[default]
     Acceptor,
 }
 
 impl Conn {
     fn new(role: Role, now: Moment) -> Self {
-        Self {
-            role,
-            seal: StreamSeal::None,
-            started: now,
-            hello: None,
-            theirs: Vec::new(),
-            asks: Vec::new(),
-            staged: None,
-            received: 0,
-            sections: 0,
-            version: None,
-            cluster: ClusterId::NONE,
-            told: None,
-            turns: 0,
-            unproven: None,
-        }
+        Self { role, started: now, ..Self::default() }
     }
 
     pub(super) fn is_acceptor(&self) -> bool {
@@ -151,7 +135,7 @@ impl Cluster {
         let role = Role::Opener { to: peer.addr, purpose: Purpose::Pull };
         let mut conn = Conn::new(role, now);
         conn.asks.push(ask);
-        self.open(now, peer.addr, conn);
+        self.open(peer.addr, conn);
     }
 
     /// Connects to a member that did not answer a probe. A refusal means that its process is gone.
@@ -161,15 +145,14 @@ impl Cluster {
             |conn| matches!(conn.role, Role::Probe { identity: probed, .. } if probed == identity),
         );
         let conn = Conn::new(Role::Probe { identity, attempt }, now);
-        let is_opened = is_current && !is_open && self.open(now, identity.addr, conn);
+        let is_opened = is_current && !is_open && self.open(identity.addr, conn);
         if !is_opened && !is_open {
             self.membership.doubt_no_more(&identity);
         }
     }
 
-    fn open(&mut self, _now: Moment, to: SocketAddr, conn: Conn) -> bool {
-        let open = self.streams.conns.values();
-        let outbound = open.filter(|conn| !matches!(conn.role, Role::Acceptor)).count();
+    fn open(&mut self, to: SocketAddr, conn: Conn) -> bool {
+        let outbound = self.streams.conns.values().filter(|conn| !conn.is_acceptor()).count();
         if outbound >= OUTBOUND_MAX || self.is_stopped {
             self.count("streams_not_opened");
             sometimes!("streams_full");
@@ -186,9 +169,8 @@ impl Cluster {
         if self.is_stopped {
             return self.close(id);
         }
-        let called = self.streams.conns.get(&id).map(|conn| conn.started);
-        let is_outdated = called.is_some_and(|called| self.is_outdated(now, called));
         let Some(conn) = self.streams.conns.get(&id) else { return };
+        let is_outdated = self.is_outdated(now, conn.started);
         match conn.role {
             Role::Opener { purpose: Purpose::Sync, .. } if is_outdated => {
                 sometimes!("call_outdated");
@@ -301,7 +283,7 @@ impl Cluster {
         match frame {
             Frame::Hello { .. } | Frame::EpochTaken { .. } => return false,
             Frame::Members { members, left } => {
-                return self.take_members(now, id, Listed::new(members, left));
+                return self.take_members(now, id, Listed { members, left });
             }
             Frame::Heads(heads) => {
                 // One more than members: the other end's own head.
@@ -493,12 +475,7 @@ impl Cluster {
 
 impl Cluster {
     /// Opens a stream to compare all members and sections with the node at `to`.
-    pub(in crate::cluster) fn open_exchange(
-        &mut self,
-        now: Moment,
-        to: SocketAddr,
-        purpose: Purpose,
-    ) {
+    pub(super) fn open_exchange(&mut self, now: Moment, to: SocketAddr, purpose: Purpose) {
         let is_open = self.streams.conns.values().any(|conn| match conn.role {
             Role::Opener { to: at, purpose } => at == to && purpose != Purpose::Pull,
             Role::Probe { .. } | Role::Acceptor => false,
@@ -506,7 +483,7 @@ impl Cluster {
         if is_open && purpose != Purpose::Join {
             return;
         }
-        let is_opened = self.open(now, to, Conn::new(Role::Opener { to, purpose }, now));
+        let is_opened = self.open(to, Conn::new(Role::Opener { to, purpose }, now));
         if !is_opened && purpose == Purpose::Join {
             self.try_next_seed(now);
         }
@@ -533,14 +510,12 @@ impl Cluster {
     }
 
     /// Number of streams for a join that are open or being opened.
-    pub(in crate::cluster) fn joins_open(&self) -> usize {
-        let is_join =
-            |conn: &&Conn| matches!(conn.role, Role::Opener { purpose: Purpose::Join, .. });
-        self.streams.conns.values().filter(is_join).count()
+    pub(super) fn joins_open(&self) -> usize {
+        self.streams.conns.values().filter(|conn| conn.is_join()).count()
     }
 
     /// Whether a stream to compare everything with a member is being opened.
-    pub(in crate::cluster) fn is_calling(&self) -> bool {
+    pub(super) fn is_calling(&self) -> bool {
         self.streams.conns.values().any(|conn| {
             matches!(conn.role, Role::Opener { purpose: Purpose::Sync, .. }) && conn.told.is_none()
         })
@@ -555,7 +530,7 @@ const HELLO_MAX: Duration = Duration::from_secs(4);
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    pub(in crate::cluster) fn accepted(&mut self, now: Moment, id: ConnId) {
+    pub(super) fn accepted(&mut self, now: Moment, id: ConnId) {
         if self.is_stopped || self.membership.has_left() || !self.makes_room(now) {
             self.count("streams_refused");
             sometimes!("streams_full");
@@ -566,8 +541,7 @@ impl Cluster {
 
     /// Whether there is a place for one more caller. Closes the oldest silent stream if necessary.
     fn makes_room(&mut self, now: Moment) -> bool {
-        let callers =
-            || self.streams.conns.iter().filter(|(_, c)| matches!(c.role, Role::Acceptor));
+        let callers = || self.streams.conns.iter().filter(|(_, c)| c.is_acceptor());
         if callers().count() < INBOUND_MAX {
             return true;
         }
@@ -584,7 +558,7 @@ impl Cluster {
     }
 
     /// Closes streams that take too long. Streams without a hello have less time.
-    pub(in crate::cluster) fn close_overdue(&mut self, now: Moment) {
+    pub(super) fn close_overdue(&mut self, now: Moment) {
         let deadline = self.boot.timings.stream_deadline;
         let conns = self.streams.conns.iter();
         let overdue: Vec<ConnId> = conns

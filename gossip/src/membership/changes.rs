@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use foca::{Identity as _, Member, State};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-use super::effects::{News, refused};
+use super::effects::{News, log_refusal};
 use super::{Change, Membership};
 use crate::NodeId;
 use crate::identity::Identity;
@@ -44,9 +44,7 @@ impl Membership {
         for old in outdated {
             sometimes!("member_moved");
             let down = std::iter::once(Member::down(old));
-            if let Err(error) = self.foca.apply_many(down, true, &mut self.effects) {
-                refused(&error, "moved member");
-            }
+            log_refusal("moved member", self.foca.apply_many(down, true, &mut self.effects));
         }
     }
 

@@ -161,9 +161,10 @@ impl Effects {
 }
 
 /// Logs an error that foca returned for `what`.
-#[cold]
-pub(super) fn refused(error: &foca::Error, what: &'static str) {
-    tracing::debug!(%error, what, "failure detector refuses");
+pub(super) fn log_refusal(what: &'static str, result: Result<(), foca::Error>) {
+    if let Err(error) = result {
+        tracing::debug!(%error, what, "failure detector refuses");
+    }
 }
 
 /// A hash of a member that is down. Hashes save memory when a partition needs one for half of a

@@ -6,7 +6,7 @@ use foca::{Codec as _, Header, Member, Message, State};
 use grapevine_protocol::Moment;
 
 use super::Membership;
-use super::effects::{SWIM_BYTES_MAX, refused};
+use super::effects::{SWIM_BYTES_MAX, log_refusal};
 use super::guard::told;
 use crate::codec::SwimCodec;
 use crate::identity::Identity;
@@ -70,9 +70,8 @@ impl Membership {
         if !self.effects.has_received || self.active.get(&teller.node) != Some(teller) {
             return;
         }
-        if let Err(error) = self.foca.apply_many(members.into_iter(), false, &mut self.effects) {
-            refused(&error, "news of members");
-        }
+        let applied = self.foca.apply_many(members.into_iter(), false, &mut self.effects);
+        log_refusal("news of members", applied);
         self.after_foca();
     }
 }

@@ -1,6 +1,8 @@
 //! The keys of a section, with their total size.
 
-use super::key::{self, Entry, Key, Place};
+use std::ops::Deref;
+
+use super::key::{self, Entry, Key};
 use super::keys::Keys;
 
 /// Keys with their last writes.
@@ -14,52 +16,19 @@ pub(super) struct Entries {
     pub(super) live_hash: u64,
 }
 
+/// Readers get the keys themselves. Only the methods below write, so the totals stay right.
+impl Deref for Entries {
+    type Target = Keys;
+
+    fn deref(&self) -> &Keys {
+        &self.keys
+    }
+}
+
 impl Entries {
-    /// Number of keys, deletions included.
-    pub(super) fn len(&self) -> usize {
-        self.keys.len()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.keys.len() == 0
-    }
-
     /// Keys, topics and bytes, deletions included.
     pub(super) fn load(&self) -> (usize, usize, usize) {
         (self.keys.len(), self.topics, self.bytes)
-    }
-
-    /// The last write of `key`.
-    pub(super) fn get(&self, key: &Key) -> Option<&Entry> {
-        self.keys.at(key)
-    }
-
-    /// All keys, in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Entry)> {
-        self.keys.iter()
-    }
-
-    /// The last write of the key at `place`.
-    pub(super) fn at(&self, place: &dyn Place) -> Option<&Entry> {
-        self.keys.at(place)
-    }
-
-    /// Keys of `topic`, in order.
-    pub(super) fn topic<'a, 't>(
-        &'a self,
-        topic: &'t str,
-    ) -> impl Iterator<Item = (&'a Key, &'a Entry)> + use<'a, 't> {
-        self.keys.topic(topic)
-    }
-
-    /// Keys whose last write is `ver` or later, by version.
-    pub(super) fn since(&self, ver: u64) -> impl Iterator<Item = (&Key, &Entry)> {
-        self.keys.since(ver)
-    }
-
-    /// Version of the last deletion at or below `ver` that is still known.
-    pub(super) fn last_deletion(&self, ver: u64) -> Option<u64> {
-        self.keys.last_deletion(ver)
     }
 
     /// Writes `key`, and returns its old entry.

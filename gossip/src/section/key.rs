@@ -237,14 +237,8 @@ pub(super) fn value_size(value: Option<&Value>) -> usize {
         None => 1,
         Some(Value::Registered { .. }) => 12,
         Some(Value::Producer(record)) => {
-            let p = &record.producer;
-            32 + p.remote_address.len()
-                + p.hostname.len()
-                + p.broadcast_address.len()
-                + p.version.len()
-                + p.topology_zone.len()
-                + p.topology_region.len()
-                + record.keys.len()
+            let texts: usize = record.producer.texts().iter().map(|text| text.len()).sum();
+            32 + texts + record.keys.len()
         }
     }
 }

@@ -36,6 +36,7 @@ impl Default for Keys {
 }
 
 impl Keys {
+    /// Number of keys, deletions included.
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Few(row) => row.len(),
@@ -51,6 +52,7 @@ impl Keys {
         }
     }
 
+    /// The last write of the key at `place`.
     pub(super) fn at(&self, place: &dyn Place) -> Option<&Entry> {
         match self {
             Self::Few(row) => find(row, place).ok().map(|at| &row[at].1),

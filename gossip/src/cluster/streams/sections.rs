@@ -2,10 +2,10 @@
 
 use grapevine_protocol::Moment;
 
-use super::{PASSED_ON_MAX, Role, STAGED_BYTES_MAX};
+use super::{PASSED_ON_MAX, STAGED_BYTES_MAX};
 use crate::NodeId;
 use crate::cluster::{Cluster, ConnId};
-use crate::message::{Frame, Head, OwnedDelta, Purpose};
+use crate::message::{Frame, Head, OwnedDelta};
 use crate::section::{Delta, Op, SECTION_BYTES_MAX, Section, Snapshot};
 
 /// Bytes of writes in one frame, well below [`FRAME_BYTES_MAX`](crate::message::FRAME_BYTES_MAX).
@@ -27,8 +27,7 @@ impl Cluster {
     ) -> bool {
         let Some(conn) = self.streams.conns.get_mut(&id) else { return false };
         conn.sections += usize::from(is_last);
-        let passes_on = !matches!(conn.role, Role::Opener { purpose: Purpose::Join, .. })
-            && conn.sections <= PASSED_ON_MAX;
+        let passes_on = !conn.is_join() && conn.sections <= PASSED_ON_MAX;
         let Some((peer, _)) = conn.hello else { return false };
         let bytes: usize = part.ops.iter().map(Op::size).sum();
         let empty = || (owner, Snapshot { ops: vec![], ..part.clone() }, 0);
