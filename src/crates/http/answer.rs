@@ -15,6 +15,9 @@ const V1: HeaderValue = HeaderValue::from_static("nsq; version=1.0");
 const JSON: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
+/// The result of a handler.
+pub type Outcome = Result<Response, ApiError>;
+
 /// A refused request: the status, and the code that the client reads in `{"message":code}`.
 ///
 /// Source: `http_api.Err` and `http_api.V1`, internal/http_api/api_response.go (nsq 3103474b).
@@ -52,6 +55,11 @@ impl ApiError {
     /// 413 with `code`.
     pub const fn too_large(code: &'static str) -> Self {
         Self { status: StatusCode::PAYLOAD_TOO_LARGE, code }
+    }
+
+    /// 503 with `code`.
+    pub const fn unavailable(code: &'static str) -> Self {
+        Self { status: StatusCode::SERVICE_UNAVAILABLE, code }
     }
 }
 

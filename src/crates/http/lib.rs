@@ -22,7 +22,7 @@ mod serve;
 mod target;
 
 pub use access::{Guard, Identity, Need};
-pub use answer::{ApiError, empty, json, plain, text, v1_json_text};
+pub use answer::{ApiError, Outcome, empty, json, plain, text, v1_json_text};
 pub use body::{BodyError, UNREAD_BODY_BYTES_MAX, content_length, discard, read_body};
 pub use events::{EVENT_STREAM, Events};
 pub use framing::HEADER_BYTES_MAX;

@@ -1,7 +1,5 @@
 //! Paths: patterns, and how Go's httprouter corrects paths that are almost right.
 
-use std::fmt;
-
 use axum::body::Body;
 use axum::response::Response;
 use http::header::{CONTENT_TYPE, LOCATION};
@@ -12,21 +10,9 @@ use crate::query::unescape;
 
 /// A path in which `{name}` stands for any one segment that is not empty.
 #[derive(Clone, Debug)]
-pub(crate) struct Pattern {
-    path: &'static str,
-}
-
-impl fmt::Display for Pattern {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.path)
-    }
-}
+pub(crate) struct Pattern(pub(crate) &'static str);
 
 impl Pattern {
-    pub(crate) const fn new(path: &'static str) -> Self {
-        Self { path }
-    }
-
     /// Whether `path` matches exactly.
     pub(crate) fn matches(&self, path: &str) -> bool {
         self.zip(path, |want, have| want == have).is_some()
@@ -43,7 +29,7 @@ impl Pattern {
 
     fn zip(&self, path: &str, same: impl Fn(&str, &str) -> bool) -> Option<String> {
         let mut corrected = Vec::new();
-        let mut want = self.path.split('/');
+        let mut want = self.0.split('/');
         let mut have = path.split('/');
         loop {
             match (want.next(), have.next()) {
@@ -134,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_placeholder_takes_one_segment_that_is_not_empty() {
-        let config = Pattern::new("/config/{opt}");
+        let config = Pattern("/config/{opt}");
         assert!(config.matches("/config/log_level"));
         assert!(config.matches("/config/a b"));
         for other in ["/config", "/config/", "/config/a/b", "/Config/a", "/"] {

@@ -12,23 +12,16 @@ use std::task::{Context, Poll};
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 
-use crate::refusal::Refusal;
 use crate::requests::Requests;
 
 /// Whether the client of a request is still there. [`serve_connection`](crate::serve_connection)
 /// adds it to each request. In other requests, the client never goes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Presence(Arc<watch::Sender<bool>>);
-
-impl Default for Presence {
-    fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(false)))
-    }
-}
 
 impl Presence {
     /// Resolves when the client has closed its side of the connection or all of it, or the server
@@ -73,19 +66,8 @@ impl<IO: AsyncRead + Unpin> Watched<IO> {
         Self(Arc::new(Mutex::new(requests)))
     }
 
-    /// The refusal that ended reading, if there was one.
-    pub(crate) fn refusal(&self) -> Option<Refusal> {
-        self.0.lock().refusal()
-    }
-
-    /// Reads and drops everything until the other side has closed.
-    pub(crate) fn poll_drained(&self, context: &mut Context<'_>) -> Poll<()> {
-        self.0.lock().poll_drained(context)
-    }
-
-    /// Whether the other side has closed or reset; if not, the task is woken when it does.
-    pub(crate) fn poll_closed(&self, context: &mut Context<'_>) -> bool {
-        self.0.lock().poll_closed(context)
+    pub(crate) fn requests(&self) -> MutexGuard<'_, Requests<IO>> {
+        self.0.lock()
     }
 }
 
@@ -105,7 +87,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Watched<IO> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0.lock()).poll_write(context, bytes)
+        Pin::new(&mut self.0.lock().io).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -113,18 +95,18 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Watched<IO> {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.0.lock()).poll_write_vectored(context, slices)
+        Pin::new(&mut self.0.lock().io).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.lock().is_write_vectored()
+        self.0.lock().io.is_write_vectored()
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.lock()).poll_flush(context)
+        Pin::new(&mut self.0.lock().io).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.lock()).poll_shutdown(context)
+        Pin::new(&mut self.0.lock().io).poll_shutdown(context)
     }
 }

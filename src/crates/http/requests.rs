@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use crate::framing::{Framing, Front};
 use crate::refusal::Refusal;
@@ -25,7 +25,8 @@ const AHEAD_BYTES_MAX: usize = 16 << 10;
 /// A connection whose requests are written as hyper and NSQ's routes need them.
 #[derive(Debug)]
 pub(crate) struct Requests<IO> {
-    io: IO,
+    /// Answers are written straight to it.
+    pub(crate) io: IO,
     /// Bytes that were read but not passed on. Freed between requests: connections live long.
     held: BytesMut,
     /// The rewritten head of a request. It is passed on first.
@@ -177,36 +178,6 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Requests<IO> {
         }
         self.settled -= (buffer.filled().len() - before) as u64;
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<IO: AsyncWrite + Unpin> AsyncWrite for Requests<IO> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(context)
     }
 }
 

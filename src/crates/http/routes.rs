@@ -94,10 +94,16 @@ impl<S: Clone + Send + Sync + 'static> Default for Routes<S> {
 
 impl<S: Clone + Send + Sync + 'static> Routes<S> {
     /// `GET path`; `{name}` in it stands for one segment. The route needs `Need::Read`, unless
-    /// [`for_discovery`](Self::for_discovery) or [`open`](Self::open) follows.
+    /// [`for_admins`](Self::for_admins) or [`open`](Self::open) follows.
     #[must_use]
     pub fn get<T: 'static>(self, path: &'static str, handler: impl Handler<T, S>) -> Self {
-        self.route(Method::GET, MethodFilter::GET, path, handler)
+        self.route(Method::GET, path, handler)
+    }
+
+    /// `GET path` for consumers that look for producers. It needs `Need::Discovery`.
+    #[must_use]
+    pub fn discovery<T: 'static>(self, path: &'static str, handler: impl Handler<T, S>) -> Self {
+        self.get(path, handler).last(|route| route.need = Need::Discovery)
     }
 
     /// `GET path` for probes and scrapers. Their many requests are logged at level DEBUG only.
@@ -110,19 +116,19 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     /// `Need::Admin`.
     #[must_use]
     pub fn post<T: 'static>(self, path: &'static str, handler: impl Handler<T, S>) -> Self {
-        self.route(Method::POST, MethodFilter::POST, path, handler)
+        self.route(Method::POST, path, handler)
     }
 
     /// `DELETE path`, whose body is ignored.
     #[must_use]
     pub fn delete<T: 'static>(self, path: &'static str, handler: impl Handler<T, S>) -> Self {
-        self.route(Method::DELETE, MethodFilter::DELETE, path, handler)
+        self.route(Method::DELETE, path, handler)
     }
 
     /// `PUT path`, whose handler reads the body.
     #[must_use]
     pub fn put<T: 'static>(self, path: &'static str, handler: impl Handler<T, S>) -> Self {
-        self.route(Method::PUT, MethodFilter::PUT, path, handler).with_body()
+        self.route(Method::PUT, path, handler).with_body()
     }
 
     /// Lets the handler that was declared last read the body.
@@ -135,12 +141,6 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     #[must_use]
     pub fn open(self) -> Self {
         self.last(|route| route.need = Need::Nothing)
-    }
-
-    /// Requires `Need::Discovery` for the route that was declared last.
-    #[must_use]
-    pub fn for_discovery(self) -> Self {
-        self.last(|route| route.need = Need::Discovery)
     }
 
     /// Requires `Need::Admin` for the route that was declared last, although it changes nothing.
@@ -180,25 +180,17 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
 
     /// Gives the handlers their state.
     pub fn with_state(self, state: S) -> Api {
-        Api {
-            table: self.table,
-            router: self.router.with_state(state),
-            refusal: None,
-            guard: None,
-            gate: None,
-            home: None,
-            lost: None,
-        }
+        Api { table: self.table, router: self.router.with_state(state), ..Api::default() }
     }
 
     fn route<T: 'static>(
         mut self,
         method: Method,
-        filter: MethodFilter,
         path: &'static str,
         handler: impl Handler<T, S>,
     ) -> Self {
-        let pattern = Pattern::new(path);
+        let filter = MethodFilter::try_from(method.clone()).expect("axum knows the usual methods");
+        let pattern = Pattern(path);
         self.router = self.router.route(path, on(filter, handler));
         let need = if method == Method::GET { Need::Read } else { Need::Admin };
         self.table.push(Route { method, pattern, reads_body: false, need, logged: Logged::Always });
@@ -207,7 +199,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
 }
 
 /// An HTTP server's answers, without its sockets.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Api {
     table: Vec<Route>,
     router: Router,
@@ -239,7 +231,7 @@ impl Api {
 
     /// Every route as `GET /path`, with the permission that it needs.
     pub fn needs(&self) -> impl Iterator<Item = (String, Need)> {
-        self.table.iter().map(|route| (format!("{} {}", route.method, route.pattern), route.need))
+        self.table.iter().map(|route| (format!("{} {}", route.method, route.pattern.0), route.need))
     }
 
     /// Lets `guard` check every request for a path that exists.
@@ -299,10 +291,7 @@ impl Api {
     /// The redirect for a browser's request for `/`.
     fn home_for(&self, method: &Method, path: &str, headers: &HeaderMap) -> Option<Response> {
         let home = self.home.filter(|_| wants_page(method, headers) && path == "/")?;
-        let mut response = Response::default();
-        *response.status_mut() = StatusCode::SEE_OTHER;
-        response.headers_mut().insert(LOCATION, HeaderValue::from_static(home));
-        Some(response)
+        Some((StatusCode::SEE_OTHER, [(LOCATION, home)]).into_response())
     }
 
     /// Answers one request from `remote`.
@@ -340,9 +329,9 @@ impl Api {
                 }
             }
             Verdict::Redirect(to) => redirect(&parts.method, &to, parts.uri.query()),
-            Verdict::Options(methods) => with_allow(Response::default(), &methods),
+            Verdict::Options(methods) => [(ALLOW, methods)].into_response(),
             Verdict::WrongMethod(methods) => {
-                with_allow(ApiError::METHOD_NOT_ALLOWED.into_response(), &methods)
+                ([(ALLOW, methods)], ApiError::METHOD_NOT_ALLOWED).into_response()
             }
             Verdict::NotFound => match &self.refusal {
                 Some(text) => v1_json_text(StatusCode::FORBIDDEN, text.clone()),
@@ -363,18 +352,11 @@ impl Api {
 
     /// The answer to a request that the guard or the gate refuses.
     async fn refused(&self, route: &Route, path: &str, parts: &mut Parts) -> Option<Response> {
-        let refusal = self.guard.as_ref().and_then(|guard| guard.refusal(route.need, parts));
-        match refusal {
-            None => self.opened(path).await.err().map(|reason| not_ready(&reason)),
-            refusal => refusal,
+        if let Some(refusal) = self.guard.as_ref().and_then(|it| it.refusal(route.need, parts)) {
+            return Some(refusal);
         }
-    }
-
-    async fn opened(&self, path: &str) -> Result<(), String> {
-        match &self.gate {
-            Some(gate) if !gate.admits(path) => gate.opened().await,
-            Some(_) | None => Ok(()),
-        }
+        let gate = self.gate.as_ref().filter(|gate| !gate.admits(path))?;
+        gate.opened().await.err().map(|reason| not_ready(&reason))
     }
 
     /// Runs a handler. If the handler panics, the answer is 500.
@@ -443,24 +425,15 @@ fn wants_page(method: &Method, headers: &HeaderMap) -> bool {
 /// 503: load balancers and clients then try another server, or try again later.
 fn not_ready(reason: &str) -> Response {
     let body = go_json(&BTreeMap::from([("message", reason)]));
-    let mut response = v1_json_text(StatusCode::SERVICE_UNAVAILABLE, body.into());
-    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-    response
+    let response = v1_json_text(StatusCode::SERVICE_UNAVAILABLE, body.into());
+    ([(RETRY_AFTER, "1")], response).into_response()
 }
 
 /// The answer to bytes that are not HTTP. A V2 client recognises the leading `HTTP`.
 ///
 /// Source: Go net/http `conn.serve`.
 pub(crate) fn not_http() -> Response {
-    let mut response = plain(StatusCode::BAD_REQUEST, "400 Bad Request");
-    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    response
-}
-
-fn with_allow(mut response: Response, methods: &str) -> Response {
-    let methods = HeaderValue::from_str(methods).expect("method names are header values");
-    response.headers_mut().insert(ALLOW, methods);
-    response
+    ([(CONNECTION, "close")], plain(StatusCode::BAD_REQUEST, "400 Bad Request")).into_response()
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {

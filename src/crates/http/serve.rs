@@ -68,7 +68,7 @@ where
     let mut stopping = false;
     let ended = poll_fn(|context| {
         let mut progress = connection.poll_without_shutdown(context);
-        if progress.is_pending() && presence.is_asked_for() && io.poll_closed(context) {
+        if progress.is_pending() && presence.is_asked_for() && io.requests().poll_closed(context) {
             presence.end();
             progress = connection.poll_without_shutdown(context); // lets the handler answer now
         }
@@ -85,7 +85,8 @@ where
         debug!(remote = %remote.0, %error, "http connection failed");
     }
     drop(connection);
-    if let Some(refusal) = io.refusal() {
+    let refusal = io.requests().refusal();
+    if let Some(refusal) = refusal {
         debug!(remote = %remote.0, %refusal, "http request refused");
         io.write_all(refusal.answer().as_bytes()).await?;
     }
@@ -101,7 +102,7 @@ async fn linger<IO: AsyncRead + AsyncWrite + Unpin>(mut io: Watched<IO>) -> io::
     if io.shutdown().await.is_err() {
         return Ok(()); // the other side is gone already
     }
-    let drained = timeout(LINGER, poll_fn(|context| io.poll_drained(context)));
+    let drained = timeout(LINGER, poll_fn(|context| io.requests().poll_drained(context)));
     let _ = drained.await; // after the deadline, the kernel may reset the connection
     Ok(())
 }

@@ -4,18 +4,14 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::response::Response;
 use bytes::Bytes;
-use grapevine_http::{ApiError, BodyError, discard, json, read_body, text};
+use grapevine_http::{ApiError, BodyError, Outcome, discard, json, read_body, text};
 
 use crate::config::{ConfigValue, SetError};
 use crate::node::Node;
 
 /// `GET`: the value as text or JSON.
-pub(super) async fn show(
-    State(node): State<Arc<Node>>,
-    Path(option): Path<String>,
-) -> Result<Response, ApiError> {
+pub(super) async fn show(State(node): State<Arc<Node>>, Path(option): Path<String>) -> Outcome {
     answer(node.options.config_value(&option))
 }
 
@@ -26,7 +22,7 @@ pub(super) async fn change(
     State(node): State<Arc<Node>>,
     Path(option): Path<String>,
     body: Body,
-) -> Result<Response, ApiError> {
+) -> Outcome {
     let bytes_max = usize::try_from(node.options.max_msg_size).unwrap_or(usize::MAX);
     let new = new_value(body, bytes_max).await?;
     node.options.set(&option, &new).map_err(|error| {
@@ -50,7 +46,7 @@ pub(crate) async fn new_value(mut body: Body, bytes_max: usize) -> Result<Bytes,
 }
 
 /// The answer with an option's value; `None`: there is no such option.
-pub(crate) fn answer(value: Option<ConfigValue>) -> Result<Response, ApiError> {
+pub(crate) fn answer(value: Option<ConfigValue>) -> Outcome {
     Ok(match value.ok_or(ApiError::bad_request("INVALID_OPTION"))? {
         ConfigValue::Text(value) => text(value),
         ConfigValue::Number(value) => json(&value),

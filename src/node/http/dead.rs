@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
 use grapevine_broker::{IdSource, Letter, dead_topic};
-use grapevine_http::{ApiError, Query, json};
+use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
 use grapevine_protocol::documents::{LetterView, LettersDocument};
 use grapevine_protocol::{ChannelName, MessageId, TopicName};
@@ -170,10 +169,7 @@ impl Letters {
 }
 
 /// `GET /dead?topic=T&channel=C`: the oldest dead letters of a channel.
-pub(super) async fn show(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let wanted = Letters::of(&node, &query).await?;
     blocking(move || -> std::io::Result<_> {
         let ((letters, count), topic) = (wanted.find()?, wanted.dead.name().to_string());
@@ -185,10 +181,7 @@ pub(super) async fn show(
 
 /// `POST /dead/return?topic=T&channel=C`: gives dead letters back to their channel, and to no
 /// other. Their attempts begin anew.
-pub(super) async fn give_back(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn give_back(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let wanted = Letters::of(&node, &query).await?;
     let (registry, Letters { topic, channel, .. }) = (&node.registry, &*wanted);
     let is_known =
@@ -207,10 +200,7 @@ pub(super) async fn give_back(
 }
 
 /// `POST /dead/drop?topic=T&channel=C`: deletes dead letters.
-pub(super) async fn discard(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn discard(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let wanted = Letters::of(&node, &query).await?;
     let count = to_its_end(node, Arc::clone(&wanted), None).await?;
     let Letters { topic, channel, .. } = &*wanted;
@@ -219,10 +209,7 @@ pub(super) async fn discard(
 }
 
 /// `POST /dead/make?topic=T&channel=C&id=ID`: gives up a message that holds back others of its key.
-pub(super) async fn make(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn make(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let (topic, channel) = topic_and_channel(&query)?;
     let id = MessageId::from_bytes(query.require("id", "MISSING_ARG_ID")?.as_bytes());
     let id = id.and_then(|id| id.as_u64()).ok_or(ApiError::bad_request("INVALID_ARG_ID"))?;

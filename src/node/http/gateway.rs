@@ -10,7 +10,9 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use grapevine_http::{Api, ApiError, Presence, Query, Routes, json, plain, read_body, text};
+use grapevine_http::{
+    Api, ApiError, Outcome, Presence, Query, Routes, json, plain, read_body, text,
+};
 use grapevine_net::HttpError;
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{
@@ -63,14 +65,10 @@ pub(super) fn api(outside: Outside, (tcp_port, http_port): (u16, u16), is_tls: b
     let mut routes = Routes::default()
         .probe("/ping", async || plain(StatusCode::OK, "OK"))
         .open()
-        .get("/lookup", lookup)
-        .for_discovery()
-        .get("/topics", topics)
-        .for_discovery()
-        .get("/channels", channels)
-        .for_discovery()
-        .get("/nodes", nodes)
-        .for_discovery()
+        .discovery("/lookup", lookup)
+        .discovery("/topics", topics)
+        .discovery("/channels", channels)
+        .discovery("/nodes", nodes)
         .publish("/pub", pass_on)
         .publish("/mpub", pass_on);
     let node = outside.node.clone();
@@ -128,11 +126,7 @@ fn not_stored(document: &impl serde::Serialize) -> Response {
 }
 
 /// An unknown topic has the gateway too, so that a consumer is there from the first message.
-async fn lookup(
-    State(door): State<Arc<Door>>,
-    headers: HeaderMap,
-    query: Query,
-) -> Result<Response, ApiError> {
+async fn lookup(State(door): State<Arc<Door>>, headers: HeaderMap, query: Query) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
     let channels = door.outside.gateway.directory().channels(topic).await;
     Ok(not_stored(&LookupDocument { channels, producers: door.producers(&headers).collect() }))
@@ -142,7 +136,7 @@ async fn topics(State(door): State<Arc<Door>>) -> Response {
     json(&TopicsDocument { topics: door.outside.gateway.directory().topics().await })
 }
 
-async fn channels(State(door): State<Arc<Door>>, query: Query) -> Result<Response, ApiError> {
+async fn channels(State(door): State<Arc<Door>>, query: Query) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
     Ok(json(&ChannelsDocument { channels: door.outside.gateway.directory().channels(topic).await }))
 }
@@ -194,7 +188,7 @@ async fn at_another_node(
     request: &Parts,
     body: Bytes,
     mut refusal: ApiError,
-) -> Result<Response, ApiError> {
+) -> Outcome {
     let target = request.uri.path_and_query().map_or("/", |target| target.as_str());
     let secret = request.headers.get(AUTHORIZATION).and_then(|secret| secret.to_str().ok());
     let secret = secret.map(|secret| ("authorization", secret));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_http::{ApiError, BodyError, Query, Remote, discard, json, read_body, text};
+use grapevine_http::{ApiError, BodyError, Outcome, Query, Remote, discard, json, read_body, text};
 use grapevine_net::task;
 use grapevine_protocol::documents::{ErrorDocument, PolicyDocument};
 use grapevine_protocol::text_of_file;
@@ -29,7 +29,7 @@ pub(super) async fn change(
     State(node): State<Arc<Node>>,
     axum::Extension(remote): axum::Extension<Remote>,
     mut body: Body,
-) -> Result<Response, ApiError> {
+) -> Outcome {
     let new = match read_body(&mut body, POLICY_BYTES_MAX).await {
         Ok(new) => new,
         Err(BodyError::TooLong) => {
@@ -50,12 +50,12 @@ pub(super) async fn change(
 pub(super) async fn remove(
     State(node): State<Arc<Node>>,
     axum::Extension(remote): axum::Extension<Remote>,
-) -> Result<Response, ApiError> {
+) -> Outcome {
     let before = node.registry.policies.document().text;
     replace(&node, &remote, String::new()).await.map(|_| text(before))
 }
 
-async fn replace(node: &Node, remote: &Remote, new: String) -> Result<Response, ApiError> {
+async fn replace(node: &Node, remote: &Remote, new: String) -> Outcome {
     let origin = format!("{} at {}", remote.0, node.options.broadcast_address);
     let registry = Arc::clone(&node.registry);
     let taken = task::blocking(move || registry.set_policies(new, &origin)).await;

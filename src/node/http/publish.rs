@@ -13,7 +13,7 @@ use grapevine_broker::{Named, PublishError};
 use grapevine_http::{ApiError, BodyError, Query, content_length, discard, read_body, text};
 use grapevine_protocol::{parse_mpub, split_mpub_lines};
 use grapevine_storage::Batch;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, header};
 
 use super::topics::topic_name;
 use crate::node::topic::push_marked;
@@ -24,20 +24,16 @@ pub(super) const BODY_TOO_BIG: ApiError = ApiError::too_large("BODY_TOO_BIG");
 const INVALID_DEFER: ApiError = ApiError::bad_request("INVALID_DEFER");
 
 /// Not stored: the topic or the node is closing, or the disk fails. nsqd has one code for all.
-pub(super) const EXITING: ApiError =
-    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "EXITING" };
+pub(super) const EXITING: ApiError = ApiError::unavailable("EXITING");
 
 /// Not stored: the node is draining.
-pub(super) const DRAINING: ApiError =
-    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "DRAINING" };
+pub(super) const DRAINING: ApiError = ApiError::unavailable("DRAINING");
 
 /// Not stored: a queue is full, or `-max-disk-bytes` is reached.
-pub(super) const QUEUE_FULL: ApiError =
-    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "QUEUE_FULL" };
+pub(super) const QUEUE_FULL: ApiError = ApiError::unavailable("QUEUE_FULL");
 
 /// Fewer copies than `-min-replicas`.
-const NOT_ENOUGH_REPLICAS: ApiError =
-    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "NOT_ENOUGH_REPLICAS" };
+const NOT_ENOUGH_REPLICAS: ApiError = ApiError::unavailable("NOT_ENOUGH_REPLICAS");
 
 /// Size of a record in a batch without its body, to reserve the right capacity.
 const RECORD_BYTES: usize = 40;

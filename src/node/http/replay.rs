@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
 use data_encoding::BASE64;
 use grapevine_broker::{MessageState, PeekLimits, Seen, Target};
-use grapevine_http::{ApiError, Query, json};
+use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
 use grapevine_protocol::MessageId;
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
@@ -34,10 +33,7 @@ const STATES: [(&str, MessageState); 3] = [
 ];
 
 /// `GET /channel/peek?topic=T&channel=C`: messages that wait, are in flight, or deferred.
-pub(super) async fn peek(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn peek(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let state = query.first("state");
     let wanted: Vec<_> =
@@ -67,23 +63,15 @@ pub(super) async fn peek(
         }
         Ok::<_, std::io::Error>(Some(MessagesDocument { messages }))
     });
-    match looked.await {
-        Ok(Ok(Some(document))) => Ok(json(&document)),
-        Ok(Ok(None)) => Err(CHANNEL_NOT_FOUND),
-        Ok(Err(error)) => {
-            error!(%error, "cannot read messages to show them");
-            Err(ApiError::INTERNAL_ERROR)
-        }
-        Err(_) => Err(ApiError::INTERNAL_ERROR),
-    }
+    let looked = looked.await.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| {
+        error!(%error, "cannot read messages to show them");
+        ApiError::INTERNAL_ERROR
+    });
+    Ok(json(&looked?.ok_or(CHANNEL_NOT_FOUND)?))
 }
 
 /// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
-pub(super) async fn seek(
-    State(node): State<Arc<Node>>,
-    method: Method,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Query) -> Outcome {
     let (topic, channel) = topic_of_channel(&node, &query)?;
     let to = query.require("to", "MISSING_ARG_TO")?;
     let to = (place(to, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_TO"))?, drops(&query)?);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_gossip::NodeId;
-use grapevine_http::{ApiError, Query, json};
+use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::{ChapterDocument, HolderDocument, ReplicasDocument};
 use grapevine_replication::{REPLICAS_MAX, Report, Role};
@@ -13,6 +13,8 @@ use serde::Serialize;
 
 use super::topics::topic_name;
 use crate::node::Node;
+
+const NODE_IS_ALIVE: ApiError = ApiError::bad_request("NODE_IS_ALIVE");
 
 /// `GET /replicas[?topic=T]`.
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {
@@ -29,10 +31,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
 
 /// `POST /replicas/serve?node=ID`: claims the chapters of a node that never returns, without
 /// waiting for `-takeover-after`.
-pub(super) async fn serve(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn serve(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     let registry = &node.registry;
     let chapters = registry.replication.serve_chapters_of(registry.clock().moment(), id);
@@ -41,14 +40,11 @@ pub(super) async fn serve(
 
 /// `POST /replicas/forget?node=ID`: the node never comes back. This node serves its chapters, and
 /// does not remember finished ones for it.
-pub(super) async fn forget(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn forget(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     let registry = &node.registry;
     if id == registry.replication.identity().0 {
-        return Err(ApiError::bad_request("NODE_IS_ALIVE"));
+        return Err(NODE_IS_ALIVE);
     }
     registry.cluster().handle().forget(id);
     let chapters = registry.replication.forget(registry.clock().moment(), id);
@@ -56,16 +52,11 @@ pub(super) async fn forget(
 }
 
 /// `POST /members/forget?node=ID`: all nodes stop listing a member that is down.
-pub(super) async fn forget_member(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn forget_member(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     match node.registry.cluster().handle().forget(id) {
         true => Ok(grapevine_http::empty()),
-        false if id == node.registry.replication.identity().0 => {
-            Err(ApiError::bad_request("NODE_IS_ALIVE"))
-        }
+        false if id == node.registry.replication.identity().0 => Err(NODE_IS_ALIVE),
         false => Err(ApiError::not_found("NODE_NOT_FOUND")),
     }
 }
@@ -81,20 +72,14 @@ struct WishDocument {
 }
 
 /// `GET /topic/replicas?topic=T`.
-pub(super) async fn of_topic(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn of_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let topic = topic_name(&query)?;
     Ok(wish(&node, &topic))
 }
 
 /// `POST /topic/replicas?topic=T&n=2`: sets the number at every node. `n=0`: as policies and flags
 /// say.
-pub(super) async fn wish_for_topic(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn wish_for_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let topic = topic_name(&query)?;
     let number = query.require("n", "MISSING_ARG_N")?.parse::<u8>().ok();
     let number = number.filter(|&number| number <= REPLICAS_MAX);
@@ -122,21 +107,14 @@ fn wish(node: &Node, topic: &TopicName) -> Response {
 /// The parameter `node`: a node that is not alive, or this node itself.
 fn absent_node(node: &Node, query: &Query) -> Result<NodeId, ApiError> {
     let id = query.require("node", "MISSING_ARG_NODE")?;
-    let id = u64::from_str_radix(id, 16).map_err(|_| ApiError::bad_request("INVALID_ARG_NODE"))?;
-    let registry = &node.registry;
-    if NodeId(id) == registry.replication.identity().0 {
-        return Ok(NodeId(id));
+    let id = u64::from_str_radix(id, 16).map(NodeId);
+    let id = id.map_err(|_| ApiError::bad_request("INVALID_ARG_NODE"))?;
+    let members = node.registry.cluster().handle().members();
+    let is_alive = members.iter().any(|member| member.node == id && member.state != "down");
+    if is_alive && id != node.registry.replication.identity().0 {
+        return Err(NODE_IS_ALIVE);
     }
-    let is_alive = registry
-        .cluster()
-        .handle()
-        .members()
-        .iter()
-        .any(|member| member.node == NodeId(id) && member.state != "down");
-    if is_alive {
-        return Err(ApiError::bad_request("NODE_IS_ALIVE"));
-    }
-    Ok(NodeId(id))
+    Ok(id)
 }
 
 fn document(deleted: bool, report: Report) -> ChapterDocument {

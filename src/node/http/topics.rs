@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_http::{ApiError, Query, empty};
+use grapevine_http::{ApiError, Outcome, Query, empty};
 use grapevine_net::task;
 use grapevine_protocol::documents::DROPPED_HEADER;
 use grapevine_protocol::{ChannelName, TopicName};
@@ -16,8 +16,6 @@ use tracing::info;
 use super::replay::{drops, place, refusal};
 use crate::node::lookup::api::topic_and_channel;
 use crate::node::{Node, Topic, wall_ns};
-
-type Outcome = Result<Response, ApiError>;
 
 const TOPIC_NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
 pub(super) const CHANNEL_NOT_FOUND: ApiError = ApiError::not_found("CHANNEL_NOT_FOUND");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_http::{Api, ApiError, Presence, Query, Routes, empty, json, plain};
+use grapevine_http::{Api, ApiError, Outcome, Presence, Query, Routes, empty, json, plain};
 use grapevine_protocol::documents::{
     ChannelsDocument, DebugProducer, LookupDocument, MembersDocument, NodeProducer, NodesDocument,
     TopicsDocument, VersionDocument,
@@ -77,22 +77,14 @@ pub(crate) fn view(source: Arc<dyn LookupSource>) -> Api {
 
 fn view_routes() -> Routes<Arc<dyn LookupSource>> {
     Routes::default()
-        .get("/lookup", lookup)
-        .for_discovery()
-        .get("/topics", topics)
-        .for_discovery()
-        .get("/channels", channels)
-        .for_discovery()
-        .get("/nodes", nodes)
-        .for_discovery()
+        .discovery("/lookup", lookup)
+        .discovery("/topics", topics)
+        .discovery("/channels", channels)
+        .discovery("/nodes", nodes)
         .get("/members", members)
 }
 
-async fn lookup(
-    State(source): Source,
-    client: Presence,
-    query: Query,
-) -> Result<Response, ApiError> {
+async fn lookup(State(source): Source, client: Presence, query: Query) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
     let answer = Wait::of(&query)?.answer(&*source, topic, &client).await;
     Ok(aged(&*source, answer))
@@ -102,7 +94,7 @@ async fn topics(State(source): Source) -> Response {
     aged(&*source, json(&TopicsDocument { topics: source.topics() }))
 }
 
-async fn channels(State(source): Source, query: Query) -> Result<Response, ApiError> {
+async fn channels(State(source): Source, query: Query) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
     Ok(aged(&*source, json(&ChannelsDocument { channels: source.channels(topic) })))
 }
@@ -119,29 +111,29 @@ async fn debug(State(source): Source) -> Response {
     aged(&*source, json(&source.debug()))
 }
 
-async fn create_topic(State(source): Source, query: Query) -> Result<Response, ApiError> {
+async fn create_topic(State(source): Source, query: Query) -> Outcome {
     source.create_topic(&topic_name(&query)?);
     Ok(empty())
 }
 
-async fn delete_topic(State(source): Source, query: Query) -> Result<Response, ApiError> {
+async fn delete_topic(State(source): Source, query: Query) -> Outcome {
     source.delete_topic(query.require("topic", "MISSING_ARG_TOPIC")?);
     Ok(empty())
 }
 
-async fn tombstone_topic(State(source): Source, query: Query) -> Result<Response, ApiError> {
+async fn tombstone_topic(State(source): Source, query: Query) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
     source.tombstone(topic, query.require("node", "MISSING_ARG_NODE")?);
     Ok(empty())
 }
 
-async fn create_channel(State(source): Source, query: Query) -> Result<Response, ApiError> {
+async fn create_channel(State(source): Source, query: Query) -> Outcome {
     let (topic, channel) = topic_and_channel(&query)?;
     source.create_channel(&topic, &channel);
     Ok(empty())
 }
 
-async fn delete_channel(State(source): Source, query: Query) -> Result<Response, ApiError> {
+async fn delete_channel(State(source): Source, query: Query) -> Outcome {
     let (topic, channel) = topic_and_channel(&query)?;
     if source.delete_channel(&topic, &channel) {
         Ok(empty())

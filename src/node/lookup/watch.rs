@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use grapevine_http::{ApiError, Presence, Query, v1_json_text};
+use grapevine_http::{ApiError, Outcome, Presence, Query, v1_json_text};
 use grapevine_protocol::{go_json, parse_go_duration};
 use http::header::HeaderName;
 use http::{HeaderValue, StatusCode};
@@ -27,8 +27,7 @@ const INDEX: HeaderName = HeaderName::from_static("x-nsq-gossip-index");
 const AGE: HeaderName = HeaderName::from_static("x-nsq-gossip-age");
 
 /// [`LookupSource::watch`] has no free place.
-const TOO_MANY: ApiError =
-    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "TOO_MANY_WATCHES" };
+const TOO_MANY: ApiError = ApiError::unavailable("TOO_MANY_WATCHES");
 
 const NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
 
@@ -54,14 +53,8 @@ impl Wait {
     ///
     /// `INVALID_WAIT`, `INVALID_INDEX`.
     pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
-        let time = match query.first("wait") {
-            None => Duration::ZERO,
-            Some(text) => {
-                let nanos = parse_go_duration(text).ok().and_then(|ns| u64::try_from(ns).ok());
-                let time = nanos.map(Duration::from_nanos);
-                time.ok_or(ApiError::bad_request("INVALID_WAIT"))?.min(WAIT_MAX)
-            }
-        };
+        let time = query.first("wait").map_or(Some(Duration::ZERO), go_duration);
+        let time = time.ok_or(ApiError::bad_request("INVALID_WAIT"))?.min(WAIT_MAX);
         let index = query.first("index").map(str::parse).transpose();
         let index = index.map_err(|_| ApiError::bad_request("INVALID_INDEX"))?;
         Ok(Self { index, time })
@@ -78,7 +71,7 @@ impl Wait {
         source: &dyn LookupSource,
         topic: &str,
         client: &Presence,
-    ) -> Result<Response, ApiError> {
+    ) -> Outcome {
         let mut answer = Answer::of(source, topic);
         if self.time.is_zero() || self.index != Some(answer.index) {
             return Ok(answer.into_response());
@@ -101,6 +94,11 @@ impl Wait {
         }
         Ok(answer.into_response())
     }
+}
+
+/// Parses a duration of Go that is not negative.
+pub(crate) fn go_duration(text: &str) -> Option<Duration> {
+    u64::try_from(parse_go_duration(text).ok()?).ok().map(Duration::from_nanos)
 }
 
 /// An answer of `/lookup` and its index.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use grapevine_gossip::NodeId;
-use grapevine_http::{ApiError, Query, read_body, v1_json_text};
+use grapevine_http::{ApiError, Outcome, Query, read_body, v1_json_text};
 use grapevine_protocol::{go_json, read_go_json};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -60,7 +60,7 @@ pub(super) async fn answer(
     State(node): State<Arc<Node>>,
     caller: Caller,
     request: Request,
-) -> Result<Response, ApiError> {
+) -> Outcome {
     let (parts, mut body) = request.into_parts();
     let Ok(lines) = read_body(&mut body, BODY_BYTES_MAX).await else {
         return Ok(publish::answer(Err(BODY_TOO_BIG), body).await);

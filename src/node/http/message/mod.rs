@@ -12,13 +12,14 @@ use axum::extract::FromRequestParts;
 use bytes::Bytes;
 use grapevine_http::{Api, ApiError, Query, Routes};
 use grapevine_net::{Answer, authorization};
-use grapevine_protocol::{Verb, parse_go_duration};
+use grapevine_protocol::Verb;
 use http::StatusCode;
 use http::request::Parts;
 
 use crate::http_auth::Visitor;
 use crate::node::Node;
 use crate::node::gateway::ANSWER_TIME_MAX;
+use crate::node::lookup::watch::go_duration;
 
 /// Take, finish, requeue and touch.
 pub(super) const PATHS: [&str; 4] =
@@ -28,8 +29,7 @@ pub(super) const PATHS: [&str; 4] =
 const COUNT_MAX: usize = 100;
 
 /// The node that has the message does not answer.
-pub(super) const NODE_UNREACHABLE: ApiError =
-    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "NODE_UNREACHABLE" };
+pub(super) const NODE_UNREACHABLE: ApiError = ApiError::unavailable("NODE_UNREACHABLE");
 
 const FORBIDDEN: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "FORBIDDEN" };
 
@@ -75,9 +75,6 @@ fn time(
     max: Duration,
     code: &'static str,
 ) -> Result<Option<Duration>, ApiError> {
-    let read = |text| {
-        let nanos = parse_go_duration(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
-        nanos.map(Duration::from_nanos).filter(|time| *time <= max)
-    };
+    let read = |text| go_duration(text).filter(|time| *time <= max);
     query.first(key).map(|text| read(text).ok_or(ApiError::bad_request(code))).transpose()
 }

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use grapevine_broker::{Delivery, SubscribeError};
-use grapevine_http::{ApiError, Presence, Query, discard, json};
+use grapevine_http::{ApiError, Outcome, Presence, Query, discard, json};
 use grapevine_net::task::Tasks;
 use grapevine_protocol::{ChannelName, MessageId, TopicName, go_json, read_go_json};
 use http::StatusCode;
@@ -30,12 +30,10 @@ use crate::node::gateway::receipt::Receipt;
 use crate::node::http::publish::EXITING;
 use crate::node::lookup::api::topic_and_channel;
 
-const TOO_MANY_WAITING: ApiError =
-    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "TOO_MANY_WAITING" };
+const TOO_MANY_WAITING: ApiError = ApiError::unavailable("TOO_MANY_WAITING");
 
 /// `-max-channel-consumers` leaves no place for the consumer `http`.
-const TOO_MANY_CONSUMERS: ApiError =
-    ApiError { status: StatusCode::SERVICE_UNAVAILABLE, code: "TOO_MANY_CONSUMERS" };
+const TOO_MANY_CONSUMERS: ApiError = ApiError::unavailable("TOO_MANY_CONSUMERS");
 
 /// Bytes of a message in the answer beside its body, at most.
 const FIELDS_BYTES_MAX: u64 = 512;
@@ -104,7 +102,7 @@ pub(super) async fn take(
     (caller, client): (Caller, Presence),
     query: Query,
     mut body: Body,
-) -> Result<Response, ApiError> {
+) -> Outcome {
     discard(&mut body).await;
     let is_raw = match query.first("format") {
         None | Some("json") => false,
