@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use grapevine_broker::{OrderLimits, Settings};
 use grapevine_protocol::{Limits, ServerSettings};
+use grapevine_replication::Config;
 use rustls::ServerConfig;
 
 use super::copies::ReplicationOptions;
@@ -41,12 +42,15 @@ pub(super) fn registry_options(options: &Options) -> RegistryOptions {
         replication: ReplicationOptions {
             replicas: options.replicas.clone(),
             min_replicas: u8::try_from(options.min_replicas).unwrap_or(u8::MAX),
-            timeout: options.replication_timeout,
-            takeover_after: options.takeover_after,
-            repair_after: options.repair_after,
-            repair_rate: options.repair_rate,
-            forget_after: options.forget_after,
-            message_bytes_max: usize::try_from(options.max_msg_size).unwrap_or(usize::MAX),
+            config: Config {
+                replication_timeout: options.replication_timeout,
+                takeover_after: options.takeover_after,
+                repair_after: options.repair_after,
+                repair_rate: options.repair_rate,
+                forget_after: options.forget_after,
+                record_bytes_max: usize::try_from(options.max_msg_size).unwrap_or(usize::MAX),
+                ..Config::default()
+            },
         },
     }
 }

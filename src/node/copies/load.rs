@@ -47,7 +47,7 @@ impl Registry {
     /// When a file cannot be read.
     pub(crate) fn load_chapters(&self) -> io::Result<()> {
         let mut has_copies = self.replication.has_wishes() || self.policies.policies().has_copies();
-        let is_old = self.time_away()? >= self.replication.options.forget_after;
+        let is_old = self.time_away()? >= self.replication.options.config.forget_after;
         if !is_old {
             self.find_own_chapters()?;
         }

@@ -50,34 +50,8 @@ pub struct ReplicationOptions {
     pub replicas: Vec<ReplicasRule>,
     /// `-min-replicas`.
     pub min_replicas: u8,
-    /// `-replication-timeout`.
-    pub timeout: Duration,
-    /// `-takeover-after`.
-    pub takeover_after: Duration,
-    /// `-repair-after`.
-    pub repair_after: Duration,
-    /// `-repair-rate`, in bytes a second.
-    pub repair_rate: u64,
-    /// `-forget-after`.
-    pub forget_after: Duration,
-    /// `-max-msg-size`, in bytes.
-    pub message_bytes_max: usize,
-}
-
-impl Default for ReplicationOptions {
-    fn default() -> Self {
-        let usual = Config::default();
-        Self {
-            replicas: Vec::new(),
-            min_replicas: 1,
-            timeout: usual.replication_timeout,
-            takeover_after: usual.takeover_after,
-            repair_after: usual.repair_after,
-            repair_rate: usual.repair_rate,
-            forget_after: usual.forget_after,
-            message_bytes_max: usual.record_bytes_max,
-        }
-    }
+    /// Periods and limits of the core.
+    pub config: Config,
 }
 
 /// The core that keeps copies, with its streams and files.
@@ -112,16 +86,7 @@ struct Locked {
 
 impl Replication {
     pub(crate) fn new((me, epoch): (NodeId, u64), options: ReplicationOptions) -> Self {
-        let config = Config {
-            replication_timeout: options.timeout,
-            takeover_after: options.takeover_after,
-            repair_after: options.repair_after,
-            repair_rate: options.repair_rate,
-            forget_after: options.forget_after,
-            record_bytes_max: options.message_bytes_max,
-            ..Config::default()
-        };
-        let core = Replicator::new(me, epoch, config);
+        let core = Replicator::new(me, epoch, options.config);
         let is_on = ReplicasRule::most_replicas(&options.replicas) > 1;
         Self {
             options,
@@ -211,16 +176,6 @@ impl Replication {
         let is_listed = self.state.lock().core.list(now, chapter, channel, first);
         self.has_work.notify_one();
         is_listed
-    }
-
-    /// Tells the core that this node has appended records to a chapter.
-    pub(crate) fn appended(&self, now: Moment, chapter: &Chapter, end: Cursor) {
-        self.tell(now, Input::Appended { chapter, end });
-    }
-
-    /// Tells the core that this node has ended a chapter.
-    pub(crate) fn ended(&self, now: Moment, chapter: &Chapter, end: Cursor) {
-        self.tell(now, Input::Ended { chapter, end });
     }
 
     /// Tells the core what has happened to a chapter in its topic.

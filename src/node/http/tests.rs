@@ -49,7 +49,8 @@ impl Bench {
         let registry_options = RegistryOptions {
             replication: crate::node::ReplicationOptions {
                 replicas: options.replicas.clone(),
-                ..crate::node::ReplicationOptions::default()
+                min_replicas: 1,
+                config: Default::default(),
             },
             settings: Settings {
                 mem_queue_size: options.mem_queue_size,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use grapevine_broker::{Copier, NewPart, Now, PublishError, Wakes};
 use grapevine_protocol::ChannelName;
 use grapevine_protocol::documents::ReplicationStats;
-use grapevine_replication::{Chapter, Summary, TooFew, Wanted};
+use grapevine_replication::{Chapter, Input, Summary, TooFew, Wanted};
 use grapevine_storage::{Batch, Cursor, DirDisk, Log, PartId, PartName};
 use tracing::{info, warn};
 
@@ -88,8 +88,9 @@ impl Copier<DirDisk> for NodeCopier<'_> {
         })?;
         let options = registry.file_options(&topic.name);
         let options = if part.is_side { options.side } else { options.log };
+        let ended = Input::Ended { chapter: &chapter, end: Cursor::default() };
         let (log, _) = Log::open(topic.part_disk(chapter.name()), options)
-            .inspect_err(|_| registry.replication.ended(now, &chapter, Cursor::default()))?;
+            .inspect_err(|_| registry.replication.tell(now, ended))?;
         topic.copies.is_used.store(true, Ordering::Relaxed);
         registry.replication.places().begin(&chapter, topic);
         Ok((chapter.name(), log))
@@ -139,7 +140,8 @@ impl NodeCopier<'_> {
 impl Drop for NodeCopier<'_> {
     fn drop(&mut self) {
         if let Some((chapter, end, _)) = &self.appended {
-            self.topic.registry.replication.appended(self.now.mono, chapter, *end);
+            let appended = Input::Appended { chapter, end: *end };
+            self.topic.registry.replication.tell(self.now.mono, appended);
         }
     }
 }

@@ -154,7 +154,11 @@ mod tests {
             segment_bytes_max: 100_000,
             sync_every: 1,
             init_grace: Duration::ZERO,
-            replication: ReplicationOptions::default(),
+            replication: ReplicationOptions {
+                replicas: Vec::new(),
+                min_replicas: 1,
+                config: Default::default(),
+            },
         };
         Registry::new(
             DataPath::open(folder).unwrap(),
