@@ -162,6 +162,16 @@ impl Topic {
         self.with(|core, now, wakes| core.expire(now, wakes));
     }
 
+    /// The same for a reader, which must not make a quiet topic busy. Returns the time of the look.
+    fn expire_if_due(self: &Arc<Self>) -> Now {
+        let now = self.now();
+        let is_due = self.core.lock().next_due().is_some_and(|due| due <= now.mono);
+        if is_due {
+            self.expire();
+        }
+        now
+    }
+
     /// Compares all delays with a wall clock that was set.
     pub(crate) fn clock_was_set(self: &Arc<Self>) {
         self.with(|core, now, _| core.clock_was_set(now));
@@ -406,11 +416,7 @@ impl Topic {
     ///
     /// Reading the figures is no activity: a quiet topic stays quiet, however often it is read.
     pub fn stats(self: &Arc<Self>, wants: &dyn Fn(&ChannelName) -> bool) -> TopicStats {
-        let now = self.registry.now();
-        let is_due = self.core.lock().next_due().is_some_and(|due| due <= now.mono);
-        if is_due {
-            self.expire();
-        }
+        let now = self.expire_if_due();
         self.core.lock().stats(now, wants)
     }
 

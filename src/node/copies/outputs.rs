@@ -144,11 +144,8 @@ impl Worker {
         let must_sync = self.registry.is_fsync && written.iter().any(|(_, end)| end.is_ok());
         let synced = if must_sync { self.sync(chapter) } else { Ok(()) };
         for (from, end) in written {
-            let (end, topic) = (synced.as_ref().and(end.as_ref().copied()), Some(&chapter.topic));
-            match end {
-                Ok(_) => self.registry.health.succeeded(Task::Copy, topic),
-                Err(error) => self.registry.health.failed(Task::Copy, topic, error),
-            }
+            let end = synced.as_ref().and(end.as_ref().copied());
+            self.registry.health.tried(Task::Copy, Some(&chapter.topic), end.err());
             let (is_written, end) = (end.is_ok(), end.unwrap_or_default());
             self.tell(Input::Written { chapter, from, end, is_written });
         }
@@ -184,11 +181,7 @@ impl Worker {
         // Records on the device are worth nothing without the state: the next start removes them.
         let is_durable = is_durable || registry.is_fsync && !dir.path().exists();
         let saved = registry.mark_format().and_then(|()| dir.write_state(&state, is_durable));
-        let topic = Some(&chapter.topic);
-        match &saved {
-            Ok(()) => self.registry.health.succeeded(Task::Copy, topic),
-            Err(error) => self.registry.health.failed(Task::Copy, topic, error),
-        }
+        registry.health.tried(Task::Copy, Some(&chapter.topic), saved.as_ref().err());
         self.tell(Input::Saved { chapter, version, is_saved: saved.is_ok() });
     }
 

@@ -20,8 +20,7 @@ impl TopicOwner for Owner<'_> {
     fn tell(&self, notice: Notice<'_>) {
         let (topic, health) = (self.name, &self.registry.health);
         match notice {
-            Notice::Tried(task, Ok(())) => health.succeeded(task.into(), Some(topic)),
-            Notice::Tried(task, Err(error)) => health.failed(task.into(), Some(topic), error),
+            Notice::Tried(task, it) => health.tried(task.into(), Some(topic), it.as_ref().err()),
             Notice::Deleted => health.forget(topic),
             Notice::Bounded => {
                 warn!(%topic, "policies keep messages out; /metrics counts them");

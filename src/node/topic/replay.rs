@@ -66,11 +66,7 @@ impl Topic {
         state: MessageState,
         wanted: (PeekLimits, Wants<'_>),
     ) -> io::Result<Option<Vec<Seen>>> {
-        let now = self.now();
-        let is_due = self.core.lock().next_due().is_some_and(|due| due <= now.mono);
-        if is_due {
-            self.expire();
-        }
+        let now = self.expire_if_due();
         self.core.lock().peek_where(channel, state, wanted, now)
     }
 
@@ -123,7 +119,10 @@ impl Topic {
         match target {
             Target::Newest => return Ok(seek),
             Target::Time(at) if at > now.wall => return Err(SeekError::Future),
-            Target::Oldest | Target::Time(_) | Target::Id(_) => self.check_past(channel)?,
+            _ if channel.is_ephemeral() || self.name.is_ephemeral() => {
+                return Err(SeekError::Ephemeral);
+            }
+            Target::Oldest | Target::Time(_) | Target::Id(_) => {}
         }
         while !self.core.lock().search(&mut seek, now)? {}
         match target {
@@ -154,13 +153,5 @@ impl Topic {
         }
         self.create_channel(channel);
         self.seek(channel, to, false).map(drop)
-    }
-
-    /// Checks that the channel can go back.
-    fn check_past(&self, channel: &ChannelName) -> Result<(), SeekError> {
-        if channel.is_ephemeral() || self.name.is_ephemeral() {
-            return Err(SeekError::Ephemeral);
-        }
-        Ok(())
     }
 }

@@ -90,21 +90,21 @@ impl Room {
     }
 }
 
+/// Size and free bytes of the data path's file system; `None` if it does not answer.
+pub(crate) fn size_and_free(registry: &Registry) -> Option<(u64, u64)> {
+    let disk = statvfs(registry.data_path().dir()).ok()?;
+    Some((disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize)))
+}
+
 /// Measures how much room is left, and lets history make room in time.
 pub(crate) fn look(registry: &Registry) {
-    let has_bound = registry.room.figures().is_some();
-    let topics = if has_bound { registry.all_topics() } else { Vec::new() };
+    let bound = registry.room.figures();
+    let topics = if bound.is_some() { registry.all_topics() } else { Vec::new() };
     let used: u64 = topics.iter().map(|topic| topic.disk_bytes()).sum();
-    let disk = statvfs(registry.data_path().dir()).ok();
-    let disk = disk.map(|disk| {
-        let of = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        (of(disk.f_blocks), of(disk.f_bavail))
-    });
+    let disk = size_and_free(registry);
     let lacking =
         |(size, free): (u64, u64)| (size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(free);
-    let of_bound = registry
-        .room
-        .figures()
+    let of_bound = bound
         .map_or(0, |(max, _)| lacking((max, max.saturating_sub(used))) + used.saturating_sub(max));
     let freed = give_up_history(registry, of_bound.max(disk.map_or(0, lacking)));
     // History that is on its way out refuses no publisher.

@@ -158,6 +158,14 @@ impl Health {
         self.is_troubled.store(!troubles.is_empty(), Ordering::Release);
     }
 
+    /// Records a task that has ended, with its `error` if it failed.
+    pub(crate) fn tried(&self, task: Task, topic: Option<&TopicName>, error: Option<&io::Error>) {
+        match error {
+            None => self.succeeded(task, topic),
+            Some(error) => self.failed(task, topic, error),
+        }
+    }
+
     /// Removes the troubles of a deleted topic.
     pub fn forget(&self, topic: &TopicName) {
         let mut troubles = self.troubles.lock();

@@ -12,3 +12,19 @@ pub(super) mod policies;
 pub(super) mod statsd;
 pub(super) mod storekeeper;
 pub(super) mod timekeeper;
+
+use std::time::Duration;
+
+use grapevine_net::task;
+use tokio::time::MissedTickBehavior;
+
+/// Runs `look`, which may wait for the disk, each second until it panics.
+pub(super) async fn each_second(mut look: impl FnMut() + Send + 'static) {
+    let mut looks = tokio::time::interval(Duration::from_secs(1));
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        looks.tick().await;
+        let Ok(((), again)) = task::blocking(move || (look(), look)).await else { return };
+        look = again;
+    }
+}

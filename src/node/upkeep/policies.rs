@@ -6,14 +6,11 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use grapevine_broker::Policies;
-use grapevine_net::task;
 use grapevine_storage::DataPath;
 use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
 
 use crate::config::{POLICY_BYTES_MAX, check_new_policies, parse_policies, read_text};
@@ -24,9 +21,6 @@ use crate::node::tcp::auth::Stamp;
 mod share;
 
 pub(in crate::node) use self::share::run;
-
-/// Time between two looks at the file.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Longest origin of policies, in bytes.
 const ORIGIN_BYTES_MAX: usize = 200;
@@ -136,10 +130,7 @@ impl Registry {
     pub(crate) fn set_policies(&self, text: String, origin: &str) -> Result<(), String> {
         let now = u64::try_from(wall_ns() / 1_000_000).unwrap_or(0);
         let version = now.max(self.policies.document().version.saturating_add(1));
-        let mut origin = origin.to_owned();
-        while origin.len() > ORIGIN_BYTES_MAX {
-            origin.pop();
-        }
+        let origin = origin[..origin.floor_char_boundary(ORIGIN_BYTES_MAX)].to_owned();
         self.adopt_policies(Document { version, text, origin })
     }
 
@@ -247,18 +238,7 @@ impl PolicyFile {
 
     /// Looks at the file each second, for ever.
     pub(crate) async fn watch(mut self, registry: Arc<Registry>) {
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            looks.tick().await;
-            let registry = Arc::clone(&registry);
-            let looked = task::blocking(move || {
-                self.look(&registry);
-                self
-            });
-            let Ok(file) = looked.await else { return };
-            self = file;
-        }
+        super::each_second(move || self.look(&registry)).await;
     }
 
     /// Applies the policies of a changed file. A wrong file changes nothing.

@@ -38,17 +38,27 @@ pub(crate) async fn run(node: Arc<Node>, mut stopped: watch::Receiver<bool>) {
     let mut rounds = tokio::time::interval_at(Instant::now() + interval, interval);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut reported = Reported::default();
-    let mut health = Health::default();
+    let (address, mut is_failing) = (&node.options.statsd_address, false);
+    // Each change is logged once.
+    let mut log = |pushed: io::Result<()>| {
+        let was_failing = std::mem::replace(&mut is_failing, pushed.is_err());
+        match pushed {
+            Err(error) if !was_failing => {
+                warn!(address, %error, "cannot push to statsd; it is tried again each interval");
+            }
+            Ok(()) if was_failing => info!(address, "statsd can be reached again"),
+            Ok(()) | Err(_) => {}
+        }
+    };
     loop {
         tokio::select! {
             _ = rounds.tick() => {}
             _ = stopped.wait_for(|is_stopped| *is_stopped) => return,
         }
-        let address = &node.options.statsd_address;
         let sockets = match open(address).await {
             Ok(sockets) => sockets,
             Err(error) => {
-                health.failed(address, &error);
+                log(Err(error));
                 continue;
             }
         };
@@ -63,10 +73,7 @@ pub(crate) async fn run(node: Arc<Node>, mut stopped: watch::Receiver<bool>) {
                 return;
             }
         };
-        match send(sockets, &packets, interval.saturating_sub(ROUND_TIME_MAX), &mut stopped).await {
-            Ok(()) => health.succeeded(address),
-            Err(error) => health.failed(address, &error),
-        }
+        log(send(sockets, &packets, interval.saturating_sub(ROUND_TIME_MAX), &mut stopped).await);
     }
 }
 
@@ -148,26 +155,6 @@ async fn send(
         result = result.and(send_one(&mut sockets, packet).await);
     }
     result
-}
-
-/// Whether statsd can be reached. Each change is logged once.
-#[derive(Debug, Default)]
-struct Health {
-    is_failing: bool,
-}
-
-impl Health {
-    fn failed(&mut self, address: &str, error: &io::Error) {
-        if !std::mem::replace(&mut self.is_failing, true) {
-            warn!(address, %error, "cannot push to statsd; it is tried again each interval");
-        }
-    }
-
-    fn succeeded(&mut self, address: &str) {
-        if std::mem::take(&mut self.is_failing) {
-            info!(address, "statsd can be reached again");
-        }
-    }
 }
 
 #[cfg(test)]

@@ -65,16 +65,9 @@ fn save_ids(registry: &Registry, saved: u64) -> u64 {
     if high_water == saved {
         return saved;
     }
-    match registry.save_ids() {
-        Ok(()) => {
-            registry.health.succeeded(Task::Ids, None);
-            high_water
-        }
-        Err(error) => {
-            registry.health.failed(Task::Ids, None, &error);
-            saved
-        }
-    }
+    let error = registry.save_ids().err();
+    registry.health.tried(Task::Ids, None, error.as_ref());
+    if error.is_none() { high_water } else { saved }
 }
 
 /// Tests the disk for tasks that failed and were not tried since. The topics' own rounds end the
@@ -89,12 +82,8 @@ fn see_what_is_over(registry: &Registry) {
             Task::Copy => !registry.replication.places().has_doubt(&topic),
             Task::Sync | Task::Checkpoint | Task::Move | Task::Ids => false,
         };
-        if !can_try {
-            continue;
-        }
-        match registry.try_disk(&topic) {
-            Ok(()) => registry.health.succeeded(task, Some(&topic)),
-            Err(error) => registry.health.failed(task, Some(&topic), &error),
+        if can_try {
+            registry.health.tried(task, Some(&topic), registry.try_disk(&topic).err().as_ref());
         }
     }
 }

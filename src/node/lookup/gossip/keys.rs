@@ -1,19 +1,14 @@
 //! Reads the file of `-gossip-key-file`, and reads it again after each change.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use grapevine_gossip::Handle;
 use grapevine_gossip::envelope::Keyring;
-use grapevine_net::task;
-use tokio::time::MissedTickBehavior;
 use tracing::{error, info};
 
 use crate::config::{KEY_FILE_BYTES_MAX, parse_keys, read_text};
 use crate::node::tcp::auth::Stamp;
-
-/// Time between two checks of the file.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+use crate::node::upkeep::each_second;
 
 /// The file, and its stamp at the last check.
 #[derive(Debug)]
@@ -38,17 +33,7 @@ impl KeyFile {
 
     /// Checks the file each second, and gives changed keys to `gossip`.
     pub(super) async fn watch(mut self, gossip: Handle) {
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            looks.tick().await;
-            let looked = task::blocking(move || (self.look(), self)).await;
-            let Ok((changed, file)) = looked else { return };
-            self = file;
-            if let Some(keys) = changed {
-                gossip.set_keys(keys);
-            }
-        }
+        each_second(move || self.look().into_iter().for_each(|keys| gossip.set_keys(keys))).await;
     }
 
     /// Returns the keys if the file has changed. Logs an error if the file is not valid.

@@ -18,7 +18,7 @@ pub(super) struct Reported {
     topics: BTreeMap<TopicName, TopicCounters>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct TopicCounters {
     /// Differs from that of a deleted topic with the same name.
     number: u64,
@@ -35,7 +35,7 @@ struct ChannelCounters {
 }
 
 /// A report that is being written.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Report<'a> {
     prefix: &'a str,
     packet_bytes_max: usize,
@@ -56,46 +56,27 @@ impl<'a> Report<'a> {
         quantiles: &'a [f64],
         before: Reported,
     ) -> Self {
-        Self {
-            prefix,
-            packet_bytes_max,
-            quantiles,
-            before,
-            after: Reported::default(),
-            packets: Vec::new(),
-            line: Vec::new(),
-        }
+        Self { prefix, packet_bytes_max, quantiles, before, ..Self::default() }
     }
 
     /// Adds a topic and its channels. Unlike the name, `number` belongs to this topic only.
     pub(super) fn topic(&mut self, number: u64, stats: &TopicStats) {
         let before = self.before.topics.remove(&stats.name);
         // Unlike nsqd, which subtracts a deleted topic's counters from those of the new one.
-        let before = before.filter(|before| before.number == number);
-        let mut before = before.unwrap_or(TopicCounters {
-            number,
-            message_count: 0,
-            message_bytes: 0,
-            channels: BTreeMap::new(),
-        });
+        let mut counted = before.filter(|before| before.number == number).unwrap_or_default();
+        counted.number = number;
         let name = format!("topic.{}", stats.name);
-        self.counter(&name, "message_count", added(stats.message_count, before.message_count));
-        self.counter(&name, "message_bytes", added(stats.message_bytes, before.message_bytes));
+        self.counter(&name, "message_count", stats.message_count, &mut counted.message_count);
+        self.counter(&name, "message_bytes", stats.message_bytes, &mut counted.message_bytes);
         self.gauge(&name, "depth", stats.depth);
         self.gauge(&name, "backend_depth", stats.backend_depth);
         self.latency(&name, stats.latency.as_ref());
-        let mut channels = BTreeMap::new();
+        let mut known = std::mem::take(&mut counted.channels);
         for channel in &stats.channels {
-            let before = before.channels.remove(&channel.name).unwrap_or_default();
-            channels.insert(channel.name.clone(), self.channel(&name, channel, before));
+            let before = known.remove(&channel.name).unwrap_or_default();
+            counted.channels.insert(channel.name.clone(), self.channel(&name, channel, before));
         }
-        let after = TopicCounters {
-            number,
-            message_count: stats.message_count,
-            message_bytes: stats.message_bytes,
-            channels,
-        };
-        self.after.topics.insert(stats.name.clone(), after);
+        self.after.topics.insert(stats.name.clone(), counted);
     }
 
     /// Adds the memory of the process. `gc_runs` is 0, because there is no garbage collector.
@@ -103,7 +84,7 @@ impl<'a> Report<'a> {
         for (name, value) in memory.gauges() {
             self.gauge("mem", name, value);
         }
-        self.counter("mem", "gc_runs", 0);
+        self.add("mem", "gc_runs", 0, 'c');
     }
 
     /// The datagrams, and the counters for the next report.
@@ -115,23 +96,19 @@ impl<'a> Report<'a> {
         &mut self,
         topic: &str,
         stats: &ChannelStats,
-        before: ChannelCounters,
+        mut counted: ChannelCounters,
     ) -> ChannelCounters {
         let name = format!("{topic}.channel.{}", stats.name);
-        self.counter(&name, "message_count", added(stats.message_count, before.message_count));
+        self.counter(&name, "message_count", stats.message_count, &mut counted.message_count);
         self.gauge(&name, "depth", stats.depth);
         self.gauge(&name, "backend_depth", stats.backend_depth);
         self.gauge(&name, "in_flight_count", stats.in_flight_count);
         self.gauge(&name, "deferred_count", stats.deferred_count);
-        self.counter(&name, "requeue_count", added(stats.requeue_count, before.requeue_count));
-        self.counter(&name, "timeout_count", added(stats.timeout_count, before.timeout_count));
+        self.counter(&name, "requeue_count", stats.requeue_count, &mut counted.requeue_count);
+        self.counter(&name, "timeout_count", stats.timeout_count, &mut counted.timeout_count);
         self.gauge(&name, "clients", stats.consumers.len() as u64);
         self.latency(&name, stats.latency.as_ref());
-        ChannelCounters {
-            message_count: stats.message_count,
-            requeue_count: stats.requeue_count,
-            timeout_count: stats.timeout_count,
-        }
+        counted
     }
 
     fn latency(&mut self, name: &str, latency: Option<&Histogram<u64>>) {
@@ -143,8 +120,11 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn counter(&mut self, name: &str, figure: &str, added: u64) {
-        self.add(name, figure, added, 'c');
+    /// Adds the increase since `counted`, and updates that. A lower value is from a new channel,
+    /// which began at 0.
+    fn counter(&mut self, name: &str, figure: &str, value: u64, counted: &mut u64) {
+        let before = std::mem::replace(counted, value);
+        self.add(name, figure, value.checked_sub(before).unwrap_or(value), 'c');
     }
 
     fn gauge(&mut self, name: &str, figure: &str, value: u64) {
@@ -162,14 +142,6 @@ impl<'a> Report<'a> {
             }
             Some(_) | None => self.packets.push(self.line.clone()),
         }
-    }
-}
-
-/// Increase of a counter. A lower value is from a new channel, which began at 0.
-const fn added(now: u64, before: u64) -> u64 {
-    match now.checked_sub(before) {
-        Some(added) => added,
-        None => now,
     }
 }
 
