@@ -33,23 +33,28 @@ pub(super) struct Listeners {
 impl Listeners {
     /// Binds what the options want; HTTPS only with a certificate.
     pub(super) async fn open(options: &Options, has_tls: bool) -> Result<Self, StartError> {
-        let named = |flag| move |error| StartError::Listen { flag, error };
         let https = if has_tls { &options.https_address } else { &Address::Off };
         let mut taken = Taken::new("/lookup is answered on the HTTP port");
+        let given = &options.basics.given;
         Ok(Self {
-            tcp: Listener::bind(&options.tcp_address).await.map_err(named("tcp-address"))?,
-            http: Listener::bind(&options.http_address).await.map_err(named("http-address"))?,
-            https: Listener::bind(https).await.map_err(named("https-address"))?,
+            tcp: bind("tcp-address", &options.tcp_address).await?,
+            http: bind("http-address", &options.http_address).await?,
+            https: bind("https-address", https).await?,
             lookup_http: taken
-                .bind(&options.basics.given, "lookup-http-address", &options.lookup_http_address)
+                .bind(given, "lookup-http-address", &options.lookup_http_address)
                 .await?,
             lookup_tcp: taken
-                .bind(&options.basics.given, "lookup-tcp-address", &options.lookup_tcp_address)
+                .bind(given, "lookup-tcp-address", &options.lookup_tcp_address)
                 .await?,
             gateway: GatewayListeners::open(options).await?,
             taken,
         })
     }
+}
+
+/// Binds the `address` of `flag`; `None` if it is off.
+async fn bind(flag: &'static str, address: &Address) -> Result<Option<Listener>, StartError> {
+    Listener::bind(address).await.map_err(|error| StartError::Listen { flag, error })
 }
 
 /// The sockets of a gateway.
@@ -60,9 +65,6 @@ pub(super) struct GatewayListeners {
 
 impl GatewayListeners {
     pub(super) async fn open(options: &Options) -> Result<Self, StartError> {
-        let bind = async |flag, address| {
-            Listener::bind(address).await.map_err(|error| StartError::Listen { flag, error })
-        };
         let tcp = bind("gateway-tcp-address", &options.gateway_tcp_address).await?;
         Ok(Self { tcp, http: bind("gateway-http-address", &options.gateway_http_address).await? })
     }
@@ -113,13 +115,13 @@ impl Taken {
         flag: &'static str,
         address: &Address,
     ) -> Result<Option<Listener>, StartError> {
-        match Listener::bind(address).await {
-            Err(error) if !given.contains_key(flag) => {
+        match bind(flag, address).await {
+            Err(StartError::Listen { error, .. }) if !given.contains_key(flag) => {
                 self.reason.get_or_insert(error.kind());
                 self.lookup.push(format!("-{flag}={address}"));
                 Ok(None)
             }
-            result => result.map_err(|error| StartError::Listen { flag, error }),
+            result => result,
         }
     }
 

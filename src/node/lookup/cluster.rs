@@ -9,7 +9,7 @@ use grapevine_gossip::{Handle, LookupView};
 use grapevine_protocol::{ChannelName, TopicName};
 use tracing::warn;
 
-use super::lookupd::Lookupds;
+use super::lookupd::{Lookupds, Registrations};
 
 /// The gossip agent's handle, and the nsqlookupds to register with, if any. Methods only queue a
 /// change; only `async` methods wait.
@@ -43,29 +43,27 @@ impl ClusterLink {
 
     pub(crate) fn topic_created(&self, topic: &TopicName) {
         self.handle.topic_created(topic);
-        if let Some(lookupds) = &self.lookupds {
-            lookupds.topic_created(topic);
-        }
+        self.tell_lookupds(|wanted| wanted.topic_created(topic));
     }
 
     pub(crate) fn topic_deleted(&self, topic: &TopicName) {
         self.handle.topic_deleted(topic);
-        if let Some(lookupds) = &self.lookupds {
-            lookupds.topic_deleted(topic);
-        }
+        self.tell_lookupds(|wanted| wanted.topic_deleted(topic));
     }
 
     pub(crate) fn channel_created(&self, topic: &TopicName, channel: &ChannelName) {
         self.handle.channel_created(topic, channel);
-        if let Some(lookupds) = &self.lookupds {
-            lookupds.channel_created(topic, channel);
-        }
+        self.tell_lookupds(|wanted| wanted.channel_created(topic, channel));
     }
 
     pub(crate) fn channel_deleted(&self, topic: &TopicName, channel: &str) {
         self.handle.channel_deleted(topic, channel);
+        self.tell_lookupds(|wanted| wanted.channel_deleted(topic, channel));
+    }
+
+    fn tell_lookupds(&self, change: impl FnOnce(&mut Registrations)) {
         if let Some(lookupds) = &self.lookupds {
-            lookupds.channel_deleted(topic, channel);
+            lookupds.change(change);
         }
     }
 

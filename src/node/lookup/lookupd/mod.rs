@@ -18,8 +18,8 @@ use tokio::sync::{Semaphore, watch};
 use tracing::{info, warn};
 
 use self::peer::Peer;
-use self::standings::Standings;
-use self::wanted::{Change, Registrations};
+use self::standings::{Standing, Standings};
+pub(super) use self::wanted::Registrations;
 use crate::config::Options;
 use crate::node::tcp::upgrade::Tls;
 
@@ -78,14 +78,11 @@ impl Lookupds {
         let mut peers: BTreeMap<String, Tasks<()>> = BTreeMap::new();
         loop {
             let wanted: BTreeSet<String> = addresses.borrow_and_update().iter().cloned().collect();
-            let ended: Vec<String> =
-                peers.keys().filter(|&address| !wanted.contains(address)).cloned().collect();
-            for address in ended {
+            let ended = peers.extract_if(.., |address, _| !wanted.contains(address));
+            for (address, mut peer) in Vec::from_iter(ended) {
                 info!(address, "no longer registering with nsqlookupd");
                 self.standings.forget(&address);
-                if let Some(mut peer) = peers.remove(&address) {
-                    peer.shutdown().await;
-                }
+                peer.shutdown().await;
             }
             for address in wanted {
                 self.standings.want(&address);
@@ -104,37 +101,10 @@ impl Lookupds {
         }
     }
 
-    pub(crate) fn topic_created(&self, topic: &TopicName) {
-        self.change(|registrations| registrations.topic_created(topic));
-    }
-
-    pub(crate) fn topic_deleted(&self, topic: &TopicName) {
-        self.change(|registrations| registrations.topic_deleted(topic));
-    }
-
-    pub(crate) fn channel_created(&self, topic: &TopicName, channel: &ChannelName) {
-        self.change(|registrations| registrations.channel_created(topic, channel));
-    }
-
-    pub(crate) fn channel_deleted(&self, topic: &TopicName, channel: &str) {
-        self.change(|registrations| registrations.channel_deleted(topic, channel));
-    }
-
-    fn change(&self, how: impl FnOnce(&mut Registrations)) {
+    /// Changes the registrations, and wakes the tasks that send them.
+    pub(super) fn change(&self, how: impl FnOnce(&mut Registrations)) {
         how(&mut self.registrations.lock());
         self.changed.send_replace(());
-    }
-
-    fn changes(&self) -> watch::Receiver<()> {
-        self.changed.subscribe()
-    }
-
-    fn all(&self) -> (Vec<Change>, u64) {
-        self.registrations.lock().all()
-    }
-
-    fn since(&self, position: u64, max: usize) -> Option<Vec<Change>> {
-        self.registrations.lock().since(position, max)
     }
 
     /// Records an nsqlookupd's answer to IDENTIFY.
@@ -147,7 +117,7 @@ impl Lookupds {
             );
         }
         let http_address = host_port(&identity.broadcast_address, identity.http_port);
-        self.standings.found(address, is_named.then_some(http_address));
+        self.standings.set(address, Standing::Found(is_named.then_some(http_address)));
     }
 
     /// Waits until an nsqlookupd was reached, if any is configured. Gives up at `grace` after the
@@ -179,13 +149,14 @@ impl Lookupds {
         for address in addresses {
             let name = utf8_percent_encode(topic.as_str(), NON_ALPHANUMERIC);
             let url = format!("http://{address}/channels?topic={name}");
-            asking.spawn(ask(self.http.clone(), address, url));
+            let answer = ask(self.http.clone(), url);
+            asking.spawn(async { (address, answer.await) });
         }
         let mut channels = BTreeSet::new();
-        for known in asking.join_all().await {
+        for (address, known) in asking.join_all().await {
             match known {
                 Ok(known) => channels.extend(known),
-                Err((address, reason)) => {
+                Err(reason) => {
                     warn!(%topic, address, reason, "nsqlookupd does not tell the topic's channels");
                 }
             }
@@ -213,24 +184,15 @@ struct Channels {
     channels: Option<Vec<String>>,
 }
 
-async fn ask(
-    http: HttpClient,
-    address: String,
-    url: String,
-) -> Result<Vec<ChannelName>, (String, String)> {
-    let answer = match http.get(&url, &[]).await {
-        Ok(answer) if answer.status == 200 => answer,
-        Ok(answer) => return Err((address, format!("status {}", answer.status))),
-        Err(error) => return Err((address, error.to_string())),
-    };
-    match read_go_json::<Channels>(&answer.body) {
-        Ok(Channels { channels }) => {
-            let names =
-                channels.into_iter().flatten().filter_map(|name| ChannelName::new(name).ok());
-            Ok(names.filter(|name| !name.is_ephemeral()).collect())
-        }
-        Err(error) => Err((address, format!("not a list of channels: {error}"))),
+async fn ask(http: HttpClient, url: String) -> Result<Vec<ChannelName>, String> {
+    let answer = http.get(&url, &[]).await.map_err(|error| error.to_string())?;
+    if answer.status != 200 {
+        return Err(format!("status {}", answer.status));
     }
+    let Channels { channels } =
+        read_go_json(&answer.body).map_err(|error| format!("not a list of channels: {error}"))?;
+    let names = channels.into_iter().flatten().filter_map(|name| ChannelName::new(name).ok());
+    Ok(names.filter(|name| !name.is_ephemeral()).collect())
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use super::Lookupds;
+use super::standings::Standing;
 
 /// Timeout of a connection, of each write, and of each read of an answer.
 ///
@@ -106,13 +107,13 @@ impl Peer {
 
     async fn attend(&self) -> Result<std::convert::Infallible, PeerError> {
         // Subscribed before the list is read, so that no later change is missed.
-        let mut changed = self.lookupds.changes();
+        let mut changed = self.lookupds.changed.subscribe();
         let registered = self.register().await;
         if let Err(PeerError::Answer(_) | PeerError::Identify(_)) = &registered {
-            self.lookupds.standings.found_other(&self.address);
+            self.lookupds.standings.set(&self.address, Standing::Other);
         } else if registered.is_err() {
             // Also ends requests for channels, which would delay every new topic.
-            self.lookupds.standings.lost(&self.address);
+            self.lookupds.standings.set(&self.address, Standing::Lost);
         }
         let (mut connection, position) = registered?;
         self.follow(&mut connection, position, &mut changed).await
@@ -123,7 +124,7 @@ impl Peer {
         let mut connection = Connection::open(&self.address, self.answer_bytes_max).await?;
         let identity = connection.identify(&self.me).await?;
         self.lookupds.found(&self.address, &identity);
-        let (list, position) = self.lookupds.all();
+        let (list, position) = self.lookupds.registrations.lock().all();
         for part in list.chunks(COMMANDS_MAX) {
             connection.command_all(part).await?;
         }
@@ -141,7 +142,8 @@ impl Peer {
         let mut ping = tokio::time::interval(PING_INTERVAL);
         ping.reset();
         loop {
-            let changes = self.lookupds.since(position, COMMANDS_MAX).ok_or(PeerError::Behind)?;
+            let changes = self.lookupds.registrations.lock().since(position, COMMANDS_MAX);
+            let changes = changes.ok_or(PeerError::Behind)?;
             if !changes.is_empty() {
                 connection.command_all(&changes).await?;
                 position += changes.len() as u64;

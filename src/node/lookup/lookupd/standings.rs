@@ -13,7 +13,7 @@ const STARTING: Duration = Duration::from_secs(30);
 
 /// State of one nsqlookupd.
 #[derive(Clone, Debug, Eq, PartialEq)]
-enum Standing {
+pub(super) enum Standing {
     /// The first attempt is running.
     Untried,
     /// The last attempt failed.
@@ -53,22 +53,8 @@ impl Standings {
         });
     }
 
-    /// Records that an nsqlookupd answered, and its HTTP address.
-    pub(super) fn found(&self, address: &str, http_address: Option<String>) {
-        self.set(address, Standing::Found(http_address));
-    }
-
-    /// Records a failed attempt.
-    pub(super) fn lost(&self, address: &str) {
-        self.set(address, Standing::Lost);
-    }
-
-    /// Records that the server at this address is no nsqlookupd.
-    pub(super) fn found_other(&self, address: &str) {
-        self.set(address, Standing::Other);
-    }
-
-    fn set(&self, address: &str, standing: Standing) {
+    /// Records the result of an attempt.
+    pub(super) fn set(&self, address: &str, standing: Standing) {
         self.all.send_modify(|all| {
             if let Some(known) = all.get_mut(address) {
                 *known = standing;
@@ -122,18 +108,18 @@ mod tests {
         assert!(has_answer(&Standings::new(&[])).await, "none to wait for");
         let standings = Standings::new(&["a:1".to_owned(), "b:1".to_owned()]);
         assert!(!has_answer(&standings).await);
-        standings.lost("a:1");
+        standings.set("a:1", Standing::Lost);
         assert!(!has_answer(&standings).await, "b is not tried yet");
-        standings.lost("b:1");
+        standings.set("b:1", Standing::Lost);
         assert!(!has_answer(&standings).await, "both may be starting");
-        standings.found("b:1", None);
+        standings.set("b:1", Standing::Found(None));
         assert!(has_answer(&standings).await);
     }
 
     #[tokio::test]
     async fn who_waits_goes_on_with_the_answer() {
         let standings = Standings::new(&["a:1".to_owned()]);
-        let answer = async { standings.found("a:1", Some("a:2".to_owned())) };
+        let answer = async { standings.set("a:1", Standing::Found(Some("a:2".to_owned()))) };
         let (is_answered, ()) = tokio::join!(standings.first_answer(GRACE), answer);
         assert!(is_answered);
         assert_eq!(standings.http_addresses(), BTreeSet::from(["a:2".to_owned()]));
@@ -143,7 +129,7 @@ mod tests {
     async fn one_that_is_not_wanted_is_not_asked_whatever_it_still_says() {
         let standings = Standings::new(&["a:1".to_owned()]);
         standings.forget("a:1");
-        standings.found("a:1", Some("a:2".to_owned()));
+        standings.set("a:1", Standing::Found(Some("a:2".to_owned())));
         assert_eq!(standings.http_addresses(), BTreeSet::new());
         assert!(has_answer(&standings).await);
     }

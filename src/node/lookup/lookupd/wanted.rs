@@ -34,7 +34,7 @@ impl fmt::Display for Change {
 /// This state machine has no I/O. Each connection reads [`all`](Self::all) once, then the changes
 /// [`since`](Self::since) its position. So no connection delays another.
 #[derive(Debug, Default)]
-pub(super) struct Registrations {
+pub(crate) struct Registrations {
     topics: BTreeMap<TopicName, BTreeSet<ChannelName>>,
     changes: VecDeque<Change>,
     /// Number of changes ever made, which is the position after the last one.
@@ -43,7 +43,7 @@ pub(super) struct Registrations {
 
 impl Registrations {
     /// Records a new topic.
-    pub(super) fn topic_created(&mut self, topic: &TopicName) {
+    pub(crate) fn topic_created(&mut self, topic: &TopicName) {
         if !self.topics.contains_key(topic) {
             self.topics.insert(topic.clone(), BTreeSet::new());
             self.push(Change::Register(topic.clone(), None));
@@ -54,7 +54,7 @@ impl Registrations {
     ///
     /// The order is nsqd's: the topic, then its channels. Source: `Topic.exit`, nsqd/topic.go
     /// (nsq 3103474b).
-    pub(super) fn topic_deleted(&mut self, topic: &TopicName) {
+    pub(crate) fn topic_deleted(&mut self, topic: &TopicName) {
         let Some(channels) = self.topics.remove(topic) else { return };
         self.push(Change::Unregister(topic.clone(), None));
         for channel in channels {
@@ -63,7 +63,7 @@ impl Registrations {
     }
 
     /// Records a new channel, and its topic.
-    pub(super) fn channel_created(&mut self, topic: &TopicName, channel: &ChannelName) {
+    pub(crate) fn channel_created(&mut self, topic: &TopicName, channel: &ChannelName) {
         let is_new = self.topics.entry(topic.clone()).or_default().insert(channel.clone());
         if is_new {
             self.push(Change::Register(topic.clone(), Some(channel.clone())));
@@ -71,7 +71,7 @@ impl Registrations {
     }
 
     /// Records the deletion of a channel.
-    pub(super) fn channel_deleted(&mut self, topic: &TopicName, channel: &str) {
+    pub(crate) fn channel_deleted(&mut self, topic: &TopicName, channel: &str) {
         let Some(channels) = self.topics.get_mut(topic) else { return };
         let channel = channels.get(channel).cloned();
         if let Some(channel) = channel.filter(|channel| channels.remove(channel)) {
