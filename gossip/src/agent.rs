@@ -36,8 +36,7 @@ use driver::Driver;
 use state::StateDir;
 use watches::Watches;
 
-pub use self::figures::Move;
-pub use figures::{Figures, Moves};
+pub use figures::{Figures, Move, Moves};
 pub use handle::{Handle, Member};
 pub use watches::{WATCHES_MAX, Watch};
 
@@ -162,7 +161,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         left: watch::Sender::new(false),
         sides: side::Sides::default(),
     });
-    let handle = Handle::new(Arc::clone(&shared));
+    let handle = Handle { shared: Arc::clone(&shared) };
     handle.set_producer_info(config.producer);
     task::spawn(Driver::new(shared, socket, listener, state).run());
     Ok(handle)
@@ -233,28 +232,17 @@ impl Shared {
         at.into()
     }
 
-    fn is_left(&self) -> bool {
-        *self.left.borrow()
-    }
-
     /// Records that a member went down. Counts it only if the member did not leave by itself.
     fn went_down(&self, member: &Identity) {
         let left = self.cluster.lock().membership().left().get(&member.node).copied();
         let has_left = left.is_some_and(|epoch| epoch >= member.epoch);
+        let what = if has_left { "left" } else { "down" };
         let mut moves = self.moves.lock();
-        moves.recent.add(
-            now_since(self.started).wall_ns,
-            member,
-            if has_left { "left" } else { "down" },
-        );
+        moves.add_recent(now_since(self.started).wall_ns, member, what);
         if !has_left {
             moves.went_down(member);
             tracing::info!(node = %member.node, address = %member.addr, "member down");
         }
-    }
-
-    fn address_rival(&self) -> Option<Identity> {
-        self.cluster.lock().address_rival()
     }
 
     /// Whether other machines can take part in gossip without a key.

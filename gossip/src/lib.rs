@@ -63,7 +63,7 @@ use serde::{Deserialize, Serialize};
 pub use agent::{Handle, side};
 pub use producer::Producer;
 pub use section::ProducerId;
-pub use view::{Lookup, LookupView, NodeEntry, Registration};
+pub use view::{Lookup, LookupView, NodeEntry};
 
 /// The id of a node: random, kept in `node.id` of its data directory.
 #[derive(

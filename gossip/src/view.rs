@@ -7,15 +7,11 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use dashmap::DashMap;
+use grapevine_protocol::documents::{DebugProducer, NEVER_TOMBSTONED};
 use grapevine_protocol::is_ephemeral;
 
 use crate::producer::{Producer, ProducerRecord};
 use crate::section::Name;
-
-/// `tombstoned_at` of a producer that was never tombstoned: Go's zero time in `UnixNano`.
-///
-/// Source: `/debug` of nsqlookupd, nsqlookupd/http.go:331-356 (nsq 3103474b).
-pub const NEVER_TOMBSTONED_NS: i64 = -6_795_364_578_871_345_152;
 
 /// The answer to `/lookup?topic=`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -33,21 +29,6 @@ pub struct NodeEntry {
     pub producer: Arc<Producer>,
     /// Its topics, sorted, and whether it is tombstoned for each.
     pub topics: Vec<(String, bool)>,
-}
-
-/// One registration of `/debug`.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Registration {
-    /// The producer.
-    pub producer: Arc<Producer>,
-    /// Its id in nsqlookupd: the remote address.
-    pub id: String,
-    /// Wall-clock time (ns since 1970) of its last update as far as this node knows.
-    pub last_update_ns: i64,
-    /// Whether it is tombstoned.
-    pub tombstoned: bool,
-    /// When it was tombstoned (ns since 1970), or [`NEVER_TOMBSTONED_NS`].
-    pub tombstoned_at_ns: i64,
 }
 
 /// Receives the topics whose answers may have changed.
@@ -139,8 +120,8 @@ impl LookupView {
 
     /// The registration table as `/debug` shows it: keys are `client::`, `topic:<topic>:` and
     /// `channel:<topic>:<channel>`; keys without producers are left out.
-    pub fn debug(&self) -> BTreeMap<String, Vec<Registration>> {
-        let mut table: BTreeMap<String, Vec<Registration>> = BTreeMap::new();
+    pub fn debug(&self) -> BTreeMap<String, Vec<DebugProducer>> {
+        let mut table: BTreeMap<String, Vec<DebugProducer>> = BTreeMap::new();
         let clients: Vec<_> =
             self.producers.load().iter().map(|record| registration(record, None)).collect();
         table.insert("client::".to_owned(), clients);
@@ -194,13 +175,21 @@ impl LookupView {
     }
 }
 
-fn registration(record: &ProducerRecord, tombstoned_at: Option<i64>) -> Registration {
-    Registration {
-        producer: Arc::clone(&record.producer),
-        id: record.producer.remote_address.clone(),
-        last_update_ns: record.last_update_ns,
+/// One registration of `/debug`. As in nsqlookupd, its id is the remote address.
+fn registration(record: &ProducerRecord, tombstoned_at: Option<i64>) -> DebugProducer {
+    let producer = Producer::clone(&record.producer);
+    DebugProducer {
+        broadcast_address: producer.broadcast_address,
+        hostname: producer.hostname,
+        http_port: producer.http_port.into(),
+        id: producer.remote_address,
+        last_update: record.last_update_ns,
+        tcp_port: producer.tcp_port.into(),
         tombstoned: tombstoned_at.is_some(),
-        tombstoned_at_ns: tombstoned_at.unwrap_or(NEVER_TOMBSTONED_NS),
+        tombstoned_at: tombstoned_at.unwrap_or(NEVER_TOMBSTONED),
+        topology_region: producer.topology_region,
+        topology_zone: producer.topology_zone,
+        version: producer.version,
     }
 }
 

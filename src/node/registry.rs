@@ -407,11 +407,6 @@ impl Registry {
         self.clients.len()
     }
 
-    /// Whether any client is connected.
-    pub(crate) fn has_clients(&self) -> bool {
-        !self.clients.is_empty()
-    }
-
     pub(crate) fn add_client(&self, client: &Arc<Client>) {
         self.clients.insert(client.id, Arc::clone(client));
     }

@@ -172,7 +172,6 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
         gateway: Gateway::of_node(&options, &tls.peer, &registry),
         options: Arc::clone(&options),
     });
-    let known_as = producer(&options, &listeners, &node.hostname);
     let mut serving = Tasks::default();
     // Probes must be answered during a long start, or a supervisor ends it again and again.
     serve_http(&node, &mut listeners, tls.server.clone(), &stopped, &mut serving);
@@ -184,7 +183,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     }
     // Announced only after all topics are loaded, so that clients who find this node are served at
     // once. The announcement says whether the node drains.
-    gossip.set_producer_info(known_as);
+    gossip.set_producer_info(producer(&options, &node.hostname));
     serve(&node, listeners, tls.server, auth.clone(), &stopped, &mut serving);
     registry.startup.finish();
     task::spawn(super::lookup::gossip::check(Arc::clone(&options)));
@@ -281,11 +280,11 @@ fn serve_http(
 ) {
     if let Some(listener) = listeners.http.take() {
         info!(address = listener.address(), "HTTP: listening");
-        tasks.spawn(http::serve(listener, Arc::clone(node), stopped.clone()));
+        tasks.spawn(http::serve(listener, None, Arc::clone(node), stopped.clone()));
     }
     if let (Some(listener), Some(tls)) = (listeners.https.take(), tls) {
         info!(address = listener.address(), "HTTPS: listening");
-        tasks.spawn(http::serve_https(listener, tls, Arc::clone(node), stopped.clone()));
+        tasks.spawn(http::serve(listener, Some(tls), Arc::clone(node), stopped.clone()));
     }
     if let Some(listener) = listeners.lookup_http.take() {
         info!(address = listener.address(), "lookup HTTP: listening");
@@ -364,7 +363,7 @@ async fn shut_down(
         let written = task::blocking(move || writing.write_logs());
         let closed = tokio::time::timeout(CLOSE_TIME_MAX, async {
             while serving.join_next().await.is_some() {}
-            while registry.has_clients() {
+            while registry.client_count() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         });
@@ -421,16 +420,13 @@ fn message_ids(data_path: &DataPath, options: &Options) -> std::io::Result<IdSou
 }
 
 /// The record under which other nodes and clients find this node.
-fn producer(options: &Options, listeners: &Listeners, hostname: &str) -> Producer {
-    let port =
-        |listener: &Option<Listener>| listener.as_ref().and_then(Listener::port).unwrap_or(0);
-    let or_listening = |wanted: u16, listening: u16| if wanted == 0 { listening } else { wanted };
+fn producer(options: &Options, hostname: &str) -> Producer {
     Producer {
         remote_address: String::new(),
         hostname: hostname.to_owned(),
         broadcast_address: options.broadcast_address.clone(),
-        tcp_port: or_listening(options.broadcast_tcp_port, port(&listeners.tcp)),
-        http_port: or_listening(options.broadcast_http_port, port(&listeners.http)),
+        tcp_port: options.advertised_tcp_port(),
+        http_port: options.advertised_http_port(),
         version: VERSION.to_owned(),
         topology_zone: options.topology_zone.clone(),
         topology_region: options.topology_region.clone(),

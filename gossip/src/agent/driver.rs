@@ -118,7 +118,7 @@ impl Driver {
             self.look_if_due();
             self.judge_fallen(None);
             self.perform();
-            if self.shared.is_left() {
+            if *self.shared.left.borrow() {
                 return;
             }
             let judge_at = self.fallen.first().map(|(at, _)| *at);
@@ -193,10 +193,11 @@ impl Driver {
         self.streams.insert(conn, sender);
         let (events, shared) = (self.events.clone(), Arc::clone(&self.shared));
         task::spawn(async move {
-            match shared.sides.keep(stream).await {
-                Some(stream) => stream::accept(conn, stream, frames, events).await,
-                None => stream::end(conn, events).await,
+            if let Some(stream) = shared.sides.keep(stream).await {
+                sockets::ready(&stream);
+                stream::run(conn, stream, frames, &events).await;
             }
+            let _ = events.send(StreamEvent::Closed { conn, is_refused: false }).await;
             drop(slot);
         });
         self.shared.handle(Input::Accepted(conn));
@@ -288,7 +289,7 @@ impl Driver {
                 moves.ups += 1;
                 // To a node that has just started, every member is new.
                 if *self.shared.synced.borrow() {
-                    moves.recent.add(now_since(self.shared.started).wall_ns, id, "up");
+                    moves.add_recent(now_since(self.shared.started).wall_ns, id, "up");
                 }
                 drop(moves);
                 tracing::info!(node = %id.node, address = %id.addr, "member up");
@@ -305,7 +306,8 @@ impl Driver {
                 self.shared.left.send_replace(true);
             }
             ClusterEvent::NodeIdConflict => {
-                match self.shared.address_rival() {
+                let rival = self.shared.cluster.lock().address_rival();
+                match rival {
                     Some(rival) => tracing::error!(
                         address = %rival.addr, node = %rival.node,
                         "another node answers at this node's gossip address; gossip has stopped"
@@ -348,7 +350,7 @@ impl Driver {
         }
         self.look_at = Instant::now() + LOOK_PERIOD;
         self.looked_version = version;
-        let handle = Handle::new(Arc::clone(&self.shared));
+        let handle = Handle { shared: Arc::clone(&self.shared) };
         for node in self.lives.replaced(&handle.members(), now_since(self.shared.started).at) {
             tracing::info!(%node, "member forgotten; a new node has its address");
             handle.forget(node);

@@ -49,11 +49,16 @@ pub struct Moves {
     pub downs: BTreeMap<NodeId, (SocketAddr, u64)>,
     /// How often other members went down, once `downs` is full.
     pub other_downs: u64,
-    /// The latest of these events.
-    pub(super) recent: RecentMoves,
+    /// The latest of these events, newest first.
+    recent: VecDeque<Move>,
 }
 
 impl Moves {
+    pub(super) fn add_recent(&mut self, at: i64, member: &Identity, what: &'static str) {
+        self.recent.truncate(MOVES_MAX - 1);
+        self.recent.push_front(Move { at, node: member.node, address: member.addr, what });
+    }
+
     pub(super) fn went_down(&mut self, member: &Identity) {
         let address = member.addr;
         let is_full = self.downs.len() >= MEMBERS_MAX;
@@ -66,9 +71,14 @@ impl Moves {
 }
 
 impl Handle {
+    /// The latest moves, newest first.
+    pub fn recent_moves(&self) -> Vec<Move> {
+        self.shared.moves.lock().recent.iter().copied().collect()
+    }
+
     /// The cluster in numbers. Takes short locks and reads every member.
     pub fn figures(&self) -> Figures {
-        let shared = self.shared();
+        let shared = &self.shared;
         let mut figures = Figures {
             topics: shared.view.topic_count(),
             age: shared.view.gossip_age(),
@@ -125,25 +135,6 @@ pub struct Move {
     pub what: &'static str,
 }
 
-/// The latest moves, newest first.
-#[derive(Clone, Debug, Default)]
-pub(super) struct RecentMoves(VecDeque<Move>);
-
-impl RecentMoves {
-    pub(super) fn add(&mut self, at: i64, member: &Identity, what: &'static str) {
-        self.0.truncate(MOVES_MAX - 1);
-        let (node, address) = (member.node, member.addr);
-        self.0.push_front(Move { at, node, address, what });
-    }
-}
-
-impl Handle {
-    /// The latest moves, newest first.
-    pub fn recent_moves(&self) -> Vec<Move> {
-        self.shared().moves.lock().recent.0.iter().copied().collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,14 +157,14 @@ mod tests {
 
     #[test]
     fn only_the_last_moves_are_remembered_and_the_newest_comes_first() {
-        let mut moves = RecentMoves::default();
+        let mut moves = Moves::default();
         for epoch in 0..3 * MOVES_MAX as u64 {
             let addr = SocketAddr::from(([127, 0, 0, 1], 1));
             let member = Identity { addr, node: NodeId(epoch), epoch, renew: 0 };
-            moves.add(0, &member, if epoch % 2 == 0 { "down" } else { "up" });
+            moves.add_recent(0, &member, if epoch % 2 == 0 { "down" } else { "up" });
         }
-        let last: Vec<_> = moves.0.iter().map(|it| (it.node.0, it.what)).take(2).collect();
+        let last: Vec<_> = moves.recent.iter().map(|it| (it.node.0, it.what)).take(2).collect();
         assert_eq!(last, [(95, "up"), (94, "down")]);
-        assert_eq!(moves.0.len(), MOVES_MAX);
+        assert_eq!(moves.recent.len(), MOVES_MAX);
     }
 }

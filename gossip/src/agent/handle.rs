@@ -8,7 +8,7 @@ use super::watches::Watch;
 use super::{Shared, now_since};
 use crate::NodeId;
 use crate::catalogue::Catalogue;
-use crate::cluster::SeedTrouble;
+use crate::cluster::{Cluster, ClusterTime, SeedTrouble};
 use crate::envelope::{KEY_BYTES, Keyring};
 use crate::identity::ClusterId;
 use crate::message::Liveness;
@@ -26,36 +26,28 @@ const LEAVE_MAX: Duration = Duration::from_millis(1500);
 /// those of all nodes. Names must be valid NSQ names; others are ignored.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
 }
 
 impl Handle {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared }
-    }
-
-    pub(super) fn shared(&self) -> &Shared {
-        &self.shared
-    }
-
     /// This nsqd has a topic.
     pub fn topic_created(&self, topic: &str) {
-        self.act(|own| own.register(ProducerId::NSQD, topic, None));
+        self.write(|own| own.register(ProducerId::NSQD, topic, None));
     }
 
     /// This nsqd no longer has a topic, nor any channel of it.
     pub fn topic_deleted(&self, topic: &str) {
-        self.act(|own| own.delete(topic, None));
+        self.write(|own| own.delete(topic, None));
     }
 
     /// This nsqd has a channel (and its topic).
     pub fn channel_created(&self, topic: &str, channel: &str) {
-        self.act(|own| own.register(ProducerId::NSQD, topic, Some(channel)));
+        self.write(|own| own.register(ProducerId::NSQD, topic, Some(channel)));
     }
 
     /// This nsqd no longer has a channel.
     pub fn channel_deleted(&self, topic: &str, channel: &str) {
-        self.act(|own| own.delete(topic, Some(channel)));
+        self.write(|own| own.delete(topic, Some(channel)));
     }
 
     /// Replaces the description of this nsqd, as soon as its ports are known.
@@ -63,26 +55,17 @@ impl Handle {
         if producer.remote_address.is_empty() {
             producer.remote_address = self.local_address().to_string();
         }
-        self.act(|own| own.set_producer_info(producer));
-    }
-
-    /// Sets whether this nsqd drains, that is takes no new messages. `/nodes`, which publishers
-    /// read, leaves out a draining nsqd. `/lookup`, which consumers read, does not.
-    pub fn set_draining(&self, draining: bool) {
-        self.act(|own| own.set_draining(draining));
+        self.write(|own| own.set_producer_info(producer));
     }
 
     /// Seals gossip with other keys, if this node was started with keys. Without, it would lose
     /// sight of the others at once, so nothing changes.
     pub fn set_keys(&self, keys: Keyring) {
-        let now = now_since(self.shared.started);
-        let mut cluster = self.shared.cluster.lock();
-        if cluster.keys().is_some() {
-            cluster.set_keys(now, keys, [0; KEY_BYTES]);
-            cluster.publish(&self.shared.view);
-        }
-        drop(cluster);
-        self.shared.poked.notify_one();
+        self.change(|cluster, now| {
+            if cluster.keys().is_some() {
+                cluster.set_keys(now, keys, [0; KEY_BYTES]);
+            }
+        });
     }
 
     /// The id of the cluster, if it has one and this node knows it.
@@ -127,20 +110,10 @@ impl Handle {
         let _ = tokio::time::timeout(LEAVE_MAX, left.wait_for(|is_left| *is_left)).await;
     }
 
-    /// `/topic/create` and `/channel/create` of the lookup API.
-    pub fn create_name(&self, topic: &str, channel: Option<&str>) {
-        self.act(|own| own.register(ProducerId::NAMES, topic, channel));
-    }
-
-    /// `/topic/delete` of the lookup API: the topic's name and every registration, on all nodes.
-    pub fn delete_topic_registrations(&self, topic: &str) {
-        self.act(|own| own.delete_registrations(topic, None));
-    }
-
     /// `/channel/delete` of the lookup API. Returns false if the channel does not exist. Returns
     /// true once if another node has just deleted it.
     pub fn delete_channel_registrations(&self, topic: &str, channel: &str) -> bool {
-        let (is_known, was_known) = self.act(|own| {
+        let (is_known, was_known) = self.write(|own| {
             let row = own.catalogue().row(topic);
             let is_known = row.is_some_and(|row| row.channels().any(|name| name == channel));
             if is_known {
@@ -155,36 +128,6 @@ impl Handle {
             deletions.note(topic, channel, now);
         }
         was_there
-    }
-
-    /// `/topic/tombstone` of the lookup API; `node` is `broadcast_address:http_port`.
-    pub fn tombstone(&self, topic: &str, node: &str) {
-        self.act(|own| own.tombstone(topic, node));
-    }
-
-    /// An nsqd identified itself by nsqlookupd's TCP protocol.
-    pub fn producer_connected(&self, producer: Producer) -> ProducerId {
-        self.act(|own| own.producer_connected(producer))
-    }
-
-    /// `REGISTER`.
-    pub fn producer_register(&self, producer: ProducerId, topic: &str, channel: Option<&str>) {
-        self.act(|own| own.register(producer, topic, channel));
-    }
-
-    /// `UNREGISTER`.
-    pub fn producer_unregister(&self, producer: ProducerId, topic: &str, channel: Option<&str>) {
-        self.act(|own| own.unregister(producer, topic, channel));
-    }
-
-    /// `PING`.
-    pub fn producer_seen(&self, producer: ProducerId) {
-        self.act(|own| own.producer_seen(producer));
-    }
-
-    /// The connection of a foreign nsqd ended.
-    pub fn producer_gone(&self, producer: ProducerId) {
-        self.act(|own| own.producer_gone(producer));
     }
 
     /// Whether `producer` is the nsqd of a node of this cluster that is alive, this one included.
@@ -226,12 +169,11 @@ impl Handle {
 
     /// Makes all nodes forget a member that is down. Returns `false` if `node` is not down.
     pub fn forget(&self, node: NodeId) -> bool {
-        let (mut cluster, now) = (self.shared.cluster.lock(), now_since(self.shared.started));
-        let was_down = cluster.forget(now.at, node);
-        super::names::inherit(&mut cluster, now);
-        cluster.publish(&self.shared.view);
-        self.shared.poked.notify_one();
-        was_down
+        self.change(|cluster, now| {
+            let was_down = cluster.forget(now.at, node);
+            super::names::inherit(cluster, now);
+            was_down
+        })
     }
 
     /// What keeps this node from other members, one sentence each.
@@ -262,21 +204,20 @@ impl Handle {
 
     /// Whether this node has never joined, and a seed refuses it.
     pub fn is_shut_out(&self) -> bool {
+        let refuses = |(_, it): &(_, SeedTrouble)| *it == SeedTrouble::Refuses;
         let is_synced = *self.shared.synced.borrow();
-        !is_synced
-            && self
-                .shared
-                .cluster
-                .lock()
-                .seed_troubles()
-                .iter()
-                .any(|(_, it)| *it == SeedTrouble::Refuses)
+        !is_synced && self.shared.cluster.lock().seed_troubles().iter().any(refuses)
     }
 
     /// Runs `write` on this node's own section. Updates the view before it returns.
-    fn act<T>(&self, write: impl FnOnce(&mut Registrar<'_>) -> T) -> T {
+    pub fn write<T>(&self, write: impl FnOnce(&mut Registrar<'_>) -> T) -> T {
+        self.change(|cluster, now| cluster.local(now, write))
+    }
+
+    /// Changes the core, updates the view, and wakes the task.
+    fn change<T>(&self, change: impl FnOnce(&mut Cluster, ClusterTime) -> T) -> T {
         let mut cluster = self.shared.cluster.lock();
-        let result = cluster.local(now_since(self.shared.started), write);
+        let result = change(&mut cluster, now_since(self.shared.started));
         cluster.publish(&self.shared.view);
         drop(cluster);
         self.shared.poked.notify_one();

@@ -14,6 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_net::sockets;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -73,10 +74,14 @@ impl Sides {
 /// A stream after the greetings: the other node, and the envelopes of both directions.
 #[derive(Debug)]
 pub struct Side {
-    node: NodeId,
-    epoch: u64,
-    takes: Takes,
-    gives: Gives,
+    /// The other node.
+    pub node: NodeId,
+    /// Its epoch.
+    pub epoch: u64,
+    /// For its frames.
+    pub takes: Takes,
+    /// For the frames of this node.
+    pub gives: Gives,
 }
 
 /// Opens the frames of the other node.
@@ -92,23 +97,6 @@ struct Envelopes {
     seal: Seal,
     me: (NodeId, u64),
     sealed: Option<Arc<Mutex<SealedStream>>>,
-}
-
-impl Side {
-    /// The other node.
-    pub const fn node(&self) -> NodeId {
-        self.node
-    }
-
-    /// Its epoch.
-    pub const fn epoch(&self) -> u64 {
-        self.epoch
-    }
-
-    /// Splits the stream into its two directions.
-    pub fn split(self) -> (Takes, Gives) {
-        (self.takes, self.gives)
-    }
 }
 
 impl Takes {
@@ -143,7 +131,7 @@ impl Gives {
 impl Handle {
     /// This node, and its epoch.
     pub fn identity(&self) -> (NodeId, u64) {
-        let cluster = self.shared().cluster.lock();
+        let cluster = self.shared.cluster.lock();
         let me = cluster.membership().me();
         (me.node, me.epoch)
     }
@@ -151,11 +139,11 @@ impl Handle {
     /// Returns a queue of the streams of one `kind` that other nodes open.
     pub fn take_streams(&self, kind: [u8; 4]) -> mpsc::Receiver<TcpStream> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        self.shared().sides.0.lock().insert(kind[0], sender);
+        self.shared.sides.0.lock().insert(kind[0], sender);
         receiver
     }
 
-    /// Exchanges greetings on a stream, after its first bytes. `me`: this node and its epoch.
+    /// Begins a stream of one `kind`, and exchanges greetings. `me`: this node and its epoch.
     ///
     /// # Errors
     ///
@@ -163,10 +151,17 @@ impl Handle {
     pub async fn greet(
         &self,
         stream: &mut TcpStream,
+        kind: [u8; 4],
         me: (NodeId, u64),
         is_opener: bool,
     ) -> io::Result<Side> {
-        let keys = self.shared().cluster.lock().side_keys();
+        sockets::ready(stream);
+        if is_opener {
+            stream.write_all(&kind).await?;
+        } else if stream.read_u32().await?.to_be_bytes() != kind {
+            return Err(invalid("unknown kind of stream"));
+        }
+        let keys = self.shared.cluster.lock().side_keys();
         let (theirs, sealed) = match is_opener {
             true => call(stream, &keys, me).await?,
             false => answer(stream, &keys, me).await?,

@@ -51,19 +51,8 @@ pub(super) async fn open(conn: ConnId, to: SocketAddr, frames: Frames, events: E
     let _ = events.send(StreamEvent::Closed { conn, is_refused }).await;
 }
 
-/// Runs an accepted stream to its end.
-pub(super) async fn accept(conn: ConnId, stream: TcpStream, frames: Frames, events: Events) {
-    sockets::ready(&stream);
-    run(conn, stream, frames, &events).await;
-    let _ = events.send(StreamEvent::Closed { conn, is_refused: false }).await;
-}
-
-/// Ends an accepted stream that was not for gossip.
-pub(super) async fn end(conn: ConnId, events: Events) {
-    let _ = events.send(StreamEvent::Closed { conn, is_refused: false }).await;
-}
-
-async fn run<S>(conn: ConnId, stream: S, frames: Frames, events: &Events)
+/// Runs a stream to its end.
+pub(super) async fn run<S>(conn: ConnId, stream: S, frames: Frames, events: &Events)
 where
     S: AsyncRead + AsyncWrite,
 {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use grapevine_gossip::agent::{Config, start};
-use grapevine_gossip::{Handle, Producer};
+use grapevine_gossip::{Handle, Producer, ProducerId};
 use tokio::runtime::Runtime;
 
 struct Node {
@@ -160,14 +160,14 @@ fn a_topic_deleted_by_the_lookup_api_goes_everywhere() {
     let nodes = Node::cluster(4);
     nodes[1].handle.channel_created("orders", "audit");
     nodes[2].handle.channel_created("orders", "audit");
-    nodes[0].handle.create_name("orders", Some("by-hand"));
+    nodes[0].handle.write(|own| own.register(ProducerId::NAMES, "orders", Some("by-hand")));
     within(3, "known", || {
         nodes.iter().all(|node| {
             node.producers("orders") == Some(vec![2, 3])
                 && node.handle.view().channels("orders") == ["audit", "by-hand"]
         })
     });
-    nodes[3].handle.delete_topic_registrations("orders");
+    nodes[3].handle.write(|own| own.delete_registrations("orders", None));
     assert_eq!(nodes[3].producers("orders"), None, "at once where it was asked");
     within(2, "nowhere", || nodes.iter().all(|node| node.producers("orders").is_none()));
     nodes[1].handle.topic_created("orders");
@@ -188,7 +188,7 @@ fn a_tombstone_hides_a_producer_for_one_topic_until_its_lifetime_ends() {
     nodes[1].handle.topic_created("hidden");
     nodes[1].handle.topic_created("other");
     within(3, "known", || nodes.iter().all(|n| n.producers("other") == Some(vec![2])));
-    nodes[0].handle.tombstone("hidden", "127.0.0.1:1002");
+    nodes[0].handle.write(|own| own.tombstone("hidden", "127.0.0.1:1002"));
     assert_eq!(nodes[0].producers("hidden"), Some(vec![]), "at once where it was asked");
     within(1, "hidden on the other", || nodes[1].producers("hidden") == Some(vec![]));
     assert_eq!(nodes[0].producers("other"), Some(vec![2]));
@@ -201,19 +201,20 @@ fn a_tombstone_hides_a_producer_for_one_topic_until_its_lifetime_ends() {
 #[test]
 fn a_foreign_producer_is_known_everywhere_until_it_disconnects_and_its_names_stay() {
     let nodes = Node::cluster(3);
-    let foreign = nodes[0].handle.producer_connected(Producer {
+    let producer = Producer {
         broadcast_address: "10.1.2.3".to_owned(),
         tcp_port: 4150,
         http_port: 4151,
         version: "1.2.0".to_owned(),
         ..Producer::default()
-    });
-    nodes[0].handle.producer_register(foreign, "orders", Some("audit"));
-    nodes[0].handle.producer_register(foreign, "orders", Some("gone#ephemeral"));
+    };
+    let foreign = nodes[0].handle.write(|own| own.producer_connected(producer));
+    nodes[0].handle.write(|own| own.register(foreign, "orders", Some("audit")));
+    nodes[0].handle.write(|own| own.register(foreign, "orders", Some("gone#ephemeral")));
     within(3, "known", || {
         nodes.iter().all(|n| n.producers("orders") == Some(vec![4150]) && n.listed().len() == 4)
     });
-    nodes[0].handle.producer_gone(foreign);
+    nodes[0].handle.write(|own| own.producer_gone(foreign));
     within(3, "gone", || {
         nodes.iter().all(|n| {
             n.producers("orders") == Some(vec![])

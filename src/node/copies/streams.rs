@@ -79,52 +79,44 @@ impl Streams {
 /// Opens a stream and serves it to its end.
 pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) {
     let greeted = tokio::time::timeout(GREET_MAX, async {
-        let mut stream = TcpStream::connect(to).await?;
-        sockets::ready(&stream);
-        sockets::limit_unread(&stream);
-        stream.write_all(&side::COPIES).await?;
-        let side = registry
-            .cluster
-            .handle()
-            .greet(&mut stream, registry.replication.identity(), true)
-            .await?;
-        Ok::<_, io::Error>((stream, side))
+        greet(&registry, TcpStream::connect(to).await?, true).await
     });
     let outcome = greeted.await.unwrap_or_else(|late| Err(late.into()));
     registry.replication.state.lock().streams.opening.remove(&node);
     match outcome {
-        Ok((stream, side)) if side.node() == node => serve(registry, stream, side, true).await,
+        Ok((stream, side)) if side.node == node => serve(registry, stream, side, true).await,
         Ok(_) => {}
         Err(error) => debug!(%node, address = %to, %error, "no stream for copies"),
     }
 }
 
 /// Serves a stream that another node has opened.
-pub(super) async fn accept(registry: Arc<Registry>, mut stream: TcpStream) {
-    sockets::ready(&stream);
-    sockets::limit_unread(&stream);
-    let greeted = tokio::time::timeout(GREET_MAX, async {
-        let mut first = [0; side::COPIES.len()];
-        stream.read_exact(&mut first).await?;
-        if first != side::COPIES {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown kind of stream"));
-        }
-        registry.cluster.handle().greet(&mut stream, registry.replication.identity(), false).await
-    });
+pub(super) async fn accept(registry: Arc<Registry>, stream: TcpStream) {
+    let greeted = tokio::time::timeout(GREET_MAX, greet(&registry, stream, false));
     match greeted.await.unwrap_or_else(|late| Err(late.into())) {
-        Ok(side) => serve(registry, stream, side, false).await,
+        Ok((stream, side)) => serve(registry, stream, side, false).await,
         Err(error) => debug!(%error, "a stream for copies was refused"),
     }
 }
 
+async fn greet(
+    registry: &Registry,
+    mut stream: TcpStream,
+    is_opener: bool,
+) -> io::Result<(TcpStream, Side)> {
+    sockets::limit_unread(&stream);
+    let (gossip, me) = (registry.cluster.handle(), registry.replication.identity());
+    let side = gossip.greet(&mut stream, side::COPIES, me, is_opener).await?;
+    Ok((stream, side))
+}
+
 async fn serve(registry: Arc<Registry>, stream: TcpStream, side: Side, is_opener: bool) {
-    let (node, epoch) = (side.node(), side.epoch());
+    let Side { node, epoch, takes, gives } = side;
     let (sender, frames) = mpsc::unbounded_channel();
     let opener = if is_opener { registry.replication.me } else { node };
     let Some(number) = registry.opened(node, epoch, opener, sender) else { return };
     info!(%node, "stream for copies open");
     let (reader, writer) = stream.into_split();
-    let (takes, gives) = side.split();
     let ended = tokio::select! {
         ended = read(&registry, number, node, reader, takes) => ended,
         ended = write(writer, frames, gives) => ended,

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_http::{ApiError, Query, json};
+use grapevine_http::{ApiError, Outcome, Query, json};
 use serde::Serialize;
 
 use crate::node::Node;
+use crate::node::upkeep::drain::Unfinished;
 
 /// Progress of a drain.
 #[derive(Debug, Serialize)]
@@ -15,15 +16,7 @@ struct DrainDocument {
     draining: bool,
     exit_when_empty: bool,
     unfinished: u64,
-    left: Vec<Left>,
-}
-
-/// Unfinished messages. Without a channel, no channel has received them yet.
-#[derive(Debug, Serialize)]
-struct Left {
-    topic: String,
-    channel: Option<String>,
-    messages: u64,
+    left: Vec<Unfinished>,
 }
 
 /// `GET /drain`: whether the node drains, and what is left.
@@ -32,10 +25,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>) -> Response {
 }
 
 /// `POST /drain?exit_when_empty=true`. Without the parameter, the current value stays.
-pub(super) async fn begin(
-    State(node): State<Arc<Node>>,
-    query: Query,
-) -> Result<Response, ApiError> {
+pub(super) async fn begin(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let exits_when_empty = match query.first("exit_when_empty") {
         None => None,
         Some("false" | "0") => Some(false),
@@ -56,11 +46,7 @@ fn document(node: &Node) -> Response {
     let registry = &node.registry;
     // Read before the messages are counted: during a drain their number can only shrink.
     let draining = registry.drain.is_on();
-    let left: Vec<Left> = registry
-        .unfinished()
-        .into_iter()
-        .map(|left| Left { topic: left.topic, channel: left.channel, messages: left.messages })
-        .collect();
+    let left = registry.unfinished();
     json(&DrainDocument {
         draining,
         exit_when_empty: registry.drain.exits_when_empty(),

@@ -35,33 +35,25 @@ use super::lookup::LookupServer;
 use super::start::Node;
 use super::tcp::transport::Transport;
 use super::tcp::upgrade;
-use super::upkeep::handles::{Caller, Handles, Room};
+use super::upkeep::handles::{Caller, Handles};
 use crate::config::TlsRequired;
 use crate::tools::nsqadmin;
 
 pub(crate) use self::replay::place;
-pub(crate) use lookup::GossipLookup;
 
-/// Serves nsqd's API and the cluster view until `stop`. If TLS is required, each answer only names
-/// the HTTPS port.
-pub(crate) async fn serve(listener: Listener, node: Arc<Node>, stop: watch::Receiver<bool>) {
-    let (required, https_port) = (node.options.tls_required, node.https_port.unwrap_or(0));
-    let room = room(&node);
-    let mut api = nsqd_api(node, false);
-    if required == TlsRequired::Yes {
-        api = api.refusing_plain_http(https_port);
-    }
-    accept_until(listener, room, api, None, stop).await;
-}
-
-/// Serves the same over TLS.
-pub(crate) async fn serve_https(
+/// Serves nsqd's API and the cluster view until `stop`, over `tls` if there is one. If TLS is
+/// required, each answer without it only names the HTTPS port.
+pub(crate) async fn serve(
     listener: Listener,
-    tls: Arc<ServerConfig>,
+    tls: Option<Arc<ServerConfig>>,
     node: Arc<Node>,
     stop: watch::Receiver<bool>,
 ) {
-    accept_until(listener, room(&node), nsqd_api(node, true), Some(tls), stop).await;
+    let mut api = nsqd_api(Arc::clone(&node), tls.is_some());
+    if tls.is_none() && node.options.tls_required == TlsRequired::Yes {
+        api = api.refusing_plain_http(node.https_port.unwrap_or(0));
+    }
+    accept_until(listener, &node.registry.handles, api, tls, stop).await;
 }
 
 /// Serves nsqlookupd's API until `stop`.
@@ -70,8 +62,8 @@ pub(crate) async fn serve_lookup(
     server: LookupServer,
     stop: watch::Receiver<bool>,
 ) {
-    let room = server.handles.room(Caller::Http, CONNECTIONS_MAX);
-    accept_until(listener, room, lookup_api(server), None, stop).await;
+    let handles = Arc::clone(&server.handles);
+    accept_until(listener, &handles, lookup_api(server), None, stop).await;
 }
 
 /// Serves the gateway's HTTP port until `stop`. It names `tcp_port` to clients.
@@ -83,7 +75,7 @@ pub(super) async fn serve_gateway(
     stop: watch::Receiver<bool>,
 ) {
     let api = gateway::api(outside, (tcp_port, listener.port().unwrap_or(0)), tls.is_some());
-    accept_until(listener, handles.room(Caller::Http, CONNECTIONS_MAX), api, tls, stop).await;
+    accept_until(listener, &handles, api, tls, stop).await;
 }
 
 fn lookup_api(server: LookupServer) -> Api {
@@ -93,26 +85,19 @@ fn lookup_api(server: LookupServer) -> Api {
         .probe("/health/ready", status::ready_for_lookups)
         .open()
         .with_state(Arc::clone(&server.startup));
-    let link = server.cluster.clone();
-    let metrics = metrics::api(move |format, _| self::metrics::of_cluster(&link, format));
-    let cluster = GossipLookup::new(server.cluster);
-    let api = super::lookup::api::api(Arc::new(cluster));
+    let metrics = metrics::of_cluster(server.cluster.clone());
+    let api = super::lookup::api::api(Arc::new(server.cluster));
     let guard = server.http_auth.map(|auth| auth.guard(false));
     api.merge(probes).merge(metrics).behind(server.startup).guarded_by(guard)
 }
 
-fn room(node: &Node) -> Room {
-    node.registry.handles.room(Caller::Http, CONNECTIONS_MAX)
-}
-
 fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
-    let cluster = Arc::new(GossipLookup::new(node.registry.cluster().clone()));
+    let cluster = Arc::new(node.registry.cluster().clone());
     let pages = nsqadmin::of_node(cluster.clone(), &node);
     let guard = node.http_auth.as_ref().map(|auth| auth.guard(is_tls));
     let startup = Arc::clone(&node.registry.startup);
     let view = super::lookup::api::view(cluster);
-    let scraped = self::metrics::OfNode::new(Arc::clone(&node));
-    let metrics = metrics::api(move |format, may_wait| scraped.page(format, may_wait));
+    let metrics = metrics::of_node(Arc::clone(&node));
     let own = nsqd_routes().with_state(Arc::clone(&node));
     let api = own.merge(message::api(node)).merge(view).merge(metrics).merge(pages);
     api.with_home(nsqadmin::PATH_OF_NODE).behind(startup).guarded_by(guard)
@@ -174,12 +159,12 @@ fn nsqd_routes() -> Routes<Arc<Node>> {
 /// Accepts connections until `stop`, then waits for the running requests.
 async fn accept_until(
     listener: Listener,
-    room: Room,
+    handles: &Arc<Handles>,
     api: Api,
     tls: Option<Arc<ServerConfig>>,
     stop: watch::Receiver<bool>,
 ) {
-    let api = Arc::new(api);
+    let (api, room) = (Arc::new(api), handles.room(Caller::Http, CONNECTIONS_MAX));
     let stopped = stop.clone();
     let converse = |transport: Transport, remote: String| {
         transport.limit_unread();

@@ -87,7 +87,7 @@ impl Drop for Peer {
     fn drop(&mut self) {
         if let Standing::Producer(producer, _) = self.standing {
             info!(producer = %self.remote, "producer disconnected");
-            self.handle.producer_gone(producer);
+            self.handle.write(|own| own.producer_gone(producer));
         }
     }
 }
@@ -178,10 +178,10 @@ impl Peer {
             }
             (LookupCommand::Ping, _) => self.seen()?,
             (LookupCommand::Register(topic, channel), Standing::Producer(producer, _)) => {
-                self.handle.producer_register(*producer, &topic, channel.as_deref());
+                self.handle.write(|own| own.register(*producer, &topic, channel.as_deref()));
             }
             (LookupCommand::Unregister(topic, channel), Standing::Producer(producer, _)) => {
-                self.handle.producer_unregister(*producer, &topic, channel.as_deref());
+                self.handle.write(|own| own.unregister(*producer, &topic, channel.as_deref()));
             }
             // Gossip has a member's topics. Before IDENTIFY, the decoder refuses both commands.
             (
@@ -202,7 +202,8 @@ impl Peer {
         }
         info!(producer = %remote, address, "producer connected");
         let said = maybe_member.then(|| Box::new(producer.clone()));
-        self.standing = Standing::Producer(self.handle.producer_connected(producer), said);
+        let id = self.handle.write(|own| own.producer_connected(producer));
+        self.standing = Standing::Producer(id, said);
     }
 
     /// Handles a PING, and checks whether the producer is a member of this cluster now.
@@ -212,11 +213,11 @@ impl Peer {
             Standing::Producer(id, said) => {
                 let Some(producer) = said.take_if(|producer| self.handle.is_member(producer))
                 else {
-                    self.handle.producer_seen(*id);
+                    self.handle.write(|own| own.producer_seen(*id));
                     return Ok(());
                 };
                 info!(producer = %self.remote, "producer is a member; gossip speaks for it");
-                self.handle.producer_gone(*id);
+                self.handle.write(|own| own.producer_gone(*id));
                 self.standing = Standing::Member(producer);
             }
             Standing::Member(producer) if self.handle.is_member(producer) => {}

@@ -12,6 +12,7 @@ use std::time::Duration;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::Leaving;
 use grapevine_storage::{DataPath, Lock};
+use serde::Serialize;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
@@ -59,7 +60,7 @@ impl Drain {
 }
 
 /// Unfinished messages of a channel, or of a topic if no channel has received them yet.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Debug, Serialize)]
 pub(crate) struct Unfinished {
     pub(crate) topic: String,
     /// `None`: the messages wait for a channel, or for the end of the topic's pause.
@@ -117,12 +118,9 @@ impl Registry {
                 messages,
             };
             unfinished.push(left(None, stats.depth));
-            unfinished.extend(
-                stats
-                    .channels
-                    .iter()
-                    .map(|channel| left(Some(&channel.name), channel.unfinished())),
-            );
+            for channel in &stats.channels {
+                unfinished.push(left(Some(&channel.name), channel.unfinished()));
+            }
         }
         unfinished.retain(|left| left.messages > 0);
         unfinished
@@ -131,7 +129,7 @@ impl Registry {
     fn set_drain(&self, is_on: bool, exits_when_empty: bool) {
         self.drain.is_on.store(is_on, Ordering::Release);
         self.drain.exits_when_empty.store(exits_when_empty, Ordering::Release);
-        self.cluster().handle().set_draining(is_on);
+        self.cluster().handle().write(|own| own.set_draining(is_on));
         let leaving = if is_on { Leaving::Drains } else { Leaving::No };
         self.replication.set_leaving(self.clock.moment(), leaving);
         self.drain.changed.notify_one();

@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use grapevine_gossip::{Handle, NodeId, side};
-use grapevine_net::sockets;
+use grapevine_gossip::side::{self, Side};
+use grapevine_gossip::{Handle, NodeId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -24,12 +24,8 @@ pub(super) async fn call(
     to: SocketAddr,
     frame: &[u8],
 ) -> Exchanged {
-    let exchanged = async {
-        let mut stream = TcpStream::connect(to).await?;
-        sockets::ready(&stream);
-        stream.write_all(&kind).await?;
-        exchange(gossip, stream, true, frame).await
-    };
+    let exchanged =
+        async { exchange(gossip, kind, TcpStream::connect(to).await?, true, frame).await };
     timeout(TIME_MAX, exchanged).await?
 }
 
@@ -37,29 +33,21 @@ pub(super) async fn call(
 pub(super) async fn accept(
     gossip: &Handle,
     kind: [u8; 4],
-    mut stream: TcpStream,
+    stream: TcpStream,
     frame: &[u8],
 ) -> Exchanged {
-    let exchanged = async {
-        sockets::ready(&stream);
-        let mut first = [0; 4];
-        stream.read_exact(&mut first).await?;
-        if first != kind {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown kind of stream"));
-        }
-        exchange(gossip, stream, false, frame).await
-    };
-    timeout(TIME_MAX, exchanged).await?
+    timeout(TIME_MAX, exchange(gossip, kind, stream, false, frame)).await?
 }
 
 async fn exchange(
     gossip: &Handle,
+    kind: [u8; 4],
     mut stream: TcpStream,
     is_opener: bool,
     own: &[u8],
 ) -> Exchanged {
-    let side = gossip.greet(&mut stream, gossip.identity(), is_opener).await?;
-    let (node, (mut takes, mut gives)) = (side.node(), side.split());
+    let Side { node, mut takes, mut gives, .. } =
+        gossip.greet(&mut stream, kind, gossip.identity(), is_opener).await?;
     let own = gives.seal(own);
     let (mut reader, mut writer) = stream.split();
     let write = async {

@@ -14,20 +14,14 @@ pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
     page.metric("grapevine_node_info", help).add(&labels, 1);
 
     let help = "Members by state, as this one sees them; itself is alive.";
-    let mut members = page.metric("grapevine_gossip_members", help);
-    for (state, count) in figures.members {
-        members.add(&[("state", state)], count);
-    }
+    page.metric("grapevine_gossip_members", help).by("state", figures.members);
     let help = "A hash of what this member knows. Members of a cluster agree if theirs are equal.";
     let mut hashes = page.metric("grapevine_gossip_view_hash", help);
     for (of, hash) in [("members", figures.members_hash), ("topics", figures.topics_hash)] {
         hashes.add(&[("cluster", cluster), ("of", of)], hash);
     }
     let help = "Time since this member last compared what it knows with another.";
-    let mut age = page.metric("grapevine_gossip_age_seconds", help);
-    if let Some(time) = figures.age {
-        age.add(&[], time.as_secs_f64());
-    }
+    page.metric("grapevine_gossip_age_seconds", help).maybe(figures.age.map(|it| it.as_secs_f64()));
     let help = "Seeds that refuse this member or never answered; 1 if its gossip has stopped.";
     page.metric("grapevine_gossip_troubles", help).add(&[], link.handle().troubles().len());
     let help = "Members that came, or came back.";
@@ -47,8 +41,5 @@ pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
     let help = "Datagrams that came.";
     page.metric("grapevine_gossip_datagrams_total", help).add(&[], figures.datagrams_in);
     let help = "What gossip met, by the name that docs/internals.md explains.";
-    let mut events = page.metric("grapevine_gossip_events_total", help);
-    for (event, count) in figures.counters {
-        events.add(&[("event", event)], count);
-    }
+    page.metric("grapevine_gossip_events_total", help).by("event", figures.counters);
 }

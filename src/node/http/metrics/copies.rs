@@ -1,5 +1,7 @@
 //! Metrics of copies on other nodes.
 
+use grapevine_replication::Role;
+
 use super::exposition::Exposition;
 use crate::node::Registry;
 
@@ -10,12 +12,8 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
         return;
     }
     let help = "Publishes by the copies of their messages when they were acknowledged.";
-    let mut publishes = page.metric("grapevine_replica_publishes_total", help);
-    for (result, count) in
-        ["replicated", "degraded", "refused"].into_iter().zip(replication.outcomes())
-    {
-        publishes.add(&[("result", result)], count);
-    }
+    let results = ["replicated", "degraded", "refused"].into_iter().zip(replication.outcomes());
+    page.metric("grapevine_replica_publishes_total", help).by("result", results);
     let help = "Messages served here that are on fewer nodes than asked for.";
     let missing = replication.messages_short_of_copies();
     page.metric("grapevine_replica_copies_missing", help).add(&[], missing);
@@ -28,21 +26,15 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     let help = "Bytes sent to make new copies.";
     page.metric("grapevine_replica_repair_bytes_total", help).add(&[], figures.repair_bytes);
     let help = "Parts of topics that this node serves after another one, by reason.";
-    let mut takeovers = page.metric("grapevine_replica_takeovers_total", help);
-    for (reason, count) in [
+    let reasons = [
         ("gone", figures.claimed_from_gone),
         ("request", figures.claimed_as_told),
         ("handed_over", figures.handed_over),
-    ] {
-        takeovers.add(&[("reason", reason)], count);
-    }
+    ];
+    page.metric("grapevine_replica_takeovers_total", help).by("reason", reasons);
     let help = "Parts of topics that are here, by what this node does with them.";
     let reports = replication.report();
-    let mut chapters = page.metric("grapevine_replica_chapters", help);
-    for role in ["serving", "holder"] {
-        let is_served = |report: &&grapevine_replication::Report| {
-            (report.role == grapevine_replication::Role::Serving) == (role == "serving")
-        };
-        chapters.add(&[("role", role)], reports.iter().filter(is_served).count() as u64);
-    }
+    let serving = reports.iter().filter(|report| report.role == Role::Serving).count() as u64;
+    let roles = [("serving", serving), ("holder", reports.len() as u64 - serving)];
+    page.metric("grapevine_replica_chapters", help).by("role", roles);
 }

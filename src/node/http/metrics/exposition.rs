@@ -10,7 +10,7 @@ const TOTAL: &str = "_total";
 
 /// The two formats.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Format {
+pub(super) enum Format {
     /// Version 0.0.4, which every scraper reads.
     Prometheus,
     /// Version 1.0.0.
@@ -19,7 +19,7 @@ pub(crate) enum Format {
 
 impl Format {
     /// The format that an `Accept` header prefers; [`Format::Prometheus`] if it names neither.
-    pub(crate) fn wanted_by(accept: &str) -> Self {
+    pub(super) fn wanted_by(accept: &str) -> Self {
         let (mut open, mut plain) = (0.0_f32, 0.0_f32);
         for range in accept.split(',') {
             let mut words = range.split(';').map(str::trim);
@@ -44,7 +44,7 @@ impl Format {
     }
 
     /// The value of `Content-Type`.
-    pub(crate) const fn content_type(self) -> &'static str {
+    pub(super) const fn content_type(self) -> &'static str {
         match self {
             Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
             Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -108,27 +108,32 @@ impl Samples<'_> {
         self.text.push_str(self.name);
         for (place, (label, text)) in labels.iter().enumerate() {
             let before = if place == 0 { '{' } else { ',' };
-            write(self.text, format_args!("{before}{label}=\"{}\"", Escaped(text)));
+            write(self.text, format_args!("{before}{label}=\""));
+            for char in text.chars() {
+                match char {
+                    '\\' | '"' => self.text.extend(['\\', char]),
+                    '\n' => self.text.push_str("\\n"),
+                    other => self.text.push(other),
+                }
+            }
+            self.text.push('"');
         }
         let end = if labels.is_empty() { "" } else { "}" };
         write(self.text, format_args!("{end} {value}\n"));
     }
-}
 
-/// The value of a label, escaped for its place between quotes.
-struct Escaped<'a>(&'a str);
-
-impl Display for Escaped<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for char in self.0.chars() {
-            match char {
-                '\\' => f.write_str("\\\\")?,
-                '"' => f.write_str("\\\"")?,
-                '\n' => f.write_str("\\n")?,
-                other => f.write_char(other)?,
-            }
+    /// Adds a sample for each text of one `label`.
+    pub(super) fn by<'t>(&mut self, label: &str, all: impl IntoIterator<Item = (&'t str, u64)>) {
+        for (text, value) in all {
+            self.add(&[(label, text)], value);
         }
-        Ok(())
+    }
+
+    /// Adds a sample without labels, if its value is known.
+    pub(super) fn maybe(&mut self, value: Option<impl Display>) {
+        if let Some(value) = value {
+            self.add(&[], value);
+        }
     }
 }
 

@@ -6,40 +6,29 @@ mod exposition;
 mod storage;
 mod topics;
 
-pub(crate) use self::exposition::Format;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::response::Response;
-use grapevine_http::{Api, ApiError, Routes, plain};
+use axum::response::IntoResponse as _;
+use grapevine_http::{Api, ApiError, Outcome, Routes, plain};
 use grapevine_net::task;
 use http::header::{ACCEPT, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use self::exposition::Exposition;
+use self::exposition::{Exposition, Format};
 use super::figures::memory;
 use crate::node::{ClusterLink, Node, stalls};
 
-/// The metrics of a node.
-pub(crate) struct OfNode {
-    node: Arc<Node>,
-    /// The last metrics of topics and of the disk, in each format.
-    of_disk: [Mutex<String>; 2],
-}
-
-impl OfNode {
-    pub(crate) fn new(node: Arc<Node>) -> Self {
-        Self { node, of_disk: Default::default() }
-    }
-
-    /// All metrics. Those of topics need their locks, which may wait for the disk. Without
-    /// `may_wait` they are those of the last page.
-    pub(crate) fn page(&self, format: Format, may_wait: bool) -> String {
-        let (node, of_disk) = (&self.node, &self.of_disk[format as usize]);
+/// `GET /metrics` of a node. The metrics of topics need their locks, which may wait for the disk.
+/// A page that must not wait has those of the last page.
+pub(crate) fn of_node(node: Arc<Node>) -> Api {
+    // The last metrics of topics and of the disk, in each format.
+    let last: [Mutex<String>; 2] = Default::default();
+    api(move |format, may_wait| {
+        let of_disk = &last[format as usize];
         if may_wait {
             let mut part = Exposition::new(format);
             topics::write(&mut part, &node.registry, node.options.max_metrics_names);
@@ -47,8 +36,8 @@ impl OfNode {
             storage::write(&mut part, &node.registry);
             *of_disk.lock() = part.into_part();
         }
-        whole(node, format, &of_disk.lock())
-    }
+        whole(&node, format, &of_disk.lock())
+    })
 }
 
 fn whole(node: &Node, format: Format, of_disk: &str) -> String {
@@ -73,11 +62,8 @@ fn whole(node: &Node, format: Format, of_disk: &str) -> String {
     gauge("grapevine_gateway_refused_nodes", help, gateway.refusing());
     let help = "Messages that wait for a client of the gateway to have room.";
     gauge("grapevine_gateway_waiting_messages", help, gateway.waiting.get());
-    gauge(
-        "grapevine_disk_slow",
-        "1 if clients have just waited for the disk.",
-        crate::node::stalls::is_slow().into(),
-    );
+    let is_slow = stalls::is_slow();
+    gauge("grapevine_disk_slow", "1 if clients have just waited for the disk.", is_slow.into());
     let help = "Lines of the log that were dropped, because its reader did not keep up.";
     page.metric("grapevine_log_dropped_lines_total", help)
         .add(&[], crate::cli::logging::dropped_lines());
@@ -96,10 +82,12 @@ fn whole(node: &Node, format: Format, of_disk: &str) -> String {
 }
 
 /// Metrics of the cluster, also for a member that stores no messages.
-pub(crate) fn of_cluster(link: &ClusterLink, format: Format) -> String {
-    let mut page = Exposition::new(format);
-    cluster::write(&mut page, link);
-    page.finish()
+pub(crate) fn of_cluster(link: ClusterLink) -> Api {
+    api(move |format, _| {
+        let mut page = Exposition::new(format);
+        cluster::write(&mut page, &link);
+        page.finish()
+    })
 }
 
 /// Writes the page. `true`: it may wait for the disk.
@@ -114,12 +102,12 @@ struct Page {
 }
 
 /// `GET /metrics`, answered with the output of `write`.
-pub(crate) fn api(write: impl Fn(Format, bool) -> String + Send + Sync + 'static) -> Api {
+fn api(write: impl Fn(Format, bool) -> String + Send + Sync + 'static) -> Api {
     let page = Page { write: Arc::new(write), turn: Arc::new(Semaphore::new(1)) };
     Routes::default().probe("/metrics", scrape).with_state(page)
 }
 
-async fn scrape(State(page): State<Page>, headers: HeaderMap) -> Result<Response, ApiError> {
+async fn scrape(State(page): State<Page>, headers: HeaderMap) -> Outcome {
     let accepts = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let format = Format::wanted_by(&accepts.collect::<Vec<_>>().join(","));
     let (write, turn) = (Arc::clone(&page.write), page.turn.acquire_owned());
@@ -131,8 +119,5 @@ async fn scrape(State(page): State<Page>, headers: HeaderMap) -> Result<Response
         text = fresh => text.map_err(|_| ApiError::INTERNAL_ERROR)?,
         () = stalls::slow() => (page.write)(format, false),
     };
-    let mut response = plain(StatusCode::OK, text);
-    let content_type = HeaderValue::from_static(format.content_type());
-    response.headers_mut().insert(CONTENT_TYPE, content_type);
-    Ok(response)
+    Ok(([(CONTENT_TYPE, format.content_type())], plain(StatusCode::OK, text)).into_response())
 }

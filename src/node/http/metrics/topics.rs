@@ -117,10 +117,7 @@ fn keep_names(rows: &mut Vec<Row>, mut room: u64) -> Unnamed {
 
 fn write_columns(page: &mut Exposition, named: &[Row]) {
     for (name, help, value) in OF_TOPICS {
-        let mut samples = page.metric(name, help);
-        for row in named {
-            samples.add(&[("topic", &row.0.name)], value(row));
-        }
+        page.metric(name, help).by("topic", named.iter().map(|row| (&*row.0.name, value(row))));
     }
     for (name, help, value) in OF_CHANNELS {
         let mut samples = page.metric(name, help);
@@ -159,10 +156,8 @@ pub(super) fn write_policies(page: &mut Exposition, registry: &Registry, names_m
         }
     }
     let help = "Messages whose publishers were refused, because a queue was full.";
-    let mut rejected = page.metric("grapevine_rejected_messages_total", help);
-    for (topic, figures) in &lossy {
-        rejected.add(&[("topic", topic)], figures.rejected);
-    }
+    let rejected = lossy.iter().map(|(topic, figures)| (topic.as_str(), figures.rejected));
+    page.metric("grapevine_rejected_messages_total", help).by("topic", rejected);
     let help = "Messages that were delivered too often and are dead letters now.";
     let mut letters = page.metric("grapevine_dead_letters_total", help);
     for (topic, figures) in &lossy {
