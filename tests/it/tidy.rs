@@ -129,7 +129,7 @@ fn functions_are_short_enough_to_read() {
             let visible = line.trim_start().strip_prefix("pub(").and_then(|it| it.split_once(") "));
             let plain = visible.map_or(line.trim_start(), |(_, rest)| rest);
             let declared = plain.split(['(', '<']).next().unwrap_or("");
-            let is_function = declared.split(' ').any(|word| word == "fn");
+            let is_function = declared.rsplit(' ').nth(1) == Some("fn");
             if !is_function || declared.starts_with("//") || line.ends_with("{}") {
                 continue;
             }
