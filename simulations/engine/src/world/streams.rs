@@ -84,7 +84,7 @@ impl Pipes {
         Some(self.by_number.get(pipe)?.ends[1 - usize::from(*side)].node)
     }
 
-    /// Closes `node`'s end of `conn` and tells nobody. Returns number, side and pipe.
+    /// Closes `node`'s end of `conn` without a notice to the peer. Returns number, side and pipe.
     fn shut(&mut self, node: &mut Node, conn: ConnId) -> Option<(u32, u8, &Pipe)> {
         let (number, side) = node.conns.remove(&conn)?;
         let pipe = self.by_number.get_mut(&number)?;

@@ -82,7 +82,7 @@ impl Figures {
         self.joining.clear();
     }
 
-    /// Notes that a process starts. Its owner is back, so its departure is no longer measured.
+    /// Notes that a process starts, and drops the measurement of its owner's departure.
     pub(super) fn viewer_starts(&mut self, owner: usize) {
         self.lives_changed();
         self.departing.remove(&owner);
