@@ -1,13 +1,15 @@
 //! `grapevine dead` shows, returns or drops the dead letters of a channel on all nodes.
 
+use std::collections::BTreeSet;
+
 use clap::Parser;
-use grapevine_admin::words::counted;
+use grapevine_admin::words::{counted, listed};
 use grapevine_protocol::documents::{LettersDocument, MessagesDocument, SeekDocument};
 
 use super::any_node::nodes_up;
 use super::command_line::{Started, run};
-use super::patience::Patience;
-use super::peek::{BODY_CHARS_MAX, OfNode, show, time};
+use super::patience::{Patience, Replies};
+use super::peek::{BODY_CHARS_MAX, OfNode, show, single_value, time};
 use super::plan::{Consent, Deed, Queue, Step, verb};
 use super::servers::{Unanswered, escaped, query_of};
 use super::table::table;
@@ -23,10 +25,10 @@ pub(super) struct DeadFlags {
     ids: Vec<String>,
     /// only letters with this reason, such as max_attempts
     #[arg(long, value_name = "string")]
-    reason: Option<String>,
+    reason: Vec<String>,
     /// only letters whose body has this text
     #[arg(long, value_name = "string")]
-    contains: Option<String>,
+    contains: Vec<String>,
 }
 
 /// Runs the command. Exit code 1 if a node fails.
@@ -34,6 +36,8 @@ pub(super) fn main(flags: DeadFlags, words: &[String]) -> Started {
     let DeadFlags { mut consent, ids, reason, contains } = flags;
     let (verb, names) = verb(words, &["list", "return", "drop", "make"])?;
     let queue = Queue::channel(names)?;
+    let reason = single_value("reason", reason)?;
+    let contains = single_value("contains", contains)?;
     if verb == "make" && (ids.len() != 1 || reason.is_some() || contains.is_some()) {
         return Err("make takes one -id: that of the message which blocks its key".to_owned());
     }
@@ -49,12 +53,18 @@ pub(super) fn main(flags: DeadFlags, words: &[String]) -> Started {
     let filter = query_of(&[("id", &ids.join(",")), ("reason", &reason), ("contains", &contains)]);
     Ok(match verb {
         "make" => run("dead", make(&consent, &queue, &ids[0])),
-        _ => run("dead", handle(&consent, &queue, verb, &filter)),
+        _ => run("dead", handle(&consent, &queue, verb, &filter, &ids)),
     })
 }
 
-/// Lists, returns or drops the letters that `filter` selects.
-async fn handle(consent: &Consent, queue: &Queue, verb: &str, filter: &str) -> Result<(), String> {
+/// Lists, returns or drops the letters that `filter` selects. `ids`: those that it names.
+async fn handle(
+    consent: &Consent,
+    queue: &Queue,
+    verb: &str,
+    filter: &str,
+    ids: &[String],
+) -> Result<(), String> {
     let (servers, members) = consent.node.members().await?;
     let (nodes, query) = (nodes_up(&members), format!("{}&{filter}", queue.query()));
     let mut answers =
@@ -63,9 +73,11 @@ async fn handle(consent: &Consent, queue: &Queue, verb: &str, filter: &str) -> R
         Ok(found) => found.count > 0 || !found.channels.is_empty(),
         Err(error) => error.reason != "NO_DEAD_LETTERS",
     });
+    let all_found = if verb == "list" { Ok(()) } else { check_found(ids, &answers) };
     if answers.is_empty() {
         // A misspelt topic is an error.
         consent.node.nodes_of(&queue.topic).await?;
+        all_found?;
         consent.say("There are no such dead letters.\n");
         return consent.end(&[], &[]);
     }
@@ -78,7 +90,26 @@ async fn handle(consent: &Consent, queue: &Queue, verb: &str, filter: &str) -> R
         true => Some(SeekDocument { dropped: found.count, ..SeekDocument::default() }),
         false => Some(SeekDocument { again: found.count, ..SeekDocument::default() }),
     });
-    consent.make(&servers, &steps, deed).await
+    consent.make(&servers, &steps, deed).await?;
+    all_found
+}
+
+/// Fails if one of the `ids` selects no letter. Answers that leave letters out prove nothing.
+fn check_found(ids: &[String], answers: &Replies<LettersDocument>) -> Result<(), String> {
+    let mut missing = BTreeSet::from_iter(ids);
+    for (_, answer) in answers {
+        let is_whole = |found: &&LettersDocument| found.count == found.letters.len() as u64;
+        let Some(found) = answer.as_ref().ok().filter(is_whole) else { return Ok(()) };
+        for letter in &found.letters {
+            missing.remove(&letter.id);
+            missing.remove(&letter.was);
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let missing = Vec::from_iter(missing.into_iter().cloned());
+    Err(format!("there is no such dead letter: {}", listed(&missing, 5)))
 }
 
 /// Makes a dead letter of a message, at the node that has it.

@@ -1,6 +1,7 @@
 //! NSQ's tools, and Grapevine's own. Each is `grapevine <name>`; NSQ's can also be links.
 
 mod any_node;
+mod backlog_warning;
 mod bench;
 mod changes;
 mod check;
@@ -21,6 +22,7 @@ mod patience;
 mod peek;
 mod plan;
 mod policy;
+mod policy_effects;
 mod publish;
 mod replay;
 mod secret;
@@ -104,8 +106,8 @@ pub(crate) const OWN: &[Tool] = tools! {
         "show which nodes have a topic";
     "pub" "grapevine pub [flags] TOPIC [BODY]" publish::PubFlags, publish::main,
         "publish one message";
-    "peek" "grapevine peek [flags] TOPIC CHANNEL" peek::PeekFlags, peek::main,
-        "show messages of a channel on all nodes, and leave them there";
+    "peek" "grapevine peek [flags] TOPIC [CHANNEL]" peek::PeekFlags, peek::main,
+        "show messages of a topic or channel on all nodes, and leave them there";
     "seek" "grapevine seek [flags] TOPIC CHANNEL PLACE" changes::SeekFlags, changes::seek,
         "move a channel on all nodes, to get old messages again or skip some";
     "pause" "grapevine pause [flags] TOPIC [CHANNEL]" Consent, changes::pause,

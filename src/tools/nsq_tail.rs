@@ -1,6 +1,7 @@
 //! `nsq_tail`: prints the messages of topics.
 
 use std::os::fd::AsFd as _;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,6 +15,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
 
+use super::backlog_warning::warn_of_backlogs;
 use super::command_line::{EXIT_PIPE, NsqTool, Sources, block_on, fail, give_back, print, stopped};
 use crate::config::values::integer;
 
@@ -66,16 +68,24 @@ impl NsqTool for TailFlags {
 }
 
 async fn run(flags: TailFlags) -> Result<(), ExitCode> {
-    let stopped = stopped();
+    let mut stopped = pin!(stopped());
     let invalid = |kind: &str, name: &str, error| fail(&format!("--{kind}={name}: {error}"));
     let channel = ChannelName::new(&flags.channel)
         .map_err(|error| invalid("channel", &flags.channel, error))?;
+    let mut subscriptions = Vec::new();
+    for name in &flags.topics {
+        let topic = TopicName::new(name).map_err(|error| invalid("topic", name, error))?;
+        subscriptions.push(flags.sources.subscription(topic, channel.clone(), "nsq_tail"));
+    }
+    tokio::select! {
+        () = &mut stopped => return Ok(()),
+        () = warn_of_backlogs(&subscriptions, &flags.sources.secret) => {}
+    }
     let is_over = Arc::new(AtomicBool::new(false));
     let output = Arc::new(Mutex::new(()));
     let (mut tails, mut stoppers) = (Tasks::default(), Vec::new());
-    for name in &flags.topics {
-        let topic = TopicName::new(name).map_err(|error| invalid("topic", name, error))?;
-        let subscription = flags.sources.subscription(topic.clone(), channel.clone(), "nsq_tail");
+    for subscription in subscriptions {
+        let topic = subscription.topic.clone();
         let consumer = Consumer::start(subscription).await.map_err(|error| fail(&error))?;
         stoppers.push(consumer.stopper());
         let tail = Tail {

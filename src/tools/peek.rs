@@ -1,4 +1,4 @@
-//! `grapevine peek` shows messages of a channel on all nodes.
+//! `grapevine peek` shows messages of a topic or a channel on all nodes.
 
 use clap::Parser;
 use grapevine_protocol::documents::MessagesDocument;
@@ -22,17 +22,17 @@ pub(super) struct PeekFlags {
     #[command(flatten)]
     node: AnyNode,
     /// messages that are waiting, in_flight or deferred; empty: all
-    #[arg(long, value_name = "string", default_value = "")]
-    state: String,
+    #[arg(long, value_name = "string")]
+    state: Vec<String>,
     /// messages of each state that each node shows, 100 at most
     #[arg(long, value_name = "int", default_value = "10", value_parser = count)]
     count: u64,
     /// only messages whose body has this text
-    #[arg(long, value_name = "string", default_value = "")]
-    contains: String,
+    #[arg(long, value_name = "string")]
+    contains: Vec<String>,
     /// only the message with this id; -json has its whole body
-    #[arg(long, value_name = "string", default_value = "")]
-    id: String,
+    #[arg(long, value_name = "string")]
+    id: Vec<String>,
 }
 
 /// The answer of one node, as `-json` prints it.
@@ -43,13 +43,28 @@ pub(super) struct OfNode<T> {
     pub(super) found: T,
 }
 
-/// Prints messages of a channel. Exit code 1 if a node does not answer.
+/// The value of a filter that has only one. Taking the last of several would select other messages
+/// than the user has named.
+pub(super) fn single_value(flag: &str, mut values: Vec<String>) -> Result<Option<String>, String> {
+    values.dedup();
+    match values.len() {
+        0 | 1 => Ok(values.pop()),
+        count => Err(format!("-{flag} takes one value, and is given {count} times")),
+    }
+}
+
+/// Prints messages of a topic or a channel. Exit code 1 if a node does not answer.
 pub(super) fn main(flags: PeekFlags, words: &[String]) -> Started {
     let PeekFlags { mut node, state, count, contains, id } = flags;
-    let (queue, count) = (Queue::channel(words)?, count.to_string());
+    let queue = Queue::named(words)?;
+    let count = count.to_string();
+    let state = single_value("state", state)?.unwrap_or_default();
+    let contains = single_value("contains", contains)?.unwrap_or_default();
+    let id = single_value("id", id)?.unwrap_or_default();
     node.check()?;
     let filter = [("count", &*count), ("state", &state), ("contains", &contains), ("id", &id)];
-    let path = format!("/channel/peek?{}&{}", queue.query(), query_of(&filter));
+    let kind = if queue.channel.is_some() { "channel" } else { "topic" };
+    let path = format!("/{kind}/peek?{}&{}", queue.query(), query_of(&filter));
     Ok(run("peek", async {
         let (servers, nodes) = node.nodes_of(&queue.topic).await?;
         show(servers.get_all(&nodes, &path, Patience::Full).await, node.json, text)

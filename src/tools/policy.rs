@@ -15,6 +15,7 @@ use super::any_node::{in_one_line, nodes_up};
 use super::command_line::{Started, json_line, no_more, run};
 use super::patience::{Patience, split};
 use super::plan::{Consent, verb};
+use super::policy_effects::{Effects, depths};
 use super::servers::Servers;
 use super::table::plain;
 use crate::cli::terminal;
@@ -24,9 +25,6 @@ const DOCUMENT: &str = "/config/policy?format=json";
 
 /// Longest wait for all nodes to have new policies, and the time between two looks.
 const SPREAD: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(100));
-
-/// Words of the settings that drop waiting messages.
-const DROPPING: [&str; 2] = ["message_ttl", "drop_oldest"];
 
 /// The nodes that are up.
 struct Nodes {
@@ -102,7 +100,37 @@ impl Nodes {
         })
     }
 
-    /// Shows what changes, asks if that can cost something, and waits until all nodes have `new`.
+    /// Shows what changes, and asks if that can drop messages or takes a setting away.
+    async fn review(&self, consent: &Consent, old: &str, new: &str) -> Result<(), String> {
+        let gone = lacking(old, new);
+        let come = lacking(new, old);
+        for (sign, lines) in [('-', &gone), ('+', &come)] {
+            for line in lines {
+                consent.say(&format!("{sign} {}\n", plain(line)));
+            }
+        }
+        let effects = Effects::of(old, new, &depths(&self.servers, &self.names).await);
+        let risk = effects.risk();
+        // Another order or another pattern changes settings that none of these lines has.
+        let is_shown = |name: &str| gone.iter().chain(&come).any(|line| line.starts_with(name));
+        for line in effects.lines(|name| risk.is_some() || !is_shown(name)) {
+            consent.say(&format!("~ {line}\n"));
+        }
+        if effects.is_empty() {
+            consent.say("No queue gets other settings.\n");
+        }
+        let nodes = counted(self.names.len(), "node");
+        match risk {
+            Some(risk) => consent.confirm("", &format!("on {nodes}, {risk}")),
+            None if effects.weakens() && !gone.is_empty() => {
+                let lines = counted(gone.len(), "line");
+                consent.confirm("", &format!("this takes away {lines} on {nodes}"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Replaces the policies after a review, and waits until all nodes have `new`.
     async fn replace(
         &self,
         consent: &Consent,
@@ -113,21 +141,8 @@ impl Nodes {
             consent.say("The nodes have these policies already.\n");
             return consent.end(&[], &[]);
         }
-        let (gone, come) = (lacking(&old.text, &new), lacking(&new, &old.text));
-        for (sign, lines) in [('-', &gone), ('+', &come)] {
-            lines.iter().for_each(|line| consent.say(&format!("{sign} {}\n", plain(line))));
-        }
+        self.review(consent, &old.text, &new).await?;
         let nodes = counted(self.names.len(), "node");
-        if let Some(word) =
-            DROPPING.iter().find(|word| come.iter().any(|line| line.contains(**word)))
-        {
-            consent.confirm("", &format!("{word} may drop waiting messages on {nodes} at once"))?;
-        } else if !gone.is_empty() {
-            consent.confirm(
-                "",
-                &format!("this takes away {} on {nodes}", counted(gone.len(), "line")),
-            )?;
-        }
         if consent.dry_run {
             consent.say(&format!("would be saved on {nodes}\n"));
             return consent.end(&Vec::from_iter(&self.names), &[]);

@@ -78,6 +78,110 @@ fn policies_are_set_edited_and_removed_for_all_nodes() {
     assert_says(node, "policy remov", 2, "did you mean");
 }
 
+#[test]
+fn policies_that_drop_messages_are_saved_only_after_a_question() {
+    let cluster = two_with(b"1\n2");
+    let node = &cluster.nodes[0];
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let set = format!("policy set {}", file.path().display());
+    let exception = "[[policy]]\ntopic = 't'\nmessage_ttl = '168h'\n";
+    let general = policy("message_ttl = '1h'\noverflow = 'drop_oldest'");
+    std::fs::write(&file, format!("{exception}{general}")).expect("written");
+    assert_says(node, &format!("{set} -yes"), 0, "saved on 2 nodes");
+    std::fs::write(&file, format!("# message_ttl\n{exception}{general}")).expect("written");
+    assert_says(node, &set, 0, "No queue gets other settings");
+    std::fs::write(&file, format!("{general}{exception}")).expect("written");
+    assert_says(node, &set, 1, "~ message_ttl of t/c");
+    let limited = format!("{exception}max_messages = 1\n{general}");
+    std::fs::write(&file, &limited).expect("written");
+    assert_says(node, &set, 1, "(4 messages now); -yes allows it");
+
+    let version = node.get("/config/policy?format=json").json()["version"].to_string();
+    let form = format!("action=policy&version={version}&text={}", limited.replace('\n', "%0A"));
+    let send = |form: &str| {
+        let headers = ["Content-Type: application/x-www-form-urlencoded"];
+        request(&node.http(), "POST", "/admin/policies", &headers, form.as_bytes()).expect("a page")
+    };
+    let page = send(&form).text();
+    assert!(page.contains("drop_oldest may drop waiting messages of t/c"), "{page}");
+    assert_eq!(node.channel_stats("t", "c")["depth"], 2);
+    let (_, after) = page.split_once("name=\"warned_of\" value=\"").expect("a question");
+    let (checksum, _) = after.split_once('"').expect("a value");
+    assert_eq!(send(&format!("{form}%0A&warned_of={checksum}")).status, 200, "another text");
+    assert_eq!(send(&format!("{form}&warned_of={checksum}")).status, 303);
+    assert_eq!(node.get("/config/policy").text(), limited);
+}
+
+/// Runs `nsq_tail` for one message. Returns its output and its log.
+fn tail(node: &Nsqd, topic: &str) -> (String, String) {
+    let mut command = command_of(env!("CARGO_BIN_EXE_grapevine"));
+    command.args(["nsq_tail", "-n=1", "-topic", topic, "-lookupd-http-address", &node.http()]);
+    let outcome = run_to_exit(command);
+    (outcome.stdout, outcome.stderr)
+}
+
+#[test]
+fn peek_needs_no_channel_and_nsq_tail_warns_before_it_takes_a_backlog() {
+    let node = Nsqd::start(&[]);
+    node.post_ok("/mpub?topic=t", b"first\nsecond\nthird");
+    assert_says(&node, "peek t", 0, "second");
+    assert_says(&node, "peek -contains a -contains b t", 2, "-contains takes one value");
+    let page = node.get("/admin/messages/t").text();
+    assert!(page.contains("Messages of t") && page.contains("third"), "{page}");
+    let (printed, log) = tail(&node, "t");
+    assert_eq!(printed, "first\n");
+    assert!(log.contains("a backlog of 3 messages") && log.contains("grapevine peek t"), "{log}");
+}
+
+#[test]
+fn dead_letters_outlast_nsq_tail_and_keep_their_ids_also_with_replicas() {
+    for flags in [&[][..], &["-replicas=2", "-takeover-after=1s"]] {
+        let mut cluster = Cluster::with(2, flags);
+        for node in &cluster.nodes {
+            node.create_channel("t", "c");
+        }
+        let letters = |node: &Nsqd| node.get("/dead?topic=t&channel=c").json()["letters"].clone();
+        let node = &cluster.nodes[0];
+        node.post_ok("/mpub?topic=t", b"a\nb\nc");
+        bury(node, 3);
+        let mut listed = letters(node);
+        let (printed, log) = tail(node, "t.c.dead");
+        assert!(printed == "a\n" && !log.contains("backlog"), "{printed} {log}");
+        let returned = listed.as_array_mut().expect("letters").remove(1);
+        let again = format!("dead return -id {} t c", returned["id"].as_str().expect("an id"));
+        assert_says(node, &again, 0, "returned: 1 dead letter");
+        assert_says(node, &again, 1, "there is no such dead letter");
+        assert_eq!(letters(node), listed);
+
+        cluster.nodes[0].restart();
+        // With replicas, the other node may have taken the letters over.
+        let has_them = |node: &Nsqd| letters(node) == listed;
+        eventually(SPREAD_MAX, "the letters are back", || cluster.nodes.iter().any(has_them));
+        if !flags.is_empty() {
+            let primary = cluster.nodes.iter().position(has_them).expect("a primary");
+            assert_eq!(tail(&cluster.nodes[primary], "t.c.dead").0, "a\n");
+            cluster.nodes[primary].kill();
+            let other = &cluster.nodes[1 - primary];
+            eventually(SPREAD_MAX, "the replica has them", || has_them(other));
+        }
+    }
+}
+
+#[test]
+fn another_node_passes_on_the_timeout_of_a_touch() {
+    let cluster = two_with(b"1");
+    let taken = cluster.nodes[0].post("/message/take?topic=t&channel=c&timeout=1m", b"").json();
+    let receipt = taken["messages"][0]["receipt"].as_str().expect("a receipt");
+    let due = || {
+        let shown = cluster.nodes[0].get("/channel/peek?topic=t&channel=c").json();
+        Duration::from_nanos(shown["messages"][0]["due"].as_u64().expect("a time"))
+    };
+    let before = due();
+    let touched = cluster.nodes[1].post("/message/touch?timeout=10m", receipt.as_bytes());
+    assert_eq!(touched.text(), r#"{"done":1,"refused":[]}"#);
+    assert!(due() > before + Duration::from_secs(500));
+}
+
 /// Lets all `count` messages of `t/c` fail.
 fn bury(node: &Nsqd, count: u64) {
     set_policy(node, "channel = '*'\nmax_attempts = 1");

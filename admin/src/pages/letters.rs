@@ -79,8 +79,8 @@ fn for_all(to: &str, all: u64, filter: &Filter<'_>) -> Markup {
 }
 
 fn card(frame: &Frame, node: &str, letter: &LetterView, filter: &Filter<'_>) -> Markup {
-    // A letter gets a new id when others are taken from between. The message's own one stays.
-    let id = if letter.was.is_empty() { &letter.id } else { &letter.was };
+    // After a replay, one message may have several letters. So the letter's own id selects it.
+    let id = &letter.id;
     html! { li {
         p {
             label { input type="checkbox" name="id" value=(id); " " b { (id) } } " "
@@ -88,6 +88,7 @@ fn card(frame: &Frame, node: &str, letter: &LetterView, filter: &Filter<'_>) -> 
             " " (counted(letter.attempts, "attempt"))
         }
         p class="small" {
+            @if !letter.was.is_empty() { "message " (letter.was) ", " }
             "published " (frame.clock.time(letter.timestamp)) " at " (node)
             @if letter.died != 0 { ", given up " (frame.clock.time(letter.died)) }
         }

@@ -1,4 +1,4 @@
-//! Messages of a channel, as its nodes have them at this moment.
+//! Messages of a topic or a channel, as its nodes have them at this moment.
 
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
 use maud::{Markup, html};
@@ -49,6 +49,7 @@ impl Filter<'_> {
 }
 
 /// The page with messages of channel `name` of `topic`, by node. `all`: its unfinished ones.
+/// With an empty `name` it is about the whole topic.
 pub fn messages(
     frame: &Frame,
     (topic, name): (&str, &str),
@@ -60,9 +61,10 @@ pub fn messages(
     // Those that are tried, then the oldest: where a channel is stuck, the cause is among them.
     found.sort_by_key(|(_, it)| (std::cmp::Reverse(it.attempts), it.timestamp));
     found.truncate(SHOWN_MAX);
+    let names = if name.is_empty() { &[topic][..] } else { &[topic, name] };
     let page = html! {
-        (frame.trail(&[topic, name]))
-        h1 { "Messages of " (name) }
+        (frame.trail(names))
+        h1 { "Messages of " (if name.is_empty() { topic } else { name }) }
         p { "The first ones of each state on each node. Looking leaves them where they are." }
         (filter.form("state", &["waiting", "in_flight", "deferred"]))
         section {
@@ -70,7 +72,8 @@ pub fn messages(
             ol class="cards" { @for (node, it) in found { (card(frame, node, it, filter)) } }
         }
     };
-    frame.still_page(Some(Tab::Channels), &format!("Messages of {topic} / {name}"), &page)
+    let tab = if name.is_empty() { Tab::Topics } else { Tab::Channels };
+    frame.still_page(Some(tab), &format!("Messages of {}", names.join(" / ")), &page)
 }
 
 /// `100 of 1,500 letters`, or `6 letters` if all are shown.

@@ -17,6 +17,8 @@ pub struct Draft<'a> {
     pub text: &'a str,
     /// Why it was refused.
     pub why: &'a str,
+    /// If it may drop messages: its checksum. A form with this checksum saves this text only.
+    pub warned_of: Option<&'a str>,
 }
 
 /// The page with the policies of all `nodes`, which usually have the same.
@@ -83,7 +85,12 @@ fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> M
                 ". " code { "overflow" } " is \"reject\" or \"drop_oldest\". The second drops \
                 waiting messages at once, and so does " code { "message_ttl" } "."
             }
-            button type="submit" { "Save on all nodes" }
+            @if let Some(checksum) = draft.and_then(|draft| draft.warned_of) {
+                (hidden(&[("warned_of", checksum)]))
+                button type="submit" class="danger" { "Save, and drop messages" }
+            } @else {
+                button type="submit" { "Save on all nodes" }
+            }
         }
         @if !newest.text.is_empty() {
             div class="actions" { (Question {

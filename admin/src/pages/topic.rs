@@ -99,7 +99,7 @@ fn found(
     let name = &sums.topic_name;
     html! {
         h1 { (name) (paused(sums.paused)) }
-        @if frame.may_change { (actions(to, sums, queue.is_some())) }
+        @if frame.may_change { (actions(frame, to, sums, queue.is_some())) }
         (head(frame, &HEAD, sums))
         (frame.left_out())
         div { (latencies(&sums.e2e_processing_latency)) (settings(frame, queue)) }
@@ -175,7 +175,7 @@ pub(super) fn tombstone(frame: &Frame, sums: &TopicSums, node: &str) -> Markup {
     .ask()
 }
 
-fn actions(to: &str, sums: &TopicSums, has_copies: bool) -> Markup {
+fn actions(frame: &Frame, to: &str, sums: &TopicSums, has_copies: bool) -> Markup {
     let copies = html! {
         p { label {
             "Nodes that have each new message "
@@ -190,6 +190,10 @@ fn actions(to: &str, sums: &TopicSums, has_copies: bool) -> Markup {
             (publish(to))
             (new_channel(to))
             @if has_copies { (folded(to, ("copies", "Copies", "Set the copies"), &copies)) }
+            // A stock nsqd can no more show messages than copy them.
+            @if has_copies {
+                a class="button" href=(frame.link(&["messages", &sums.topic_name])) { "Messages" }
+            }
             (pause(to, sums.paused))
             (confirm(to, "empty", "Empty", "the topic", &emptied))
             (delete(to, &sums.topic_name, Some(sums)))

@@ -3,6 +3,8 @@
 //! A message that has had all its deliveries is set aside: it is in flight without a consumer. The
 //! owner first stores it in another topic, then calls [`Topic::bury`]. After a crash in between,
 //! the message is set aside again. It may be stored twice, but is never lost.
+//!
+//! An ephemeral channel drops such a message instead. Nothing of it may outlive its last consumer.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -85,6 +87,7 @@ impl<D: Disk> Topic<D> {
     /// When the log cannot be read.
     pub fn dead_letters(&mut self) -> io::Result<Vec<DeadLetter>> {
         let (mut letters, mut bytes) = (Vec::new(), 0);
+        self.drop_letters_of_ephemeral_channels();
         for (name, channel) in &mut self.channels {
             for held in Vec::from_iter(channel.dying().take(LETTERS_MAX).cloned()) {
                 if letters.len() == LETTERS_MAX || bytes > LETTER_BYTES_MAX {
@@ -118,6 +121,22 @@ impl<D: Disk> Topic<D> {
             }
         }
         Ok(letters)
+    }
+
+    /// Finishes the messages that ephemeral channels have set aside.
+    fn drop_letters_of_ephemeral_channels(&mut self) {
+        for (name, channel) in self.channels.iter_mut().filter(|(name, _)| name.is_ephemeral()) {
+            loop {
+                let ids = Vec::from_iter(channel.dying().map(|held| held.id));
+                if ids.is_empty() {
+                    break;
+                }
+                for id in ids {
+                    channel.bury(id);
+                }
+                self.freed.push(name.clone());
+            }
+        }
     }
 
     /// Finishes a message that is stored as a dead letter.
@@ -182,10 +201,10 @@ impl<D: Disk> Topic<D> {
         Ok((letters, end))
     }
 
-    /// Drops the messages of one part before `end`, if the topic still has no channel. Returns
+    /// Drops the messages of one part before `end`, if no channel consumes the topic yet. Returns
     /// whether it did.
     pub fn drop_kept(&mut self, KeptEnd { part: id, cursor }: KeptEnd) -> bool {
-        let part = self.parts.get(id).filter(|part| self.channels.is_empty() && part.backlog() > 0);
+        let part = self.parts.get(id).filter(|part| self.waits_for_channel() && part.backlog() > 0);
         let may_drop = part.is_some_and(|part| part.released < cursor && cursor <= part.log.end());
         if may_drop {
             self.drop_backlog(id, cursor);
@@ -274,6 +293,27 @@ mod tests {
         assert_eq!(topic.dead_letters().expect("reads"), []);
         let stats = topic.stats(NOW, &|_| true);
         assert_eq!((stats.channels[0].in_flight_count, stats.channels[0].depth), (0, 0));
+    }
+
+    #[test]
+    fn an_ephemeral_channel_drops_what_fails_too_often_and_has_no_letters() {
+        const TAIL: &str = "c#ephemeral";
+        let count = 2 * LETTERS_MAX as u64 + 1;
+        let mut topic = topic_named("t", &MemoryDisk::default(), count);
+        topic.set_policies(&policies(1));
+        channel(&mut topic, TAIL);
+        consumer(&mut topic, TAIL, BY, count);
+        publish(&mut topic, &IdSource::new(1, 0), &vec!["poison"; count as usize], 0);
+        let limits = PullLimits { messages_max: count, bytes_max: usize::MAX };
+        let wakes = &mut Wakes::default();
+        let mut ids = Vec::new();
+        topic.pull(TAIL, BY, limits, NOW, wakes, &mut |it| ids.push(it.id)).expect("reads");
+        for id in ids {
+            topic.requeue(TAIL, BY, id, Duration::ZERO, NOW, wakes).expect("in flight");
+        }
+        assert_eq!(topic.dead_letters().expect("reads"), []);
+        assert_eq!(topic.channels[TAIL].unfinished(), 0);
+        assert_eq!(topic.bound_figures().dead[0].1, count);
     }
 
     #[test]

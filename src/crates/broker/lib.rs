@@ -43,6 +43,7 @@ mod part;
 mod peek;
 mod places;
 mod policy;
+mod policy_change;
 mod reading;
 mod recovery;
 mod release;
@@ -57,6 +58,7 @@ mod take_over;
 mod topic;
 #[cfg(test)]
 mod twin_tests;
+mod watchers;
 #[cfg(test)]
 mod work_tests;
 
@@ -81,8 +83,9 @@ pub use marker::{Fields, Marker, Named, Pointer};
 pub use moving::OpenSide;
 pub use once::OnceFigures;
 pub use order::{Blocked, OrderLimits};
-pub use peek::{MessageState, PeekLimits, Seen, Wants};
+pub use peek::{MessageState, PeekLimits, Seen, ShownId, Wants};
 pub use policy::{Overflow, Pattern, Policies, Policy, Rules};
+pub use policy_change::{DropCause, QueueChange, QueueName, example_queues};
 pub use seek::{Moved, Seek, Target};
 pub use stats::{ChannelStats, ConsumerStats, TopicStats};
 pub use stored::{FileOptions, QUIET_ROUNDS_MAX, StoredTopic};

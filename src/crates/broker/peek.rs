@@ -1,4 +1,4 @@
-//! Looking at the messages of a channel without taking them.
+//! Looking at the messages of a topic or a channel without taking them.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -21,6 +21,9 @@ const HELD_BYTES: usize = 1 << 10;
 
 /// Selects messages by id and body.
 pub type Wants<'a> = &'a dyn Fn(u64, &[u8]) -> bool;
+
+/// Gives the id under which a message is shown, from the id and the origin of its record.
+pub type ShownId = fn(u64, &[u8]) -> u64;
 
 /// One of the places where a channel has messages.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -120,6 +123,52 @@ impl<D: Disk> Topic<D> {
             }
         }
         Ok(Some(all))
+    }
+
+    /// As [`peek_where`](Self::peek_where), for the messages that the topic holds back because it
+    /// is paused or has no channel.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub fn peek_backlog(
+        &mut self,
+        state: MessageState,
+        limits: PeekLimits,
+        wants: Wants<'_>,
+        shown_id: ShownId,
+        now: Now,
+    ) -> io::Result<Vec<Seen>> {
+        let mut all = Vec::new();
+        let mut bytes_left = READ_BYTES_MAX;
+        for id in self.parts.with_backlog() {
+            if self.is_exiting || all.len() >= limits.messages_max || bytes_left == 0 {
+                break;
+            }
+            let Some(part) = self.parts.get_mut(id) else { continue };
+            let first = match state {
+                MessageState::Waiting => Some(part.released),
+                MessageState::Deferred => part.deferred.first().map(|it| it.held.cursor),
+                MessageState::InFlight => None,
+            };
+            let Some(first) = first else { continue };
+            part.log.read(first, u64::MAX, &mut |record: Record<'_>| {
+                let bytes = (record.next.offset - record.cursor.offset) as usize;
+                bytes_left = bytes_left.saturating_sub(bytes);
+                let is_deferred = record.deliver_at > now.wall;
+                let id = shown_id(record.id, record.origin);
+                if is_deferred == (state == MessageState::Deferred) && wants(id, record.body) {
+                    let mut seen = Seen::of(id, record.timestamp);
+                    seen.due = if is_deferred { record.deliver_at } else { 0 };
+                    all.push(seen.with_body(record.body, limits));
+                }
+                match all.len() < limits.messages_max && bytes_left > 0 {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            })?;
+        }
+        Ok(all)
     }
 }
 
@@ -274,5 +323,24 @@ mod tests {
         let seen =
             topic.peek("c", MessageState::Waiting, LIMITS, after).expect("reads").expect("there");
         assert_eq!(seen.len(), 1, "its time has come");
+    }
+
+    #[test]
+    fn a_topic_without_a_channel_shows_its_backlog_and_keeps_it() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        let ids = IdSource::new(1, 0);
+        publish(&mut topic, &ids, &["one"], 0);
+        publish(&mut topic, &ids, &["late"], later(NOW, MINUTE).wall);
+        publish(&mut topic, &ids, &["second"], 0);
+        let mut shown = |state, wants: Wants<'_>| {
+            let seen = topic.peek_backlog(state, LIMITS, wants, |id, _| id, NOW).expect("reads");
+            Vec::from_iter(seen.into_iter().map(|it| String::from_utf8(it.body).expect("text")))
+        };
+        assert_eq!(shown(MessageState::Waiting, &|_, _| true), ["one", "seco"]);
+        assert_eq!(shown(MessageState::Waiting, &|_, body| body == b"second"), ["seco"]);
+        assert_eq!(shown(MessageState::Deferred, &|_, _| true), ["late"]);
+        assert_eq!(shown(MessageState::InFlight, &|_, _| true), [""; 0]);
+        channel(&mut topic, "c");
+        assert_eq!(bodies(&mut topic, MessageState::Waiting), ["one", "seco"]);
     }
 }

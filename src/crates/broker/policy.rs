@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_protocol::{ChannelName, TopicName, is_ephemeral};
 
 use crate::{DEAD_SUFFIX, Fields, Marker};
 
@@ -139,23 +139,33 @@ impl Policies {
 
     /// What marks the messages of a topic; `None` if no policy does.
     pub fn marker(&self, topic: &TopicName) -> Option<Marker> {
+        let fields = self.fields(topic);
+        let has_ids = self.rules(topic, None).once.is_some();
+        (has_ids || fields.key.is_some()).then_some(Marker { fields, has_ids })
+    }
+
+    /// Where the messages of a topic have their keys and ids.
+    pub(crate) fn fields(&self, topic: &str) -> Fields {
         let all = self.matching(topic, None);
         let first = |field: fn(&Fields) -> &Option<_>| {
             all.iter().find_map(|(_, it)| field(&it.fields).clone())
         };
-        let fields = Fields { key: first(|it| &it.key), id: first(|it| &it.id) };
-        let has_ids = all.iter().any(|(_, policy)| policy.rules.once.is_some());
-        (has_ids || fields.key.is_some()).then_some(Marker { fields, has_ids })
+        Fields { key: first(|it| &it.key), id: first(|it| &it.id) }
     }
 
     /// The rules of a topic, or of one of its channels.
     pub fn rules(&self, topic: &TopicName, channel: Option<&ChannelName>) -> Rules {
-        let all = self.matching(topic, channel.map(ChannelName::as_str)).into_iter();
+        self.rules_by_name(topic, channel.map(ChannelName::as_str))
+    }
+
+    /// The same for any texts, also those of patterns.
+    pub(crate) fn rules_by_name(&self, topic: &str, channel: Option<&str>) -> Rules {
+        let all = self.matching(topic, channel).into_iter();
         let mut rules = all.fold(Rules::default(), |rules, (_, policy)| rules.or(&policy.rules));
         if topic.ends_with(DEAD_SUFFIX) {
             rules.max_attempts = None; // else the letters would move on for ever
         }
-        if topic.is_ephemeral() || channel.is_some_and(|channel| channel.is_ephemeral()) {
+        if is_ephemeral(topic) || channel.is_some_and(is_ephemeral) {
             // A reader that only watches must not hold up publishers.
             rules.overflow = Some(Overflow::DropOldest);
         }
@@ -175,6 +185,16 @@ impl Pattern {
         };
         let is_valid = !text.is_empty() && text.len() <= PATTERN_BYTES_MAX;
         (is_valid && text.bytes().all(allowed)).then(|| Self(text.to_owned()))
+    }
+
+    /// The pattern that all names match.
+    pub(crate) fn any() -> Self {
+        Self("*".to_owned())
+    }
+
+    /// The pattern as it is written.
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
     }
 
     /// Whether the whole name matches.

@@ -8,7 +8,7 @@ use crate::topic::{Topic, Wakes};
 impl<D: Disk> Topic<D> {
     /// Releases the backlog of all parts, unless the topic is paused or has no channel.
     pub(crate) fn release_all(&mut self, now: Now, wakes: &mut Wakes) {
-        if !self.is_held_back() {
+        if !self.is_paused && !self.channels.is_empty() {
             for id in self.parts.with_backlog() {
                 self.release(id, now, wakes);
             }
@@ -20,8 +20,11 @@ impl<D: Disk> Topic<D> {
         let is_held_back = self.is_held_back();
         let Some(part) = self.parts.get_mut(id) else { return };
         let (from, to) = (part.released, part.log.end());
-        if from == to || is_held_back && part.may_hold_back() {
+        if from == to {
             return;
+        }
+        if is_held_back && part.may_hold_back() {
+            return self.show_backlog(id, now, wakes);
         }
         part.released = to;
         let deferred = std::mem::take(&mut part.deferred);
@@ -29,8 +32,13 @@ impl<D: Disk> Topic<D> {
             if part.copies.is_some() && !part.admit(id, (name, channel), from) {
                 continue;
             }
+            let mut from = from;
+            let mut deferred = &deferred[..];
             let mut kept = to.seq - from.seq;
             if name.is_ephemeral() || self.name.is_ephemeral() {
+                // It may have read dead letters before their release (see `watchers`).
+                from = channel.readings().get(id).map_or(from, |reading| reading.end.max(from));
+                deferred = &deferred[deferred.partition_point(|it| it.held.cursor < from)..];
                 // With a queue of 0 only waiting consumers get messages, as in nsqd.
                 let room = self.settings.mem_queue_size.max(channel.waiting_room());
                 let mut room = room.saturating_sub(channel.depth());
@@ -38,9 +46,9 @@ impl<D: Disk> Topic<D> {
                 deferred
                     .iter()
                     .for_each(|it| room += u64::from(it.held.cursor.seq < from.seq + room));
-                kept = kept.min(room);
+                kept = room.min(to.seq.saturating_sub(from.seq));
             }
-            channel.receive(id, (from, to), kept, &deferred, now);
+            channel.receive(id, (from, to), kept, deferred, now);
             channel.wake_for(kept, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }
@@ -56,7 +64,9 @@ impl<D: Disk> Topic<D> {
         let from = std::mem::replace(&mut part.released, to);
         part.deferred.retain(|publish| publish.held.cursor >= to);
         for channel in self.channels.values_mut() {
-            channel.skip(id, from.seq, to);
+            // An ephemeral channel may have read dead letters before their release.
+            let next = channel.readings().get(id).map_or(from, |reading| reading.next.max(from));
+            channel.skip(id, next.seq, to);
         }
         if let Some(copied) = &mut part.copies {
             copied.dropped_backlog(from, to);

@@ -232,7 +232,7 @@ impl<D: Disk> Topic<D> {
 
     /// Whether published messages stay in the topic for now.
     pub(crate) fn is_held_back(&self) -> bool {
-        self.is_paused || self.channels.is_empty()
+        self.is_paused || self.waits_for_channel()
     }
 
     /// Messages published and not yet released to channels.

@@ -31,6 +31,7 @@ use crate::compression::compress;
 use crate::journal::Line;
 use crate::path::{Pattern, canonical_uri, clean, decoded_path, redirect};
 use crate::proxy::{forwarded_prefix, lead_below};
+use crate::repeats::SingleValued;
 
 /// The sender's address: `ip:port`, or `@` for a unix socket. An extension of every request.
 #[derive(Clone, Debug)]
@@ -45,6 +46,8 @@ pub(crate) struct Route {
     reads_body: bool,
     /// The permission that a request needs.
     need: Need,
+    /// The parameters that a request must not repeat.
+    single_valued: SingleValued,
     /// How much is logged about requests.
     pub(crate) logged: Logged,
 }
@@ -149,6 +152,21 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self.last(|route| route.need = Need::Admin)
     }
 
+    /// Refuses requests for the route that was declared last if they repeat these parameters.
+    #[must_use]
+    pub fn single_valued(self, parameters: SingleValued) -> Self {
+        self.last(|route| route.single_valued = parameters)
+    }
+
+    /// Refuses all repeated parameters, for the routes declared so far that have no other rule.
+    #[must_use]
+    pub fn all_single_valued(mut self) -> Self {
+        for route in self.table.iter_mut().filter(|it| it.single_valued == SingleValued::NONE) {
+            route.single_valued = SingleValued::ALL;
+        }
+        self
+    }
+
     fn last(mut self, change: impl FnOnce(&mut Route)) -> Self {
         if let Some(route) = self.table.last_mut() {
             change(route);
@@ -193,7 +211,14 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         let pattern = Pattern(path);
         self.router = self.router.route(path, on(filter, handler));
         let need = if method == Method::GET { Need::Read } else { Need::Admin };
-        self.table.push(Route { method, pattern, reads_body: false, need, logged: Logged::Always });
+        self.table.push(Route {
+            method,
+            pattern,
+            reads_body: false,
+            need,
+            single_valued: SingleValued::NONE,
+            logged: Logged::Always,
+        });
         self
     }
 }
@@ -350,9 +375,12 @@ impl Api {
         response
     }
 
-    /// The answer to a request that the guard or the gate refuses.
+    /// The answer to a request that the guard, the route or the gate refuses.
     async fn refused(&self, route: &Route, path: &str, parts: &mut Parts) -> Option<Response> {
         if let Some(refusal) = self.guard.as_ref().and_then(|it| it.refusal(route.need, parts)) {
+            return Some(refusal);
+        }
+        if let Some(refusal) = route.single_valued.refusal(parts.uri.query()) {
             return Some(refusal);
         }
         let gate = self.gate.as_ref().filter(|gate| !gate.admits(path))?;

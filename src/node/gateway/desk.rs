@@ -14,6 +14,7 @@ use grapevine_protocol::{
 use grapevine_storage::Lock;
 use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
 
+use super::deliveries::Deliveries;
 use super::receipt::Receipt;
 use crate::node::registry::Registry;
 use crate::node::tcp::client::Client;
@@ -28,6 +29,10 @@ const LINGER: Duration = Duration::from_secs(60);
 /// Most takes that wait at one node.
 const WAITING_MAX: usize = 1_000;
 
+/// By how much `-max-msg-timeout` may shorten the timeout that a touch names. Without that, the
+/// longest timeout would be refused even right after the take.
+const SHORTENED_MAX: Duration = Duration::from_secs(1);
+
 type Names = (TopicName, ChannelName);
 
 /// What a caller does with a message.
@@ -35,7 +40,17 @@ type Names = (TopicName, ChannelName);
 pub(crate) enum Verdict {
     Finish,
     Requeue(Duration),
-    Touch,
+    /// Begins the timeout anew. `None`: with the length that it had.
+    Touch(Option<Duration>),
+}
+
+/// Why an answer changed nothing.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum AnswerError {
+    /// The delivery that the receipt names is over.
+    NotInFlight,
+    /// The named timeout would end later than `-max-msg-timeout` after the delivery.
+    TimeoutTooLong,
 }
 
 /// The consumers of a node, and the takes that wait.
@@ -110,6 +125,8 @@ pub(crate) struct Desk {
     channel: ChannelName,
     client: Arc<Client>,
     bell: Notify,
+    /// Locked only under the topic's lock, so that it agrees with the messages in flight.
+    deliveries: parking_lot::Mutex<Deliveries>,
     /// No message is in flight after this moment.
     needed_until: AtomicU64,
 }
@@ -136,7 +153,8 @@ impl Desk {
         registry.add_client(&client);
         let (registry, channel) = (Arc::clone(registry), channel.clone());
         let needed_until = AtomicU64::new((registry.clock().moment() + LINGER).as_nanos());
-        Ok(Self { registry, topic, channel, client, bell: Notify::new(), needed_until })
+        let deliveries = Deliveries::new(rand::random()).into();
+        Ok(Self { registry, topic, channel, client, bell: Notify::new(), deliveries, needed_until })
     }
 
     /// Passes the bell on, until the channel is gone or the consumer is not needed.
@@ -182,14 +200,17 @@ impl Desk {
         while wants_more {
             let pulled = self.topic.with_at(self.registry.now(), |core, now, wakes| {
                 self.need_for(timeout, now.mono);
+                let mut deliveries = self.deliveries.lock();
+                deliveries.sweep(|id| core.attempts(channel, id).is_some());
                 let mut taken = None;
                 core.set_ready(channel, by, u64::MAX);
                 let pulled = core.pull(channel, by, limits, now, wakes, &mut |message| {
                     let Delivery { id, attempts, .. } = message;
                     let (topic, channel) = (self.topic.name().clone(), channel.clone());
                     taken = Some(id);
+                    let serial = deliveries.begin(id, now.mono, timeout);
                     wants_more =
-                        take(Receipt { node, topic, channel, id, attempts, timeout }, message);
+                        take(Receipt { node, topic, channel, id, attempts, serial }, message);
                 });
                 core.set_ready(channel, by, 0);
                 taken.map(|id| core.touch_for(channel, by, (id, Some(timeout)), now));
@@ -215,23 +236,41 @@ impl Desk {
         }
     }
 
-    /// Returns whether this delivery was in flight.
-    pub(crate) fn answer(&self, receipt: &Receipt, verdict: Verdict) -> bool {
+    /// Answers the delivery that a receipt names.
+    ///
+    /// # Errors
+    ///
+    /// [`AnswerError`]; nothing changed.
+    pub(crate) fn answer(&self, receipt: &Receipt, verdict: Verdict) -> Result<(), AnswerError> {
         let (channel, by, id) = (&self.channel, self.client.id, receipt.id);
         self.topic.with_at(self.registry.now(), |core, now, wakes| {
-            if core.attempts(channel, id) != Some(receipt.attempts) {
-                return false;
-            }
+            let mut deliveries = self.deliveries.lock();
+            let is_in_flight = core.attempts(channel, id) == Some(receipt.attempts);
+            let delivery = deliveries.find(id, receipt.serial).filter(|_| is_in_flight);
+            let delivery = delivery.ok_or(AnswerError::NotInFlight)?;
             let answered = match verdict {
-                Verdict::Finish => core.finish(channel, by, id, now),
-                Verdict::Requeue(delay) => core.requeue(channel, by, id, delay, now, wakes),
-                Verdict::Touch => {
-                    let timeout = receipt.timeout.min(self.registry.settings().msg_timeout_max);
-                    self.need_for(timeout, now.mono);
-                    core.touch_for(channel, by, (id, Some(timeout)), now)
+                Verdict::Finish => {
+                    deliveries.end(id);
+                    core.finish(channel, by, id, now)
+                }
+                Verdict::Requeue(delay) => {
+                    deliveries.end(id);
+                    core.requeue(channel, by, id, delay, now, wakes)
+                }
+                Verdict::Touch(named) => {
+                    if let Some(timeout) = named {
+                        let latest =
+                            delivery.delivered_at() + self.registry.settings().msg_timeout_max;
+                        if now.mono + timeout > latest + SHORTENED_MAX {
+                            return Err(AnswerError::TimeoutTooLong);
+                        }
+                        delivery.set_timeout(timeout);
+                    }
+                    self.need_for(delivery.timeout(), now.mono);
+                    core.touch_for(channel, by, (id, Some(delivery.timeout())), now)
                 }
             };
-            answered.is_ok()
+            answered.map_err(|_| AnswerError::NotInFlight)
         })
     }
 }

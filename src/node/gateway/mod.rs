@@ -10,6 +10,7 @@
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
 //! topics.
 
+mod deliveries;
 pub(super) mod desk;
 pub(super) mod directory;
 pub(super) mod figures;

@@ -1,9 +1,9 @@
-//! Names one delivery of a message over HTTP. Any node passes a receipt on, and none stores it.
+//! Names one delivery of a message over HTTP. Any node passes a receipt on to the one that made it.
 //!
-//! A receipt is no secret: permissions count.
+//! A receipt is no secret: permissions count. Older builds pass receipts on too, so the number of
+//! fields and their sizes cannot change.
 
 use std::fmt;
-use std::time::Duration;
 
 use data_encoding::BASE64URL_NOPAD;
 use grapevine_gossip::NodeId;
@@ -15,17 +15,16 @@ pub(crate) struct Receipt {
     pub(crate) topic: TopicName,
     pub(crate) channel: ChannelName,
     pub(crate) id: u64,
-    /// So an old receipt cannot answer a later delivery.
     pub(crate) attempts: u16,
-    /// The time that a touch gives.
-    pub(crate) timeout: Duration,
+    /// Tells the deliveries of a message apart, so an old receipt cannot answer a later one.
+    pub(crate) serial: u32,
 }
 
 impl Receipt {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let bytes = BASE64URL_NOPAD.decode(text.as_bytes()).ok()?;
         let words = Vec::from_iter(str::from_utf8(&bytes).ok()?.split(' '));
-        let [node, id, attempts, timeout, topic, channel] = words[..] else { return None };
+        let [node, id, attempts, serial, topic, channel] = words[..] else { return None };
         let number = |word| u64::from_str_radix(word, 16).ok();
         Some(Self {
             node: NodeId(number(node)?),
@@ -33,16 +32,15 @@ impl Receipt {
             channel: ChannelName::new(channel).ok()?,
             id: number(id)?,
             attempts: number(attempts)?.try_into().ok()?,
-            timeout: Duration::from_millis(u32::try_from(number(timeout)?).ok()?.into()),
+            serial: number(serial)?.try_into().ok()?,
         })
     }
 }
 
 impl fmt::Display for Receipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { node: NodeId(node), topic, channel, id, attempts, timeout } = self;
-        let timeout = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        let text = format!("{node:x} {id:x} {attempts:x} {timeout:x} {topic} {channel}");
+        let Self { node: NodeId(node), topic, channel, id, attempts, serial } = self;
+        let text = format!("{node:x} {id:x} {attempts:x} {serial:x} {topic} {channel}");
         f.write_str(&BASE64URL_NOPAD.encode(text.as_bytes()))
     }
 }
@@ -59,7 +57,7 @@ mod tests {
             channel: ChannelName::new("c").unwrap(),
             id: 7,
             attempts: 65_535,
-            timeout: Duration::from_millis(1_500),
+            serial: u32::MAX,
         };
         assert_eq!(Receipt::parse(&receipt.to_string()), Some(receipt));
         for text in ["", "1 1 1 1 t", "1 1 10000 1 t c", "1 1 1 100000000 t c", "1 1 1 1 t/ c"] {

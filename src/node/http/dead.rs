@@ -1,7 +1,7 @@
 //! `/dead`: shows the dead letters of a channel, returns them to it, or drops them.
 //!
 //! A topic of letters gives up only its first messages. To take some from between, all others are
-//! stored again at its end.
+//! stored again at its end. Their new records have the ids of the first ones in their origins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,6 +47,10 @@ struct Letters {
 impl Letters {
     async fn of(node: &Node, query: &Query) -> Result<Arc<Self>, ApiError> {
         let (topic, channel) = topic_and_channel(query)?;
+        // The dead-letter topic of that name belongs to the durable channel without the suffix.
+        if channel.is_ephemeral() {
+            return Err(NO_LETTERS);
+        }
         let dead = node.registry.existing_topic(&dead_topic(&topic, &channel)).ok_or(NO_LETTERS)?;
         let ids = query.all("id").flat_map(|ids| ids.split(',')).map(str::to_owned);
         let ids = BTreeSet::from_iter(ids);
@@ -74,15 +78,20 @@ impl Letters {
     fn origin(&self, letter: &Letter) -> LetterView {
         let id = MessageId::from_u64(letter.id).to_string();
         let origin = serde_json::from_slice(&letter.origin).ok();
-        LetterView {
-            id: id.clone(),
-            ..origin.or_else(|| self.notes.get(&id).cloned()).unwrap_or_default()
+        let mut origin = origin.or_else(|| self.notes.get(&id).cloned()).unwrap_or_default();
+        if origin.id.is_empty() {
+            origin.id = id;
         }
+        origin
     }
 
     fn has(&self, letter: &Letter) -> bool {
         let origin = self.origin(letter);
-        (self.ids.is_empty() || self.ids.contains(&origin.id) || self.ids.contains(&origin.was))
+        // Consumers of the letters' topic see the id of the record, and older builds list it.
+        let record_id = MessageId::from_u64(letter.id).to_string();
+        let is_named =
+            [&origin.id, &origin.was, &record_id].iter().any(|id| self.ids.contains(*id));
+        (self.ids.is_empty() || is_named)
             && (self.reason.is_empty() || self.reason == origin.reason)
             && contains(&letter.body, &self.contains)
     }
@@ -113,19 +122,42 @@ impl Letters {
         }
     }
 
+    /// The number of letters that must leave their place so that the selected ones do. That is all
+    /// of them, to keep their order, unless the selected ones are the oldest. Reads files.
+    fn count_to_pass(&self) -> std::io::Result<usize> {
+        let all = || self.dead.stats(&|_| false).depth as usize;
+        if self.are_all() {
+            return Ok(all());
+        }
+        let mut selected = 0;
+        let mut has_passed_others = false;
+        let mut from = None;
+        loop {
+            let (letters, end) = self.dead.kept_letters(from, usize::MAX)?;
+            if letters.is_empty() {
+                return Ok(selected);
+            }
+            for letter in &letters {
+                match self.has(letter) {
+                    true if has_passed_others => return Ok(all()),
+                    true => selected += 1,
+                    false => has_passed_others = true,
+                }
+            }
+            from = Some(end);
+        }
+    }
+
     /// Takes the letters out of their topic, and gives them to the channel of `to`. Returns their
     /// number.
     async fn take(self: &Arc<Self>, node: &Node, to: Option<Arc<Topic>>) -> Result<u64, ApiError> {
-        if !self.dead.channel_names().is_empty() {
+        if !self.dead.consuming_channels().is_empty() {
             return Err(HAVE_CONSUMERS);
         }
         let _one_at_a_time = self.dead.lock_letters().await;
-        let finding = Arc::clone(self);
-        if blocking(move || finding.find()).await?.1 == 0 {
-            return Ok(0);
-        }
+        let counting = Arc::clone(self);
+        let mut left = blocking(move || counting.count_to_pass()).await?;
         let (mut from, mut count) = (None, 0);
-        let mut left = self.dead.stats(&|_| false).depth as usize;
         while left > 0 {
             let reading = Arc::clone(&self.dead);
             let (letters, end) = blocking(move || reading.kept_letters(from, left)).await?;
@@ -142,7 +174,7 @@ impl Letters {
                 to.kept(stored).await.map_err(failed)?;
             }
             self.store_again(node, &others).await?;
-            if !self.dead.drop_kept(end) && !self.dead.channel_names().is_empty() {
+            if !self.dead.drop_kept(end) && !self.dead.consuming_channels().is_empty() {
                 break;
             }
             (from, count) = (Some(end), count + more);
@@ -173,7 +205,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Outcome
     let wanted = Letters::of(&node, &query).await?;
     blocking(move || -> std::io::Result<_> {
         let ((letters, count), topic) = (wanted.find()?, wanted.dead.name().to_string());
-        let channels = wanted.dead.channel_names().iter().map(ToString::to_string).collect();
+        let channels = wanted.dead.consuming_channels().iter().map(ToString::to_string).collect();
         Ok(json(&LettersDocument { topic, channels, count, letters }))
     })
     .await
@@ -218,6 +250,8 @@ pub(super) async fn make(State(node): State<Arc<Node>>, query: Query) -> Outcome
     if node.registry.policies.policies().rules(topic.name(), Some(&channel)).in_order != Some(true)
     {
         return Err(ApiError::bad_request("CHANNEL_IS_NOT_IN_ORDER"));
+    } else if channel.is_ephemeral() {
+        return Err(ApiError::bad_request("EPHEMERAL_HAS_NO_DEAD_LETTERS"));
     } else if !topic.give_up(&channel, id) {
         return Err(ApiError::not_found("MESSAGE_NOT_FOUND"));
     }

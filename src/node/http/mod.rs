@@ -11,6 +11,7 @@ pub(super) mod gateway;
 mod lookup;
 mod message;
 mod metrics;
+mod peek;
 mod policy;
 mod publish;
 pub(super) mod replay;
@@ -25,7 +26,7 @@ mod topics;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, serve_connection};
+use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, SingleValued, serve_connection};
 use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::debug;
@@ -103,11 +104,35 @@ fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     api.with_home(nsqadmin::PATH_OF_NODE).behind(startup).guarded_by(guard)
 }
 
-/// Source: `newHTTPServer`, nsqd/http.go (nsq 3103474b).
+/// Grapevine's own routes, then nsqd's. Source: `newHTTPServer`, nsqd/http.go (nsq 3103474b).
 fn nsqd_routes() -> Routes<Arc<Node>> {
-    Routes::default()
+    own_routes()
         .get("/ping", status::ping)
         .open()
+        .get("/info", status::info)
+        .get("/stats", stats::stats)
+        .single_valued(SingleValued::Only(&["topics"]))
+        .publish("/pub", publish::publish_one)
+        .publish("/mpub", publish::publish_many)
+        .post("/topic/create", topics::create_topic)
+        .post("/topic/delete", topics::delete_topic)
+        .post("/topic/empty", topics::empty_topic)
+        .post("/topic/pause", topics::pause_topic)
+        .post("/topic/unpause", topics::unpause_topic)
+        .post("/channel/create", topics::create_channel)
+        .single_valued(SingleValued::Only(&["from", "drop"]))
+        .post("/channel/delete", topics::delete_channel)
+        .post("/channel/empty", topics::empty_channel)
+        .post("/channel/pause", topics::pause_channel)
+        .post("/channel/unpause", topics::unpause_channel)
+        .get("/config/{opt}", config::show)
+        .put("/config/{opt}", config::change)
+}
+
+/// The routes that nsqd does not have.
+fn own_routes() -> Routes<Arc<Node>> {
+    let takes_several_ids = SingleValued::AllBut(&["id"]);
+    Routes::default()
         .probe("/ready", status::ready)
         .open()
         .probe("/health/live", status::live)
@@ -117,43 +142,33 @@ fn nsqd_routes() -> Routes<Arc<Node>> {
         .probe("/health/troubles", status::troubles)
         .probe("/health/report", report::show)
         .post("/members/forget", replicas::forget_member)
-        .get("/info", status::info)
-        .get("/stats", stats::stats)
-        .publish("/pub", publish::publish_one)
-        .publish("/mpub", publish::publish_many)
-        .post("/topic/create", topics::create_topic)
-        .post("/topic/delete", topics::delete_topic)
-        .post("/topic/empty", topics::empty_topic)
-        .post("/topic/pause", topics::pause_topic)
-        .post("/topic/unpause", topics::unpause_topic)
         .get("/topic/replicas", replicas::of_topic)
         .post("/topic/replicas", replicas::wish_for_topic)
-        .post("/channel/create", topics::create_channel)
-        .post("/channel/delete", topics::delete_channel)
-        .post("/channel/empty", topics::empty_channel)
-        .post("/channel/pause", topics::pause_channel)
-        .post("/channel/unpause", topics::unpause_channel)
-        .get("/channel/peek", replay::peek)
+        .get("/topic/peek", peek::of_topic)
+        .for_admins()
+        .get("/channel/peek", peek::of_channel)
         .for_admins()
         .get("/channel/seek", replay::seek)
         .post("/channel/seek", replay::seek)
         .get("/dead", dead::show)
         .for_admins()
+        .single_valued(takes_several_ids)
         .post("/dead/return", dead::give_back)
+        .single_valued(takes_several_ids)
         .post("/dead/make", dead::make)
         .post("/dead/drop", dead::discard)
+        .single_valued(takes_several_ids)
         .get("/drain", drain::show)
         .post("/drain", drain::begin)
         .delete("/drain", drain::end)
         .post("/undrain", drain::end)
         .get("/replicas", replicas::show)
         .post("/replicas/serve", replicas::serve)
+        .post("/replicas/forget", replicas::forget)
         .get("/config/policy", policy::show)
         .put("/config/policy", policy::change)
         .delete("/config/policy", policy::remove)
-        .post("/replicas/forget", replicas::forget)
-        .get("/config/{opt}", config::show)
-        .put("/config/{opt}", config::change)
+        .all_single_valued()
 }
 
 /// Accepts connections until `stop`, then waits for the running requests.

@@ -1,14 +1,13 @@
-//! `/channel/peek` shows messages of a channel, and `/channel/seek` moves the channel.
+//! `/channel/seek` moves a channel.
 
 use std::sync::Arc;
 
 use axum::extract::State;
 use data_encoding::BASE64;
-use grapevine_broker::{MessageState, PeekLimits, Seen, Target};
+use grapevine_broker::Target;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
 use grapevine_protocol::MessageId;
-use grapevine_protocol::documents::{MessageView, MessagesDocument};
 use http::Method;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -16,59 +15,9 @@ use jiff::tz::TimeZone;
 use tracing::error;
 
 use super::topics::{CHANNEL_NOT_FOUND, topic_of_channel};
-use crate::config::values::{count, duration};
+use crate::config::values::duration;
 use crate::node::topic::SeekError;
 use crate::node::{Node, wall_ns};
-
-/// Messages shown of each state: default and maximum.
-const SHOWN: (u64, u64) = (10, 100);
-
-/// Bytes shown of each body: default and maximum.
-const BODY_BYTES: (u64, u64) = (1 << 10, 16 << 10);
-
-const STATES: [(&str, MessageState); 3] = [
-    ("waiting", MessageState::Waiting),
-    ("in_flight", MessageState::InFlight),
-    ("deferred", MessageState::Deferred),
-];
-
-/// `GET /channel/peek?topic=T&channel=C`: messages that wait, are in flight, or deferred.
-pub(super) async fn peek(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let (topic, channel) = topic_of_channel(&node, &query)?;
-    let state = query.first("state");
-    let wanted: Vec<_> =
-        STATES.into_iter().filter(|(name, _)| state.is_none_or(|state| state == *name)).collect();
-    if wanted.is_empty() {
-        return Err(ApiError::bad_request("INVALID_ARG_STATE"));
-    }
-    let (text, id) = (query.first("contains").unwrap_or_default().to_owned(), query.first("id"));
-    let number = |id: &str| MessageId::from_bytes(id.as_bytes())?.as_u64();
-    let id = id.map(|id| number(id).ok_or(ApiError::bad_request("INVALID_ARG_ID"))).transpose()?;
-    let mut limits = PeekLimits {
-        messages_max: limit(&query, "count", SHOWN, "INVALID_ARG_COUNT")?,
-        body_bytes_max: limit(&query, "bytes", BODY_BYTES, "INVALID_ARG_BYTES")?,
-    };
-    if id.is_some() {
-        limits = PeekLimits { messages_max: 1, body_bytes_max: usize::MAX };
-    }
-    // `peek` may read files.
-    let looked = task::blocking(move || {
-        let mut messages = Vec::new();
-        let wants = |of, body: &[u8]| id.is_none_or(|id| id == of) && contains(body, &text);
-        for (name, state) in wanted {
-            let Some(seen) = topic.peek(&channel, state, (limits, &wants))? else {
-                return Ok(None);
-            };
-            messages.extend(seen.into_iter().map(|seen| view(&node, name, seen)));
-        }
-        Ok::<_, std::io::Error>(Some(MessagesDocument { messages }))
-    });
-    let looked = looked.await.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| {
-        error!(%error, "cannot read messages to show them");
-        ApiError::INTERNAL_ERROR
-    });
-    Ok(json(&looked?.ok_or(CHANNEL_NOT_FOUND)?))
-}
 
 /// `POST /channel/seek?topic=T&channel=C&to=...`: moves the channel. `GET` only counts.
 pub(super) async fn seek(State(node): State<Arc<Node>>, method: Method, query: Query) -> Outcome {
@@ -137,37 +86,6 @@ fn place_in(text: &str, now: i64, zone: impl Fn() -> TimeZone) -> Option<Target>
     };
     let time: Timestamp = text.parse().ok().or_else(local)?;
     i64::try_from(time.as_nanosecond()).ok().map(Target::Time)
-}
-
-/// A number from the query. `usual`: the default. `max`: the highest accepted.
-fn limit(
-    query: &Query,
-    name: &str,
-    (usual, max): (u64, u64),
-    code: &'static str,
-) -> Result<usize, ApiError> {
-    let number = match query.first(name) {
-        Some(text) => count(text).ok().filter(|number| *number <= max),
-        None => Some(usual),
-    };
-    let number = number.and_then(|number| usize::try_from(number).ok());
-    number.ok_or(ApiError::bad_request(code))
-}
-
-fn view(node: &Node, state: &str, seen: Seen) -> MessageView {
-    let (encoding, body) = readable(&seen.body, seen.bytes);
-    let client = seen.consumer.and_then(|id| node.registry.client(id));
-    MessageView {
-        id: MessageId::from_u64(seen.id).to_string(),
-        state: state.to_owned(),
-        timestamp: seen.timestamp,
-        attempts: seen.attempts,
-        due: seen.due,
-        client: client.map(|client| client.remote_address.clone()).unwrap_or_default(),
-        bytes: seen.bytes,
-        encoding: encoding.to_owned(),
-        body,
-    }
 }
 
 /// The shown part of a body of `bytes` bytes, and how it is encoded.

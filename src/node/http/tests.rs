@@ -10,8 +10,11 @@ use http::Request;
 use http_body_util::BodyExt as _;
 
 mod access;
+mod dead;
 mod metrics;
 mod page;
+mod receipts;
+mod repeats;
 mod replay;
 
 use super::*;

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_http::{Api, ApiError, Outcome, Presence, Query, Routes, empty, json, plain};
+use grapevine_http::{
+    Api, ApiError, Outcome, Presence, Query, Routes, SingleValued, empty, json, plain,
+};
 use grapevine_protocol::documents::{
     ChannelsDocument, DebugProducer, LookupDocument, MembersDocument, NodeProducer, NodesDocument,
     TopicsDocument, VersionDocument,
@@ -78,6 +80,7 @@ pub(crate) fn view(source: Arc<dyn LookupSource>) -> Api {
 fn view_routes() -> Routes<Arc<dyn LookupSource>> {
     Routes::default()
         .discovery("/lookup", lookup)
+        .single_valued(SingleValued::Only(&["wait", "index"]))
         .discovery("/topics", topics)
         .discovery("/channels", channels)
         .discovery("/nodes", nodes)

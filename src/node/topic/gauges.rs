@@ -200,7 +200,7 @@ impl Topic {
             }
         }
         let gauges = self.core.lock().gauges(now);
-        let has_letters = self.name.ends_with(DEAD_SUFFIX) && gauges.len() == 1;
+        let has_letters = self.name.ends_with(DEAD_SUFFIX) && self.core.lock().waits_for_channel();
         let first = has_letters.then(|| self.kept_letters(None, 1).ok()?.0.pop()).flatten();
         let measured = &mut *self.gauges.0.lock();
         measured.letter = first.and_then(|letter| serde_json::from_slice(&letter.origin).ok());
@@ -237,7 +237,7 @@ impl Topic {
     pub(crate) fn queues(&self, now: Now) -> Vec<Queue> {
         let measured = self.gauges.0.lock();
         let mut queues = Vec::from_iter(measured.queues.iter().map(|it| it.queue(&self.name, now)));
-        if let (Some(letter), [own]) = (&measured.letter, &mut queues[..]) {
+        if let (Some(letter), [own, ..]) = (&measured.letter, &mut queues[..]) {
             let (topic, channel) = (letter.topic.clone(), letter.channel.clone());
             let (dead, oldest) = (own.waiting, age(letter.died, now));
             *own = Queue { topic, channel, dead, oldest, ..Queue::default() };

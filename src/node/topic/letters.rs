@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use grapevine_broker::{Copier, DeadLetter, KeptEnd, Letter, PublishError, Wakes};
 use grapevine_protocol::documents::LetterView;
+use grapevine_protocol::{ChannelName, MessageId};
 use grapevine_storage::{Batch, DirDisk, Disk};
 
 use super::{Source, StoreError, Topic};
@@ -14,7 +15,23 @@ use super::{Source, StoreError, Topic};
 /// object a line.
 const NOTES_FILE: &str = "letters.notes";
 
+/// The id of a dead letter: that of its first record. A letter that is stored again has this id in
+/// its origin.
+pub(super) fn letter_id(record_id: u64, origin: &[u8]) -> u64 {
+    if origin.is_empty() {
+        return record_id;
+    }
+    let origin: LetterView = serde_json::from_slice(origin).unwrap_or_default();
+    MessageId::from_bytes(origin.id.as_bytes()).and_then(|id| id.as_u64()).unwrap_or(record_id)
+}
+
 impl Topic {
+    /// The channels that take messages out of the topic, sorted. Ephemeral channels only read dead
+    /// letters.
+    pub(crate) fn consuming_channels(&self) -> Vec<ChannelName> {
+        self.core.lock().consuming_channels().cloned().collect()
+    }
+
     /// Whether [`dead_letters`](Self::dead_letters) would return any. No I/O.
     pub(crate) fn has_dead_letters(&self) -> bool {
         self.core.lock().has_dead_letters()
@@ -25,8 +42,9 @@ impl Topic {
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub(crate) fn dead_letters(&self) -> io::Result<Vec<DeadLetter>> {
-        self.core.lock().dead_letters()
+    pub(crate) fn dead_letters(self: &Arc<Self>) -> io::Result<Vec<DeadLetter>> {
+        // What an ephemeral channel drops here may free a key, so consumers must be woken.
+        self.with(|core, _, _| core.dead_letters())
     }
 
     /// Sets a message of a channel with `in_order` aside as a dead letter. Returns whether the

@@ -11,6 +11,7 @@ use grapevine_protocol::{ChannelName, Moment};
 use tracing::info;
 
 use super::Topic;
+use super::letters::letter_id;
 
 /// Why a channel cannot move.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +69,21 @@ impl Topic {
     ) -> io::Result<Option<Vec<Seen>>> {
         let now = self.expire_if_due();
         self.core.lock().peek_where(channel, state, wanted, now)
+    }
+
+    /// The same for the messages that the topic holds back. Dead letters have their listed ids.
+    ///
+    /// # Errors
+    ///
+    /// When the log cannot be read.
+    pub(crate) fn peek_backlog(
+        &self,
+        state: MessageState,
+        limits: PeekLimits,
+        wants: Wants<'_>,
+    ) -> io::Result<Vec<Seen>> {
+        let now = self.now();
+        self.core.lock().peek_backlog(state, limits, wants, letter_id, now)
     }
 
     /// Messages of a channel that wait, are in flight or deferred. `None`: there is no such
@@ -148,7 +164,7 @@ impl Topic {
         }
         match self.search(channel, to) {
             // The message may still wait in the topic, for its first channel.
-            Err(SeekError::NoMessage) if self.channel_names().is_empty() => {}
+            Err(SeekError::NoMessage) if self.consuming_channels().is_empty() => {}
             searched => drop(searched?),
         }
         self.create_channel(channel);

@@ -42,8 +42,10 @@ const ADVICE: &[(&str, &str, &str)] = &[
     (
         "DEAD_LETTERS_HAVE_CONSUMERS",
         "Consumers take these dead letters",
-        "Their topic has a channel. Delete that channel to handle the letters here.",
+        "Their topic has a durable channel. Delete that channel to handle the letters here.",
     ),
+    ("EPHEMERAL_HAS_NO_DEAD_LETTERS", "An ephemeral channel has no dead letters", UNCHANGED),
+    ("REPEATED_ARG", "The form has two values for one field", UNCHANGED),
     ("NODE_IS_ALIVE", "That node is up", "Only a node that is down can be forgotten."),
     ("TOPIC_NOT_FOUND", "There is no such topic", DELETED),
     ("CHANNEL_NOT_FOUND", "There is no such channel", DELETED),

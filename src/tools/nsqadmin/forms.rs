@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::response::Response;
 use grapevine_admin::pages::{self, Action, Draft};
-use grapevine_http::{ApiError, Query, read_body};
+use grapevine_http::{ApiError, Query, SingleValued, read_body};
 use grapevine_protocol::documents::SeekDocument;
 use http::StatusCode;
 
@@ -15,6 +15,7 @@ use super::failure::Failure;
 use super::web::{Visit, html};
 use crate::config::check_new_policies;
 use crate::http_auth::lead_to;
+use crate::tools::policy_effects::{Effects, depths};
 use crate::tools::servers::{escaped, query_of};
 
 /// Maximum size of a form. The longest have the policies, or a message.
@@ -39,7 +40,15 @@ impl<'a> Form<'a> {
         let fields = Query::parse(Some(fields))?;
         let action = fields.first("action").and_then(Action::named);
         let action = action.filter(|action| allowed.contains(action));
-        Ok(Self { visit, fields, action: action.ok_or(ApiError::bad_request("INVALID_ACTION"))? })
+        let action = action.ok_or(ApiError::bad_request("INVALID_ACTION"))?;
+        let single_valued = match action {
+            Action::Return | Action::Drop => SingleValued::AllBut(&["id"]),
+            _ => SingleValued::ALL,
+        };
+        if single_valued.repeated_in(&fields).is_some() {
+            return Err(ApiError::bad_request("REPEATED_ARG").into());
+        }
+        Ok(Self { visit, fields, action })
     }
 
     /// A field; empty if it is missing.
@@ -190,7 +199,8 @@ pub(super) async fn create(visit: Visit, body: Body) -> Response {
         .await
 }
 
-/// `POST /policies`. A text that is refused stays in the editor.
+/// `POST /policies`. A text that is refused stays in the editor. So does one that may drop messages,
+/// until the visitor has read which, and sends it again.
 pub(super) async fn policies(visit: Visit, body: Body) -> Response {
     const CHANGED: &str = "Not saved: the policies have changed since you opened this page. They \
                            stand below. Save again to replace them.";
@@ -202,20 +212,33 @@ pub(super) async fn policies(visit: Visit, body: Body) -> Response {
                 found.value.first().ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
             let is_removal = form.field("remove") == "all";
             let text = if is_removal { newest.text.clone() } else { form.text("text") };
+            let checksum = crc32c::crc32c(text.as_bytes()).to_string();
+            let mut warned_of = None;
             let (status, why) = match check_new_policies(&text) {
                 _ if form.field("version") != newest.version.to_string() => {
                     (StatusCode::CONFLICT, CHANGED.to_owned())
                 }
                 Err(why) if !is_removal => (StatusCode::BAD_REQUEST, format!("Not saved: {why}")),
                 _ => {
-                    let body = if is_removal { "" } else { &text };
-                    let change =
-                        Change { node: Some(node), body, ..Change::of(form.action, "", None) };
-                    return form.make(change, "/policies").await;
+                    // The question before a removal has warned already.
+                    let mut risk = None;
+                    if !is_removal && form.field("warned_of") != checksum {
+                        let nodes = Vec::from_iter(found.value.iter().map(|(it, _)| it.clone()));
+                        let depths = depths(&visit.admin.upstreams.servers, &nodes).await;
+                        risk = Effects::of(&newest.text, &text, &depths).risk();
+                    }
+                    let Some(risk) = risk else {
+                        let body = if is_removal { "" } else { &text };
+                        let change =
+                            Change { node: Some(node), body, ..Change::of(form.action, "", None) };
+                        return form.make(change, "/policies").await;
+                    };
+                    warned_of = Some(checksum.as_str());
+                    (StatusCode::OK, format!("Not saved yet: {risk}. Save again to allow that."))
                 }
             };
             let (frame, draft) =
-                (visit.frame(&found.missing).await, Draft { text: &text, why: &why });
+                (visit.frame(&found.missing).await, Draft { text: &text, why: &why, warned_of });
             Ok(html(status, pages::policies(&frame, &found.value, Some(draft))))
         })
         .await

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, plain, serve_connection};
+use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, SingleValued, plain, serve_connection};
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{Limits, sockets};
 use grapevine_protocol::VERSION;
@@ -211,7 +211,12 @@ fn routes(admin: Arc<Admin>) -> Api {
         .get(at("/topics/{topic}"), web::topic)
         .get(at("/topics/{topic}/{channel}"), web::channel)
         .get(at("/topics/{topic}/{channel}/messages"), web::messages)
+        .single_valued(SingleValued::ALL)
         .get(at("/topics/{topic}/{channel}/dead"), web::letters)
+        .single_valued(SingleValued::ALL)
+        // Below the topic, this name would be that of a channel.
+        .get(at("/messages/{topic}"), web::messages)
+        .single_valued(SingleValued::ALL)
         .get(at("/channels"), web::channels)
         .get(at("/not-found"), web::lost)
         .get(at("/nodes"), |visit| web::show(visit, Subject::Nodes))

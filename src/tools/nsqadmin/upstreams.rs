@@ -284,14 +284,13 @@ impl Upstreams {
         }))
     }
 
-    /// Messages that a channel has on each of `nodes`. `query`: the parameters of the request.
+    /// Messages that a topic or a channel has on each of `nodes`. `path` asks a node for them.
     pub(super) async fn messages(
         &self,
         nodes: &[String],
-        query: &str,
+        path: &str,
     ) -> Result<Answers<Vec<(String, MessagesDocument)>>, Failure> {
-        let path = format!("/channel/peek?{query}");
-        let mut answers = self.servers.get_all(nodes, &path, Patience::Page).await;
+        let mut answers = self.servers.get_all(nodes, path, Patience::Page).await;
         // A node may have the topic without this channel.
         if answers.iter().any(|(_, answer)| answer.is_ok()) {
             answers.retain(|(_, answer)| !is_said(answer, "CHANNEL_NOT_FOUND"));

@@ -13,6 +13,7 @@ use http::header::{
 };
 
 use super::advice::advice_on;
+use super::api::Names;
 use super::caller::Caller;
 use super::failure::Failure;
 use super::login::user;
@@ -197,20 +198,21 @@ pub(super) async fn channel(Path((topic, name)): Path<(String, String)>, visit: 
     show(visit, Subject::Channel(topic, name)).await
 }
 
-/// `GET /topics/<topic>/<channel>/messages`, for those who may change things.
-pub(super) async fn messages(
-    Path((topic, name)): Path<(String, String)>,
-    visit: Visit,
-) -> Response {
+/// `GET /topics/<topic>/<channel>/messages` and `GET /messages/<topic>`, for those who may change
+/// things.
+pub(super) async fn messages(Path(names): Path<Names>, visit: Visit) -> Response {
+    let topic = names.topic;
+    let kind = if names.channel.is_some() { "channel" } else { "topic" };
+    let name = names.channel.unwrap_or_default();
     visit
         .page(async {
             visit.check_reader()?;
             let (upstreams, filter) = (&visit.admin.upstreams, visit.filter("state"));
             let hosts = upstreams.hosts_of(&topic, Patience::Page).await?;
             let nodes = Vec::from_iter(hosts.value.into_iter().map(|host| host.node));
-            let query = filtered((&topic, &name), "state", &filter);
+            let path = format!("/{kind}/peek?{}", filtered((&topic, &name), "state", &filter));
             let (found, sums) =
-                tokio::join!(upstreams.messages(&nodes, &query), visit.admin.queue(&topic, &name));
+                tokio::join!(upstreams.messages(&nodes, &path), visit.admin.queue(&topic, &name));
             let (found, sums) = (found?.after(hosts.missing), sums.unwrap_or_default());
             let all =
                 i64::try_from(sums.waiting + sums.in_flight + sums.deferred).unwrap_or(i64::MAX);

@@ -14,13 +14,31 @@ use serde::{Deserialize, Serialize};
 
 use super::{COUNT_MAX, Caller, FORBIDDEN, NODE_UNREACHABLE, PATHS, time};
 use crate::node::Node;
-use crate::node::gateway::desk::Verdict;
+use crate::node::gateway::desk::{AnswerError, Verdict};
 use crate::node::gateway::directory::Peer;
 use crate::node::gateway::receipt::Receipt;
 use crate::node::http::publish::{self, BODY_TOO_BIG};
 
 const INVALID_RECEIPT: ApiError = ApiError::bad_request("INVALID_RECEIPT");
 const NOT_IN_FLIGHT: ApiError = ApiError::not_found("NOT_IN_FLIGHT");
+const TIMEOUT_TOO_LONG: ApiError = ApiError::bad_request("TIMEOUT_TOO_LONG");
+const INVALID_DELAY: ApiError = ApiError::bad_request("INVALID_ARG_DELAY");
+const INVALID_TIMEOUT: ApiError = ApiError::bad_request("INVALID_ARG_TIMEOUT");
+
+/// The node that has the message runs an older build, which ignores the `timeout` of a touch.
+const TIMEOUT_NOT_SUPPORTED: ApiError =
+    ApiError { status: StatusCode::NOT_IMPLEMENTED, code: "TIMEOUT_NOT_SUPPORTED" };
+
+/// The errors with which a single receipt is refused.
+const REFUSALS: [ApiError; 7] = [
+    INVALID_RECEIPT,
+    NOT_IN_FLIGHT,
+    FORBIDDEN,
+    INVALID_DELAY,
+    INVALID_TIMEOUT,
+    TIMEOUT_TOO_LONG,
+    TIMEOUT_NOT_SUPPORTED,
+];
 
 /// Longest body: far more than [`COUNT_MAX`] receipts need.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -32,11 +50,20 @@ struct Answered {
     message: String,
     done: usize,
     refused: Vec<Refused>,
+    /// Tells the node that has passed a touch on that its `timeout` was understood.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    knows_timeout: bool,
 }
 
 #[derive(Deserialize, Serialize)]
 struct Refused {
     receipt: String,
+    message: String,
+}
+
+/// The answer of a node that has refused a whole request.
+#[derive(Deserialize)]
+struct RefusedRequest {
     message: String,
 }
 
@@ -48,12 +75,45 @@ impl Answered {
     fn into_response(mut self) -> Response {
         let mut status = StatusCode::OK;
         if let Some(first) = self.refused.first().filter(|_| self.done == 0) {
-            let mut errors = [INVALID_RECEIPT, NOT_IN_FLIGHT, FORBIDDEN].into_iter();
-            status = errors.find(|it| it.code == first.message).unwrap_or(NODE_UNREACHABLE).status;
+            status = refusal_named(&first.message).status;
             self.message = first.message.clone();
         }
         v1_json_text(status, go_json(&self).into())
     }
+}
+
+fn refusal_named(code: &str) -> ApiError {
+    REFUSALS.into_iter().find(|it| it.code == code).unwrap_or(NODE_UNREACHABLE)
+}
+
+/// What a request does with its messages. A time that its route has no use for is refused.
+fn verdict(node: &Node, path: &str, query: &Query) -> Result<Verdict, ApiError> {
+    let delay = time(query, "delay", node.options.max_req_timeout, INVALID_DELAY.code)?;
+    // Older builds pass each answer on with a delay of 0.
+    let delay = delay.unwrap_or_default();
+    let timeout = time(query, "timeout", node.options.max_msg_timeout, INVALID_TIMEOUT.code)?;
+    let verdict = match path {
+        _ if path == PATHS[1] => Verdict::Finish,
+        _ if path == PATHS[2] => Verdict::Requeue(delay),
+        _ => Verdict::Touch(timeout),
+    };
+    if !delay.is_zero() && !matches!(verdict, Verdict::Requeue(_)) {
+        return Err(INVALID_DELAY);
+    }
+    let is_touch = matches!(verdict, Verdict::Touch(_));
+    if timeout.is_some_and(|timeout| !is_touch || timeout < Duration::from_millis(1)) {
+        return Err(INVALID_TIMEOUT);
+    }
+    Ok(verdict)
+}
+
+/// Answers a delivery of this node.
+fn answer_here(node: &Node, receipt: &Receipt, verdict: Verdict) -> Result<(), ApiError> {
+    let desk = node.gateway.desks().find(&receipt.topic, &receipt.channel).ok_or(NOT_IN_FLIGHT)?;
+    desk.answer(receipt, verdict).map_err(|error| match error {
+        AnswerError::NotInFlight => NOT_IN_FLIGHT,
+        AnswerError::TimeoutTooLong => TIMEOUT_TOO_LONG,
+    })
 }
 
 pub(super) async fn answer(
@@ -66,16 +126,10 @@ pub(super) async fn answer(
         return Ok(publish::answer(Err(BODY_TOO_BIG), body).await);
     };
     let (path, query) = (parts.uri.path(), Query::parse(parts.uri.query())?);
-    let delay = time(&query, "delay", node.options.max_req_timeout, "INVALID_ARG_DELAY")?;
-    let delay = delay.unwrap_or_default();
-    let verdict = match path {
-        _ if path == PATHS[1] => Verdict::Finish,
-        _ if path == PATHS[2] => Verdict::Requeue(delay),
-        _ => Verdict::Touch,
-    };
+    let verdict = verdict(&node, path, &query)?;
     let lines = String::from_utf8_lossy(&lines);
     let lines = lines.trim_start_matches('\u{feff}').split_ascii_whitespace();
-    let texts = Vec::from_iter(query.first("receipt").into_iter().chain(lines));
+    let texts = Vec::from_iter(query.all("receipt").chain(lines));
     match texts.len() {
         0 => return Err(ApiError::bad_request("MISSING_ARG_RECEIPT")),
         1..=COUNT_MAX => {}
@@ -87,21 +141,29 @@ pub(super) async fn answer(
         let receipt = Receipt::parse(text).ok_or(INVALID_RECEIPT);
         match receipt.and_then(|it| caller.check(&it.topic, &it.channel).map(|()| it)) {
             Err(error) => answered.refuse(text, &error),
-            Ok(receipt) if receipt.node == own => {
-                let desk = node.gateway.desks().find(&receipt.topic, &receipt.channel);
-                match desk.is_some_and(|desk| desk.answer(&receipt, verdict)) {
-                    true => answered.done += 1,
-                    false => answered.refuse(text, &NOT_IN_FLIGHT),
-                }
-            }
+            Ok(receipt) if receipt.node == own => match answer_here(&node, &receipt, verdict) {
+                Ok(()) => answered.done += 1,
+                Err(error) => answered.refuse(text, &error),
+            },
             // Another node has the address today. Passing the receipt on could go in circles.
             Ok(_) if query.first("scope").is_some() => answered.refuse(text, &NODE_UNREACHABLE),
             Ok(receipt) => far.entry(receipt.node).or_default().push(text),
         }
     }
-    let target = format!("{path}?scope=node&delay={}ms", delay.as_millis());
+    let time = match verdict {
+        Verdict::Requeue(delay) => format!("&delay={}ms", delay.as_millis()),
+        Verdict::Touch(Some(timeout)) => format!("&timeout={}ms", timeout.as_millis()),
+        Verdict::Finish | Verdict::Touch(None) => String::new(),
+    };
+    let target = format!("{path}?scope=node{time}");
+    let names_timeout = matches!(verdict, Verdict::Touch(Some(_)));
+    answered.knows_timeout = names_timeout && query.first("scope").is_some();
     for (id, texts) in far {
-        match pass_on((&node, &caller), id, &target, &texts).await {
+        let mut passed = pass_on((&node, &caller), id, &target, &texts).await;
+        if names_timeout && passed.as_ref().is_ok_and(|it| it.done > 0 && !it.knows_timeout) {
+            passed = Err(TIMEOUT_NOT_SUPPORTED);
+        }
+        match passed {
             Ok(Answered { done, refused, .. }) => {
                 answered.done += done;
                 answered.refused.extend(refused);
@@ -125,6 +187,11 @@ async fn pass_on(
     let url = format!("http://{}{target}", Peer::of(&record.producer).http);
     let answer = caller.ask(node, &url, receipts.join("\n").into(), Duration::ZERO).await;
     let answer = answer.ok_or(NODE_UNREACHABLE)?;
-    let error = if matches!(answer.status, 401 | 403) { FORBIDDEN } else { NODE_UNREACHABLE };
-    read_go_json(&answer.body).map_err(|_| error)
+    read_go_json(&answer.body).map_err(|_| match answer.status {
+        401 | 403 => FORBIDDEN,
+        // That node may have lower limits for the times than this one.
+        400 => read_go_json(&answer.body)
+            .map_or(NODE_UNREACHABLE, |it: RefusedRequest| refusal_named(&it.message)),
+        _ => NODE_UNREACHABLE,
+    })
 }

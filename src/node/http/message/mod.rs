@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use bytes::Bytes;
-use grapevine_http::{Api, ApiError, Query, Routes};
+use grapevine_http::{Api, ApiError, Query, Routes, SingleValued};
 use grapevine_net::{Answer, authorization};
 use grapevine_protocol::Verb;
 use http::StatusCode;
@@ -35,8 +35,12 @@ const FORBIDDEN: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "FOR
 
 pub(super) fn api(node: Arc<Node>) -> Api {
     let [take, rest @ ..] = PATHS;
-    let routes = Routes::default().consume(take, take::take);
-    rest.into_iter().fold(routes, |all, path| all.consume(path, answer::answer)).with_state(node)
+    let mut routes = Routes::default().consume(take, take::take).single_valued(SingleValued::ALL);
+    for path in rest {
+        routes =
+            routes.consume(path, answer::answer).single_valued(SingleValued::AllBut(&["receipt"]));
+    }
+    routes.with_state(node)
 }
 
 /// The sender of a request; `None` without `-http-auth`.

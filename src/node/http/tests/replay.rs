@@ -105,3 +105,27 @@ async fn probes_answer_head_without_a_body() {
         assert_eq!(bench.ask("HEAD", path, "").await, "200 ", "{path}");
     }
 }
+
+#[tokio::test]
+async fn a_topic_shows_its_messages_with_and_without_channels() {
+    let bench = Bench::new().await;
+    let bodies = async |query: &str| {
+        let answer = bench.ask("GET", &format!("/topic/peek?topic=t{query}"), "").await;
+        let document = answer.strip_prefix("200 ").unwrap_or_else(|| panic!("{answer}"));
+        let document: MessagesDocument = serde_json::from_str(document).unwrap();
+        Vec::from_iter(document.messages.into_iter().map(|message| message.body))
+    };
+    assert_eq!(bench.ask("GET", "/topic/peek?topic=t", "").await, error(404, "TOPIC_NOT_FOUND"));
+    bench.ask("POST", "/mpub?topic=t", "one\ntwo").await;
+    assert_eq!(bodies("").await, ["one", "two"]);
+    assert_eq!(bodies("&contains=w").await, ["two"]);
+    assert_eq!(bench.depth("t"), 2);
+
+    bench.post("/channel/create?topic=t&channel=c").await;
+    bench.post("/channel/create?topic=t&channel=d").await;
+    bench.ask("POST", "/pub?topic=t", "in both").await;
+    bench.post("/topic/pause?topic=t").await;
+    bench.ask("POST", "/pub?topic=t", "held back").await;
+    assert_eq!(bodies("").await, ["one", "two", "in both", "held back"]);
+    assert_eq!(bodies("&count=1").await, ["one"]);
+}

@@ -1,0 +1,146 @@
+//! Ephemeral channels of a dead-letter topic. They read its letters without consuming them.
+//!
+//! On other topics the first channel takes the backlog, as in NSQ. A look with `nsq_tail` would
+//! thus destroy all dead letters. So such a topic holds its letters back until it has a durable
+//! channel, and its ephemeral channels read ahead of `released` meanwhile.
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{Disk, PartId};
+
+use crate::DEAD_SUFFIX;
+use crate::clock::Now;
+use crate::topic::{Topic, Wakes};
+
+impl<D: Disk> Topic<D> {
+    /// The channels that take messages out of the topic, in the order of their names.
+    pub fn consuming_channels(&self) -> impl Iterator<Item = &ChannelName> {
+        let has_letters = self.name.ends_with(DEAD_SUFFIX);
+        self.channels.keys().filter(move |name| !(has_letters && name.is_ephemeral()))
+    }
+
+    /// Whether the topic keeps its messages for a channel that is still to come.
+    pub fn waits_for_channel(&self) -> bool {
+        self.consuming_channels().next().is_none()
+    }
+
+    /// Lets the channels of a topic that holds its messages back read the backlog of a part.
+    pub(crate) fn show_backlog(&mut self, id: PartId, now: Now, wakes: &mut Wakes) {
+        if self.is_paused {
+            return;
+        }
+        let Some(part) = self.parts.get_mut(id) else { return };
+        let released = part.released;
+        let end = part.log.end();
+        for (name, channel) in &mut self.channels {
+            debug_assert!(name.is_ephemeral(), "a durable channel gets the backlog released");
+            if !part.admit(id, (name, channel), released) {
+                continue;
+            }
+            let from = channel.readings().get(id).map_or(released, |it| it.end.max(released));
+            if from >= end {
+                continue;
+            }
+            // `mem_queue_size` does not apply, since the topic keeps these messages anyway.
+            let count = end.seq - from.seq;
+            let first_deferred = part.deferred.partition_point(|it| it.held.cursor < from);
+            channel.receive(id, (from, end), count, &part.deferred[first_deferred..], now);
+            channel.wake_for(count, wakes);
+            self.next_due = self.next_due.min(channel.next_due());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::MemoryDisk;
+
+    use super::*;
+    use crate::IdSource;
+    use crate::edge_tests::{
+        BY, MINUTE, NOW, channel, consumer, drain, free, later, publish, recover, topic_named,
+    };
+
+    const TAIL: &str = "tail#ephemeral";
+    const NOTHING: [&str; 0] = [];
+
+    /// A dead-letter topic with the letters a, b and c, and a consumer of an ephemeral channel.
+    fn watched(disk: &MemoryDisk, ids: &IdSource) -> Topic<MemoryDisk> {
+        let mut topic = topic_named("t.c.dead", disk, 2);
+        publish(&mut topic, ids, &["a", "b", "c"], 0);
+        channel(&mut topic, TAIL);
+        consumer(&mut topic, TAIL, BY, 10);
+        topic
+    }
+
+    fn letters(topic: &mut Topic<MemoryDisk>) -> Vec<String> {
+        let (letters, _) = topic.kept_letters(None).expect("reads");
+        letters.into_iter().map(|it| String::from_utf8(it.body).expect("text")).collect()
+    }
+
+    #[test]
+    fn an_ephemeral_channel_reads_dead_letters_and_leaves_them() {
+        let disk = MemoryDisk::default();
+        let ids = IdSource::new(1, 0);
+        let mut topic = watched(&disk, &ids);
+        assert_eq!(drain(&mut topic, TAIL, NOW), ["a", "b", "c"]);
+        publish(&mut topic, &ids, &["d"], 0);
+        assert_eq!(drain(&mut topic, TAIL, NOW), ["d"]);
+
+        topic.give_up_last();
+        let checkpoint = topic.checkpoint(NOW, true);
+        assert_eq!(free(&mut topic, &checkpoint, true), 0);
+        topic.unsubscribe(TAIL, BY, &mut Wakes::default());
+        assert_eq!(letters(&mut topic), ["a", "b", "c", "d"]);
+        assert_eq!(letters(&mut recover(&disk, None, &checkpoint)), ["a", "b", "c", "d"]);
+    }
+
+    #[test]
+    fn a_durable_channel_gets_all_letters_and_the_ephemeral_one_none_twice() {
+        let ids = IdSource::new(1, 0);
+        let mut topic = watched(&MemoryDisk::default(), &ids);
+        publish(&mut topic, &ids, &["late"], later(NOW, MINUTE).wall);
+        assert_eq!(drain(&mut topic, TAIL, NOW), ["a", "b", "c"]);
+        topic.set_paused(true, NOW, &mut Wakes::default());
+        publish(&mut topic, &ids, &["d"], 0);
+        assert_eq!(drain(&mut topic, TAIL, NOW), NOTHING);
+        channel(&mut topic, "audit");
+        consumer(&mut topic, "audit", BY, 10);
+        topic.set_paused(false, NOW, &mut Wakes::default());
+        assert_eq!(drain(&mut topic, "audit", NOW), ["a", "b", "c", "d"]);
+        assert_eq!(drain(&mut topic, TAIL, NOW), ["d"]);
+        for name in ["audit", TAIL] {
+            assert_eq!(drain(&mut topic, name, later(NOW, 2 * MINUTE)), ["late"], "{name}");
+        }
+
+        topic.delete_channel("audit");
+        publish(&mut topic, &ids, &["e"], 0);
+        assert_eq!(drain(&mut topic, TAIL, NOW), ["e"]);
+        assert_eq!(letters(&mut topic), ["e"]);
+    }
+
+    #[test]
+    fn letters_can_be_dropped_while_an_ephemeral_channel_reads_them() {
+        for has_read in [false, true] {
+            let ids = IdSource::new(1, 0);
+            let mut topic = watched(&MemoryDisk::default(), &ids);
+            if has_read {
+                drain(&mut topic, TAIL, NOW);
+            }
+            let (_, end) = topic.some_kept_letters(None, 2).expect("reads");
+            assert!(topic.drop_kept(end));
+            publish(&mut topic, &ids, &["d"], 0);
+            let expected: &[&str] = if has_read { &["d"] } else { &["c", "d"] };
+            assert_eq!(topic.channels[TAIL].depth(), expected.len() as u64);
+            assert_eq!(drain(&mut topic, TAIL, NOW), expected);
+            assert_eq!(letters(&mut topic), ["c", "d"]);
+        }
+    }
+
+    #[test]
+    fn on_other_topics_an_ephemeral_channel_takes_the_backlog() {
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        publish(&mut topic, &IdSource::new(1, 0), &["a"], 0);
+        channel(&mut topic, TAIL);
+        assert_eq!(topic.depth(), 0);
+    }
+}
