@@ -257,6 +257,7 @@ impl Registry {
             return Ok(topic);
         }
         self.cluster.first_sync(self.options.init_grace).await;
+        Box::pin(self.first_exchange_of_policies()).await;
         let channels = self.cluster.channels_at_lookupds(name).await;
         super::tcp::pacemaker::before_waiting().await;
         let created = Wait::Likely.run(|| self.create_topic(name, channels, |_| ()));

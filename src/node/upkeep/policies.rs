@@ -10,7 +10,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use grapevine_broker::Policies;
 use grapevine_storage::DataPath;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 use tracing::{error, info, warn};
 
 use crate::config::{POLICY_BYTES_MAX, check_new_policies, parse_policies, read_text};
@@ -70,6 +70,8 @@ pub(crate) struct PolicyBook {
     page: ArcSwap<Page>,
     /// Notified after a change, so that other nodes get the new policies at once.
     changed: Notify,
+    /// Set when this process has asked the cluster for its policies.
+    first_exchange: OnceCell<()>,
 }
 
 #[derive(Debug, Default)]

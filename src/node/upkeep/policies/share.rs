@@ -2,7 +2,7 @@
 //!
 //! Every few seconds a node and a random member send each other their policies, and both keep the
 //! newer ones. After a change a node also calls some members at once. So a change reaches all nodes
-//! after a few rounds, even nodes that were away.
+//! after a few rounds, even nodes that were away. A node that starts asks as soon as it has members.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::side::POLICIES;
-use grapevine_net::task;
+use grapevine_net::task::{self, Tasks};
 use rand::seq::IteratorRandom as _;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{MissedTickBehavior, timeout};
 use tracing::{debug, warn};
 
 use super::Document;
@@ -26,16 +26,46 @@ const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of members that are told of a change at once.
 const TOLD_MAX: usize = 8;
 
+/// How long a new topic waits for the first exchange. A member that hangs never answers.
+const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
+
+impl Registry {
+    /// Asks the other nodes for their policies, once. Call it when the cluster has answered, before
+    /// a topic is created. A node that has just joined would otherwise store its first messages
+    /// without the keys and ids that the policies of the cluster ask for.
+    pub(crate) async fn first_exchange_of_policies(self: &Arc<Self>) {
+        let exchange = async || {
+            let mut calls = Tasks::default();
+            for address in some_members(self, TOLD_MAX) {
+                calls.spawn(exchange_with(Arc::clone(self), address));
+            }
+            let all = async { while calls.join_next().await.is_some() {} };
+            if timeout(FIRST_EXCHANGE_TIME_MAX, all).await.is_err() {
+                debug!("not all members have sent their policies in time");
+            }
+        };
+        self.policies.first_exchange.get_or_init(exchange).await;
+    }
+}
+
 /// Exchanges policies, for ever.
 pub(in crate::node) async fn run(registry: Arc<Registry>) {
+    let first_exchange = async {
+        registry.cluster.handle().first_sync().await;
+        registry.first_exchange_of_policies().await;
+    };
+    tokio::join!(first_exchange, exchange_regularly(&registry));
+}
+
+async fn exchange_regularly(registry: &Arc<Registry>) {
     let mut streams = registry.cluster.handle().take_streams(POLICIES);
     let mut rounds = tokio::time::interval(EXCHANGE_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let own = || (Arc::clone(&registry), registry.policies.document().encode());
     loop {
         let calls = tokio::select! {
             Some(stream) = streams.recv() => {
-                let (registry, own) = own();
+                let own = registry.policies.document().encode();
+                let registry = Arc::clone(registry);
                 task::spawn(async move {
                     let theirs = accept(registry.cluster.handle(), POLICIES, stream, &own).await;
                     adopt(registry, theirs).await;
@@ -45,14 +75,16 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
             _ = rounds.tick() => 1,
             () = registry.policies.changed.notified() => TOLD_MAX,
         };
-        for address in some_members(&registry, calls) {
-            let (registry, own) = own();
-            task::spawn(async move {
-                let theirs = call(registry.cluster.handle(), POLICIES, address, &own).await;
-                adopt(registry, theirs).await;
-            });
+        for address in some_members(registry, calls) {
+            task::spawn(exchange_with(Arc::clone(registry), address));
         }
     }
+}
+
+async fn exchange_with(registry: Arc<Registry>, address: SocketAddr) {
+    let own = registry.policies.document().encode();
+    let theirs = call(registry.cluster.handle(), POLICIES, address, &own).await;
+    adopt(registry, theirs).await;
 }
 
 /// Addresses of random members that are alive.
