@@ -1,5 +1,7 @@
 //! Query strings as Go's `net/url` reads them.
 
+use std::collections::BTreeMap;
+
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 
@@ -8,12 +10,15 @@ use crate::answer::ApiError;
 /// The parameters of a request: only the query string, never a form body.
 ///
 /// Keys are case-sensitive, the first value of a repeated key wins, `+` is a space. Bytes that are
-/// not UTF-8 become U+FFFD, so that such names stay invalid.
+/// not UTF-8 become U+FFFD, so that such names stay invalid. Values that identify something, such
+/// as the id of a message, must be read with [`first_bytes`](Self::first_bytes).
 ///
 /// Source: `http_api.NewReqParams`, internal/http_api/req_params.go, and Go's `url.ParseQuery`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Query {
     pairs: Vec<(String, String)>,
+    /// The bytes of the values that are not UTF-8, by their index in `pairs`.
+    binary_values: BTreeMap<usize, Vec<u8>>,
 }
 
 impl Query {
@@ -24,6 +29,7 @@ impl Query {
     /// [`ApiError::INVALID_REQUEST`] for a broken `%` escape or a `;`.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let mut pairs = Vec::new();
+        let mut binary_values = BTreeMap::new();
         for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             if pair.contains(';') {
                 return Err(ApiError::INVALID_REQUEST);
@@ -33,9 +39,12 @@ impl Query {
             let (Some(key), Some(value)) = decoded else {
                 return Err(ApiError::INVALID_REQUEST);
             };
+            if str::from_utf8(&value).is_err() {
+                binary_values.insert(pairs.len(), value.clone());
+            }
             pairs.push((lossy(key), lossy(value)));
         }
-        Ok(Self { pairs })
+        Ok(Self { pairs, binary_values })
     }
 
     /// The first value of `key`; `Some("")` for a key without a value.
@@ -46,6 +55,25 @@ impl Query {
     /// All values of `key`.
     pub fn all(&self, key: &str) -> impl Iterator<Item = &str> {
         self.pairs.iter().filter(move |(name, _)| name == key).map(|(_, value)| value.as_str())
+    }
+
+    /// The first value of `key`, byte for byte.
+    pub fn first_bytes(&self, key: &str) -> Option<&[u8]> {
+        self.all_bytes(key).next()
+    }
+
+    /// Whether `key` is given several times with different values.
+    pub fn has_conflicting_values(&self, key: &str) -> bool {
+        let mut values = self.all_bytes(key);
+        values.next().is_some_and(|first| values.any(|other| other != first))
+    }
+
+    fn all_bytes<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a [u8]> {
+        let matching = self.pairs.iter().enumerate().filter(move |(_, (name, _))| name == key);
+        matching.map(|(index, (_, value))| match self.binary_values.get(&index) {
+            Some(bytes) => bytes.as_slice(),
+            None => value.as_bytes(),
+        })
     }
 
     /// All keys with their values.
@@ -116,6 +144,16 @@ mod tests {
         assert_eq!(topic("topic=a+b%2Bc%23d"), Ok(Some("a b+c#d".into())));
         assert_eq!(topic("%74opic=x"), Ok(Some("x".into())));
         assert_eq!(topic("topic=%ff"), Ok(Some("\u{fffd}".into())));
+    }
+
+    #[test]
+    fn values_that_are_not_utf_8_keep_their_bytes_and_stay_different() {
+        let query = Query::parse(Some("a=1&id=M%FCller&a=%31&id=M%F6ller")).unwrap();
+        assert_eq!(query.first_bytes("id"), Some(&b"M\xfcller"[..]));
+        assert_eq!(query.first_bytes("a"), Some(&b"1"[..]));
+        assert!(query.has_conflicting_values("id"));
+        assert!(!query.has_conflicting_values("a"));
+        assert!(!query.has_conflicting_values("absent"));
     }
 
     #[test]
