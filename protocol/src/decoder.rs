@@ -120,7 +120,7 @@ impl Decoder {
         }
     }
 
-    /// The words after the topic of the last `PUB` or `MPUB`, which nsqd ignores.
+    /// The words after the parameters of the last `PUB`, `MPUB` or `DPUB`, which nsqd ignores.
     pub fn words(&self) -> &[u8] {
         &self.words
     }
@@ -171,7 +171,7 @@ impl Decoder {
                     line.publish_params(Verb::Dpub, 2)?;
                     let topic = line.topic(Verb::Dpub)?;
                     let delay_ms = line.dpub_delay(limits)?;
-                    self.note_words(None);
+                    self.note_words(line.params);
                     return self.with_body(input, line_len, Verb::Dpub, limits, |body| {
                         Command::Dpub { topic, delay_ms, body }
                     });

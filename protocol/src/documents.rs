@@ -18,7 +18,7 @@ pub use lookup::{
 };
 pub use messages::{
     DROPPED_HEADER, LetterView, LettersDocument, MessageView, MessagesDocument, PolicyDocument,
-    SeekDocument,
+    REPEATS_HEADER, SeekDocument,
 };
 pub use metadata::{ChannelMetadata, MetadataDocument, TopicMetadata};
 pub use replicas::{ChapterDocument, HolderDocument, ReplicasDocument};

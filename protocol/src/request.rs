@@ -77,6 +77,20 @@ pub fn publish_many<M: AsRef<[u8]>>(out: &mut BytesMut, topic: &str, messages: &
     }
 }
 
+/// Adds `words`, such as `key=42 id=e7`, to the line of the command that begins at `at` in `out`.
+/// They are bytes, and must not have a newline.
+pub fn add_words(out: &mut BytesMut, at: usize, words: &[u8]) {
+    let Some(newline) = memchr::memchr(b'\n', &out[at..]).filter(|_| !words.is_empty()) else {
+        return;
+    };
+    let line_end = at + newline;
+    let old_end = out.len();
+    out.put_u8(b' ');
+    out.put_slice(words);
+    let added = out.len() - old_end;
+    out[line_end..].rotate_right(added);
+}
+
 fn line(out: &mut BytesMut, words: &[&[u8]]) {
     out.reserve(words.iter().map(|word| word.len() + 1).sum());
     for (at, word) in words.iter().enumerate() {
@@ -102,6 +116,16 @@ fn put_len(out: &mut BytesMut, len: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn words_are_added_to_one_command_byte_for_byte() {
+        let mut out = BytesMut::new();
+        nop(&mut out);
+        publish_deferred(&mut out, "t", 5, b"a\n");
+        add_words(&mut out, 0, b"");
+        add_words(&mut out, 4, b"id=\xfc");
+        assert_eq!(out, &b"NOP\nDPUB t 5 id=\xfc\n\0\0\0\x02a\n"[..]);
+    }
 
     #[test]
     fn a_server_reads_what_a_client_writes() {

@@ -45,6 +45,9 @@ pub enum StoreError {
     /// Too few nodes have stored a copy in time. The messages may still be delivered.
     #[error("not enough replicas")]
     TooFewCopies,
+    /// A member could not read the keys and ids in its replica, and a policy needs them.
+    #[error("keys and ids need all nodes to be upgraded")]
+    OlderMember,
 }
 
 /// Where messages come from.
@@ -197,7 +200,7 @@ impl Topic {
         let count = batch.len() as u64;
         let registry = &self.registry;
         if with_copies && batch.has_marks() && source == Source::Publisher {
-            self.check_marks(batch);
+            self.check_marks(batch)?;
         }
         let mut copier = with_copies.then(|| self.copier(now));
         let result = self.with_at(now, |core, now, wakes| {
@@ -208,11 +211,12 @@ impl Topic {
             }
             // A move frees the place of what it stores.
             let is_over = source == Source::Publisher && registry.room.is_over();
-            if is_over && core.needs_disk(batch) {
+            let needs_disk = |core: &Core| core.needs_disk(batch) && !core.has_only_repeats(batch);
+            if is_over && needs_disk(core) {
                 core.count_rejected(count);
                 return Err(PublishError::Full("-max-disk-bytes".to_owned()).into());
             }
-            if registry.reserve.is_given_up() && core.needs_disk(batch) {
+            if registry.reserve.is_given_up() && needs_disk(core) {
                 return Err(PublishError::Disk(full()).into());
             }
             let stored = match &mut copier {

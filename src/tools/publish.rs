@@ -18,6 +18,9 @@ use crate::config::values::duration;
 /// Longest message on stdin. Nodes have their own limit, `-max-msg-size`.
 const BODY_BYTES_MAX: u64 = 1 << 30;
 
+/// What the command says if the policy `once` knew the message. That is no failure.
+const REPEAT: &str = "repeat: not stored, since the topic has had a message with this id";
+
 #[derive(Clone, Debug, Parser)]
 pub(super) struct PubFlags {
     #[command(flatten)]
@@ -26,11 +29,11 @@ pub(super) struct PubFlags {
     #[arg(long, value_name = "duration", default_value = "0s", value_parser = duration)]
     defer: Duration,
     /// the message's key, for the policy in_order
-    #[arg(long, value_name = "string", default_value = "")]
-    key: String,
+    #[arg(long, value_name = "string")]
+    key: Vec<String>,
     /// the message's id, for the policy once
-    #[arg(long, value_name = "string", default_value = "")]
-    id: String,
+    #[arg(long, value_name = "string")]
+    id: Vec<String>,
 }
 
 /// Publishes the message. Exit code 1 if no node takes it.
@@ -42,6 +45,8 @@ pub(super) fn main(
         return Err("name a topic and one message in quotes, or pipe the message in".to_owned());
     }
     let queue = Queue::named(&words[..1])?;
+    let key = one_value("key", key)?;
+    let id = one_value("id", id)?;
     any.check()?;
     Ok(run("pub", async {
         let body = words.get(1).map_or_else(stdin, |body| Ok(Bytes::from(body.clone())))?;
@@ -63,13 +68,30 @@ pub(super) fn main(
         }
         let bytes = counted(body.len(), "byte");
         match servers.publish(&nodes, &query, body).await {
-            Ok(node) if any.json => terminal::out(&json_line(&[node])),
-            Ok(node) => terminal::out(&format!("{node}: published: {bytes}\n")),
+            Ok(published) if any.json => {
+                terminal::out(&json_line(&[published.node()]));
+                if published.is_repeat() {
+                    terminal::err(&format!("{}: {REPEAT}\n", published.node()));
+                }
+            }
+            Ok(published) if published.is_repeat() => {
+                terminal::out(&format!("{}: {REPEAT}\n", published.node()));
+            }
+            Ok(published) => terminal::out(&format!("{}: published: {bytes}\n", published.node())),
             Err(refused) if refused.is_empty() => return Err("no node takes messages".to_owned()),
             Err(refused) => return Err(in_one_line(&refused)),
         }
         Ok(())
     }))
+}
+
+/// The value of a flag, or an empty one. Dropping one of two could make different messages one.
+fn one_value(flag: &str, mut values: Vec<String>) -> Result<String, String> {
+    values.dedup();
+    if values.len() > 1 {
+        return Err(format!("-{flag} has different values; a message has only one"));
+    }
+    Ok(values.pop().unwrap_or_default())
 }
 
 fn stdin() -> Result<Bytes, String> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_net::url::without_passwords;
 use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, tls};
-use grapevine_protocol::documents::{DROPPED_HEADER, SeekDocument};
+use grapevine_protocol::documents::{DROPPED_HEADER, REPEATS_HEADER, SeekDocument};
 use grapevine_protocol::read_go_json;
 use http::Method;
 use rustls::ClientConfig;
@@ -55,6 +55,24 @@ pub(super) fn joined(errors: &[Unanswered]) -> String {
 #[derive(Deserialize)]
 struct Refusal {
     message: Option<String>,
+}
+
+/// A publish that a node has answered with `OK`.
+#[derive(Debug)]
+pub(super) struct Published {
+    node: String,
+    is_repeat: bool,
+}
+
+impl Published {
+    pub(super) fn node(&self) -> &str {
+        &self.node
+    }
+
+    /// Whether nothing was stored, because the policy `once` knew the id of the message.
+    pub(super) const fn is_repeat(&self) -> bool {
+        self.is_repeat
+    }
 }
 
 /// Sends requests to servers.
@@ -152,7 +170,7 @@ impl Servers {
         Ok(SeekDocument { dropped: dropped.unwrap_or(counts.dropped), ..counts })
     }
 
-    /// Publishes a message at the first of `nodes` that takes it, and returns that node.
+    /// Publishes a message at the first of `nodes` that takes it.
     ///
     /// # Errors
     ///
@@ -162,11 +180,15 @@ impl Servers {
         nodes: &[String],
         query: &str,
         body: Bytes,
-    ) -> Result<String, Vec<Unanswered>> {
+    ) -> Result<Published, Vec<Unanswered>> {
         let (path, mut refused) = (format!("/pub?{query}"), Vec::new());
         for node in nodes {
-            let Err(error) = self.send(Method::POST, node, &path, body.clone()).await else {
-                return Ok(node.clone());
+            let error = match self.send(Method::POST, node, &path, body.clone()).await {
+                Ok(answer) => {
+                    let is_repeat = answer.headers.contains_key(REPEATS_HEADER);
+                    return Ok(Published { node: node.clone(), is_repeat });
+                }
+                Err(error) => error,
             };
             // The other nodes would say the same.
             let is_final = error.is_refusal();

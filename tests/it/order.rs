@@ -38,7 +38,7 @@ fn publishers_name_keys_and_ids_over_tcp_and_http() {
     client.command("MPUB t key=7", Some(&mpub_body(&["a", "a", "b"])));
     client.expect_ok();
     node.post_ok("/pub?topic=t&id=e2", b"repeat");
-    node.post_ok("/mpub?topic=t&key=8", b"b\nc");
+    node.post_ok("/mpub?topic=t&key=8", b"c\nc");
     assert_eq!(node.post("/mpub?topic=t&id=x", b"1\n2").status, 400);
     assert_eq!(depth(&node), 5);
     let (mut consumer, mut other) = (node.consumer("t", "c", 10), node.consumer("t", "c", 0));

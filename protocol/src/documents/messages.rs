@@ -116,3 +116,7 @@ impl std::fmt::Display for SeekDocument {
 
 /// Header with the number of unfinished messages that a request has dropped, if there were any.
 pub const DROPPED_HEADER: &str = "x-nsq-dropped";
+
+/// Header with the number of messages of a publish that the policy `once` took for repeats and did
+/// not store, if there were any.
+pub const REPEATS_HEADER: &str = "x-nsq-repeats";

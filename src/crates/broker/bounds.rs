@@ -12,6 +12,7 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Batch, Cursor, Disk, Record};
 
 use crate::clock::{ClockSteps, Stamp};
+use crate::order::KeyCheck;
 use crate::part::Part;
 use crate::policy::{Overflow, Policies, Rules};
 use crate::{Marker, Now, PublishError, Topic};
@@ -62,6 +63,7 @@ pub(crate) struct Bounds {
     pub(crate) policies: Arc<Policies>,
     pub(crate) rules: Rules,
     pub(crate) marker: Option<Arc<Marker>>,
+    pub(crate) keys: KeyCheck,
     /// Messages that were stored without the key, and without the id, that a policy names.
     pub(crate) unmarked: [u64; 2],
     /// Whether any of the topic's queues has bounds.
@@ -94,13 +96,21 @@ impl<D: Disk> Topic<D> {
         let policies = &self.bounds.policies;
         let (rules, is_held_up) = (policies.rules(&self.name, None), !self.awaited.is_empty());
         let mut is_used = rules.is_bounded();
+        let marker = policies.marker(&self.name);
+        let has_new_key = self.bounds.keys.change(self.bounds.marker.as_ref(), marker.as_ref());
         for (name, channel) in &mut self.channels {
             let was_ordered = channel.is_ordered();
             channel.set_rules(policies.rules(&self.name, Some(name)), &self.settings, is_held_up);
+            if channel.is_ordered() && (has_new_key || !was_ordered) {
+                channel.check_held_keys(&self.bounds.keys);
+            }
             is_used |= channel.rules().is_bounded();
             self.freed.extend((was_ordered || channel.is_ordered()).then(|| name.clone()));
         }
-        self.bounds.marker = policies.marker(&self.name).map(Arc::new);
+        // An equal marker stays the same one, so that `KeyCheck` sees all publishers that have it.
+        if self.bounds.marker.as_deref() != marker.as_ref() {
+            self.bounds.marker = marker.map(Arc::new);
+        }
         (self.bounds.rules, self.bounds.is_used) = (rules, is_used);
         self.set_once(rules.once);
     }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Cursor, Disk, PartId};
 
+pub(crate) use self::delivery::PullSource;
 use crate::bounds::Dropped;
 use crate::clock::{Due, Now, Stamp};
 use crate::gauge::{Gauge, first_at};
@@ -399,7 +400,7 @@ impl Channel {
         if let Some(lines) = self.held.lines() {
             let turns = self.held.iter().filter(|(_, it)| it.turn == crate::in_flight::Turn::Has);
             let mut keys = BTreeMap::<u32, u32>::new();
-            turns.for_each(|(_, it)| *keys.entry(it.key).or_default() += 1);
+            turns.for_each(|(_, it)| *keys.entry(lines.line_of(it.key)).or_default() += 1);
             assert!(keys.iter().all(|(key, turns)| lines.turns(*key) == *turns), "turns add up");
         }
         assert!(self.resting.keys().all(|&part| self.readings.get(part).is_none()));

@@ -112,6 +112,11 @@ impl<D: Disk> Topic<D> {
         copier: &mut dyn Copier<D>,
     ) -> Result<Stored, PublishError> {
         self.accept(batch, now)?;
+        if batch.is_empty() && !batch.repeats().is_empty() {
+            // Repeats need no new chapter, for which there may be too few nodes.
+            let end = self.store(PartId::OWN, batch, ids, now, wakes)?;
+            return Ok(Stored { part: PartId::OWN, name: None, end });
+        }
         let part = self.open_part(false, copier)?;
         let end = self.store(part, batch, ids, now, wakes)?;
         Ok(self.ship(part, end, copier))

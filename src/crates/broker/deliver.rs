@@ -4,6 +4,7 @@ use std::io;
 
 use grapevine_storage::Disk;
 
+use crate::channel::PullSource;
 use crate::{ConsumerId, Now, Topic, Wakes};
 
 /// A message on its way to a consumer.
@@ -70,13 +71,13 @@ impl<D: Disk> Topic<D> {
         let Some(channel) = self.channels.get_mut(channel) else {
             return Ok(Pulled::default());
         };
-        let pulled = channel.pull(
-            (&mut self.parts, keeps_bodies, &self.settings.clock_steps),
-            (consumer, limits),
-            now,
-            wakes,
-            deliver,
-        );
+        let source = PullSource {
+            parts: &mut self.parts,
+            keeps_bodies,
+            steps: &self.settings.clock_steps,
+            keys: &self.bounds.keys,
+        };
+        let pulled = channel.pull(source, (consumer, limits), now, wakes, deliver);
         self.next_due = self.next_due.min(channel.next_due());
         pulled
     }

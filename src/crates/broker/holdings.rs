@@ -47,8 +47,9 @@ pub(crate) struct Holdings {
 
 impl Holdings {
     /// Adds a message that is ready.
-    pub(crate) fn add_ready(&mut self, held: Held) {
+    pub(crate) fn add_ready(&mut self, mut held: Held) {
         if self.lines.is_some() {
+            turns::forget_key(&mut held);
             return self.add_behind(held);
         }
         self.enter(&held);
@@ -58,7 +59,10 @@ impl Holdings {
     }
 
     /// Adds a message that is deferred until `due`.
-    pub(crate) fn add_deferred(&mut self, held: Held, due: Due) {
+    pub(crate) fn add_deferred(&mut self, mut held: Held, due: Due) {
+        if self.lines.is_some() {
+            turns::forget_key(&mut held);
+        }
         self.enter(&held);
         self.news.tried(&held, due.wall());
         let (moment, part, seq) = key(&held, due);

@@ -2,6 +2,9 @@
 //!
 //! One message of a key *has the turn*: it is in flight, or will be again. The others stand in the
 //! key's line, by id. [`Holdings`](crate::holdings::Holdings) moves messages in and out.
+//!
+//! A message from before a change of the policy `key` may belong to any key. While there is one,
+//! all messages share one line.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -32,6 +35,8 @@ pub(crate) struct Lines {
     passed: usize,
     /// Those that the bounds of policies count.
     fresh: Waiting,
+    /// While all keys share one line: the id of the newest message whose key is outdated.
+    merged_until: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -83,19 +88,67 @@ impl Lines {
         self.turns == 0 && self.free.is_empty()
     }
 
+    /// Whether all keys share one line.
+    pub(crate) const fn is_merged(&self) -> bool {
+        self.merged_until.is_some()
+    }
+
+    /// The key of the line in which the messages of `key` stand.
+    pub(crate) const fn line_of(&self, key: u32) -> u32 {
+        if self.is_merged() && key != UNKNOWN_KEY { NO_KEY } else { key }
+    }
+
+    /// Makes all keys share one line, until the message with this id is finished.
+    pub(crate) fn merge_until(&mut self, id: u64) {
+        let was_merged = self.is_merged();
+        self.merged_until = self.merged_until.max(Some(id));
+        if was_merged {
+            return;
+        }
+        let mut merged = Line::default();
+        for (_, line) in self.by_key.extract_if(|key, _| *key != UNKNOWN_KEY) {
+            if line.turns > 0 && (merged.turns == 0 || line.holder < merged.holder) {
+                merged.holder = line.holder;
+            }
+            merged.turns += line.turns;
+            merged.waiting.extend(line.waiting);
+        }
+        merged.waiting.make_contiguous().sort_unstable_by_key(|it| (it.id, it.part, it.cursor));
+        self.free.clear();
+        self.by_key.insert(NO_KEY, merged);
+        self.look_again(NO_KEY);
+    }
+
+    /// Gives each key its own line again, if no message with an outdated key is left.
+    fn split_if_due(&mut self) {
+        let Some(until) = self.merged_until else { return };
+        let is_needed =
+            |line: &Line| line.turns > 0 || line.waiting.front().is_some_and(|it| it.id <= until);
+        if self.by_key.get(&NO_KEY).is_some_and(is_needed) {
+            return;
+        }
+        let merged = self.by_key.remove(&NO_KEY).unwrap_or_default();
+        self.merged_until = None;
+        self.free.clear();
+        for held in merged.waiting {
+            self.forget(&held);
+            self.push(held);
+        }
+    }
+
     /// Whether a new message of this key must wait.
     pub(crate) fn is_busy(&self, key: u32) -> bool {
-        self.by_key.contains_key(&key)
+        self.by_key.contains_key(&self.line_of(key))
     }
 
     /// Number of messages that have the turn of a key.
     pub(crate) fn turns(&self, key: u32) -> u32 {
-        self.by_key.get(&key).map_or(0, |line| line.turns)
+        self.by_key.get(&self.line_of(key)).map_or(0, |line| line.turns)
     }
 
     #[inline(never)] // channels without the policy pay for code in their way
     pub(crate) fn begin_turn(&mut self, held: &Held) {
-        let line = self.by_key.entry(held.key).or_default();
+        let line = self.by_key.entry(self.line_of(held.key)).or_default();
         (line.turns, line.holder) = (line.turns + 1, (held.id, held.attempts));
         self.turns += 1;
     }
@@ -112,6 +165,7 @@ impl Lines {
 
     /// Changes a line. Removes it if it is empty, and lists it if it is free.
     fn change<R>(&mut self, key: u32, change: impl FnOnce(&mut Line) -> R) -> Option<R> {
+        let key = self.line_of(key);
         let Entry::Occupied(mut entry) = self.by_key.entry(key) else { return None };
         let line = entry.get_mut();
         let result = change(line);
@@ -127,7 +181,7 @@ impl Lines {
     pub(crate) fn push(&mut self, held: Held) {
         (self.len, self.fresh) = (self.len + 1, self.fresh.and(held.counted()));
         self.passed += usize::from(matches!(held.turn, Turn::Passed | Turn::Fresh));
-        let key = held.key;
+        let key = self.line_of(held.key);
         let line = self.by_key.entry(key).or_default();
         match line.waiting.back().is_none_or(|last| last.id < held.id) {
             true => line.waiting.push_back(held),
@@ -142,6 +196,7 @@ impl Lines {
     ///
     /// [`look_again`]: Self::look_again
     pub(crate) fn take_free(&mut self, mut is_due: impl FnMut(&Held) -> bool) -> Option<Held> {
+        self.split_if_due();
         while let Some(key) = self.free.pop_front() {
             let Some(line) = self.by_key.get_mut(&key) else { continue };
             line.is_listed = false;
@@ -203,7 +258,7 @@ impl Lines {
     }
 
     pub(crate) fn get_mut(&mut self, key: u32, id: u64, part: PartId) -> Option<&mut Held> {
-        let line = self.by_key.get_mut(&key)?;
+        let line = self.by_key.get_mut(&self.line_of(key))?;
         let place = line.place_of(id, part);
         line.waiting.get_mut(place).filter(|it| (it.id, it.part) == (id, part))
     }

@@ -1,18 +1,32 @@
 //! Finds the key and the id of a message, before the topic's lock is taken.
 
+mod canonical;
+
 use std::borrow::Cow;
+use std::ffi::CString;
 
+use grapevine_protocol::{ClientError, Code, Verb, go_quote};
 use grapevine_storage::Marks;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
+use self::canonical::{any_value, canonical};
 use crate::lines::NO_KEY;
+
+/// Keeps the ids that are made of a key and a body apart from all others.
+const KEYED_BODY_SEED: u64 = 1;
+
+/// What serializers write for a field that was not set, besides `null`.
+const EMPTY_VALUES: [&[u8]; 3] = [b"", b"{}", b"[]"];
+
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The fields of a JSON body that a policy names.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Fields {
     /// Messages with the same value here belong together.
     pub key: Option<Pointer>,
-    /// A message with a known value here is a repeat. Without it, the whole body counts.
+    /// A message with a known value here is a repeat. Without it, the whole body counts, and a
+    /// key that the publisher names.
     pub id: Option<Pointer>,
 }
 
@@ -26,12 +40,41 @@ pub struct Named<'a> {
 }
 
 impl<'a> Named<'a> {
-    /// Reads `key=42 id=e7`. Other words are ignored, as nsqd ignores all of them.
-    pub fn in_words(words: &'a [u8]) -> Self {
-        let value = |name| words.split(|byte| *byte == b' ').find_map(|it| it.strip_prefix(name));
-        Self {
-            key: value(b"key=" as &[u8]).unwrap_or_default(),
-            id: value(b"id=").unwrap_or_default(),
+    /// Reads the words after the parameters of a publish, such as `key=42 id=e7`. Words without a
+    /// key or an id among them are ignored, as nsqd ignores all of them.
+    ///
+    /// # Errors
+    ///
+    /// There is another word beside a key or an id, or one of these has two values. Usually a value
+    /// has a space in it, and its first half alone would make different messages one.
+    pub fn in_words(verb: Verb, words: &'a [u8]) -> Result<Self, ClientError> {
+        let invalid = |what: &str, word: &[u8]| {
+            let detail = format!(
+                "{} {what} {}; accepted are one key= and one id=, with values without spaces",
+                verb.as_str(),
+                go_quote(word)
+            );
+            ClientError::new(Code::Invalid, detail)
+        };
+        let mut key = None;
+        let mut id = None;
+        let mut unknown = None;
+        for word in words.split(|byte| *byte == b' ').filter(|word| !word.is_empty()) {
+            let (known, value) = if let Some(value) = word.strip_prefix(b"key=") {
+                (&mut key, value)
+            } else if let Some(value) = word.strip_prefix(b"id=") {
+                (&mut id, value)
+            } else {
+                unknown.get_or_insert(word);
+                continue;
+            };
+            if *known.get_or_insert(value) != value {
+                return Err(invalid("second value", word));
+            }
+        }
+        match unknown {
+            Some(word) if key.is_some() || id.is_some() => Err(invalid("unknown word", word)),
+            Some(_) | None => Ok(Self { key: key.unwrap_or_default(), id: id.unwrap_or_default() }),
         }
     }
 }
@@ -48,20 +91,32 @@ pub struct Marker {
 impl Marker {
     /// The marks of one message.
     pub fn marks(&self, body: &[u8], named: Named<'_>) -> Marks {
-        // Two keys with one hash only wait for each other.
-        let hash = |key: &[u8]| (xxh3_64(key) as u32).max(NO_KEY + 1);
         let key = match (named.key, &self.fields.key) {
-            ([], pointer) => pointer.as_ref().and_then(|it| it.find(body)).map(|it| hash(&it)),
-            (key, _) => Some(hash(key)),
+            ([], pointer) => pointer.as_ref().and_then(|pointer| pointer.key_of(body)),
+            (key, _) => Some(hash_key(key)),
         };
         let id = match (named.id, &self.fields.id) {
             _ if !self.has_ids => None,
-            ([], Some(pointer)) => pointer.find(body).map(|it| xxh3_128(&it)),
-            ([], None) => Some(xxh3_128(body)),
+            ([], Some(pointer)) => pointer.id_of(body),
+            ([], None) => Some(default_id(named.key, body)),
             (id, _) => Some(xxh3_128(id)),
         };
         Marks { key, id }
     }
+}
+
+/// Two keys with one hash only wait for each other.
+fn hash_key(key: &[u8]) -> u32 {
+    (xxh3_64(key) as u32).max(NO_KEY + 1)
+}
+
+/// The id of a message that has no other. A key from a pointer is a part of the body already.
+fn default_id(named_key: &[u8], body: &[u8]) -> u128 {
+    if named_key.is_empty() {
+        return xxh3_128(body);
+    }
+    let both = [xxh3_128(named_key).to_le_bytes(), xxh3_128(body).to_le_bytes()];
+    xxh3_128_with_seed(both.as_flattened(), KEYED_BODY_SEED)
 }
 
 /// A JSON pointer (RFC 6901), such as `/customer/id`.
@@ -85,19 +140,46 @@ impl Pointer {
         &self.text
     }
 
-    /// The text of a string, or any other value as it is written. `None`: the body is no JSON, or
-    /// has nothing or `null` there. Reads only as far as the first match, and builds no tree.
+    /// The text of a string, or the canonical spelling of any other value. `None`: the body is no
+    /// JSON, or has nothing or `null` there. Reads only as far as the first match.
     pub(crate) fn find<'a>(&self, body: &'a [u8]) -> Option<Cow<'a, [u8]>> {
-        let mut json = Json(body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body));
+        let mut json = Json::of_body(body);
         self.steps.iter().try_for_each(|step| json.enter(step))?;
-        json.value().filter(|value| *value != b"null").and_then(text_of)
+        json.value().filter(|value| *value != b"null").and_then(canonical)
+    }
+
+    /// The hash of the value in `body`, as a key.
+    pub(crate) fn key_of(&self, body: &[u8]) -> Option<u32> {
+        self.find(body).map(|value| hash_key(&value))
+    }
+
+    /// The same as an id. An empty value is none: all messages that lack an id would share it.
+    fn id_of(&self, body: &[u8]) -> Option<u128> {
+        let value = self.find(body)?;
+        (!EMPTY_VALUES.contains(&&*value)).then(|| xxh3_128(&value))
+    }
+
+    /// Whether some pointer finds this key in `body`. Earlier builds hashed values as they are
+    /// written, so that counts too.
+    pub(crate) fn any_gives(key: u32, body: &[u8]) -> bool {
+        let is_key = |value: &[u8]| {
+            hash_key(value) == key || canonical(value).is_some_and(|it| hash_key(&it) == key)
+        };
+        let is_container = |value: &&[u8]| matches!(value.first(), Some(b'{' | b'['));
+        let root = Json::of_body(body).value().filter(is_container);
+        root.is_some_and(|root| any_value(root, &is_key))
     }
 }
 
+/// The text of a string, or any other value as it is written.
 fn text_of(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     match value {
         [b'"', text @ .., b'"'] if !text.contains(&b'\\') => Some(text.into()),
-        [b'"', ..] => Some(serde_json::from_slice::<String>(value).ok()?.into_bytes().into()),
+        [b'"', ..] => match serde_json::from_slice::<String>(value) {
+            Ok(text) => Some(text.into_bytes().into()),
+            // A `CString` is read as bytes, which need not be UTF-8.
+            Err(_) => Some(serde_json::from_slice::<CString>(value).ok()?.into_bytes().into()),
+        },
         _ => Some(value.into()),
     }
 }
@@ -106,6 +188,10 @@ fn text_of(value: &[u8]) -> Option<Cow<'_, [u8]>> {
 struct Json<'a>(&'a [u8]);
 
 impl<'a> Json<'a> {
+    fn of_body(body: &'a [u8]) -> Self {
+        Self(body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body))
+    }
+
     /// Takes the next byte that is no blank.
     fn sign(&mut self) -> Option<u8> {
         let (first, rest) = self.0.trim_ascii_start().split_first()?;
@@ -211,8 +297,46 @@ mod tests {
         let fields = Fields { key: Pointer::new("/k"), id: Pointer::new("/i") };
         let marker = Marker { fields, has_ids: true };
         let of_body = marker.marks(br#"{"k":42,"i":"e7"}"#, Named::default());
-        assert_eq!(marker.marks(br#"{"k":1,"i":2}"#, Named::in_words(b"x id=e7 key=42")), of_body);
-        assert_eq!(Marker::default().marks(b"x", Named::in_words(b"id=e7 key=")), Marks::default());
+        assert_eq!(marker.marks(br#"{"k":1,"i":2}"#, named(b"id=e7 key=42")), of_body);
+        assert_eq!(Marker::default().marks(b"x", named(b"id=e7 key=")), Marks::default());
+    }
+
+    fn named(words: &[u8]) -> Named<'_> {
+        Named::in_words(Verb::Pub, words).unwrap()
+    }
+
+    #[test]
+    fn other_words_are_ignored_alone_and_refused_beside_a_key_or_an_id() {
+        assert_eq!(named(b"any thing").id, b"");
+        assert_eq!(named(b" id=M\xfcller  key=7 key=7 ").id, b"M\xfcller");
+        for words in ["id=order 1", "x key=7", "id= 1", "id=a id=b", "key= key=7", "key=7 ID=1"] {
+            assert!(Named::in_words(Verb::Pub, words.as_bytes()).is_err(), "{words}");
+        }
+    }
+
+    #[test]
+    fn an_empty_id_is_no_id() {
+        let marker = Marker { fields: Fields { key: None, id: Pointer::new("/i") }, has_ids: true };
+        let id_of = |value: &[u8]| marker.marks(&[b"{\"i\":", value, b"}"].concat(), named(b"")).id;
+        for empty in [r#""""#, "null", "{ }", "[]"] {
+            assert_eq!(id_of(empty.as_bytes()), None, "{empty}");
+        }
+        assert_eq!(id_of(b"0"), Some(xxh3_128(b"0")));
+        assert_eq!(id_of(b"\"M\xfc\\/\""), Some(xxh3_128(b"M\xfc/")));
+    }
+
+    #[test]
+    fn a_named_key_is_part_of_the_default_id_only() {
+        let marker = Marker { fields: Fields::default(), has_ids: true };
+        let id_of = |words: &str, body: &str| {
+            marker.marks(body.as_bytes(), named(words.as_bytes())).id.unwrap()
+        };
+        assert_eq!(id_of("key=7", "close"), id_of("key=7", "close"));
+        assert_ne!(id_of("key=7", "close"), id_of("key=8", "close"));
+        assert_ne!(id_of("key=7", "1close"), id_of("key=71", "close"));
+        // Data paths have these hashes.
+        assert_eq!(id_of("", "close"), xxh3_128(b"close"));
+        assert_eq!(id_of("key=7 id=e1", "close"), xxh3_128(b"e1"));
     }
 
     fn json() -> impl Strategy<Value = Value> {

@@ -6,6 +6,8 @@
 //!
 //! [`IdFiles`]: grapevine_storage::IdFiles
 
+mod originals;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
@@ -14,6 +16,7 @@ use std::time::Duration;
 use grapevine_storage::{Batch, Cursor, Disk, IdLine, Log, PartId, PartName};
 use rustc_hash::FxHashSet;
 
+use self::originals::Index;
 use crate::gauge::first_at;
 use crate::{Now, Role, Stored, Topic};
 
@@ -44,6 +47,8 @@ pub(crate) struct Once {
     files: Option<Unsaved>,
     /// Where the last message with an id ends, in each log.
     ends: BTreeMap<Source, u64>,
+    /// Only for chapters in which a repeat has looked for its original.
+    indexes: BTreeMap<PartName, Index>,
 }
 
 #[derive(Debug)]
@@ -223,6 +228,7 @@ impl<D: Disk> Topic<D> {
 
     /// Notes the ids of a batch that a part has just got, and counts missing fields.
     pub(crate) fn note_marks(&mut self, id: PartId, batch: &Batch, now: Now) {
+        self.bounds.keys.note_stored(batch);
         let Some((part, marker)) = self.parts.get(id).zip(self.bounds.marker.as_ref()) else {
             return;
         };
@@ -241,6 +247,13 @@ impl<D: Disk> Topic<D> {
             }
             None => noted.for_each(drop),
         }
+    }
+
+    /// Whether a batch has nothing but repeats, and so takes no disk space.
+    pub fn has_only_repeats(&self, batch: &Batch) -> bool {
+        let Some(once) = &self.once else { return false };
+        let is_known = |id: u128| once.sets.iter().any(|set| set.ids.contains(&id));
+        batch.messages().all(|message| message.marks.id.is_some_and(is_known))
     }
 
     /// Where messages with known ids are. A repeat gets `OK` when these are as safe as any other.
@@ -278,12 +291,16 @@ impl<D: Disk> Topic<D> {
         };
         let sources = self.sources().filter(|_| self.once.is_some());
         let mut safe = BTreeMap::from_iter(sources.map(|(source, id)| (source, safe(id))));
+        let indexed = self.once.iter().flat_map(|once| once.indexes.keys().copied());
+        let unfinished = Vec::from_iter(indexed.filter(|name| self.unfinished_in(*name) > 0));
         let Some(once) = &mut self.once else { return Vec::new() };
         once.expire(now);
         let is_there = |source: &Source| {
             safe.contains_key(source) || source.is_some_and(|it| self.awaited.contains(&it))
         };
         once.ends.retain(|source, _| is_there(source));
+        // A log without unfinished records needs no index.
+        once.indexes.retain(|name, _| unfinished.contains(name));
         let Some(files) = &mut once.files else { return Vec::new() };
         files.covered.retain(|source, _| is_there(source));
         // A part that has left the topic is finished, or another node has it.

@@ -1,10 +1,13 @@
 //! The policy `in_order`, as a topic and its owner see it. `lines` has the messages.
 
+mod key_check;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use grapevine_storage::{Disk, PartName};
 
+pub(crate) use self::key_check::KeyCheck;
 use crate::part::Parts;
 use crate::{Channel, Marker, Now, Topic, Wakes};
 

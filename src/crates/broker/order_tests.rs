@@ -36,12 +36,15 @@ impl TopicOwner for Quiet {
     fn tell(&self, _: Notice<'_>) {}
 }
 
-/// A topic with the channel `c` and one consumer. A message is `key:text`.
+/// A topic with the channel `c` and one consumer. A message is `key:text`, or a JSON array
+/// whose publisher names no key.
 struct Bench {
     topic: StoredTopic<MemoryDisk>,
     disks: [MemoryDisk; 2],
     ids: IdSource,
     rules: Rules,
+    /// The pointer of the policy `key`.
+    key: Option<Pointer>,
     limits: OrderLimits,
     now: Now,
     /// The ids of delivered messages, by body.
@@ -56,17 +59,25 @@ impl Bench {
     fn with(rules: Rules, limits: OrderLimits) -> Self {
         let (disks, now) =
             (Default::default(), Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 });
-        let topic = load(&disks, rules, &limits, now);
-        Self { topic, disks, ids: IdSource::new(1, 0), rules, limits, now, got: BTreeMap::new() }
+        let topic = load(&disks, &policies(rules, None), &limits, now);
+        let ids = IdSource::new(1, 0);
+        Self { topic, disks, ids, rules, key: None, limits, now, got: BTreeMap::new() }
     }
 
     fn crash(&mut self) {
-        self.topic = load(&self.disks, self.rules, &self.limits, self.now);
+        let policies = policies(self.rules, self.key.clone());
+        self.topic = load(&self.disks, &policies, &self.limits, self.now);
     }
 
     fn set(&mut self, rules: Rules) {
         self.rules = rules;
-        self.topic.lock().set_policies(&policies(rules));
+        self.topic.lock().set_policies(&policies(rules, self.key.clone()));
+    }
+
+    /// An empty text removes the pointer.
+    fn set_key(&mut self, pointer: &str) {
+        self.key = Pointer::new(pointer);
+        self.set(self.rules);
     }
 
     fn pass(&mut self, time: Duration) {
@@ -80,7 +91,8 @@ impl Bench {
         let (mut batch, marker) = (Batch::new(), self.topic.lock().marker().unwrap_or_default());
         let at = if delay.is_zero() { 0 } else { self.now.wall + delay.as_nanos() as i64 };
         for body in bodies.split(' ') {
-            let named = Named { key: body.split(':').next().unwrap().as_bytes(), id: &[] };
+            let key = if body.starts_with('[') { "" } else { body.split(':').next().unwrap() };
+            let named = Named { key: key.as_bytes(), id: &[] };
             batch.push_marked(body.as_bytes(), at, marker.marks(body.as_bytes(), named));
         }
         self.topic.lock().publish(&mut batch, &self.ids, self.now, &mut Wakes::default())?;
@@ -128,14 +140,19 @@ impl Bench {
     }
 }
 
-fn policies(rules: Rules) -> Arc<Policies> {
+fn policies(rules: Rules, key: Option<Pointer>) -> Arc<Policies> {
     let topic = Pattern::new("*").unwrap();
-    Arc::new(Policies::new(vec![Policy { topic, channel: None, rules, fields: Fields::default() }]))
+    Arc::new(Policies::new(vec![Policy {
+        topic,
+        channel: None,
+        rules,
+        fields: Fields { key, id: None },
+    }]))
 }
 
 fn load(
     [log, side]: &[MemoryDisk; 2],
-    rules: Rules,
+    policies: &Arc<Policies>,
     limits: &OrderLimits,
     now: Now,
 ) -> StoredTopic<MemoryDisk> {
@@ -157,7 +174,7 @@ fn load(
     let (topic, _) =
         StoredTopic::load(TopicName::new("t").unwrap(), files, options, settings, now, &Quiet)
             .unwrap();
-    topic.lock().set_policies(&policies(rules));
+    topic.lock().set_policies(policies);
     topic.recall_ids(now).unwrap();
     topic.lock().create_channel(&ChannelName::new("c").unwrap(), now, &mut Wakes::default());
     topic.save(now, &Quiet);
@@ -312,6 +329,138 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
             }
         }
         assert_eq!(finished, published, "seed {seed}");
+    }
+}
+
+#[test]
+fn no_new_message_passes_a_backlog_from_before_the_key_was_set() {
+    for has_crash in [false, true] {
+        let mut bench = Bench::new(IN_ORDER);
+        bench.publish("[1,0] [2,0] []");
+        bench.set_key("/0");
+        bench.publish("[2,1] [3,1] [] [4,1]");
+        if has_crash {
+            bench.crash();
+        }
+        assert_eq!(bench.pull(), "[1,0]");
+        assert_eq!(bench.requeue("[1,0]", SECOND), "");
+        assert!(bench.gauge().reads_no_further && !bench.gauge().blocked.is_empty());
+        bench.pass(SECOND);
+        assert_eq!(bench.pull(), "[1,0]");
+        assert_eq!([bench.finish("[1,0]"), bench.finish("[2,0]")], ["[2,0]", "[]"]);
+        // After a crash, any message without a key may be from before the pointer.
+        let side_by_side = if has_crash { "[2,1] [3,1]" } else { "[2,1] [3,1] [] [4,1]" };
+        assert_eq!(bench.finish("[]"), side_by_side);
+    }
+}
+
+#[test]
+fn no_new_message_passes_one_in_flight_when_the_pointer_changes_or_goes() {
+    for pointer in ["/1", ""] {
+        let mut bench = Bench::new(IN_ORDER);
+        bench.set_key("/0");
+        bench.publish("[1,7] [2,8] [1,9]");
+        assert_eq!(bench.pull(), "[1,7] [2,8]");
+        bench.set_key(pointer);
+        bench.publish("[3,8]");
+        assert_eq!([bench.pull(), bench.finish("[1,7]")], ["", ""]);
+        assert_eq!([bench.finish("[2,8]"), bench.finish("[1,9]")], ["[1,9]", "[3,8]"]);
+    }
+}
+
+#[test]
+fn a_deferred_publish_from_before_the_pointer_comes_beside_no_other_message() {
+    let mut bench = Bench::new(IN_ORDER);
+    bench.try_publish("[1,0]", SECOND).unwrap();
+    bench.set_key("/0");
+    bench.publish("[1,1] [2,1]");
+    assert_eq!(bench.pull(), "[1,1] [2,1]");
+    bench.pass(SECOND);
+    assert_eq!([bench.pull(), bench.finish("[1,1]"), bench.finish("[2,1]")], ["", "", "[1,0]"]);
+}
+
+#[test]
+fn a_batch_that_was_under_way_when_the_pointer_changed_is_not_passed() {
+    let mut bench = Bench::new(IN_ORDER);
+    bench.set_key("/0");
+    let old_marker = bench.topic.lock().marker().unwrap();
+    let mut batch = Batch::new();
+    batch.push_marked(b"[1,7]", 0, old_marker.marks(b"[1,7]", Named::default()));
+    bench.set_key("/1");
+    bench.topic.lock().publish(&mut batch, &bench.ids, bench.now, &mut Wakes::default()).unwrap();
+    drop(old_marker);
+    bench.publish("[2,7]");
+    assert_eq!([bench.pull(), bench.finish("[1,7]")], ["[1,7]", "[2,7]"]);
+}
+
+#[test]
+fn keys_that_are_still_right_stay_side_by_side_after_a_crash() {
+    let mut bench = Bench::new(IN_ORDER);
+    bench.set_key("/0");
+    bench.publish("[1] a:named [2] b:named");
+    bench.crash();
+    assert_eq!(bench.pull(), "[1] a:named [2] b:named");
+}
+
+/// A message is `[a, b, number]`, and the pointer changes between its first two fields and none.
+#[test]
+fn no_message_passes_one_that_was_published_under_another_pointer() {
+    let fields = |body: &str| serde_json::from_str::<[usize; 3]>(body).unwrap();
+    for seed in 0..60 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut bench = Bench::new(IN_ORDER);
+        let mut in_flight = Vec::<String>::new();
+        let mut unfinished = BTreeMap::<usize, [usize; 3]>::new();
+        // The field of the pointer, and the first number that is published under it.
+        let mut field = None;
+        let mut first_number = 0;
+        let mut step = 0;
+        while step < 300 || !unfinished.is_empty() {
+            step += 1;
+            assert!(step < 20_000, "seed {seed}: {unfinished:?} never come");
+            let at = rng.random_range(0..in_flight.len().max(1));
+            let got = match rng.random_range(0..100) {
+                0..35 if step < 300 => {
+                    let message = [rng.random_range(0..4), rng.random_range(10..14), step];
+                    bench.publish(&serde_json::to_string(&message).unwrap());
+                    unfinished.insert(step, message);
+                    bench.pull()
+                }
+                0..80 if !in_flight.is_empty() => {
+                    unfinished.remove(&fields(&in_flight[at])[2]);
+                    bench.finish(&in_flight.remove(at))
+                }
+                80..88 if !in_flight.is_empty() => {
+                    bench.requeue(&in_flight.remove(at), rng.random_range(0..2) * 3 * SECOND)
+                }
+                97..99 if step < 300 => {
+                    let new = field.map_or(0, |old| 1 - old);
+                    bench.set_key(&format!("/{new}"));
+                    field = Some(new);
+                    first_number = step;
+                    bench.pull()
+                }
+                99 => {
+                    in_flight.clear();
+                    bench.pass(SECOND);
+                    bench.crash();
+                    bench.pull()
+                }
+                _ => {
+                    bench.pass(SECOND);
+                    bench.pull()
+                }
+            };
+            for body in got.split_whitespace() {
+                let message = fields(body);
+                let is_same_key =
+                    |older: &&[usize; 3]| field.is_none_or(|at| older[at] == message[at]);
+                let passed = unfinished.range(..message[2]).map(|(_, it)| it).find(is_same_key);
+                let is_new = message[2] >= first_number;
+                assert!(!is_new || passed.is_none(), "seed {seed}: {body} passes {passed:?}");
+                in_flight.push(body.to_owned());
+            }
+        }
     }
 }
 

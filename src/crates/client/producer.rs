@@ -25,6 +25,9 @@ const SENT_MAX: usize = 10_000;
 /// Size of the output, in bytes, above which no further publish is added.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
+/// The longest id of a message. The line of its command is far below the limit of any node.
+const ID_BYTES_MAX: usize = 1_024;
+
 /// Refusals that concern only one message.
 const ABOUT_MESSAGES: [&str; 2] = ["E_BAD_MESSAGE", "E_BAD_BODY"];
 
@@ -77,6 +80,11 @@ struct Publish {
 #[derive(Debug)]
 enum What {
     One(Bytes),
+    /// A message with the word that names its id.
+    WithId {
+        word: Vec<u8>,
+        body: Bytes,
+    },
     Deferred(Duration, Bytes),
     All(Vec<Bytes>),
 }
@@ -85,6 +93,11 @@ impl Publish {
     fn write(&self, out: &mut BytesMut) {
         match &self.what {
             What::One(body) => request::publish(out, &self.topic, body),
+            What::WithId { word, body } => {
+                let at = out.len();
+                request::publish(out, &self.topic, body);
+                request::add_words(out, at, word);
+            }
             What::Deferred(delay, body) => {
                 request::publish_deferred(out, &self.topic, delay.as_millis(), body);
             }
@@ -120,6 +133,30 @@ impl Producer {
             return Err(ClientError::EmptyMessage);
         }
         self.send(topic, What::One(body)).await
+    }
+
+    /// Publishes a message with an id. A topic with the policy `once` stores one message for each
+    /// id, whatever the bodies are. Other topics and a stock nsqd ignore the id.
+    ///
+    /// # Errors
+    ///
+    /// As [`publish`](Self::publish), and [`ClientError::Options`] for an id that a command cannot
+    /// carry.
+    pub async fn publish_with_id(
+        &self,
+        topic: &TopicName,
+        id: &[u8],
+        body: Bytes,
+    ) -> Result<(), ClientError> {
+        if body.is_empty() {
+            return Err(ClientError::EmptyMessage);
+        }
+        if id.is_empty() || id.len() > ID_BYTES_MAX || id.iter().any(|it| b" \r\n".contains(it)) {
+            return Err(ClientError::Options(format!(
+                "an id must have 1 to {ID_BYTES_MAX} bytes, and no space or line break"
+            )));
+        }
+        self.send(topic, What::WithId { word: [b"id=", id].concat(), body }).await
     }
 
     /// Publishes a message that consumers get after `delay`, in whole milliseconds.

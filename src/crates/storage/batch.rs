@@ -23,6 +23,8 @@ pub struct Batch {
     has_marks: bool,
     /// The places that repeats had among all messages, ascending.
     repeats: Vec<usize>,
+    /// The publisher's ids of these.
+    repeated_ids: Vec<u128>,
 }
 
 impl Batch {
@@ -153,7 +155,10 @@ impl Batch {
     /// Takes out the new messages at these places, which are ascending.
     pub fn drop_repeats(&mut self, repeats: Vec<usize>) {
         if !repeats.is_empty() {
-            self.rebuild(|it| repeats.binary_search(&it.index).is_err().then_some(it.marks));
+            let is_repeat = |it: &BatchedMessage<'_>| repeats.binary_search(&it.index).is_ok();
+            let ids = self.messages().filter(is_repeat).filter_map(|it| it.marks.id).collect();
+            self.rebuild(|it| (!is_repeat(it)).then_some(it.marks));
+            self.repeated_ids = ids;
         }
         self.repeats = repeats;
     }
@@ -161,6 +166,11 @@ impl Batch {
     /// The places that [`drop_repeats`](Self::drop_repeats) has got.
     pub fn repeats(&self) -> &[usize] {
         &self.repeats
+    }
+
+    /// The publisher's ids of the messages at these places.
+    pub fn repeated_ids(&self) -> &[u128] {
+        &self.repeated_ids
     }
 
     /// Number of the first messages that are still there, or were repeats. The others were cut.
@@ -229,6 +239,7 @@ impl Batch {
         self.is_exempt = false;
         self.has_marks = false;
         self.repeats.clear();
+        self.repeated_ids.clear();
     }
 
     /// Completes every record: indexes count from `first_index`, ids from `first_id` by `id_step`.

@@ -18,6 +18,7 @@ mod serve;
 mod streams;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -199,6 +200,16 @@ impl Replication {
     /// Whether all members can read the records of dead letters.
     pub(crate) fn all_know_parts(&self) -> bool {
         self.state.lock().core.all_know_parts()
+    }
+
+    /// See [`Replicator::has_older_member`].
+    pub(crate) fn has_older_member(&self) -> bool {
+        self.state.lock().core.has_older_member()
+    }
+
+    /// See [`Replicator::is_durable`].
+    pub(crate) fn is_durable(&self, chapter: &Chapter, seqs: Range<u64>, min: usize) -> bool {
+        self.state.lock().core.is_durable(chapter, seqs, min)
     }
 
     /// Notes that this process runs. Returns how often it has stood still for so long that another

@@ -13,6 +13,7 @@ use grapevine_protocol::{ClientError, Verb};
 use tokio::time::timeout;
 
 use super::{Connected, Gateway};
+use crate::node::StoreError;
 
 /// How long a node may take to answer a publish.
 const PUBLISH_TIME_MAX: Duration = Duration::from_secs(30);
@@ -112,6 +113,7 @@ impl Relay {
 pub(crate) fn is_final(reason: &str) -> bool {
     reason.ends_with(" is full") && !reason.starts_with("-max-disk-bytes")
         || reason == PublishError::TooFew.to_string()
+        || reason == StoreError::OlderMember.to_string()
 }
 
 /// Whether a node was reached and does not want the client. TLS reports that as invalid data.

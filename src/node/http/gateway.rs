@@ -10,9 +10,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use grapevine_http::{
-    Api, ApiError, Outcome, Presence, Query, Routes, json, plain, read_body, text,
-};
+use grapevine_http::{Api, ApiError, Outcome, Presence, Query, Routes, json, plain, read_body};
 use grapevine_net::HttpError;
 use grapevine_protocol::VERSION;
 use grapevine_protocol::documents::{
@@ -167,7 +165,7 @@ async fn pass_on(State(door): State<Arc<Door>>, client: Presence, request: Reque
             _ => publish::store_many(node, query, body).await,
         };
         match stored {
-            Ok(()) => return text("OK"),
+            Ok(published) => return published.into_response(),
             Err(error) if [DRAINING.code, EXITING.code].contains(&error.code) => refusal = error,
             Err(error) if error.code == QUEUE_FULL.code && node.registry.room.is_over() => {
                 refusal = error;
@@ -193,7 +191,10 @@ async fn at_another_node(
     let secret = request.headers.get(AUTHORIZATION).and_then(|secret| secret.to_str().ok());
     let secret = secret.map(|secret| ("authorization", secret));
     let mut peers = gateway.directory().peers().await;
-    if let Some(mark) = request.uri.query().and_then(mark) {
+    // A stock nsqd or an older build would not refuse a parameter with two values.
+    if matches!(request.uri.path(), "/pub" | "/mpub")
+        && let Some(mark) = &mark(&publish::parse_query(request.uri.query())?)
+    {
         // `in_order` and `once` hold for each node by itself.
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         peers.sort_by_cached_key(|peer| hasher.hash_one((mark, &peer.tcp)));
@@ -230,15 +231,26 @@ async fn at_another_node(
     Err(refusal)
 }
 
-/// The part of a query that names the key of a publish, or else its id.
-fn mark(query: &str) -> Option<&str> {
-    let named = |name: &str| query.split('&').find(|it| it.starts_with(name) && *it != name);
-    named("key=").or_else(|| named("id="))
+/// The key of a publish, or else its id, however it is escaped. It only chooses a node, so values
+/// that are not UTF-8 may share one.
+fn mark(query: &Query) -> Option<String> {
+    let named = |name: &str| {
+        let value = query.first(name).filter(|value| !value.is_empty())?;
+        Some(format!("{name}={value}"))
+    };
+    named("key").or_else(|| named("id"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_chooses_its_node_however_it_is_escaped() {
+        let mark_of = |query| mark(&Query::parse(Some(query)).unwrap());
+        assert_eq!(mark_of("id=1&key=a%3ab+c"), mark_of("key=a:b%20c&id=2"));
+        assert_eq!(mark_of("key=&id=7").as_deref(), Some("id=7"));
+    }
 
     #[test]
     fn only_a_name_or_an_address_is_repeated() {

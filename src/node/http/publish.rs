@@ -11,6 +11,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use grapevine_broker::{Named, PublishError};
 use grapevine_http::{ApiError, BodyError, Query, content_length, discard, read_body, text};
+use grapevine_protocol::documents::REPEATS_HEADER;
 use grapevine_protocol::{parse_mpub, split_mpub_lines};
 use grapevine_storage::Batch;
 use http::{HeaderValue, header};
@@ -35,8 +36,38 @@ pub(super) const QUEUE_FULL: ApiError = ApiError::unavailable("QUEUE_FULL");
 /// Fewer copies than `-min-replicas`.
 const NOT_ENOUGH_REPLICAS: ApiError = ApiError::unavailable("NOT_ENOUGH_REPLICAS");
 
+/// Not stored: a member could not read the key and the id in its replica.
+const NODES_NEED_UPGRADE: ApiError = ApiError::unavailable("NODES_NEED_UPGRADE");
+
+/// The parameters of a publish, each with the error for two different values.
+const PARAMETERS: [(&str, &str); 5] = [
+    ("topic", "REPEATED_ARG_TOPIC"),
+    ("key", "REPEATED_ARG_KEY"),
+    ("id", "REPEATED_ARG_ID"),
+    ("defer", "REPEATED_ARG_DEFER"),
+    ("binary", "REPEATED_ARG_BINARY"),
+];
+
 /// Size of a record in a batch without its body, to reserve the right capacity.
 const RECORD_BYTES: usize = 40;
+
+/// A publish that gets `OK`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Published {
+    /// Number of its messages that were not stored, because the policy `once` knew their ids.
+    repeats: usize,
+}
+
+impl IntoResponse for Published {
+    /// The body is nsqd's, since clients compare it.
+    fn into_response(self) -> Response {
+        let mut response = text("OK");
+        if self.repeats > 0 {
+            response.headers_mut().insert(REPEATS_HEADER, self.repeats.into());
+        }
+        response
+    }
+}
 
 /// `POST /pub`: one message.
 pub(super) async fn publish_one(State(node): State<Arc<Node>>, request: Request) -> Response {
@@ -56,7 +87,7 @@ pub(super) async fn store_one(
     node: &Node,
     query: Option<&str>,
     body: &mut Body,
-) -> Result<(), ApiError> {
+) -> Result<Published, ApiError> {
     let bytes_max = node.options.max_msg_size;
     if content_length(body).is_some_and(|length| length > bytes_max) {
         return Err(MSG_TOO_BIG);
@@ -69,24 +100,25 @@ pub(super) async fn store_one(
     if message.is_empty() {
         return Err(ApiError::bad_request("MSG_EMPTY"));
     }
-    let query = Query::parse(query)?;
+    let query = parse_query(query)?;
     let topic = topic(node, &query).await?;
     let deliver_at = deliver_at(node, &query)?;
     let mut batch = Batch::with_capacity(message.len() + RECORD_BYTES);
-    push_marked(&mut batch, (&message, deliver_at), topic.marker().as_deref(), named(&query));
-    topic.publish_durably(&mut batch).await.map_err(|error| refusal(&error))
+    let marker = topic.marker();
+    push_marked(&mut batch, (&message, deliver_at), marker.as_deref(), named(&query));
+    store(&topic, batch).await
 }
 
 pub(super) async fn store_many(
     node: &Node,
     query: Option<&str>,
     body: &mut Body,
-) -> Result<(), ApiError> {
+) -> Result<Published, ApiError> {
     let bytes_max = node.options.max_body_size;
     if content_length(body).is_some_and(|length| length > bytes_max) {
         return Err(BODY_TOO_BIG);
     }
-    let query = Query::parse(query)?;
+    let query = parse_query(query)?;
     let topic = topic(node, &query).await?;
     let content = read_body(body, usize::try_from(bytes_max).unwrap_or(usize::MAX)).await;
     let content = content.map_err(|error| match error {
@@ -102,14 +134,29 @@ pub(super) async fn store_many(
     let push = |batch: &mut Batch, body: &[u8]| {
         push_marked(batch, (body, deliver_at), marker.as_deref(), named)
     };
-    let mut batch = match is_binary {
+    let batch = match is_binary {
         true => binary_batch(node, &content, push)?,
         false => text_batch(node, &content, push)?,
     };
     if batch.is_empty() {
-        return Ok(());
+        return Ok(Published::default());
     }
-    topic.publish_durably(&mut batch).await.map_err(|error| refusal(&error))
+    store(&topic, batch).await
+}
+
+async fn store(topic: &Arc<Topic>, mut batch: Batch) -> Result<Published, ApiError> {
+    topic.publish_durably(&mut batch).await.map_err(|error| refusal(&error))?;
+    Ok(Published { repeats: batch.repeats().len() })
+}
+
+/// Reads the parameters of a publish. nsqd takes the first of two values, but an `OK` would then
+/// stand for a topic, an id or a delay that was dropped.
+pub(super) fn parse_query(query: Option<&str>) -> Result<Query, ApiError> {
+    let query = Query::parse(query)?;
+    match PARAMETERS.iter().find(|(name, _)| query.has_conflicting_values(name)) {
+        Some((_, code)) => Err(ApiError::bad_request(code)),
+        None => Ok(query),
+    }
 }
 
 /// Parses the content of an `MPUB` without its length. Errors have its codes without `E_`, and 413.
@@ -145,8 +192,10 @@ fn text_batch(
 
 /// The parameters `key` and `id`.
 fn named(query: &Query) -> Named<'_> {
-    let [key, id] = ["key", "id"].map(|name| query.first(name).unwrap_or_default().as_bytes());
-    Named { key, id }
+    Named {
+        key: query.first_bytes("key").unwrap_or_default(),
+        id: query.first_bytes("id").unwrap_or_default(),
+    }
 }
 
 /// The topic of the query, created if it does not exist.
@@ -162,6 +211,7 @@ async fn topic(node: &Node, query: &Query) -> Result<Arc<Topic>, ApiError> {
 fn refusal(error: &StoreError) -> ApiError {
     match error {
         StoreError::Draining => DRAINING,
+        StoreError::OlderMember => NODES_NEED_UPGRADE,
         StoreError::Publish(PublishError::TooFew) | StoreError::TooFewCopies => NOT_ENOUGH_REPLICAS,
         StoreError::Publish(PublishError::Full(_)) => QUEUE_FULL,
         StoreError::Publish(_) => EXITING,
@@ -182,9 +232,9 @@ fn deliver_at(node: &Node, query: &Query) -> Result<i64, ApiError> {
 }
 
 /// Answers `OK` or the error. If the body cannot be skipped, the connection closes.
-pub(super) async fn answer(outcome: Result<(), ApiError>, mut body: Body) -> Response {
+pub(super) async fn answer(outcome: Result<Published, ApiError>, mut body: Body) -> Response {
     let refusal = match outcome {
-        Ok(()) => return text("OK"),
+        Ok(published) => return published.into_response(),
         Err(refusal) => refusal,
     };
     let keeps = discard(&mut body).await;

@@ -21,11 +21,13 @@ pub struct Stored {
     awaited: Option<Arc<Awaited>>,
     /// If the batch had repeats: where the first messages with their ids may be.
     firsts: Vec<grapevine_broker::Stored>,
+    /// These ids.
+    repeated_ids: Vec<u128>,
 }
 
 impl Stored {
     pub(super) const fn without_copies(part: PartId, end: Cursor) -> Self {
-        Self { part, end, awaited: None, firsts: Vec::new() }
+        Self { part, end, awaited: None, firsts: Vec::new(), repeated_ids: Vec::new() }
     }
 
     /// The same for a batch that had repeats.
@@ -33,7 +35,11 @@ impl Stored {
         // The side log stands for nothing to wait for.
         let own =
             if batch.is_empty() { Self::without_copies(PartId::SIDE, self.end) } else { self };
-        Self { firsts: core.firsts_of_repeats(), ..own }
+        Self {
+            firsts: core.firsts_of_repeats(),
+            repeated_ids: batch.repeated_ids().to_vec(),
+            ..own
+        }
     }
 }
 
@@ -133,7 +139,7 @@ impl NodeCopier<'_> {
     /// What to wait for after the last append.
     pub(super) fn awaited(&self, stored: grapevine_broker::Stored) -> Stored {
         let awaited = self.appended.as_ref().and_then(|(_, _, awaited)| awaited.clone());
-        Stored { part: stored.part, end: stored.end, awaited, firsts: Vec::new() }
+        Stored { awaited, ..Stored::without_copies(stored.part, stored.end) }
     }
 }
 
@@ -194,9 +200,9 @@ impl Topic {
     ///
     /// The sync fails, or there are fewer copies than `-min-replicas`.
     pub async fn kept(self: &Arc<Self>, stored: Stored) -> Result<(), StoreError> {
-        let Stored { part, end, awaited, firsts } = stored;
+        let Stored { part, end, awaited, firsts, repeated_ids } = stored;
         for first in firsts {
-            Box::pin(self.first_is_kept(first)).await?;
+            Box::pin(self.first_is_kept(first, &repeated_ids)).await?;
         }
         let syncing = async {
             // The side log is synced when it is written.

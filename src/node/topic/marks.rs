@@ -8,7 +8,7 @@ use std::time::Duration;
 use grapevine_broker::{Marker, Named, OnceFigures, PublishError, Stored};
 use grapevine_net::task;
 use grapevine_replication::Chapter;
-use grapevine_storage::{Batch, PartName};
+use grapevine_storage::{Batch, Cursor, PartName};
 use parking_lot::RwLock;
 use tracing::warn;
 
@@ -22,8 +22,17 @@ const COPIES_LOOKS: (u32, Duration) = (200, Duration::from_millis(25));
 pub(super) struct Marking {
     is_used: AtomicBool,
     marker: RwLock<Option<Arc<Marker>>>,
-    /// Whether the log has the line about a missing key, a missing id, too many ids, older builds.
+    /// Whether the log has the line, for each [`Warning`].
     is_told: [AtomicBool; 4],
+}
+
+/// What keeps a policy from working. Each is logged once for a topic.
+#[derive(Clone, Copy, Debug)]
+enum Warning {
+    MissingKey,
+    MissingId,
+    TooManyIds,
+    OlderMember,
 }
 
 impl Marking {
@@ -39,12 +48,13 @@ impl Marking {
     }
 
     /// Returns `true` the first time that a line `is_due`.
-    fn tells(&self, line: usize, is_due: bool) -> bool {
-        is_due && !self.is_told[line].swap(true, Ordering::Relaxed)
+    fn tells(&self, line: Warning, is_due: bool) -> bool {
+        is_due && !self.is_told[line as usize].swap(true, Ordering::Relaxed)
     }
 }
 
 /// Adds a message and its delivery time to a batch, with the key and the id that it has.
+#[inline] // for each publish
 pub(crate) fn push_marked(
     batch: &mut Batch,
     (body, deliver_at): (&[u8], i64),
@@ -64,15 +74,28 @@ impl Topic {
         self.marks.is_used.load(Ordering::Relaxed).then(|| self.marks.marker.read().clone())?
     }
 
-    /// Takes the marks out of messages with copies while a member cannot read them.
-    pub(super) fn check_marks(&self, batch: &mut Batch) {
-        if self.registry.replication.all_know_parts() {
-            return;
+    /// Checks that all members can read the keys and ids of a batch that gets replicas. A node that
+    /// knows no members yet has no replicas either, so it stores them as it does when it is alone.
+    ///
+    /// # Errors
+    ///
+    /// A member is an older build, and a policy needs the keys or the ids.
+    pub(super) fn check_marks(&self, batch: &mut Batch) -> Result<(), StoreError> {
+        if !self.registry.replication.has_older_member() {
+            return Ok(());
         }
-        batch.drop_marks();
-        if self.marks.tells(3, true) {
-            warn!(topic = %self.name, "keys and ids are not stored until all nodes are upgraded");
+        if self.marker().is_none() && !self.is_ordered() {
+            // No policy reads the key that the publisher has named.
+            batch.drop_marks();
+            return Ok(());
         }
+        if self.marks.tells(Warning::OlderMember, true) {
+            warn!(
+                topic = %self.name,
+                "publishes with keys or ids are refused until all nodes are upgraded"
+            );
+        }
+        Err(StoreError::OlderMember)
     }
 
     /// Reads the ids of the last process.
@@ -103,13 +126,15 @@ impl Topic {
         self.core.found_part(name, self.part_disk(name), self.now())
     }
 
-    /// Waits until the first message with the id of a repeat is as safe as an `OK` promises.
+    /// Waits until the first messages with the `ids` of repeats are as safe as an `OK` promises, as
+    /// far as the log of `first` has them.
     pub(super) async fn first_is_kept(
         self: &Arc<Self>,
         mut first: Stored,
+        ids: &[u128],
     ) -> Result<(), StoreError> {
         if let Some(name) = first.name {
-            first = self.has_copies(name, first).await.ok_or(StoreError::TooFewCopies)?;
+            first = self.wait_for_replicas(name, first, ids).await?;
         }
         if !self.registry.is_fsync || self.core.lock().is_synced(first.part, first.end) {
             return Ok(());
@@ -119,28 +144,64 @@ impl Topic {
         Ok(synced.map_err(io::Error::other).flatten().map_err(PublishError::Disk)?)
     }
 
-    /// Waits for the copies of a part. Returns its place in the topic; `None` if they are too few.
-    async fn has_copies(&self, name: PartName, first: Stored) -> Option<Stored> {
-        let (replication, chapter) = (&self.registry.replication, Chapter::of(&self.name, name));
+    /// Waits until the messages of a chapter that have one of `ids` are replicated or finished.
+    /// Returns the place of the chapter in the topic.
+    async fn wait_for_replicas(
+        self: &Arc<Self>,
+        name: PartName,
+        first: Stored,
+        ids: &[u128],
+    ) -> Result<Stored, StoreError> {
+        let replication = &self.registry.replication;
+        let chapter = Chapter::of(&self.name, name);
         let min = usize::from(self.wanted().min);
-        if let Some(awaited) = replication.places().awaited(&chapter)
-            && awaited.copies(first.end).await >= min
-        {
-            return Some(first);
+        let awaited = replication.places().awaited(&chapter);
+        let was_acknowledged = async |end: Cursor| match &awaited {
+            Some(awaited) => awaited.copies(end).await >= min,
+            None => false,
+        };
+        if was_acknowledged(first.end).await {
+            return Ok(first);
         }
         for _ in 0..COPIES_LOOKS.0 {
             let now =
                 self.core.lock().firsts_of_repeats().into_iter().find(|it| it.name == Some(name));
             // Otherwise the part is finished, or another node has it.
-            let Some(now) = now else { return Some(Stored { end: Default::default(), ..first }) };
-            if now.part.has_copies()
-                && replication.copies_of(&chapter, first.end).is_none_or(|it| it >= min)
-            {
-                return Some(now);
+            let Some(now) = now else { return Ok(Stored { end: Cursor::default(), ..first }) };
+            if now.part.has_copies() {
+                if replication.is_durable(&chapter, 0..first.end.seq, min) {
+                    return Ok(now);
+                }
+                // Other messages of the chapter may never get their replicas.
+                let mut are_durable = true;
+                for seq in self.find_originals(name, now.end, ids).await? {
+                    are_durable = are_durable
+                        && (replication.is_durable(&chapter, seq..seq + 1, min)
+                            || was_acknowledged(Cursor { seq: seq + 1, offset: 0 }).await);
+                }
+                if are_durable {
+                    return Ok(now);
+                }
             }
             tokio::time::sleep(COPIES_LOOKS.1).await;
         }
-        None
+        Err(StoreError::TooFewCopies)
+    }
+
+    /// The seqs of the unfinished records of a chapter that have one of `ids`.
+    async fn find_originals(
+        &self,
+        name: PartName,
+        end: Cursor,
+        ids: &[u128],
+    ) -> Result<Vec<u64>, PublishError> {
+        loop {
+            let found = self.core.lock().find_originals(name, end, ids)?;
+            match found {
+                Some(seqs) => return Ok(seqs),
+                None => tokio::task::yield_now().await,
+            }
+        }
     }
 
     /// `None` if no policy marks the topic's messages.
@@ -152,22 +213,27 @@ impl Topic {
     pub(super) fn tell_of_marks(&self) {
         let Some((marker, figures)) = self.marker().zip(self.once_figures()) else { return };
         let (topic, fields) = (&self.name, &marker.fields);
-        if let Some(key) =
-            fields.key.as_ref().filter(|_| self.marks.tells(0, figures.without_key > 0))
+        if let Some(key) = fields
+            .key
+            .as_ref()
+            .filter(|_| self.marks.tells(Warning::MissingKey, figures.without_key > 0))
         {
             warn!(
                 %topic, key = key.text(),
                 "messages lack the key of the policy; in_order takes them all as one key"
             );
         }
-        if let Some(id) = fields.id.as_ref().filter(|_| self.marks.tells(1, figures.without_id > 0))
+        if let Some(id) = fields
+            .id
+            .as_ref()
+            .filter(|_| self.marks.tells(Warning::MissingId, figures.without_id > 0))
         {
             warn!(
                 %topic, id = id.text(),
                 "messages lack the id of the policy; once stores them without a check"
             );
         }
-        if self.marks.tells(2, figures.is_cut) {
+        if self.marks.tells(Warning::TooManyIds, figures.is_cut) {
             let (ids, seconds) = (figures.ids, figures.window.as_secs());
             warn!(
                 %topic, ids, seconds,

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use clap::Parser;
 use grapevine_client::{ClientError, Delivery, Producer};
 use grapevine_protocol::{ChannelName, TopicName};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
 use super::command_line::{
     NsqTool, Sources, client_option, client_options, log, run_or_fail, user_agent,
@@ -88,6 +89,7 @@ struct Copier {
     nodes: Vec<Producer>,
     /// `None` if each message keeps its topic.
     into: Option<TopicName>,
+    channel: ChannelName,
 }
 
 /// Copies messages until a signal.
@@ -126,16 +128,26 @@ async fn copy(flags: CopyFlags) -> Result<(), String> {
         ),
         nodes: flags.destinations.iter().map(producer).collect(),
         into,
+        channel,
     });
     run(subscriptions, usize::MAX, move |message| Arc::clone(&copier).copy(message)).await
 }
 
 impl Copier {
+    /// The id of a copy, for the policy `once` at the destination. A consumer does not see the id
+    /// that the first publisher named, and without one, equal bodies would count as repeats. It
+    /// leaves the node out, so that a redelivery after a failover is a repeat too.
+    fn id_of(&self, message: &Delivery) -> String {
+        let message_id = message.id();
+        let id = percent_encode(message_id.as_bytes(), NON_ALPHANUMERIC);
+        format!("{}/{}/{}/{id}", message.topic(), self.channel, message.timestamp())
+    }
+
     async fn copy(self: Arc<Self>, message: Delivery) {
         match self.filter.judge(message.body()) {
             Verdict::Pass(body) => {
                 let topic = self.into.as_ref().unwrap_or(message.topic()).clone();
-                let nodes = Nodes { nodes: &self.nodes, topic };
+                let nodes = Nodes { nodes: &self.nodes, topic, id: self.id_of(&message) };
                 self.forwarder.forward(message, &body, &nodes).await;
             }
             Verdict::Drop => message.finish(),
@@ -156,15 +168,17 @@ impl Copier {
     }
 }
 
-/// The nodes that get the messages of one topic.
+/// The nodes that may get one message.
 struct Nodes<'a> {
     nodes: &'a [Producer],
     topic: TopicName,
+    id: String,
 }
 
 impl Outlet for Nodes<'_> {
     async fn send(&self, destination: usize, body: &Bytes) -> Result<(), Failure> {
-        let publishing = self.nodes[destination].publish(&self.topic, body.clone());
+        let node = &self.nodes[destination];
+        let publishing = node.publish_with_id(&self.topic, self.id.as_bytes(), body.clone());
         let sent = if self.nodes.len() == 1 {
             publishing.await
         } else {

@@ -6,6 +6,7 @@ use grapevine_http::ApiError;
 use grapevine_protocol::documents::SeekDocument;
 use grapevine_protocol::{ChannelName, TopicName};
 use http::Method;
+use http::StatusCode;
 
 use super::failure::Failure;
 use super::upstreams::{GOSSIP, Upstreams};
@@ -43,6 +44,9 @@ pub(super) struct Report {
     /// What the change has done to messages, on all servers together.
     pub(super) counts: SeekDocument,
 }
+
+/// The policy `once` knew the message of the form, so it was not stored.
+const REPEAT: ApiError = ApiError { status: StatusCode::CONFLICT, code: "MESSAGE_IS_A_REPEAT" };
 
 /// Errors which mean that the topic or channel is already gone.
 const GONE: &[&str] = &["TOPIC_NOT_FOUND", "CHANNEL_NOT_FOUND"];
@@ -212,7 +216,11 @@ impl<'a> Change<'a> {
         let (nodes, query) = (self.any_nodes(upstreams).await?, query_of(&[("topic", self.topic)]));
         let body = Bytes::copy_from_slice(self.body.as_bytes());
         let report = match upstreams.servers.publish(&nodes, &query, body).await {
-            Ok(node) => Report { done: vec![node], ..Report::default() },
+            // A person who sends the form must not believe that the message is on its way.
+            Ok(published) if published.is_repeat() => return Err(REPEAT.into()),
+            Ok(published) => {
+                Report { done: vec![published.node().to_owned()], ..Report::default() }
+            }
             Err(failed) => Report { failed, ..Report::default() },
         };
         report.or_failure("nsqd", "NODE_NOT_FOUND")

@@ -12,6 +12,7 @@ use crate::bounds::Cut;
 use crate::clock::{ClockSteps, Now};
 use crate::dead::{LETTERS_MAX, NO_CONSUMER};
 use crate::in_flight::{Held, InFlightEntry, Turn};
+use crate::order::KeyCheck;
 use crate::part::Parts;
 use crate::reading::Reading;
 use crate::roster::Consumer;
@@ -22,6 +23,15 @@ const SET_ASIDE_BYTES: usize = 1024;
 
 /// Time after which a message tries again whose id another one has in flight.
 const TWIN_DELAY: Duration = Duration::from_secs(1);
+
+/// What a pull needs of the topic.
+pub(crate) struct PullSource<'a, D: Disk> {
+    pub(crate) parts: &'a mut Parts<D>,
+    /// Whether the topic is ephemeral, so that its log cannot be read again.
+    pub(crate) keeps_bodies: bool,
+    pub(crate) steps: &'a ClockSteps,
+    pub(crate) keys: &'a KeyCheck,
+}
 
 /// A consumer being filled: what a delivery needs besides the record itself.
 struct Filling<'a> {
@@ -36,18 +46,20 @@ struct Filling<'a> {
     has_twins: bool,
     /// For `in_order`: the id at which the part that is read stops being the oldest.
     until_id: u64,
+    keys: &'a KeyCheck,
 }
 
 impl Channel {
-    /// See [`Topic::pull`](crate::Topic::pull). `keeps_bodies`: the topic is ephemeral.
+    /// See [`Topic::pull`](crate::Topic::pull).
     pub(crate) fn pull<D: Disk>(
         &mut self,
-        (parts, keeps_bodies, steps): (&mut Parts<D>, bool, &ClockSteps),
+        source: PullSource<'_, D>,
         (consumer, limits): (ConsumerId, PullLimits),
         now: Now,
         wakes: &mut Wakes,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<Pulled> {
+        let PullSource { parts, keeps_bodies, steps, keys } = source;
         self.expire(now, wakes);
         let Some((mut taker, share)) = self.roster.begin_pull(consumer, self.waiting()) else {
             return Ok(Pulled::default());
@@ -62,6 +74,7 @@ impl Channel {
             keeps_bodies,
             has_twins: parts.has_others(),
             until_id: u64::MAX,
+            keys,
             consumer: &mut taker,
         };
         let result = match self.is_ordered() {
@@ -301,7 +314,7 @@ impl Filling<'_> {
         steps: &ClockSteps,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        if !self.wants_more() || !channel.learn_keys(parts)? {
+        if !self.wants_more() || !channel.learn_keys(parts, self.keys)? {
             return Ok(());
         }
         while let Some(side) = channel.unread_side() {
@@ -448,7 +461,7 @@ impl Filling<'_> {
         let body = self.keeps_bodies.then(|| record.body.into());
         let held =
             Held { attempts: tried.attempts, body, turn: Turn::Has, ..Held::new(part, record) };
-        if channel.is_ordered() && channel.must_wait(&held) {
+        if channel.is_ordered() && channel.must_wait(&held, record, self.keys) {
             self.bytes_left = self.bytes_left.saturating_sub(held.bytes as usize);
             return channel.pass(held, record.deliver_at == 0 && record.cursor >= reading.new_from);
         }

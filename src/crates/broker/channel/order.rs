@@ -12,6 +12,7 @@ use crate::clock::Now;
 use crate::gauge::first_at;
 use crate::in_flight::{Held, Turn};
 use crate::lines::{Lines, NO_KEY, UNKNOWN_KEY};
+use crate::order::KeyCheck;
 use crate::part::Parts;
 use crate::{OrderLimits, Rules, Settings, Wakes};
 
@@ -62,6 +63,16 @@ impl Channel {
         self.count_behind();
     }
 
+    /// Lets no message pass those that the channel holds with the key of another pointer. Call it
+    /// when the pointer has changed, and when the order begins.
+    pub(crate) fn check_held_keys(&mut self, keys: &KeyCheck) {
+        let known = self.held.iter().map(|(_, held)| held).filter(|it| it.key != UNKNOWN_KEY);
+        let outdated = known.filter(|it| keys.may_be_outdated(it.id, it.timestamp));
+        if let Some(newest) = outdated.map(|it| it.id).max() {
+            self.held.merge_lines_until(newest);
+        }
+    }
+
     pub(crate) const fn is_ordered(&self) -> bool {
         self.order.is_some()
     }
@@ -82,10 +93,15 @@ impl Channel {
     ///
     /// Lines that wait for the reading do not stop it. That happens when an older part is taken
     /// over. The oldest unread message then goes to the front of its line, so no line grows.
+    ///
+    /// A line that all keys share takes only one message, since none could pass another there.
     #[inline(never)]
     pub(crate) fn reads_no_further(&self) -> bool {
         let lines = self.held.lines().filter(|lines| !lines.wait_for_reading());
         let behind = lines.map_or(0, Lines::passed) as u64;
+        if behind > 0 && lines.is_some_and(Lines::is_merged) {
+            return true;
+        }
         self.order.as_ref().is_some_and(|order| {
             let OrderLimits { channel_max, node_max, behind: of_node, .. } = &order.limits;
             let others = of_node.load(Ordering::Relaxed).saturating_sub(order.counted);
@@ -108,7 +124,10 @@ impl Channel {
 
     /// Whether a message that was just read goes into a line.
     #[inline(never)]
-    pub(super) fn must_wait(&self, held: &Held) -> bool {
+    pub(super) fn must_wait(&mut self, held: &Held, record: &Record<'_>, keys: &KeyCheck) -> bool {
+        if keys.is_outdated(record) {
+            self.held.merge_lines_until(held.id);
+        }
         held.part.is_side() || self.held.lines().is_some_and(|lines| lines.is_busy(held.key))
     }
 
@@ -155,7 +174,11 @@ impl Channel {
     }
 
     /// Reads the keys of some messages from the journal. Returns whether deliveries may go on.
-    pub(super) fn learn_keys<D: Disk>(&mut self, parts: &mut Parts<D>) -> io::Result<bool> {
+    pub(super) fn learn_keys<D: Disk>(
+        &mut self,
+        parts: &mut Parts<D>,
+        keys: &KeyCheck,
+    ) -> io::Result<bool> {
         for _ in 0..LEARNED_MAX {
             let Some(order) = self.order.as_mut().filter(|it| !it.is_held_up) else { break };
             let Some(lines) = self.held.lines().filter(|it| it.is_busy(UNKNOWN_KEY)) else {
@@ -167,15 +190,39 @@ impl Channel {
                 }
                 let Some(place) = order.unknown.pop() else { break };
                 let Some(held) = self.held.get_mut(place).cloned() else { continue };
-                self.held.set_key(place, with_key(parts, held)?.key);
+                let key = self.with_key(parts, keys, held)?.key;
+                self.held.set_key(place, key);
             } else if let Some(held) = self.held.take_behind(UNKNOWN_KEY, |_| true) {
                 self.is_dirty = true;
-                let read = with_key(parts, held.clone());
+                let read = self.with_key(parts, keys, held.clone());
                 self.held.add_behind(read.as_ref().map_or(held, Held::clone));
                 read?;
             }
         }
         Ok(false)
+    }
+
+    /// A message with what its record adds. A damaged one is dropped at its turn.
+    fn with_key<D: Disk>(
+        &mut self,
+        parts: &mut Parts<D>,
+        keys: &KeyCheck,
+        mut held: Held,
+    ) -> io::Result<Held> {
+        held.key = NO_KEY;
+        let Some(part) = parts.get_mut(held.part) else { return Ok(held) };
+        part.log.read_one(held.cursor, &mut |record: Record<'_>| {
+            let Held { key, bytes, .. } = Held::new(held.part, &record);
+            (held.key, held.bytes) = (key, bytes);
+            if held.attempts == 0 && record.deliver_at == 0 {
+                // A side part also has letters that were given back, and these do not expire.
+                held.turn = if held.part.is_side() { Turn::Passed } else { Turn::Fresh };
+            }
+            if keys.is_outdated(&record) {
+                self.held.merge_lines_until(held.id);
+            }
+        })?;
+        Ok(held)
     }
 
     /// Makes the first message of a free key ready. Returns whether there was one. Messages that
@@ -236,19 +283,4 @@ impl Channel {
 
 fn is_expired(held: &Held, cut: &Cut<'_>) -> bool {
     held.turn == Turn::Fresh && cut.is_expired((held.id, held.timestamp))
-}
-
-/// A message from the journal, with what its record adds. A damaged one is dropped at its turn.
-fn with_key<D: Disk>(parts: &mut Parts<D>, mut held: Held) -> io::Result<Held> {
-    held.key = NO_KEY;
-    let Some(part) = parts.get_mut(held.part) else { return Ok(held) };
-    part.log.read_one(held.cursor, &mut |record: Record<'_>| {
-        let Held { key, bytes, .. } = Held::new(held.part, &record);
-        (held.key, held.bytes) = (key, bytes);
-        if held.attempts == 0 && record.deliver_at == 0 {
-            // A side part also has letters that were given back, and these do not expire.
-            held.turn = if held.part.is_side() { Turn::Passed } else { Turn::Fresh };
-        }
-    })?;
-    Ok(held)
 }

@@ -5,6 +5,14 @@ use crate::checkpoint::Slot;
 use crate::in_flight::{Held, Turn};
 use crate::lines::{Lines, UNKNOWN_KEY};
 
+/// Has the key of a message that stands in no line read again when it enters one. Only its record
+/// tells whether the key is outdated by then.
+pub(super) fn forget_key(held: &mut Held) {
+    if held.turn == Turn::Waits && held.body.is_none() {
+        held.key = UNKNOWN_KEY;
+    }
+}
+
 impl Holdings {
     /// `None` without `in_order`.
     pub(crate) fn lines(&self) -> Option<&Lines> {
@@ -40,7 +48,10 @@ impl Holdings {
             }
         };
         self.in_flight.for_each_held(&mut begin);
-        self.deferred.values_mut().for_each(|(held, _)| begin(held));
+        for (held, _) in self.deferred.values_mut() {
+            begin(held);
+            forget_key(held);
+        }
         let mut ready = Vec::from_iter(std::iter::from_fn(|| self.ready.pop()));
         ready.sort_by_key(|held| held.id);
         ready.into_iter().for_each(|held| lines.push(Held { turn: Turn::Waits, ..held }));
@@ -74,6 +85,13 @@ impl Holdings {
         };
         self.is_ready_again(held);
         true
+    }
+
+    /// See [`Lines::merge_until`].
+    pub(crate) fn merge_lines_until(&mut self, id: u64) {
+        if let Some(lines) = &mut self.lines {
+            lines.merge_until(id);
+        }
     }
 
     /// See [`Lines::look_again`].

@@ -1,6 +1,7 @@
 //! Begins chapters, and tells their publishers how many copies there are.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
@@ -104,6 +105,19 @@ impl Replicator {
     /// Whether all members [know parts](crate::Member::knows_parts).
     pub fn all_know_parts(&self) -> bool {
         self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::knows_parts))
+    }
+
+    /// Whether a member is known not to know parts. That is not so before the first list of members.
+    pub fn has_older_member(&self) -> bool {
+        self.members.iter().flatten().any(|(_, member)| !member.knows_parts())
+    }
+
+    /// Whether the records of a chapter in `seqs` are as safe as an `OK` promises: `min` nodes have
+    /// them, or no channel needs them any more.
+    pub fn is_durable(&self, chapter: &Chapter, seqs: Range<u64>, min: usize) -> bool {
+        let is_finished = |copy: &Copy| copy.state.first_needed(seqs.start, seqs.end) >= seqs.end;
+        self.copies.get(chapter).is_some_and(is_finished)
+            || self.copies_of(chapter, seqs.end).is_none_or(|copies| copies >= min)
     }
 
     /// Nodes that can take copies now.

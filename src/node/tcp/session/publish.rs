@@ -39,8 +39,16 @@ impl Session {
         if !self.is_permitted(verb, topic) {
             Box::pin(self.permit(verb, topic, "")).await?;
         }
+        self.check_words(verb)?;
         self.aim(verb, topic).await?;
-        self.push(body, deliver_at);
+        let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
+        match self.decoder.words() {
+            [] if marker.is_none() => self.batch.push(body, deliver_at),
+            words => {
+                let named = Named::in_words(verb, words)?;
+                push_marked(&mut self.batch, (body, deliver_at), marker, named);
+            }
+        }
         match self.batch.bytes() > BATCH_BYTES_MAX {
             true => self.store_batch(),
             false => Ok(()),
@@ -53,30 +61,34 @@ impl Session {
         topic: &str,
         messages: Messages<'_>,
     ) -> Result<(), ClientError> {
+        self.check_words(Verb::Mpub)?;
         self.aim(Verb::Mpub, topic).await?;
         let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
-        if marker.is_some_and(|it| it.has_ids)
-            && !Named::in_words(self.decoder.words()).id.is_empty()
-        {
+        let named = Named::in_words(Verb::Mpub, self.decoder.words())?;
+        if marker.is_some_and(|it| it.has_ids) && !named.id.is_empty() {
             self.pending = None;
             return Err(ClientError::publish_failed(
                 Verb::Mpub,
                 "one id= cannot name several messages",
             ));
         }
-        messages.for_each(|body| self.push(body, 0));
+        for body in messages {
+            push_marked(&mut self.batch, (body, 0), marker, named);
+        }
         self.store_batch()
     }
 
+    /// Refuses a publish whose key or id is unclear, after the publishes before it are answered.
     #[inline] // for each publish
-    fn push(&mut self, body: &[u8], deliver_at: i64) {
+    pub(super) fn check_words(&mut self, verb: Verb) -> Result<(), ClientError> {
         let words = self.decoder.words();
-        match self.pending.as_ref().and_then(|pending| pending.marker.as_deref()) {
-            None if words.is_empty() => self.batch.push(body, deliver_at),
-            marker => {
-                push_marked(&mut self.batch, (body, deliver_at), marker, Named::in_words(words))
-            }
+        if !words.is_empty()
+            && let Err(error) = Named::in_words(verb, words)
+        {
+            self.store_batch()?;
+            return Err(error);
         }
+        Ok(())
     }
 
     /// Prepares a batch for `topic`. Stores the old batch first if its topic or command differs.

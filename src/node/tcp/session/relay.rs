@@ -24,10 +24,10 @@ impl Session {
 
     /// Runs a publish at another node.
     pub(super) async fn pass_on(&mut self, command: Command<'_>) -> Result<(), ClientError> {
-        let (mut bytes, words) = (BytesMut::new(), self.decoder.words());
+        let mut bytes = BytesMut::new();
         let (verb, topic) = match command {
             Command::Pub { topic, body } => {
-                request::publish(&mut bytes, &with_words(topic, words), body);
+                request::publish(&mut bytes, topic, body);
                 (Verb::Pub, topic)
             }
             Command::Dpub { topic, delay_ms, body } => {
@@ -35,15 +35,14 @@ impl Session {
                 (Verb::Dpub, topic)
             }
             Command::Mpub { topic, messages } => {
-                request::publish_many(
-                    &mut bytes,
-                    &with_words(topic, words),
-                    &Vec::from_iter(messages),
-                );
+                request::publish_many(&mut bytes, topic, &Vec::from_iter(messages));
                 (Verb::Mpub, topic)
             }
             _ => return Ok(()),
         };
+        // A stock nsqd or an older build would take any words.
+        self.check_words(verb)?;
+        request::add_words(&mut bytes, 0, self.decoder.words());
         self.apply_answers();
         if !self.is_permitted(verb, topic) {
             self.permit(verb, topic, "").await?;
@@ -58,13 +57,5 @@ impl Session {
         self.relay = Some(relay).filter(|relay| !relay.is_needless());
         self.respond(frame::OK);
         Ok(())
-    }
-}
-
-/// The parameters of a publish, with a key or an id if it has them.
-fn with_words(topic: &str, words: &[u8]) -> String {
-    match words {
-        [] => topic.to_owned(),
-        _ => format!("{topic} {}", String::from_utf8_lossy(words)),
     }
 }
