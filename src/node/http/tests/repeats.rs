@@ -35,6 +35,8 @@ async fn on_routes_of_nsq_only_its_own_parameters_may_be_repeated() {
         ("GET", "/lookup?topic=t&wait=1s&wait=2s", "wait"),
         ("POST", "/dead/make?topic=t&channel=c&id=1&id=2", "id"),
         ("GET", "/admin/topics/t/c/dead?contains=a&contains=b", "contains"),
+        ("GET", "/admin/channels?q=a&q=b", "q"),
+        ("GET", "/admin/api/channels?sort=a&sort=b", "sort"),
     ] {
         assert_eq!(bench.ask(method, uri, "").await, refusal(name), "{uri}");
     }
