@@ -67,7 +67,13 @@ pub(super) fn main(flags: PeekFlags, words: &[String]) -> Started {
     let path = format!("/{kind}/peek?{}&{}", queue.query(), query_of(&filter));
     Ok(run("peek", async {
         let (servers, nodes) = node.nodes_of(&queue.topic).await?;
-        show(servers.get_all(&nodes, &path, Patience::Full).await, node.json, text)
+        let mut replies = servers.get_all(&nodes, &path, Patience::Full).await;
+        for error in replies.iter_mut().filter_map(|(_, reply)| reply.as_mut().err()) {
+            if queue.channel.is_none() && error.reason == "NOT_FOUND" {
+                error.reason = "this node is too old to show a topic; name a channel".to_owned();
+            }
+        }
+        show(replies, node.json, text)
     }))
 }
 

@@ -197,13 +197,16 @@ fn with_login(pages: Api, auth: Option<&Arc<HttpAuth>>, base: &str) -> Api {
     }
 }
 
-/// Everything below the base path, with nsqadmin's paths.
-fn routes(admin: Arc<Admin>) -> Api {
-    let base = admin.options.base_path.clone();
-    // Routes live as long as the program.
-    let at = |path: &str| -> &'static str { String::leak(format!("{base}{path}")) };
+/// A path below the base path. Routes live as long as the program.
+fn below(base: &str, path: &str) -> &'static str {
+    String::leak(format!("{base}{path}"))
+}
+
+/// The pages that a browser gets. All their parameters are Grapevine's own.
+fn page_routes(base: &str) -> Routes<Arc<Admin>> {
+    let at = |path| below(base, path);
     let home = if base.is_empty() { "/" } else { at("") };
-    let mut routes = Routes::default()
+    Routes::default()
         .get(at("/ping"), async || plain(StatusCode::OK, "OK"))
         .open()
         .get(home, web::topics)
@@ -224,6 +227,13 @@ fn routes(admin: Arc<Admin>) -> Api {
         .get(at("/lookup"), |visit| web::show(visit, Subject::Lookup))
         .get(at("/policies"), web::policies)
         .all_single_valued()
+}
+
+/// Everything below the base path, with nsqadmin's paths.
+fn routes(admin: Arc<Admin>) -> Api {
+    let base = admin.options.base_path.clone();
+    let at = |path| below(&base, path);
+    let mut routes = page_routes(&base)
         .get(at("/static/{asset}"), web::asset)
         .open()
         .post(at("/topics/{topic}"), forms::queue)
