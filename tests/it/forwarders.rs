@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Nsqd, Outcome, mpub_body, run_to_exit};
+use crate::support::{Nsqd, Outcome, mpub_body, run_to_exit, set_policy};
 
 fn tool(name: &str, flags: &[String]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_grapevine"));
@@ -100,6 +100,22 @@ fn nsq_to_nsq_passes_messages_by_one_that_is_refused_and_a_node_that_is_down() {
     source.wait_for_stat("t", "nsq_to_nsq", "in_flight_count", 0);
     assert_eq!(source.channel_stats("t", "nsq_to_nsq")["requeue_count"], 1);
     assert_eq!(tool.stop(), Some(0));
+}
+
+#[test]
+fn nsq_to_nsq_moves_equal_bodies_into_a_topic_with_once() {
+    let source = Nsqd::start(&[]);
+    let target = small_node("t");
+    set_policy(&target, "once = '10m'");
+    source.create_channel("t", "nsq_to_nsq");
+    source.post_ok("/mpub?topic=t", b"tick\ntick\ntick");
+    let flags = [
+        "-topic=t".to_owned(),
+        format!("-nsqd-tcp-address={}", source.tcp()),
+        format!("-destination-nsqd-tcp-address={}", target.tcp()),
+    ];
+    let _tool = Running::start("nsq_to_nsq", &flags);
+    assert_eq!(bodies(&target, "t", 3), ["tick"; 3]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     Certificates, Cluster, Frame, Nsqd, RawClient, command, command_of, eventually, for_a_while,
-    free_port, is_reference, post, request,
+    free_port, is_reference, post, request, set_policy,
 };
 
 const SOON: Duration = Duration::from_secs(10);
@@ -219,6 +219,27 @@ fn publishes_under_way_when_a_drain_begins_are_all_stored_once() {
     assert_eq!(cluster.nodes.iter().map(depth).sum::<u64>(), 601);
     let mut reader = consumer(&cluster.nodes[1], 100);
     assert_eq!(BTreeSet::from_iter((0..601).map(|_| reader.take())).len(), 601);
+}
+
+#[test]
+fn ids_reach_another_node_byte_for_byte() {
+    if is_reference() {
+        return;
+    }
+    let cluster = cluster(2, &[]);
+    set_policy(&cluster.nodes[1], "once = '10m'");
+    cluster.nodes[0].post_ok("/drain", b"");
+    let mut client = RawClient::v2(&gateway(&cluster.nodes[0], "TCP"));
+    for line in [&b"PUB t id=M\xfcller"[..], b"PUB t id=M\xf6ller", b"DPUB t 0 id=M\xe4ller"] {
+        client.send(&[line, b"\n\0\0\0\x01x"].concat());
+        client.expect_ok();
+    }
+    let outside = gateway(&cluster.nodes[0], "HTTP");
+    for id in ["M%FCller", "M%F6ller", "M%E4ller"] {
+        let answer = post(&outside, &format!("/pub?topic=t&id={id}"), b"y").expect("an answer");
+        assert_eq!(answer.header("x-nsq-repeats"), Some("1"), "{id}");
+    }
+    assert_eq!(cluster.nodes[1].channel_stats("t", "c")["depth"], 3);
 }
 
 #[test]

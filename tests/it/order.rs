@@ -147,3 +147,102 @@ fn ephemeral_topics_keep_the_order_too() {
         [0, 3, 1].map(|at| all[at].clone())
     );
 }
+
+#[test]
+fn an_id_with_a_space_is_refused_after_the_publishes_before_it() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, "once = '10m'");
+    node.create_channel("t", "c");
+    let batch = mpub_body(&["x"]);
+    for (start, body) in [("PUB t", &b"x"[..]), ("DPUB t 0", b"x"), ("MPUB t", &batch)] {
+        let mut client = node.client();
+        let good = command("PUB t words without a meaning", Some(start.as_bytes()));
+        client.send(&[good, command(&format!("{start} id=order 1"), Some(body))].concat());
+        client.expect_ok();
+        let verb = start.split(' ').next().expect("a verb");
+        client.expect_fatal(&format!(
+            "E_INVALID {verb} unknown word \"1\"; accepted are one key= and one id=, with values \
+             without spaces"
+        ));
+    }
+    assert_eq!(depth(&node), 3);
+}
+
+#[test]
+fn a_publish_with_two_values_for_a_parameter_is_refused() {
+    let node = Nsqd::start(&[]);
+    node.create_channel("t", "c");
+    for path in ["/pub", "/mpub"] {
+        for name in ["topic", "key", "id", "defer"] {
+            let answer = node.post(&format!("{path}?{name}=1&{name}=2&topic=t"), b"x");
+            assert_eq!(answer.status, 400);
+            assert_eq!(answer.json()["message"], format!("REPEATED_ARG_{}", name.to_uppercase()));
+        }
+        node.post_ok(&format!("{path}?topic=t&topic=t&key=1&key=%31"), b"x");
+    }
+    assert_says(&node, "pub -id=1 -id=2 t x", 2, "-id has different values");
+    assert_eq!(depth(&node), 2);
+}
+
+#[test]
+fn http_the_command_and_the_admin_tell_of_a_repeat() {
+    let node = Nsqd::start(&[]);
+    set_policy(&node, "once = '10m'");
+    node.create_channel("t", "c");
+    assert_eq!(node.post("/pub?topic=t", b"a").header("x-nsq-repeats"), None);
+    let answer = node.post("/mpub?topic=t", b"a\nb\nb");
+    assert_eq!(answer.header("x-nsq-repeats"), Some("2"));
+    assert_eq!(answer.text(), "OK");
+    assert_says(&node, "pub -id=e7,1 t broken", 0, "published");
+    assert_says(&node, "pub -id=e7,1 t mended", 0, "repeat: not stored");
+    let page = node.post("/admin/topics/t", b"action=publish&body=a").text();
+    assert!(page.contains("The message is a repeat"), "{page}");
+    assert_eq!(node.post("/admin/topics/t", b"action=publish&body=%FC").status, 400);
+    assert_eq!(depth(&node), 3);
+}
+
+/// With its seed down, the node has no list of members for the whole of `-init-grace`.
+#[test]
+fn a_node_that_knows_no_members_yet_stores_keys_and_ids() {
+    let mut cluster = Cluster::with(2, &["-replicas=2"]);
+    let [seed, node] = &mut cluster.nodes[..] else { unreachable!() };
+    set_policy(node, RULES);
+    node.create_channel("t", "c");
+    seed.kill();
+    node.restart();
+    node.post_ok("/pub?topic=t&id=e1", b"a");
+    assert_eq!(node.post("/pub?topic=t&id=e1", b"a").header("x-nsq-repeats"), Some("1"));
+}
+
+#[test]
+fn a_node_that_has_just_joined_applies_the_policies_to_its_first_message() {
+    let seed = Nsqd::start(&[]);
+    set_policy(&seed, RULES);
+    let mut node = Nsqd::prepare(&["-node-id=2"]);
+    node.set_seeds(vec![seed.gossip()]);
+    node.launch();
+    node.post_ok("/pub?topic=t&id=e1", b"a");
+    assert_eq!(node.post("/pub?topic=t&id=e1", b"a").header("x-nsq-repeats"), Some("1"));
+}
+
+#[test]
+fn a_repeat_waits_for_the_replicas_of_its_own_message_only() {
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2"]);
+    let [node, replica] = &mut cluster.nodes[..] else { unreachable!() };
+    set_policy(node, "once = '10m'");
+    node.create_channel("t", "c");
+    let status = |node: &Nsqd, id: &str| node.post(&format!("/pub?topic=t&id={id}"), b"x").status;
+    eventually(WAIT_MAX, "a publish gets its replica", || status(node, "replicated") == 200);
+    replica.freeze();
+    let mut publisher = node.client();
+    let lines = ["PUB t id=finished", "PUB t id=unfinished"];
+    publisher.send(&lines.map(|line| command(line, Some(line.as_bytes()))).concat());
+    publisher.expect_error("E_PUB_FAILED PUB failed not enough replicas");
+    replica.kill();
+    let mut consumer = node.consumer("t", "c", 10);
+    consumer.message();
+    assert_eq!(consumer.take(), lines[0]);
+    assert_eq!(status(node, "finished"), 200);
+    assert_eq!(status(node, "replicated"), 200);
+    assert_eq!(status(node, "unfinished"), 503);
+}

@@ -107,6 +107,12 @@ impl<D: Disk> Topic<D> {
             is_used |= channel.rules().is_bounded();
             self.freed.extend((was_ordered || channel.is_ordered()).then(|| name.clone()));
         }
+        let old_id = self.bounds.marker.as_ref().and_then(|it| it.fields.id.as_ref());
+        let new_id = marker.as_ref().and_then(|it| it.fields.id.as_ref());
+        if old_id.zip(new_id).is_some_and(|(old, new)| old != new) {
+            // Order 7 is no repeat of the message whose event was 7.
+            self.forget_ids();
+        }
         // An equal marker stays the same one, so that `KeyCheck` sees all publishers that have it.
         if self.bounds.marker.as_deref() != marker.as_ref() {
             self.bounds.marker = marker.map(Arc::new);

@@ -228,7 +228,6 @@ impl<D: Disk> Topic<D> {
 
     /// Notes the ids of a batch that a part has just got, and counts missing fields.
     pub(crate) fn note_marks(&mut self, id: PartId, batch: &Batch, now: Now) {
-        self.bounds.keys.note_stored(batch);
         let Some((part, marker)) = self.parts.get(id).zip(self.bounds.marker.as_ref()) else {
             return;
         };

@@ -498,6 +498,22 @@ fn an_emptied_topic_and_a_removed_policy_forget_all_ids() {
 }
 
 #[test]
+fn the_ids_of_another_pointer_are_forgotten() {
+    let bench = Bench::new(once());
+    let set_id = |pointer: &str| {
+        let mut policy = policies(once(), None).iter().next().unwrap().clone();
+        policy.fields.id = Pointer::new(pointer);
+        bench.topic.lock().set_policies(&Arc::new(Policies::new(vec![policy])));
+    };
+    set_id("/0");
+    bench.publish("[7,1]");
+    set_id("/0");
+    assert_eq!(bench.publish("[7,2]"), 1);
+    set_id("/1");
+    assert_eq!(bench.publish("[8,7]"), 0);
+}
+
+#[test]
 fn a_refused_id_is_not_known_and_a_full_queue_takes_repeats() {
     let mut bench = Bench::new(Rules { max_messages: Some(1), ..once() });
     bench.publish("a");

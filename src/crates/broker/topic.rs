@@ -215,6 +215,7 @@ impl<D: Disk> Topic<D> {
         }
         let end = part.log.end();
         part.retention.last = Some(now.mono);
+        self.bounds.keys.note_stored(batch);
         if self.bounds.marker.is_some() {
             self.note_marks(id, batch, now);
         }

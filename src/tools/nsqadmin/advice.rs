@@ -36,6 +36,11 @@ const ADVICE: &[(&str, &str, &str)] = &[
     ("TOPIC_IS_EPHEMERAL", "An ephemeral topic has no copies", UNCHANGED),
     ("MESSAGES_FORBIDDEN", "You may not read messages", "That needs the right to change things."),
     ("MSG_EMPTY", "The message is empty", "Nothing was published."),
+    (
+        "MESSAGE_IS_A_REPEAT",
+        "The message is a repeat, and was not stored",
+        "The topic has the policy once, and has had a message with this id.",
+    ),
     ("MSG_TOO_BIG", "The message is too long", "-max-msg-size of the nodes sets the limit."),
     ("NONE_TICKED", "No dead letter is ticked", UNCHANGED),
     ("NO_DEAD_LETTERS", "This channel has no dead letters", UNCHANGED),

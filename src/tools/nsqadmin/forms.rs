@@ -38,6 +38,10 @@ impl<'a> Form<'a> {
         let body = body.map_err(|_| ApiError::too_large("INVALID_BODY"))?;
         let fields = std::str::from_utf8(&body).map_err(|_| ApiError::INVALID_REQUEST)?;
         let fields = Query::parse(Some(fields))?;
+        // As text, different bodies that are not UTF-8 would become one message.
+        if fields.first_bytes("body").is_some_and(|body| std::str::from_utf8(body).is_err()) {
+            return Err(ApiError::INVALID_REQUEST.into());
+        }
         let action = fields.first("action").and_then(Action::named);
         let action = action.filter(|action| allowed.contains(action));
         let action = action.ok_or(ApiError::bad_request("INVALID_ACTION"))?;

@@ -489,3 +489,23 @@ fn an_older_build_gets_no_order_no_backlog_and_no_joining_channel() {
         assert_eq!(std::iter::from_fn(|| writer.poll()).any(is_order), is_new);
     }
 }
+
+#[test]
+fn no_member_is_older_before_the_first_list_of_members() {
+    assert!(!Replicator::new(WRITER, 1, Config::default()).has_older_member());
+    assert!(!Pair::new().writer.has_older_member());
+    assert!(Pair::speaking(2).writer.has_older_member());
+}
+
+#[test]
+fn a_finished_record_is_durable_without_replicas() {
+    let mut pair = Pair::new();
+    pair.append(3);
+    let channel = ChannelName::new("c").unwrap();
+    let done = Ranges::below(1);
+    pair.writer
+        .handle(NOW, Input::Finished { chapter: &pair.chapter, channel: &channel, done: &done });
+    assert!(pair.writer.is_durable(&pair.chapter, 0..1, 2));
+    assert!(!pair.writer.is_durable(&pair.chapter, 1..2, 2));
+    assert!(!pair.writer.is_durable(&pair.chapter, 0..3, 2));
+}

@@ -107,7 +107,7 @@ impl Replicator {
         self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::knows_parts))
     }
 
-    /// Whether a member is known not to know parts. That is not so before the first list of members.
+    /// Whether a member is known to be a build without parts. None is before the first list.
     pub fn has_older_member(&self) -> bool {
         self.members.iter().flatten().any(|(_, member)| !member.knows_parts())
     }

@@ -2,7 +2,7 @@
 //!
 //! Every few seconds a node and a random member send each other their policies, and both keep the
 //! newer ones. After a change a node also calls some members at once. So a change reaches all nodes
-//! after a few rounds, even nodes that were away. A node that starts asks as soon as it has members.
+//! after a few rounds, even nodes that were away. A node that starts asks at once.
 
 use std::io;
 use std::net::SocketAddr;

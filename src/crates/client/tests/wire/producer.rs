@@ -140,3 +140,21 @@ fn a_producer_outlives_the_runtime_of_its_connection() {
         assert!(error.unwrap().unwrap_err().to_string().contains("want host:port"));
     }
 }
+
+#[tokio::test]
+async fn an_id_follows_the_topic_unless_the_line_would_cut_it() {
+    let node = Node::new().await;
+    let producer = Producer::new(&node.address(), Options::default());
+    let topic = TopicName::new("t").unwrap();
+    for id in ["", "order 1", "a\nb", "a\r"] {
+        let refused = producer.publish_with_id(&topic, id.as_bytes(), "x".into()).await;
+        assert!(matches!(refused, Err(ClientError::Options(_))), "{id:?}");
+    }
+    let publishing =
+        tokio::spawn(async move { producer.publish_with_id(&topic, b"e7", "x".into()).await });
+    let mut peer = node.accept().await;
+    assert_eq!(peer.line().await, "PUB t id=e7");
+    assert_eq!(peer.body().await, b"x");
+    peer.respond(b"OK").await;
+    assert_eq!(done(publishing).await, Ok(()));
+}
