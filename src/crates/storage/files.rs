@@ -313,7 +313,8 @@ pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
     if_found(Wait::Likely.run(|| fs::remove_file(path))).map(drop)
 }
 
-/// Replaces `dir/name` through a temporary file and a rename, creating `dir` if need be.
+/// Replaces `dir/name` through a temporary file and a rename, creating `dir` if need be. See
+/// [`Disk::replace`].
 pub fn replace_file(dir: &Path, name: &str, bytes: &[u8], durable: bool) -> io::Result<()> {
     let unique = TEMPORARY_COUNT.fetch_add(1, Ordering::Relaxed);
     let temporary = dir.join(format!("{name}.{unique}{TEMPORARY_SUFFIX}"));
@@ -329,11 +330,12 @@ pub fn replace_file(dir: &Path, name: &str, bytes: &[u8], durable: bool) -> io::
         };
         inherit_owner(&temporary);
         file.write_all_at(bytes, 0)?;
-        if durable {
+        let target = dir.join(name);
+        if durable || target.try_exists()? {
             file.sync_data()?;
         }
         drop(file); // shared folders do not rename an open file
-        fs::rename(&temporary, dir.join(name))?;
+        fs::rename(&temporary, target)?;
         if durable { sync_dir(dir) } else { Ok(()) }
     };
     Wait::Likely.run(|| write().inspect_err(|_| drop(fs::remove_file(&temporary))))

@@ -55,21 +55,19 @@ impl MemoryDisk {
     }
 
     /// Simulates a power loss. Each file, in name order, keeps `keep(unsynced)` of its unsynced
-    /// bytes. If that is 0, a file replaced without a sync gets its old content back. A file that
-    /// was never synced is then gone.
+    /// bytes. If that is 0, a file that was never synced is gone.
+    ///
+    /// An unsynced rename may be undone. It may also reach the device before the bytes of its file,
+    /// as on XFS: a renamed file that keeps none of its unsynced bytes is there, without them.
     pub fn crash(&self, keep: &mut dyn FnMut(u64) -> u64) {
         let mut state = self.state.lock();
         state.files.retain(|_, file| {
-            let unsynced = (file.bytes.len() - file.synced) as u64;
-            let kept = if unsynced == 0 { 0 } else { keep(unsynced).min(unsynced) };
-            match file.before.take() {
-                Some(before) if kept == 0 => (file.bytes, file.lost) = (before, Vec::new()),
-                Some(_) => {}
-                None => file.bytes.truncate(file.synced + kept as usize),
-            }
+            let is_there = match file.before.take() {
+                Some(before) => file.crash_after_rename(before, keep),
+                None => file.crash_after_appends(keep),
+            };
             file.forget_lost(keep);
             file.synced = file.bytes.len();
-            let is_there = file.is_named || kept > 0;
             file.is_named = true;
             is_there
         });
@@ -168,6 +166,30 @@ impl File {
         self.lost.iter_mut().for_each(|lost| lost.end = lost.end.min(len));
     }
 
+    /// Applies a power loss to the unsynced bytes. Returns whether the file is still there.
+    fn crash_after_appends(&mut self, keep: &mut dyn FnMut(u64) -> u64) -> bool {
+        let unsynced = (self.bytes.len() - self.synced) as u64;
+        let kept = if unsynced == 0 { 0 } else { keep(unsynced).min(unsynced) };
+        self.bytes.truncate(self.synced + kept as usize);
+        self.is_named || kept > 0
+    }
+
+    /// The same for a file that has replaced one with the content `before`.
+    fn crash_after_rename(&mut self, before: Vec<u8>, keep: &mut dyn FnMut(u64) -> u64) -> bool {
+        let unsynced = (self.bytes.len() - self.synced) as u64;
+        let kept = keep(unsynced.max(1));
+        if unsynced > 0 && kept == 0 {
+            self.bytes.truncate(self.synced);
+            return true;
+        }
+        if kept >= unsynced.max(1) {
+            return true;
+        }
+        self.bytes = before;
+        self.lost.clear();
+        self.is_named
+    }
+
     /// The least that a power loss leaves of the file.
     fn on_device(&self) -> Vec<u8> {
         let mut bytes = self.bytes[..self.synced].to_vec();
@@ -249,16 +271,18 @@ impl Disk for MemoryDisk {
         if let (_, Some(error)) = state.allowance(bytes.len()) {
             return Err(error);
         }
-        if durable {
+        let is_synced = durable || state.files.contains_key(name);
+        if is_synced {
             state.sync()?;
         }
-        let lies = state.lies;
+        let is_stored = is_synced && !state.lies;
         let file = state.files.entry(name.to_owned()).or_default();
         let synced_before = file.on_device();
         let (bytes, is_named) = (bytes.to_vec(), file.is_named);
-        let new = File { bytes, ..File::default() };
-        if durable && !lies {
-            *file = File { synced: new.bytes.len(), is_named: true, ..new };
+        let new =
+            File { synced: if is_stored { bytes.len() } else { 0 }, bytes, ..File::default() };
+        if durable && is_stored {
+            *file = File { is_named: true, ..new };
         } else {
             let before = file.before.take().unwrap_or(synced_before);
             *file = File { is_named, before: Some(before), ..new };

@@ -26,18 +26,32 @@ const ROUND: Duration = Duration::from_secs(1);
 /// Minimum time between two background syncs, even if many messages arrive.
 const SYNC_PERIOD_MIN: Duration = Duration::from_millis(250);
 
-/// Writes checkpoints for ever.
+/// Writes checkpoints, and the mark of message ids, for ever.
 pub(crate) async fn run(registry: Arc<Registry>) {
-    let mut saved_ids = match registry.health.is_ok() {
+    // The mark takes a sync, which must not delay the checkpoints.
+    tokio::join!(run_checkpoints(&registry), run_id_marks(&registry));
+}
+
+async fn run_id_marks(registry: &Arc<Registry>) {
+    let mut saved = match registry.health.is_ok() {
         true => registry.ids.high_water(),
         false => 0, // the start could not save them
     };
     loop {
         tokio::time::sleep(ROUND).await;
-        let registry = Arc::clone(&registry);
+        if registry.ids.high_water() != saved {
+            let registry = Arc::clone(registry);
+            saved = task::blocking(move || save_ids(&registry, saved)).await.unwrap_or(saved);
+        }
+    }
+}
+
+async fn run_checkpoints(registry: &Arc<Registry>) {
+    loop {
+        tokio::time::sleep(ROUND).await;
+        let registry = Arc::clone(registry);
         let round = task::blocking(move || {
             registry.follow_clock();
-            let saved_ids = save_ids(&registry, saved_ids);
             if registry.health.lacks_room() {
                 registry.reserve.give_up();
             }
@@ -50,21 +64,16 @@ pub(crate) async fn run(registry: Arc<Registry>) {
             see_what_is_over(&registry);
             let members = registry.cluster.handle().recent_moves().first().map_or(0, |it| it.at);
             registry.neighbours.set_own(registry.backlog(busy.iter().chain(&quiet)), members);
-            saved_ids
         });
-        match round.await {
-            Ok(saved) => saved_ids = saved,
-            Err(error) => error!(%error, "checkpoint round failed"),
+        if let Err(error) = round.await {
+            error!(%error, "checkpoint round failed");
         }
     }
 }
 
-/// Saves which message ids were given out, if that has changed. Returns the saved mark.
+/// Saves which message ids were given out. Returns the saved mark.
 fn save_ids(registry: &Registry, saved: u64) -> u64 {
     let high_water = registry.ids.high_water();
-    if high_water == saved {
-        return saved;
-    }
     let error = registry.save_ids().err();
     registry.health.tried(Task::Ids, None, error.as_ref());
     if error.is_none() { high_water } else { saved }
