@@ -17,25 +17,43 @@ pub(crate) fn resync<D: Disk>(
     segment: &Segment,
     at: Cursor,
 ) -> io::Result<Option<Cursor>> {
-    let mut search = Search {
-        disk,
-        name: segment.name(),
-        segment,
-        checked_bytes_max: (segment.end.offset - at.offset)
-            .saturating_mul(CHECKED_PER_BYTE)
-            .saturating_add(CHECKED_BYTES_MIN),
-        scratch: Vec::new(),
-    };
+    resync_in(disk, &segment.name(), segment, at)
+}
+
+/// As [`resync`], for a segment in a file with another name.
+pub(crate) fn resync_in<D: Disk>(
+    disk: &D,
+    name: &str,
+    segment: &Segment,
+    at: Cursor,
+) -> io::Result<Option<Cursor>> {
+    let mut search = Search::new(disk, name, segment, at);
     match search.after_believed_length(at)? {
         Believed::Good(found) => Ok(Some(found)),
-        Believed::End => Ok(None),
-        Believed::Nothing => search.scan(at),
+        Believed::End => search.after_wrong_length(at),
+        Believed::Nothing => search.scan(at, 0),
     }
+}
+
+/// Finds the first good record of a file whose header is lost, and with it the first index.
+pub(crate) fn first_record_in<D: Disk>(
+    disk: &D,
+    name: &str,
+    segment: &Segment,
+) -> io::Result<Option<Cursor>> {
+    let mut search = Search::new(disk, name, segment, segment.first);
+    if let Some(header) = search.header_at(segment.first.offset)?
+        && search.is_record(segment.first.offset, &header)?
+    {
+        let seq = segment.index_base + u64::from(header.index);
+        return Ok(Some(Cursor { seq, ..segment.first }));
+    }
+    search.scan(segment.first, u32::MAX.into())
 }
 
 struct Search<'a, D> {
     disk: &'a D,
-    name: String,
+    name: &'a str,
     segment: &'a Segment,
     /// Bytes that may still be checksummed. Without a bound, bodies full of forged headers would
     /// make the search quadratic. Beyond it, the rest of the segment counts as damaged.
@@ -49,7 +67,21 @@ enum Believed {
     Nothing,
 }
 
-impl<D: Disk> Search<'_, D> {
+impl<'a, D: Disk> Search<'a, D> {
+    fn new(disk: &'a D, name: &'a str, segment: &'a Segment, at: Cursor) -> Self {
+        let checked_bytes_max = (segment.end.offset - at.offset)
+            .saturating_mul(CHECKED_PER_BYTE)
+            .saturating_add(CHECKED_BYTES_MIN);
+        Self { disk, name, segment, checked_bytes_max, scratch: Vec::new() }
+    }
+
+    /// The bad record seems to be the last one. But a wrong bit in its length may lead to the end
+    /// of the segment by chance. The checksum does not cover the length, so it tells.
+    fn after_wrong_length(&mut self, at: Cursor) -> io::Result<Option<Cursor>> {
+        let Some(next) = self.scan(at, 0)? else { return Ok(None) };
+        Ok(self.is_intact(at.offset, next.offset - at.offset)?.then_some(next))
+    }
+
     fn after_believed_length(&mut self, at: Cursor) -> io::Result<Believed> {
         let Some(header) = self.header_at(at.offset)? else { return Ok(Believed::Nothing) };
         let offset = at.offset + header.record_bytes();
@@ -65,7 +97,8 @@ impl<D: Disk> Search<'_, D> {
         }
     }
 
-    fn scan(&mut self, at: Cursor) -> io::Result<Option<Cursor>> {
+    /// Tries each byte after `at`. `index_unknown`: by how much the index of `at` may be too low.
+    fn scan(&mut self, at: Cursor, index_unknown: u64) -> io::Result<Option<Cursor>> {
         let lowest = at.seq - self.segment.index_base;
         let mut window = vec![0; WINDOW_BYTES];
         let mut start = at.offset + 1;
@@ -73,19 +106,19 @@ impl<D: Disk> Search<'_, D> {
             let left = self.segment.end.offset.saturating_sub(start);
             let wanted = window.len().min(usize::try_from(left).unwrap_or(usize::MAX));
             let position = self.segment.position(start);
-            let there = self.disk.read_at(&self.name, position, &mut window[..wanted])?;
+            let there = self.disk.read_at(self.name, position, &mut window[..wanted])?;
             if there < HEADER_BYTES {
                 return Ok(None);
             }
             for i in 0..=there - HEADER_BYTES {
-                // Cheapest test first: this loop runs once per byte.
-                if window[i + 12..i + 16] != [0; 4] {
+                // Cheapest test first: this loop runs once per byte. All flags fit one byte.
+                if window[i + 13..i + 16] != [0; 3] {
                     continue;
                 }
                 let Some(header) = Header::decode(&window[i..there]) else { break };
                 let offset = start + i as u64;
                 // Each record in between takes at least the bytes of a header.
-                let highest = lowest + (offset - at.offset) / HEADER_BYTES as u64;
+                let highest = lowest + index_unknown + (offset - at.offset) / HEADER_BYTES as u64;
                 let index = u64::from(header.index);
                 let seq = self.segment.index_base + index;
                 let is_plausible =
@@ -103,7 +136,7 @@ impl<D: Disk> Search<'_, D> {
         if offset.saturating_add(HEADER_BYTES as u64) > self.segment.end.offset {
             return Ok(None);
         }
-        let there = self.disk.read_at(&self.name, self.segment.position(offset), &mut bytes)?;
+        let there = self.disk.read_at(self.name, self.segment.position(offset), &mut bytes)?;
         Ok(Header::decode(&bytes[..there]))
     }
 
@@ -113,11 +146,26 @@ impl<D: Disk> Search<'_, D> {
         if !header.has_known_flags() || bytes > self.segment.end.offset - offset {
             return Ok(false);
         }
+        // Binary bodies look like many headers of long records. These must not use up the search.
+        if bytes > self.checked_bytes_max / CHECKED_PER_BYTE && !self.is_followed(offset, header)? {
+            return Ok(false);
+        }
+        self.is_intact(offset, bytes)
+    }
+
+    /// Whether the segment ends after this record, or goes on with the next index.
+    fn is_followed(&mut self, offset: u64, header: &Header) -> io::Result<bool> {
+        let next = self.header_at(offset + header.record_bytes())?;
+        Ok(next.is_none_or(|next| next.index == header.index.wrapping_add(1)))
+    }
+
+    /// Whether these bytes are one record with the right checksum.
+    fn is_intact(&mut self, offset: u64, bytes: u64) -> io::Result<bool> {
         let Some(left) = self.checked_bytes_max.checked_sub(bytes) else { return Ok(false) };
         self.checked_bytes_max = left;
         self.scratch.resize(bytes as usize, 0);
         let position = self.segment.position(offset);
-        let there = self.disk.read_at(&self.name, position, &mut self.scratch)?;
+        let there = self.disk.read_at(self.name, position, &mut self.scratch)?;
         Ok(there == self.scratch.len() && is_intact(&self.scratch))
     }
 }
