@@ -277,8 +277,8 @@ pub struct Options {
     /// which channels the topic has elsewhere
     #[arg(long, value_name = "duration", default_value = "5s", value_parser = duration)]
     pub init_grace: Duration,
-    /// how long a stop (SIGTERM, SIGINT) waits for consumers to take what the node has, while
-    /// publishes are refused; a second signal stops at once
+    /// how long a stop (SIGTERM, SIGINT) waits for consumers and replicas to take what the node
+    /// has, while publishes are refused; a second signal stops at once
     #[arg(long, value_name = "duration", default_value = "0s", value_parser = duration)]
     pub drain_on_stop: Duration,
     /// number of topics and channels with series of their own in /metrics; further ones are only

@@ -16,6 +16,7 @@ mod settings;
 pub(crate) mod stalls;
 mod start;
 mod startup;
+mod stop;
 mod tcp;
 mod topic;
 mod upkeep;

@@ -61,8 +61,8 @@ pub struct Registry {
     numbers: AtomicU64,
     is_exiting: AtomicBool,
     data_path: DataPath,
-    /// Whether the data path says that it has this build's format.
-    is_marked: Lock<bool>,
+    /// The format that the data path is known to be marked with.
+    marked_format: Lock<Option<u32>>,
     options: RegistryOptions,
     settings: Arc<Settings>,
     cache: Arc<CacheBudget>,
@@ -103,7 +103,7 @@ impl Registry {
             syncs: Semaphore::new((super::process_limit() / 16).clamp(8, 512)),
             numbers: AtomicU64::new(1),
             is_exiting: AtomicBool::new(false),
-            is_marked: Lock::new(false),
+            marked_format: Lock::new(None),
             reserve: Reserve::open(data_path.dir()),
             startup: Arc::default(),
             handles: Handles::of_process(Arc::clone(data_path.open_files())),
@@ -234,10 +234,11 @@ impl Registry {
     ///
     /// The disk's error. No such file must be written then.
     pub(crate) fn mark_format(&self) -> std::io::Result<()> {
-        let mut is_marked = self.is_marked.lock();
-        if !*is_marked {
+        let mut marked = self.marked_format.lock();
+        let format = Some(self.data_path.format());
+        if *marked != format {
             self.data_path.mark_format()?;
-            *is_marked = true;
+            *marked = format;
         }
         Ok(())
     }

@@ -48,7 +48,6 @@ pub(super) fn registry_options(options: &Options) -> RegistryOptions {
                 repair_after: options.repair_after,
                 repair_rate: options.repair_rate,
                 forget_after: options.forget_after,
-                record_bytes_max: usize::try_from(options.max_msg_size).unwrap_or(usize::MAX),
                 ..Config::default()
             },
         },

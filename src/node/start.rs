@@ -22,6 +22,7 @@ use super::lookup::lookupd::Lookupds;
 use super::lookup::{LookupServer, gossip, tcp};
 use super::registry::{IDS_FILE, Registry};
 use super::settings::{import_limits, registry_options, session_options};
+use super::stop::Deadline;
 use super::tcp::auth::Authenticator;
 use super::tcp::client::Client;
 use super::tcp::upgrade::Tls;
@@ -190,10 +191,10 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
     let keeping = keep(&registry, auth, policy_file, options.sync_timeout);
-    let reason = end(&node, &mut stopping).await;
+    let (reason, deadline) = end(&node, &mut stopping).await;
     info!(reason, "stopping");
     stop.send_replace(true);
-    shut_down(&registry, &gossip, &mut serving, keeping).await;
+    shut_down(&registry, &gossip, &mut serving, keeping, deadline).await;
     info!("stopped");
     Ok(())
 }
@@ -204,25 +205,24 @@ fn http_auth(options: &Options, auth: Option<&Authenticator>) -> Option<Arc<Http
     Some(HttpAuth::new(file, Some(nsqadmin::PATH_OF_NODE)))
 }
 
-/// Waits until the node may stop. Returns the reason.
-async fn end(node: &Node, stopping: &mut Stopping) -> &'static str {
-    let (registry, drain_on_stop) = (&node.registry, node.options.drain_on_stop);
+/// Waits until the node may stop. Returns the reason, and the deadline for the rest of the stop.
+async fn end(node: &Node, stopping: &mut Stopping) -> (&'static str, Deadline) {
     let signal = tokio::select! {
         signal = stopping.wait() => Some(signal),
-        () = drain::emptied(Arc::clone(registry)) => None,
+        () = drain::emptied(Arc::clone(&node.registry)) => None,
     };
+    let deadline = Deadline::begin(node.options.drain_on_stop);
     let drained = async {
-        if signal.is_some() && !drain_on_stop.is_zero() {
-            drain::before_stop(registry, drain_on_stop).await;
+        match signal {
+            Some(_) => super::stop::drain(node, deadline).await,
+            None => node.gateway.stop(deadline.of_answers()).await,
         }
-        // After the drain: the gateway's clients may be the only consumers.
-        node.gateway.stop().await;
     };
     tokio::select! {
         () = drained => {}
         _ = stopping.wait() => {}
     }
-    signal.unwrap_or("drained")
+    (signal.unwrap_or("drained"), deadline)
 }
 
 /// Imports nsqd's files, then loads all topics. Returns `false` if a signal ended the start.
@@ -353,15 +353,17 @@ async fn shut_down(
     gossip: &Handle,
     serving: &mut Tasks<()>,
     mut keeping: Tasks<()>,
+    deadline: Deadline,
 ) {
-    copies::hand_over(registry).await;
+    copies::hand_over(registry, deadline.end()).await;
     registry.exit();
     let leaving = gossip.leave();
     let (writing, saving) = (Arc::clone(registry), Arc::clone(registry));
     let closing = async {
         // Not after the clients: the node may be killed while it waits for them.
         let written = task::blocking(move || writing.write_logs());
-        let closed = tokio::time::timeout(CLOSE_TIME_MAX, async {
+        let closed_by = deadline.end().min(tokio::time::Instant::now() + CLOSE_TIME_MAX);
+        let closed = tokio::time::timeout_at(closed_by, async {
             while serving.join_next().await.is_some() {}
             while registry.client_count() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;

@@ -9,9 +9,10 @@ use std::time::Duration;
 use clap::Parser;
 use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOwner};
 use grapevine_protocol::TopicName;
+use grapevine_replication::ChapterState;
 use grapevine_storage::{
-    CacheBudget, Cursor, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Recovery,
-    TopicFiles, mend,
+    CHAPTER_STATE_FILE, CacheBudget, Cursor, Damage, DataPath, Disk, DryDisk, Flaw, Log,
+    LogOptions, Mode, Recovery, TopicFiles, mend,
 };
 use parking_lot::Mutex;
 
@@ -88,8 +89,7 @@ fn check(flags: &CheckFlags, path: &str) -> Result<usize, String> {
     });
     for (name, files, is_copy) in topics.chain(copies) {
         let findings = match is_copy {
-            // Another node has the same copy and replaces a damaged one, so nothing is mended here.
-            true => damage(&files.log).map(|damage| damage.iter().map(describe).collect()),
+            true => of_replica(&files.log),
             false => of_topic(&name, &files, flags.repair),
         };
         let findings = findings.map_err(|error| format!("topic {name}: {error}"))?;
@@ -102,6 +102,15 @@ fn check(flags: &CheckFlags, path: &str) -> Result<usize, String> {
         terminal::out("The format stays as it is, until nothing is found.\n");
     }
     Ok(count)
+}
+
+/// Checks the files of a replica. Nothing is repaired, because other nodes may have what it lacks.
+fn of_replica<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
+    let mut lines = Vec::from_iter(damage(disk)?.iter().map(describe));
+    if disk.read(CHAPTER_STATE_FILE)?.is_some_and(|bytes| ChapterState::decode(&bytes).is_none()) {
+        lines.push(format!("{CHAPTER_STATE_FILE}: damaged; finished messages may come again"));
+    }
+    Ok(lines)
 }
 
 /// Checks the files of a topic, and mends them if `repairs`. Returns a line for each finding.
@@ -257,6 +266,10 @@ mod tests {
         assert_eq!(check(&flags(true), path), Ok(2));
         assert!(topic.join("00000000000000000004.seg").exists(), "the good rest");
         assert_eq!(check(&flags(false), path), Ok(0));
+        let replica = folder.path().join("chapters/t.topic/00000000000000a1-1-1");
+        std::fs::create_dir_all(&replica).unwrap();
+        std::fs::write(replica.join(CHAPTER_STATE_FILE), "").unwrap();
+        assert_eq!(check(&flags(false), path), Ok(1), "a power cut has emptied the state");
         for path in ["/no/such".into(), topic.display().to_string()] {
             assert!(check(&flags(false), &path).is_err(), "no data path");
         }

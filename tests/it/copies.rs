@@ -48,9 +48,18 @@ fn take_all(nodes: &[&Nsqd], missing: BTreeSet<String>) -> usize {
     take_all_of("t", nodes, missing)
 }
 
-fn take_all_of(topic: &str, nodes: &[&Nsqd], mut missing: BTreeSet<String>) -> usize {
+fn take_all_of(topic: &str, nodes: &[&Nsqd], missing: BTreeSet<String>) -> usize {
+    take_all_of_channel(topic, "c", nodes, missing)
+}
+
+pub(crate) fn take_all_of_channel(
+    topic: &str,
+    channel: &str,
+    nodes: &[&Nsqd],
+    mut missing: BTreeSet<String>,
+) -> usize {
     let mut consumers: Vec<RawClient> =
-        nodes.iter().map(|node| node.consumer(topic, "c", 100)).collect();
+        nodes.iter().map(|node| node.consumer(topic, channel, 100)).collect();
     let (end, mut again) = (Instant::now() + TAKEOVER_MAX, 0);
     while !missing.is_empty() {
         assert!(Instant::now() < end, "{} are missing, e.g. {:?}", missing.len(), missing.first());

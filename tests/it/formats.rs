@@ -167,8 +167,8 @@ fn a_later_format_is_refused_by_its_number() {
         return;
     }
     let node = prepare("side-log", &[]);
-    std::fs::write(node.data_path().join("format"), "3\n").expect("a file");
+    std::fs::write(node.data_path().join("format"), "4\n").expect("a file");
     let outcome = run_to_exit(node.command());
-    assert!(outcome.stderr.contains("the data path has format 3"), "{}", outcome.stderr);
+    assert!(outcome.stderr.contains("the data path has format 4"), "{}", outcome.stderr);
     assert!(outcome.code == Some(1) && !node.data_path().join("topics/t.topic/journal").exists());
 }

@@ -122,6 +122,11 @@ impl Copied {
         }
     }
 
+    /// Tells the copies of listed channels that they do not know.
+    pub(crate) fn announce(&mut self, channels: Vec<ChannelName>) {
+        self.newly_listed.extend(channels.into_iter().map(|channel| (channel, Ranges::new())));
+    }
+
     /// Lets a new channel join this open part. Returns `false` if the part must end instead.
     pub(crate) fn join(&mut self, channel: &ChannelName) -> bool {
         let may_join = !self.is_early && !self.is_listed(channel);

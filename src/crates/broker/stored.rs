@@ -409,7 +409,7 @@ impl<D: Disk> StoredTopic<D> {
     pub fn add_part(
         &self,
         (name, disk): (PartName, D),
-        known: KnownPart,
+        mut known: KnownPart,
         now: Now,
         wakes: &mut Wakes,
         owner: &dyn TopicOwner,
@@ -417,10 +417,12 @@ impl<D: Disk> StoredTopic<D> {
         let (mut log, recovery) = crate::kept::open_copy(disk, self.options.log.clone())?;
         owner.tell(Notice::Opened(&recovery));
         self.recall_part(name, &mut log, now)?;
+        let assumed = self.lock().assume_channels(name, &mut known);
         let from = self.lock().search_from(name, &known);
         let searched = Searched::new(log, from, &known, now)?;
         let mut core = self.lock();
         let created = core.add_part(name, (searched, known), now, wakes)?;
+        core.announce_channels(name, assumed);
         core.wake_for_free_keys(wakes);
         self.is_doubtful.fetch_or(core.is_doubtful(), Ordering::Relaxed);
         self.touch();

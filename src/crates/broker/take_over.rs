@@ -38,6 +38,11 @@ impl KnownPart {
         Self { channels, ..Self::default() }
     }
 
+    /// Whether the list of channels is lost: a part that begins without a channel is early.
+    pub fn lacks_channels(&self) -> bool {
+        self.channels.is_empty() && !self.is_early
+    }
+
     /// The first record of an early part that its last server had not released.
     fn backlog_from(&self) -> u64 {
         match self.channels.get(BACKLOG) {
@@ -141,6 +146,33 @@ impl<D: Disk> Topic<D> {
         }
         if let Some(channel) = self.channels.get_mut(channel) {
             channel.forget_resting();
+        }
+    }
+
+    /// Fills in the channels of a part whose state is lost: all durable ones get it. Returns them,
+    /// for [`announce_channels`](Self::announce_channels). Without any, the part is a backlog.
+    pub(crate) fn assume_channels(
+        &self,
+        name: PartName,
+        known: &mut KnownPart,
+    ) -> Vec<ChannelName> {
+        let saved = self.resting_id(name).map(|id| &self.resting[&id]);
+        if !known.lacks_channels() || saved.is_some_and(|saved| saved.is_alone) {
+            return Vec::new();
+        }
+        let durable = self.channels.keys().filter(|name| !name.is_ephemeral());
+        let durable = Vec::from_iter(durable.cloned());
+        known.channels.extend(durable.iter().map(|name| (name.clone(), Ranges::new())));
+        // If the journal has the part, it also knows what a pause holds back.
+        known.is_early = durable.is_empty() || self.is_paused && saved.is_none();
+        durable
+    }
+
+    /// Has the other nodes told that these channels get a part.
+    pub(crate) fn announce_channels(&mut self, name: PartName, channels: Vec<ChannelName>) {
+        let part = self.parts.id_of(name).and_then(|id| self.parts.get_mut(id));
+        if let Some(copied) = part.and_then(|part| part.copies.as_mut()) {
+            copied.announce(channels);
         }
     }
 

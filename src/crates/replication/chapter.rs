@@ -86,6 +86,42 @@ pub struct ChapterState {
 }
 
 impl ChapterState {
+    /// What node `me` can say of a chapter whose state file is missing or damaged. Other nodes may
+    /// add the rest. `replicas`: the topic's replication factor.
+    pub fn assumed(chapter: &Chapter, me: NodeId, replicas: u8) -> Self {
+        Self {
+            holders: BTreeSet::from([chapter.writer, me]),
+            claim: Claim { term: 0, node: chapter.writer, epoch: chapter.epoch },
+            // The chapter had replicas, whatever the settings say now.
+            replicas: replicas.max(2),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the list of channels is lost: a chapter that begins without a channel is early. All
+    /// durable channels of the topic get such a chapter.
+    pub fn lacks_channels(&self) -> bool {
+        self.channels.is_empty() && !self.is_early
+    }
+
+    /// Number of ranges of finished records, of all channels.
+    pub fn range_count(&self) -> usize {
+        self.channels.values().map(Ranges::len).sum()
+    }
+
+    /// Number of records from `from` up to `end` that some channel still needs.
+    pub fn count_needed(&self, from: u64, end: u64) -> u64 {
+        let all = Ranges::from_iter([(self.first_needed(from, end), end)]);
+        if self.channels.is_empty() {
+            return all.count(from, end);
+        }
+        let mut needed = Ranges::new();
+        for done in self.channels.values() {
+            needed.union(&all.without(done));
+        }
+        needed.count(from, end)
+    }
+
     /// Adds everything that is in `other`.
     pub fn join(&mut self, other: &Self) {
         for (channel, done) in &other.channels {

@@ -9,6 +9,7 @@ use grapevine_storage::{Cursor, Ranges, Span, Tries};
 
 use crate::chapter::{Chapter, ChapterState};
 use crate::replicator::order::{Order, Subject, Wish};
+use crate::salvage::{SalvageJob, Salvaged};
 
 /// Periods and limits.
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +29,6 @@ pub struct Config {
     /// How long a node that gossip holds to be gone may leave a question without a word before its
     /// stream ends. If a host loses its power or its link, the system notices after many minutes.
     pub silence_max: Duration,
-    /// Longest record that is taken from another node, in bytes.
-    pub record_bytes_max: usize,
 }
 
 impl Default for Config {
@@ -42,7 +41,6 @@ impl Default for Config {
             forget_after: Duration::from_secs(7 * 24 * 3600),
             asking_max: Duration::from_secs(1),
             silence_max: Duration::from_secs(3),
-            record_bytes_max: 1 << 20,
         }
     }
 }
@@ -115,6 +113,20 @@ pub enum Input<'a> {
         /// Whether this node was away for longer than `-forget-after`. Then it serves the copy only
         /// if another node knows the chapter, or if an operator asks for it.
         is_old: bool,
+    },
+    /// After [`Input::Found`]: the copy has records that were set aside behind a hole in its log.
+    SetAside {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// See [`Salvage::end`](grapevine_storage::Salvage::end).
+        end: u64,
+    },
+    /// The answer to [`Output::Salvage`].
+    Salvaged {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// What the job has returned.
+        salvaged: Salvaged,
     },
     /// This node has appended records to a chapter that it writes.
     Appended {
@@ -252,7 +264,7 @@ pub enum Output {
         state: Vec<u8>,
         /// The version of the state.
         version: u64,
-        /// Whether the file must be synced before any later output is carried out.
+        /// Whether the file must be durable before any later output is carried out.
         is_durable: bool,
     },
     /// Append records from another node to a copy. Records that are missing before the first one
@@ -278,6 +290,8 @@ pub enum Output {
         /// The first record to keep.
         below: u64,
     },
+    /// Run this job for the records that were set aside. Answer with [`Input::Salvaged`].
+    Salvage(SalvageJob),
     /// Remove a copy with all its files.
     Remove(Chapter),
     /// All nodes forget a finished chapter that this node has served. Remove its state. The log may

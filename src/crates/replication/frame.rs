@@ -12,11 +12,14 @@ use crate::replicator::tried::SentTry;
 /// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
 pub const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - 512;
 
-/// Most nodes that may hold copies of one chapter.
+/// Most holders of one chapter in a frame or a file. The writer leaves out further ones, which may
+/// later deliver finished messages again.
 pub const HOLDERS_MAX: usize = 1024;
 
-/// Most ranges of finished records in one state: 16 MiB in memory.
-pub const RANGES_MAX: usize = 1 << 20;
+/// Most ranges of finished records in a state that is sent or saved. The writer leaves out further
+/// ones, whose messages may then come again. Each range follows an unfinished message, which takes
+/// far more memory at its server than the range's 16 bytes.
+pub const RANGES_MAX: usize = 1 << 26;
 
 /// Most ranges, and most channels, in one part. Both together fit a frame.
 const PART_RANGES_MAX: usize = 1500;
@@ -173,8 +176,7 @@ impl Part {
         let holders = self.holders.into_iter().collect();
         let Self { is_early, is_deleted, replicas, .. } = self;
         state.join(&ChapterState { channels, is_early, holders, claim, replicas, is_deleted });
-        let ranges: usize = state.channels.values().map(grapevine_storage::Ranges::len).sum();
-        let is_bounded = state.holders.len() <= HOLDERS_MAX && ranges <= RANGES_MAX;
+        let is_bounded = state.holders.len() <= HOLDERS_MAX && state.range_count() <= RANGES_MAX;
         if is_bounded { Ok(()) } else { Err(FrameError::TooLong) }
     }
 }
@@ -182,7 +184,15 @@ impl Part {
 impl News {
     /// Splits the news into parts that fit a frame. There is at least one.
     pub(crate) fn parts(&self) -> Vec<Part> {
+        self.parts_within(RANGES_MAX)
+    }
+
+    /// The same with at most `ranges_max` ranges. Each channel keeps its first ones.
+    fn parts_within(&self, ranges_max: usize) -> Vec<Part> {
         let Self { state, is_whole } = self;
+        let is_too_long = state.range_count() > ranges_max;
+        let of_channel_max =
+            if is_too_long { ranges_max / state.channels.len() } else { ranges_max };
         let Claim { term, node, epoch } = state.claim;
         let claim = (term, node, epoch);
         let head = Part {
@@ -191,12 +201,12 @@ impl News {
             is_deleted: state.is_deleted,
             replicas: state.replicas,
             claim,
-            holders: state.holders.iter().copied().collect(),
+            holders: state.holders.iter().copied().take(HOLDERS_MAX).collect(),
             channels: Vec::new(),
         };
         let (mut parts, mut left) = (vec![head], PART_RANGES_MAX);
         for (name, done) in &state.channels {
-            let all: Vec<(u64, u64)> = done.iter().collect();
+            let all: Vec<(u64, u64)> = done.iter().take(of_channel_max).collect();
             let mut rest = &all[..];
             loop {
                 let is_full = |part: &Part| part.channels.len() == PART_CHANNELS_MAX;
@@ -305,6 +315,24 @@ mod tests {
         let (first, end) = ((u64::MAX, u64::MAX), (u64::MAX, u64::MAX));
         let word = Word::Records { index_base: u64::MAX, first, end, bytes: &bytes };
         assert!(Frame::new(u64::MAX, &chapter, word).encode().len() + 64 <= FRAME_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_node_reads_its_own_state_with_more_than_a_million_ranges() {
+        let state = state(20, 54_000);
+        assert!(ChapterState::decode(&state.encode()) == Some(state));
+    }
+
+    #[test]
+    fn a_state_beyond_the_limits_is_written_within_them_and_keeps_all_channels() {
+        let mut large = state(3, 100);
+        large.holders.insert(NodeId(1));
+        let mut joined = News::default();
+        for part in (News { state: large.clone(), is_whole: true }).parts_within(200) {
+            part.join_to(&mut joined).unwrap();
+        }
+        assert_eq!(joined.state.channels, state(3, 66).channels);
+        assert_eq!(joined.state.holders.len(), HOLDERS_MAX);
     }
 
     #[test]

@@ -28,6 +28,8 @@
 //! | `ship` | sending records to other nodes |
 //! | `tend` | which node serves a chapter |
 //! | `serve` | which nodes have copies of it, and when it is forgotten |
+//! | `salvage`, `repair` | records behind a hole in a log: [`SalvageJob`], and when it runs |
+//! | `leave` | what a node that leaves must still hand over |
 //! | `wish`, `order` | numbers of copies, pauses and deletions, which all nodes know |
 //! | `report` | figures for operators |
 
@@ -35,6 +37,7 @@ mod chapter;
 mod events;
 mod frame;
 mod replicator;
+mod salvage;
 
 pub use self::replicator::copy::Role;
 pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
@@ -47,3 +50,4 @@ pub use chapter::{Chapter, ChapterState, Claim};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use frame::{FrameError, HOLDERS_MAX, PIECE_BYTES_MAX, RANGES_MAX, answered_chapter};
 pub use replicator::Replicator;
+pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

@@ -3,11 +3,15 @@
 #[cfg(test)]
 mod case_tests;
 pub(crate) mod copy;
+#[cfg(test)]
+mod disk_tests;
 pub(crate) mod hear;
+pub(crate) mod leave;
 #[cfg(test)]
 mod model_tests;
 pub(crate) mod order;
 pub(crate) mod publish;
+pub(crate) mod repair;
 pub(crate) mod report;
 pub(crate) mod saving;
 pub(crate) mod say;
@@ -31,6 +35,7 @@ use self::report::Figures;
 use self::saving::Saving;
 use self::ship::Allowance;
 use self::stream::Stream;
+use self::wave::WAVE_JOBS_MAX;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
 
@@ -121,6 +126,8 @@ impl Replicator {
                 let copy = self.copies.get_mut(chapter).filter(|it| !it.is_old && !it.is_over());
                 copy.into_iter().for_each(|copy| copy.is_wanted_back = true);
             }
+            Input::SetAside { chapter, end } => self.set_aside(now, chapter, end),
+            Input::Salvaged { chapter, salvaged } => self.salvaged(now, chapter, salvaged),
             Input::Appended { chapter, end } => self.appended(now, chapter, end),
             Input::Ended { chapter, end } => self.ended(now, chapter, end),
             Input::Read { chapter, to, from, records } => {
@@ -355,7 +362,37 @@ impl Replicator {
         }
     }
 
-    fn save(&mut self, chapter: &Chapter, is_durable: bool) {
+    /// Saves the states that have changed and waited longest. Each costs a sync, and frames wait
+    /// behind them, so a round saves only as many as one wave takes. Files of finished records go
+    /// only after this.
+    fn save_progress(&mut self, now: Moment) {
+        let is_due = |copy: &Copy| {
+            let is_left_out = copy.is_old || mutant!(C11) && copy.role == Role::Holder;
+            !copy.saving.has(copy.version) && !copy.saving.is_refused() && !is_left_out
+        };
+        let due = self.copies.iter().filter(|(_, copy)| is_due(copy));
+        let mut due = Vec::from_iter(due.map(|(chapter, copy)| (copy.progress_saved, chapter)));
+        due.sort_unstable();
+        let first = due.into_iter().take(WAVE_JOBS_MAX);
+        for chapter in Vec::from_iter(first.map(|(_, chapter)| chapter.clone())) {
+            if let Some(copy) = self.copies.get_mut(&chapter) {
+                copy.progress_saved = now;
+            }
+            self.save(&chapter, false);
+        }
+    }
+
+    fn save(&mut self, chapter: &Chapter, mut is_durable: bool) {
+        // Channels that get a chapter together must reach its file together.
+        let is_replaced = |output: &mut Output| {
+            matches!(output, Output::Save { .. }) && output.chapter() == Some(chapter)
+        };
+        if self.copies.contains_key(chapter)
+            && let Some(Output::Save { is_durable: was_durable, .. }) =
+                self.outputs.pop_back_if(is_replaced)
+        {
+            is_durable |= was_durable;
+        }
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         copy.saving.begin(copy.version, |freed| copy.state.first_kept(freed, copy.end.seq));
         let mut state = copy.state.encode();
@@ -433,6 +470,7 @@ impl Replicator {
             for chapter in Vec::from_iter(self.copies.keys().cloned()) {
                 self.tend(now, &chapter);
             }
+            self.save_progress(now);
         }
     }
 }

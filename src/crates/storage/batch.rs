@@ -1,8 +1,8 @@
 //! Messages to append to a log.
 
 use crate::record::{
-    HEADER_BYTES, Header, Marks, ORIGIN_BYTES_MAX, encode, encode_marked, mark_origin, seal,
-    set_stamp, u32_at,
+    HEADER_BYTES, Header, Marks, ORIGIN_BYTES_MAX, Record, encode, encode_marked, mark_origin,
+    seal, set_stamp, u32_at,
 };
 
 /// Messages encoded as records before the topic's lock is taken.
@@ -97,6 +97,23 @@ impl Batch {
         self.push_keyed(&[body, origin, &len].concat(), stamp, 0, key);
         mark_origin(&mut self.buffer[at..]);
         self.body_bytes -= (origin.len() + len.len()) as u64;
+    }
+
+    /// Adds a record of another log, with all that it has.
+    pub fn push_record(&mut self, record: &Record<'_>) {
+        debug_assert!(self.is_stored || self.is_empty(), "a batch is of one kind or the other");
+        let at = self.buffer.len();
+        if record.origin.is_empty() {
+            self.push_marked(record.body, record.deliver_at, record.marks());
+        } else {
+            let len = (record.origin.len() as u16).to_le_bytes();
+            let content = [record.body, record.origin, &len].concat();
+            self.push_marked(&content, record.deliver_at, record.marks());
+            mark_origin(&mut self.buffer[at..]);
+            self.body_bytes -= (record.origin.len() + len.len()) as u64;
+        }
+        set_stamp(&mut self.buffer[at..], record.id, record.timestamp);
+        self.is_stored = true;
     }
 
     /// Number of messages.

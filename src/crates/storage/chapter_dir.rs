@@ -12,12 +12,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use grapevine_protocol::is_valid_name;
-
-use crate::data_path::{DataPath, TOPIC_SUFFIX, of_path, remove_dir};
+use crate::data_path::{DataPath, of_path, remove_dir};
 use crate::disk::{Disk as _, of_file};
 use crate::files::{DirDisk, create_dir, names_in, sync_dir};
 use crate::open_files::OpenFiles;
+use crate::rewrite::EIO;
+use crate::salvage::has_records;
+use crate::topic_folders::topic_of_folder;
 use crate::waiting::Wait;
 
 /// The directory of one chapter.
@@ -38,9 +39,24 @@ impl ChapterDir {
         DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
     }
 
-    /// What is known of the chapter, encoded; `None` if there is no such file.
+    /// What is known of the chapter, encoded; `None` if there is no such file. A file that the
+    /// device cannot read counts as damaged, and is returned empty.
     pub fn read_state(&self) -> io::Result<Option<Vec<u8>>> {
-        self.disk().read(CHAPTER_STATE_FILE).map_err(|error| of_file(CHAPTER_STATE_FILE, error))
+        match self.disk().read(CHAPTER_STATE_FILE) {
+            Err(error) if error.raw_os_error() == Some(EIO) => Ok(Some(Vec::new())),
+            read => read.map_err(|error| of_file(CHAPTER_STATE_FILE, error)),
+        }
+    }
+
+    /// Whether any file may have records.
+    pub fn has_records(&self) -> io::Result<bool> {
+        has_records(&self.disk())
+    }
+
+    /// Creates the directory, and syncs all names above it.
+    pub fn create(&self) -> io::Result<()> {
+        create_dir(&self.dir)?;
+        self.dir.ancestors().skip(1).take(ANCESTORS).try_for_each(sync_dir)
     }
 
     /// Replaces the state file atomically. Creates the directory if it is missing. `durable`: the
@@ -50,7 +66,7 @@ impl ChapterDir {
         create_dir(&self.dir)?;
         self.disk().replace(CHAPTER_STATE_FILE, bytes, durable)?;
         if is_new && durable {
-            self.dir.ancestors().skip(1).take(ANCESTORS).try_for_each(sync_dir)?;
+            self.create()?;
         }
         Ok(())
     }
@@ -67,8 +83,12 @@ impl ChapterDir {
 
     /// Removes the chapter with everything in it. Succeeds if there is none.
     pub fn remove_all(&self) -> io::Result<()> {
-        // First what makes it a chapter: a crash may leave the rest, which is then removed.
-        self.remove_state()?;
+        // The state goes last, because a start delivers records that it finds without one. The
+        // newest file goes first, so that a crash leaves a shorter log and not one with a hole.
+        let disk = self.disk();
+        for name in disk.list()?.iter().rev().filter(|name| *name != CHAPTER_STATE_FILE) {
+            drop(disk.remove(name)); // what is left makes the next step fail
+        }
         remove_dir(&self.dir)?;
         if let Some(topic) = self.dir.parent() {
             drop(Wait::Likely.run(|| fs::remove_dir(topic))); // only if it was the last chapter
@@ -83,9 +103,7 @@ impl DataPath {
         let list = |dir: &Path| names_in(dir).map_err(|error| of_path(dir, error));
         let mut found = Vec::new();
         for topic in list(&self.dir().join(CHAPTERS_DIR))? {
-            let Some(name) = topic.strip_suffix(TOPIC_SUFFIX).filter(is_valid_name) else {
-                continue;
-            };
+            let Some(name) = topic_of_folder(&topic) else { continue };
             let folders = list(&self.dir().join(CHAPTERS_DIR).join(&topic))?;
             found.extend(folders.into_iter().map(|folder| (name.to_owned(), folder)));
         }
@@ -96,14 +114,14 @@ impl DataPath {
     /// must not have a `/`.
     pub fn chapter_dir(&self, topic: &str, folder: &str) -> ChapterDir {
         let topics = self.dir().join(CHAPTERS_DIR);
-        let dir = topics.join(format!("{topic}{TOPIC_SUFFIX}")).join(folder);
+        let dir = topics.join(self.folders().in_chapters(topic)).join(folder);
         ChapterDir { dir: dir.into(), open_files: Arc::clone(self.open_files()) }
     }
 }
 
-/// Has what is known of the chapter. Without this file no other node has it.
+/// Has what is known of the chapter. A log that only this node keeps, as history, has none.
 pub const CHAPTER_STATE_FILE: &str = "chapter.state";
-const CHAPTERS_DIR: &str = "chapters";
+pub(crate) const CHAPTERS_DIR: &str = "chapters";
 /// The directories between a chapter and the data path, and that one.
 const ANCESTORS: usize = 3;
 

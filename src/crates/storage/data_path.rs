@@ -9,7 +9,7 @@
 //! <data>/reserve                                          see `reserve`
 //! <data>/<name>                                           files of the node itself
 //! ```
-//! Topic and channel names may be `.` or `..`, hence the suffixes.
+//! `topic_folders` has the exact names of the folders of topics.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,14 +19,13 @@ use std::sync::Arc;
 use rustix::fs::{FlockOperation, flock, syncfs};
 use tracing::warn;
 
-use grapevine_protocol::is_valid_name;
-
 use crate::disk::{Disk as _, of_file};
 use crate::files::{
     DirDisk, TEMPORARY_SUFFIX, create_dir, if_found, read_file, remove_file, replace_file, sync_dir,
 };
 use crate::journal::{JOURNAL_FILE, Journal, TopicFiles};
 use crate::open_files::OpenFiles;
+use crate::topic_folders::{Case, TOPIC_SUFFIX, TopicFolders, topic_of_folder};
 use crate::waiting::Wait;
 
 /// The directory of a node's files. It is locked against a second node while any clone of this
@@ -37,6 +36,7 @@ pub struct DataPath {
     /// The locked directory. `syncfs` on this handle reports every write that has failed.
     lock: Arc<File>,
     open_files: Arc<OpenFiles>,
+    folders: Arc<TopicFolders>,
 }
 
 /// Why a data path cannot be used. Nothing has been changed in it.
@@ -85,11 +85,14 @@ impl DataPath {
         }
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| DataPathError::Locked { dir: dir.to_owned() })?;
-        let data_path = Self { dir: dir.into(), lock: Arc::new(lock), open_files: Arc::default() };
-        data_path
-            .probe(0)
+        let case = probe_case(dir)
             .map_err(|error| DataPathError::NotWritable { dir: dir.to_owned(), error })?;
-        Ok(data_path)
+        let folders = Arc::new(TopicFolders::find(dir, case).map_err(open_error)?);
+        Ok(Self { dir: dir.into(), lock: Arc::new(lock), open_files: Arc::default(), folders })
+    }
+
+    pub(crate) fn folders(&self) -> &TopicFolders {
+        &self.folders
     }
 
     /// Writes and removes a file of `bytes` bytes, to test whether the directory is writable.
@@ -130,7 +133,7 @@ impl DataPath {
 
     /// Where a topic's files are, whether or not it exists. `topic` must be a valid topic name.
     pub fn topic_dir(&self, topic: &str) -> TopicDir {
-        TopicDir::within(&self.dir, topic, &self.open_files)
+        TopicDir::within(&self.dir, topic, self)
     }
 
     /// A file of the node itself; `None` if there is none.
@@ -155,9 +158,9 @@ pub struct TopicDir {
 impl TopicDir {
     /// The directory of `topic`, which must be a valid name. `data_dir` is the data path, or a
     /// directory with the same layout.
-    pub(crate) fn within(data_dir: &Path, topic: &str, open_files: &Arc<OpenFiles>) -> Self {
-        let dir = data_dir.join(TOPICS_DIR).join(format!("{topic}{TOPIC_SUFFIX}"));
-        Self { dir: dir.into(), open_files: Arc::clone(open_files) }
+    pub(crate) fn within(data_dir: &Path, topic: &str, data_path: &DataPath) -> Self {
+        let dir = data_dir.join(TOPICS_DIR).join(data_path.folders.in_topics(topic));
+        Self { dir: dir.into(), open_files: Arc::clone(&data_path.open_files) }
     }
 
     /// The directory itself.
@@ -218,6 +221,14 @@ impl TopicDir {
     }
 }
 
+/// Writes and removes a file in `dir`, to see whether it is also found under a name in capitals.
+fn probe_case(dir: &Path) -> io::Result<Case> {
+    replace_file(dir, PROBE_FILE, &[], false)?;
+    let ignores_case = dir.join(PROBE_FILE.to_ascii_uppercase()).exists();
+    remove_file(&dir.join(PROBE_FILE))?;
+    Ok(if ignores_case { Case::Insensitive } else { Case::Sensitive })
+}
+
 /// Whether syncfs(2) reports failed writes. Before Linux 5.8 it succeeds all the same.
 fn tells_errors_of_syncfs() -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
@@ -240,20 +251,21 @@ fn topics_in(dir: &Path) -> io::Result<Vec<String>> {
         let entry = entry?;
         let file_name = entry.file_name();
         let file_name = file_name.to_string_lossy();
-        match file_name.strip_suffix(TOPIC_SUFFIX) {
-            Some(name) if is_valid_name(name) && entry.file_type()?.is_dir() => {
-                names.push(name.to_owned());
+        let path = entry.path();
+        match topic_of_folder(&file_name) {
+            Some(name) if entry.file_type()?.is_dir() => names.push(name.to_owned()),
+            _ if file_name.ends_with(TOPIC_SUFFIX) => {
+                warn!(path = %path.display(), "not a valid name, left alone");
             }
-            Some(_) => warn!(path = %entry.path().display(), "not a valid name, left alone"),
-            None => warn!(path = %entry.path().display(), "not a topic directory, left alone"),
+            _ => warn!(path = %path.display(), "not a topic directory, left alone"),
         }
     }
     names.sort_unstable();
+    names.dedup();
     Ok(names)
 }
 
 pub(crate) const TOPICS_DIR: &str = "topics";
-pub(crate) const TOPIC_SUFFIX: &str = ".topic";
 /// The folder of the side log.
 const SIDE_DIR: &str = "~.side";
 /// Written and removed to see whether the directory can be written at all.

@@ -10,8 +10,12 @@ use crate::data_path::DataPath;
 use crate::files::{create_dir, read_file, remove_file, replace_file, sync_dir};
 use crate::staging::{COMMIT_FILE, STAGING_DIR};
 
-/// The format that this build writes.
+/// The format that this build usually writes.
 pub const FORMAT: u32 = 2;
+
+/// The same, with folders of topics that have a suffix for capitals. Builds of format 2 would not
+/// find these topics.
+const FORMAT_WITH_SUFFIXES: u32 = 3;
 
 const FILE: &str = "format";
 
@@ -41,12 +45,20 @@ impl DataPath {
     pub fn check_format(&self) -> io::Result<()> {
         let text = self.read_file(FILE)?.unwrap_or_default();
         match String::from_utf8_lossy(&text).trim_matches(|c: char| !c.is_ascii_digit()).parse() {
-            Ok(format @ 3_u64..) => Err(io::Error::other(format!(
-                "the data path has format {format}, and this build reads formats up to {FORMAT}; \
-                 start the newer Grapevine that wrote it"
-            ))),
+            Ok::<u64, _>(format) if format > FORMAT_WITH_SUFFIXES.into() => {
+                Err(io::Error::other(format!(
+                    "the data path has format {format}, and this build reads formats up to \
+                     {FORMAT_WITH_SUFFIXES}; start the newer Grapevine that wrote it"
+                )))
+            }
             Ok(_) | Err(_) => Ok(()),
         }
+    }
+
+    /// The format that [`mark_format`](Self::mark_format) would write now. It grows when the first
+    /// topic needs that. No I/O.
+    pub fn format(&self) -> u32 {
+        if self.folders().has_suffix() { FORMAT_WITH_SUFFIXES } else { FORMAT }
     }
 
     /// Marks the data path as one of this format, unless it is. Call it before a journal is
@@ -56,9 +68,9 @@ impl DataPath {
     ///
     /// The disk's error. Then no journal must be written.
     pub fn mark_format(&self) -> io::Result<()> {
-        let number = format!("{FORMAT}\n");
+        let number = format!("{}\n", self.format());
         if self.read_file(FILE)?.is_none_or(|text| text != number.as_bytes()) {
-            self.replace_file(FILE, number.as_bytes(), false)?;
+            self.replace_file(FILE, number.as_bytes(), true)?;
         }
         self.write_note(NOTE_END)
     }
@@ -108,8 +120,24 @@ mod tests {
 
         data_path.mark_format_1().unwrap();
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
-        data_path.replace_file(FILE, b"3\r\n", false).unwrap();
+        data_path.replace_file(FILE, b"4\r\n", false).unwrap();
         let error = data_path.check_format().unwrap_err().to_string();
-        assert!(error.contains("has format 3"), "{error}");
+        assert!(error.contains("has format 4"), "{error}");
+    }
+
+    #[test]
+    fn builds_of_format_2_are_kept_out_only_while_a_folder_has_a_suffix_for_capitals() {
+        let folder = tempfile::tempdir().unwrap();
+        let format_after_start = || {
+            let data_path = DataPath::open(folder.path()).unwrap();
+            data_path.check_format().unwrap();
+            data_path.mark_format().unwrap();
+            data_path.read_file(FILE).unwrap().unwrap()
+        };
+        let topic = folder.path().join("topics/Orders+1.topic");
+        std::fs::create_dir_all(&topic).unwrap();
+        assert_eq!(format_after_start(), b"3\n");
+        std::fs::remove_dir(topic).unwrap();
+        assert_eq!(format_after_start(), b"2\n");
     }
 }

@@ -12,7 +12,7 @@
 //! | `segment_files` | appending to the last segment, and what has to be synced |
 //! | `resync` | finding the next good record after damage |
 //! | `recovery` | what opening a log finds and repairs |
-//! | `holes` | what is cut from a copy that has holes |
+//! | `holes`, `salvage` | [`Salvage`]: good records behind a hole in the log of a replica |
 //! | `log` | [`Log`]: append, read, release; `log/sync`: syncs; `log/spans`: copies |
 //! | `rewrite` | [`Rewrite`]: writing again what a failed sync may have lost |
 //! | `run` | records in memory, and reading them |
@@ -29,6 +29,7 @@
 //! | `open_files` | [`OpenFiles`]: the node-wide bound on open segment files |
 //! | `chapter_dir` | [`ChapterDir`]: the files of a copy that other nodes have too |
 //! | `data_path` | [`DataPath`]: the lock, and the files of the data path |
+//! | `topic_folders` | the names of topics' folders, also where capitals make no difference |
 //! | `format` | the number of its format, and the note that keeps older builds out |
 //! | `reserve` | [`Reserve`]: disk space for freeing a full disk |
 //! | `staging` | [`Staging`]: importing topics, which then appear together |
@@ -44,6 +45,7 @@ mod dry_disk;
 mod files;
 mod format;
 pub mod format_1;
+mod holes;
 mod id_files;
 mod journal;
 mod log;
@@ -58,15 +60,16 @@ mod reserve;
 mod resync;
 mod rewrite;
 mod run;
+mod salvage;
 mod saved;
 mod segment;
 mod segment_files;
 mod staging;
 mod tail;
+mod topic_folders;
 mod waiting;
 
 pub use self::log::{LogOptions, Mode};
-pub use self::recovery::cut_at_hole;
 pub use self::saved::{TRIES_MAX, Tries, Try};
 pub use batch::{Batch, BatchedMessage};
 pub use budget::CacheBudget;
@@ -77,6 +80,7 @@ pub use disk::{Disk, SyncHandle};
 pub use dry_disk::{DryDisk, NothingToSync};
 pub use files::{DirDisk, DirHandle, create_dir, replace_file, sync_dir};
 pub use format::FORMAT;
+pub use holes::{Hole, set_aside_behind_hole};
 pub use id_files::{IdFiles, IdLine};
 pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use log::{Gap, Log, Synced, Syncing};
@@ -90,6 +94,7 @@ pub use recovery::{Damage, Recovery};
 pub use reserve::{Reserve, lacks_room};
 pub use rewrite::{Rewrite, Rewritten};
 pub use run::Span;
+pub use salvage::{Salvage, has_records};
 pub use saved::{
     ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedMessage, SavedPart,
     SavedReading, SavedTopic,

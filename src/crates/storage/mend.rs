@@ -54,21 +54,39 @@ fn keep_rest<D: Disk>(disk: &D, segment: &Segment, part: &Damage) -> io::Result<
         offset: segment.first.offset + (from - SEGMENT_HEADER_BYTES),
     };
     let rest = Segment::empty(first, segment.index_base);
-    let temporary = format!("{}{COPY_SUFFIX}", rest.name());
-    disk.append(&temporary, 0, &rest.encode_header())?;
+    copy_rest(disk, segment, &rest, &rest.name())
+}
+
+/// Copies the end of the file of `segment`, from where `rest` begins, to a durable file `name`.
+pub(crate) fn copy_rest<D: Disk>(
+    disk: &D,
+    segment: &Segment,
+    rest: &Segment,
+    name: &str,
+) -> io::Result<()> {
+    let temporary = format!("{name}{COPY_SUFFIX}");
+    let copied = copy_rest_to(disk, segment, rest, &temporary);
+    copied.inspect_err(|_| drop(disk.remove(&temporary)))?;
+    disk.rename(&temporary, name)?;
+    disk.sync_handle(&[name]).sync()
+}
+
+fn copy_rest_to<D: Disk>(disk: &D, old: &Segment, rest: &Segment, to: &str) -> io::Result<()> {
+    let source = old.name();
+    let from = old.position(rest.first.offset);
+    let end = disk.len(&source)?;
+    disk.append(to, 0, &rest.encode_header())?;
     let mut at = from;
     while at < end {
         let mut buffer = vec![0; (end - at).min(COPY_BYTES) as usize];
-        let read = disk.read_at(&part.segment, at, &mut buffer)?;
+        let read = disk.read_at(&source, at, &mut buffer)?;
         if read == 0 {
             break;
         }
-        disk.append(&temporary, SEGMENT_HEADER_BYTES + (at - from), &buffer[..read])?;
+        disk.append(to, SEGMENT_HEADER_BYTES + (at - from), &buffer[..read])?;
         at += read as u64;
     }
-    disk.sync_handle(&[&temporary]).sync()?;
-    disk.rename(&temporary, &rest.name())?;
-    disk.sync_handle(&[&rest.name()]).sync()
+    disk.sync_handle(&[to]).sync()
 }
 
 #[cfg(test)]

@@ -67,7 +67,8 @@ impl Ranges {
             self.ranges.clone_from(&other.ranges);
             return;
         }
-        if other.len() <= FEW {
+        let is_behind = self.ranges.last() <= other.ranges.first();
+        if other.len() <= FEW || is_behind {
             return other.iter().for_each(|(from, until)| self.insert(from, until));
         }
         let mut all = [&self.ranges[..], &other.ranges].concat();

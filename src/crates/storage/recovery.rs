@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::blocks::{Blocks, Extent, Loaded, READ_BLOCK_BYTES};
@@ -184,19 +185,26 @@ impl Recovered {
 }
 
 /// Summary of a segment's good records.
-struct ReadAll {
+#[derive(Default)]
+pub(crate) struct ReadAll {
     /// Just past the last good record.
-    end: Cursor,
+    pub(crate) end: Cursor,
     records: u64,
     highest_id: u64,
     /// Damage between good records.
     damaged: Vec<Damage>,
+    /// The same as places: the first bad record, and the next good one.
+    pub(crate) skipped: Vec<Range<Cursor>>,
 }
 
 /// Just past the last good record in the file of a segment.
 pub(crate) fn end_of<D: Disk>(disk: &D, segment: &Segment) -> io::Result<Cursor> {
-    let whole = Segment { end: Cursor { seq: u64::MAX, ..segment.end }, ..*segment };
-    Ok(read_all(disk, &whole)?.end)
+    Ok(read_file_of(disk, segment)?.end)
+}
+
+/// Reads all records in the file of a segment.
+pub(crate) fn read_file_of<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
+    read_all(disk, &Segment { end: Cursor { seq: u64::MAX, ..segment.end }, ..*segment })
 }
 
 fn read_all<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
@@ -206,7 +214,7 @@ fn read_all<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
 fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
     // A separate budget, since these blocks are freed at once.
     let mut blocks = Blocks::new(Arc::new(CacheBudget::new(2 * READ_BLOCK_BYTES as u64)));
-    let mut read = ReadAll { end: segment.first, records: 0, highest_id: 0, damaged: Vec::new() };
+    let mut read = ReadAll { end: segment.first, ..ReadAll::default() };
     let mut cursor = segment.first;
     while cursor.offset < segment.end.offset {
         match blocks.load(disk, segment, cursor, Extent::Onwards, u64::MAX)? {
@@ -221,6 +229,7 @@ fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
                 if read.damaged.len() < DAMAGE_REPORTS_MAX {
                     read.damaged.push(Damage::between(segment, cursor, next, reason));
                 }
+                read.skipped.push(cursor..next);
                 cursor = next;
             }
         }
@@ -230,41 +239,3 @@ fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
 
 /// Reports kept of one log: enough to see what happened, and bounded.
 pub(crate) const DAMAGE_REPORTS_MAX: usize = 64;
-
-/// Ends the log on `disk` before its first hole. `is_needed`: whether a copy must have any of the
-/// records from one number to another. Returns whether there was a hole.
-///
-/// Otherwise a reader would skip the hole as if its records were finished. After the cut, other
-/// nodes send the missing records again.
-///
-/// # Errors
-///
-/// The disk cannot be read or written.
-pub fn cut_at_hole<D: Disk>(disk: &D, is_needed: impl Fn(u64, u64) -> bool) -> io::Result<bool> {
-    let found = recover(disk)?;
-    let mut before: Option<Segment> = None;
-    for segment in &found.segments {
-        let end = match before {
-            Some(before) if before.end.offset < segment.first.offset => end_of(disk, &before)?,
-            Some(_) => segment.first,
-            None => Cursor::default(),
-        };
-        if end.seq < segment.first.seq && is_needed(end.seq, segment.first.seq) {
-            // Files without a header are not in `segments`.
-            let last_kept = before.map(|before| before.first.seq);
-            let is_later =
-                |name: &String| seq_in_name(name).is_some_and(|seq| Some(seq) > last_kept);
-            for later in disk.list()?.iter().rev().filter(|name| is_later(name)) {
-                disk.remove(later)?;
-            }
-            let Some(before) = before else { return Ok(true) };
-            disk.truncate(&before.name(), before.position(end.offset))?;
-            return Ok(true);
-        }
-        before = Some(*segment);
-    }
-    match found.report.damaged.iter().find(|damage| damage.messages > 0) {
-        Some(hole) => disk.truncate(&hole.segment, hole.offset).map(|()| true),
-        None => Ok(false),
-    }
-}

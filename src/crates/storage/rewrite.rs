@@ -126,4 +126,4 @@ const COPY_BYTES: u64 = 256 * 1024;
 /// Bytes that the kernel reads, or loses, at once.
 const PAGE_BYTES: usize = 4096;
 /// `EIO` on Linux and BSD: the device cannot read the bytes.
-const EIO: i32 = 5;
+pub(crate) const EIO: i32 = 5;

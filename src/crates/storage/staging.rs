@@ -45,7 +45,7 @@ impl Staging {
 
     /// Where `topic`, a valid name, is built.
     pub fn topic_dir(&self, topic: &str) -> TopicDir {
-        TopicDir::within(&self.dir, topic, self.data_path.open_files())
+        TopicDir::within(&self.dir, topic, &self.data_path)
     }
 
     /// The note given to [`commit`](Self::commit), or `None` without a commit.

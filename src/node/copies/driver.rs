@@ -43,9 +43,9 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
     }
 }
 
-/// Hands this node's chapters over to other nodes, because it stops. Returns after
-/// [`HAND_OVER_MAX`] at the latest. Other nodes may take over the rest later.
-pub(crate) async fn hand_over(registry: &Arc<Registry>) {
+/// Hands this node's chapters over to other nodes, because it stops. Returns at `deadline` at the
+/// latest. Other nodes may take over the rest later.
+pub(crate) async fn hand_over(registry: &Arc<Registry>, deadline: Instant) {
     if !registry.replication.is_active() {
         return;
     }
@@ -63,7 +63,11 @@ pub(crate) async fn hand_over(registry: &Arc<Registry>) {
         }
     };
     // The node stops even after a timeout.
-    let _ = tokio::time::timeout(HAND_OVER_MAX, is_given).await;
+    let _ = tokio::time::timeout_at(deadline.min(Instant::now() + HAND_OVER_MAX), is_given).await;
+    let messages = replication.messages_to_hand_over();
+    if messages > 0 {
+        warn!(messages, "messages could not be handed over to a node that stays; keep this disk");
+    }
 }
 
 /// Longest time for handing over. It takes a few syncs of small files if other nodes have all
@@ -116,7 +120,8 @@ impl Driver {
             }
         }
         if self.look_at <= now {
-            self.look_at = now + members::PERIOD;
+            let is_draining = self.registry.drain.is_on();
+            self.look_at = now + if is_draining { members::DRAIN_PERIOD } else { members::PERIOD };
             self.registry.save_orders();
             if self.is_in_cluster {
                 members::look(&self.registry);

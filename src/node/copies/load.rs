@@ -7,8 +7,8 @@ use std::time::Duration;
 use grapevine_broker::{KeptCopy, KnownPart};
 use grapevine_protocol::TopicName;
 use grapevine_replication::{Chapter, ChapterState, Input};
-use grapevine_storage::{ChapterDir, DirDisk, Disk as _, cut_at_hole, format_1};
-use tracing::{debug, warn};
+use grapevine_storage::{ChapterDir, DirDisk, Disk as _, Salvage, format_1, lacks_room};
+use tracing::{debug, error, warn};
 
 use super::places::Place;
 use crate::node::registry::Registry;
@@ -61,33 +61,7 @@ impl Registry {
             let in_dir = |error: io::Error| {
                 io::Error::new(error.kind(), format!("{}: {error}", dir.path().display()))
             };
-            let Some(bytes) = dir.read_state().map_err(in_dir)? else {
-                self.load_alone(&chapter, &dir).map_err(in_dir)?;
-                continue;
-            };
-            let mut state = ChapterState::decode(&bytes).unwrap_or_else(|| {
-                warn!(%chapter, "damaged state of a copy skipped; its messages may come again");
-                ChapterState::default()
-            });
-            self.convert(&chapter, &dir, &mut state).map_err(in_dir)?;
-            if state.holders.len() > 1 {
-                let is_needed = |from, to| state.needs_any(from, to);
-                if cut_at_hole(&dir.disk(), is_needed).map_err(in_dir)? {
-                    warn!(%chapter, "a copy ends before a gap; other nodes have the rest");
-                }
-            }
-            let kept = self.open_copy(&chapter).map_err(in_dir)?;
-            let end = kept.end();
-            self.replication.places.set(&chapter, Place::Kept(kept));
-            // What only this node has, no other can have finished.
-            let has_others = state.holders.iter().any(|&node| node != self.replication.me);
-            let is_old = is_old && has_others;
-            let found = Input::Found { chapter: chapter.clone(), state, end, is_old };
-            self.replication.tell(self.clock.moment(), found);
-            if self.wants_back(&chapter) {
-                self.replication.tell(self.clock.moment(), Input::WantedBack(&chapter));
-            }
-            has_copies = true;
+            has_copies |= self.load_chapter(&chapter, &dir, is_old).map_err(in_dir)?;
         }
         if has_copies {
             self.keep_copies();
@@ -99,6 +73,51 @@ impl Registry {
             );
         }
         Ok(())
+    }
+
+    /// Loads one chapter. Returns `false` if it was only an empty folder.
+    fn load_chapter(&self, chapter: &Chapter, dir: &ChapterDir, is_old: bool) -> io::Result<bool> {
+        let file = dir.read_state()?;
+        if file.is_none() {
+            if self.load_alone(chapter)? {
+                return Ok(true);
+            }
+            if !dir.has_records()? {
+                return dir.remove_all().map(|()| false);
+            }
+        }
+        let mut state = file.and_then(|bytes| ChapterState::decode(&bytes)).unwrap_or_else(|| {
+            warn!(%chapter, "the state of a replica is lost; its messages may come again");
+            ChapterState::assumed(chapter, self.replication.me, self.replicas_of(&chapter.topic).0)
+        });
+        self.convert(chapter, dir, &mut state)?;
+        match state.set_aside_behind_hole(&dir.disk()) {
+            Ok(true) => {
+                warn!(%chapter, "a replica has a gap; other nodes are asked for its messages")
+            }
+            Ok(false) => {}
+            // The node must start, because only consumers can empty a full disk.
+            Err(error) if lacks_room(&error) => {
+                error!(%chapter, %error, "no disk space to repair a replica; its gap is skipped");
+            }
+            Err(error) => return Err(error),
+        }
+        let set_aside = Salvage::find(dir.disk())?.map(|salvage| salvage.end()).transpose()?;
+        let kept = self.open_copy(chapter)?;
+        let end = kept.end();
+        self.replication.places.set(chapter, Place::Kept(kept));
+        // What only this node has, no other can have finished.
+        let has_others = state.holders.iter().any(|&node| node != self.replication.me);
+        let is_old = is_old && has_others;
+        let tell = |input: Input<'_>| self.replication.tell(self.clock.moment(), input);
+        tell(Input::Found { chapter: chapter.clone(), state, end, is_old });
+        if let Some(end) = set_aside {
+            tell(Input::SetAside { chapter, end });
+        }
+        if self.wants_back(chapter) {
+            tell(Input::WantedBack(chapter));
+        }
+        Ok(true)
     }
 
     /// Whether this node wrote the chapter for a topic with `in_order`. If another node went on
@@ -114,31 +133,31 @@ impl Registry {
         for (topic, folder) in self.data_path().chapters()? {
             let topic = self.existing_topic(&topic).filter(|topic| topic.minds_parts());
             let Some(topic) = topic else { continue };
+            let Some(chapter) = Chapter::in_folder(topic.name(), &folder) else { continue };
+            if topic.resting_parts().contains(&(chapter.name(), true)) {
+                continue; // only history
+            }
             let state = self.data_path().chapter_dir(topic.name(), &folder).read_state()?;
             let state = state.and_then(|bytes| ChapterState::decode(&bytes));
-            if let Some(chapter) = Chapter::in_folder(topic.name(), &folder)
-                && state.is_some_and(|state| {
-                    state.claim.node == self.replication.me || self.wants_back(&chapter)
-                })
-            {
+            let server = state.map_or(chapter.writer, |state| state.claim.node);
+            if server == self.replication.me || self.wants_back(&chapter) {
                 topic.found_part(chapter.name())?;
             }
         }
         Ok(())
     }
 
-    /// Loads a chapter that the other nodes have forgotten, if its topic still keeps it. Any other
-    /// folder without a state was left by an unfinished removal.
-    fn load_alone(&self, chapter: &Chapter, dir: &ChapterDir) -> io::Result<()> {
+    /// Loads a chapter that the other nodes have forgotten. Returns `false` unless its topic keeps
+    /// it as such.
+    fn load_alone(&self, chapter: &Chapter) -> io::Result<bool> {
         let topic = self.existing_topic(&chapter.topic);
         let Some(topic) = topic.filter(|it| it.resting_parts().contains(&(chapter.name(), true)))
         else {
-            return dir.remove_all();
+            return Ok(false);
         };
         topic.add_part(chapter.name(), KnownPart::default())?;
         self.replication.places.set(chapter, Place::Alone(topic));
-        self.keep_copies();
-        Ok(())
+        Ok(true)
     }
 
     /// Takes over the files of format 1 in a chapter's folder. They go once the chapter's state and

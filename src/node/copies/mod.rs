@@ -14,6 +14,7 @@ mod members;
 mod orders;
 mod outputs;
 mod places;
+mod salvage;
 mod serve;
 mod streams;
 
@@ -266,6 +267,23 @@ impl Replication {
             let is_open = report.finished < report.records;
             report.role == Role::Serving && is_open && report.holders.values().any(has_all)
         })
+    }
+
+    /// See [`Replicator::messages_to_hand_over`].
+    pub(crate) fn messages_to_hand_over(&self) -> u64 {
+        self.state.lock().core.messages_to_hand_over()
+    }
+
+    /// Whether a node that leaves has a reason to wait: another node may take messages that only
+    /// nodes which leave have.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        let core = &self.state.lock().core;
+        core.may_hand_over() && core.messages_to_hand_over() > 0
+    }
+
+    /// See [`Replicator::messages_without_server`].
+    pub(crate) fn messages_without_server(&self) -> BTreeMap<TopicName, u64> {
+        self.state.lock().core.messages_without_server()
     }
 
     /// A report on each copy of this node.

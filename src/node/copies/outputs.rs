@@ -76,6 +76,7 @@ impl Worker {
             }
             Output::Write { .. } => self.write_all(&[output]),
             Output::Free { chapter, below } => self.free(&chapter, below),
+            Output::Salvage(job) => self.salvage(&job),
             Output::Remove(chapter) => self.remove(&chapter),
             Output::Forget(chapter) => self.forget(&chapter),
             Output::Serve { chapter, channels, is_early, tries } => {
@@ -127,7 +128,7 @@ impl Worker {
         }
     }
 
-    fn sync(&self, chapter: &Chapter) -> io::Result<()> {
+    pub(super) fn sync(&self, chapter: &Chapter) -> io::Result<()> {
         match self.place(chapter)? {
             Place::Kept(kept) => kept.sync(),
             Place::Served(topic) | Place::Alone(topic) => topic.sync_part(chapter.name()),
@@ -152,7 +153,7 @@ impl Worker {
     }
 
     /// Writes records into a copy. Returns its end.
-    fn write(
+    pub(super) fn write(
         &self,
         chapter: &Chapter,
         after: Cursor,
@@ -178,7 +179,7 @@ impl Worker {
             self.remove(chapter); // another node has brought it back, so its folder begins anew
         }
         let (dir, registry) = (self.dir(chapter), &self.registry);
-        // Records on the device are worth nothing without the state: the next start removes them.
+        // Without the state, the next start does not know which channels the records are for.
         let is_durable = is_durable || registry.is_fsync && !dir.path().exists();
         let saved = registry.mark_format().and_then(|()| dir.write_state(&state, is_durable));
         registry.health.tried(Task::Copy, Some(&chapter.topic), saved.as_ref().err());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use grapevine_broker::{KnownPart, Role as PartRole};
 use grapevine_gossip::NodeId;
-use grapevine_protocol::Moment;
+use grapevine_protocol::{ChannelName, Moment};
 use grapevine_replication::{Chapter, Input, Role};
 use grapevine_storage::{Cursor, Ranges};
 use tracing::{error, info, warn};
@@ -102,6 +102,13 @@ impl Worker {
         if let Some(finished) = self.replication().state.lock().core.finished(chapter) {
             known.channels.clone_from(finished);
         }
+        if known.lacks_channels() {
+            // Its writer may have had channels that this node lacks.
+            let names = self.registry.cluster.channels_for_new_topic(&chapter.topic);
+            for channel in names.iter().filter_map(|name| ChannelName::new(name).ok()) {
+                topic.create_channel(&channel);
+            }
+        }
         let messages = self.add(chapter, &topic, known)?;
         if chapter.writer != self.replication().me && messages > 0 {
             let (topic, writer) = (&chapter.topic, chapter.writer);
@@ -136,7 +143,7 @@ impl Worker {
         let Some(topic) = self.topic_of(chapter).filter(|it| it.forget_part(chapter.name())) else {
             return self.remove(chapter);
         };
-        // A start removes a folder without a state, unless the journal names it.
+        // A start delivers a folder without a state again, unless the journal names it.
         topic.save();
         self.replication().places.end_waiting(chapter);
         self.replication().places.set(chapter, Place::Alone(topic));

@@ -52,9 +52,6 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 /// Time between two heartbeats of a leg, unless `-max-heartbeat-interval` is shorter.
 const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
 
-/// The shortest time for which a stopping gateway waits for the answers of its clients.
-const STOP_TIME_MIN: Duration = Duration::from_secs(2);
-
 /// Bytes on their way in each direction of the leg to the own node.
 const PIPE_BYTES: usize = 64 * 1024;
 
@@ -164,16 +161,15 @@ impl Gateway {
     }
 
     /// Takes no more clients and messages, and waits until the clients have answered those that
-    /// they have. So a restart doubles nothing.
-    pub(super) async fn stop(&self) {
+    /// they have, at most until `deadline`. So a restart doubles nothing.
+    pub(super) async fn stop(&self, deadline: tokio::time::Instant) {
         self.stop.send_replace(true);
         let ended = async {
             while self.figures.consumers.get() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let time_max = self.options.drain_on_stop.max(STOP_TIME_MIN);
-        if tokio::time::timeout(time_max, ended).await.is_err() {
+        if tokio::time::timeout_at(deadline, ended).await.is_err() {
             warn!("clients of the gateway have not answered in time; their messages come again");
         }
     }

@@ -16,6 +16,7 @@ use crate::node::http::gateway::Outside;
 use crate::node::listeners::GatewayListeners;
 use crate::node::settings::session_options;
 use crate::node::start::{CLOSE_TIME_MAX, StartError, Stopping};
+use crate::node::stop::Deadline;
 use crate::node::tcp::auth::Authenticator;
 use crate::node::tcp::upgrade::Tls;
 
@@ -64,7 +65,7 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let reason = stopping.wait().await;
     info!(reason, "stopping");
     tokio::select! {
-        () = gateway.stop() => {}
+        () = gateway.stop(Deadline::begin(options.drain_on_stop).of_answers()) => {}
         _ = stopping.wait() => {}
     }
     stop.send_replace(true);

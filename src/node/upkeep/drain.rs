@@ -63,7 +63,7 @@ impl Drain {
 #[derive(Debug, Serialize)]
 pub(crate) struct Unfinished {
     pub(crate) topic: String,
-    /// `None`: the messages wait for a channel, or for the end of the topic's pause.
+    /// `None`: the messages wait for a channel, for the topic to be resumed, or for a failover.
     pub(crate) channel: Option<String>,
     /// Number of messages that are queued, deferred or in flight.
     pub(crate) messages: u64,
@@ -122,6 +122,9 @@ impl Registry {
                 unfinished.push(left(Some(&channel.name), channel.unfinished()));
             }
         }
+        for (topic, messages) in self.replication.messages_without_server() {
+            unfinished.push(Unfinished { topic: topic.to_string(), channel: None, messages });
+        }
         unfinished.retain(|left| left.messages > 0);
         unfinished
     }
@@ -162,22 +165,27 @@ pub(crate) async fn emptied(registry: Arc<Registry>) {
     registry.remember_drain("");
 }
 
-/// Lets consumers take the remaining messages before the node stops, for at most `time_max`.
-/// Messages without consumers, and those that are due later, are kept for the next start.
+/// Before the node stops, waits until consumers have taken the remaining messages, and until nodes
+/// that stay have those with replicas. Takes `time_max` at most. Messages without
+/// consumers, and those that are due later, are not waited for unless they have replicas.
 pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
     registry.set_drain(true, false);
     info!(?time_max, "draining before the stop; another signal stops at once");
     let end = registry.clock.moment() + time_max;
-    let is_left = || registry.all_topics().iter().any(|topic| topic.has_work_until(end));
-    let consumed = async {
+    let is_left = || {
+        registry.replication.is_handing_over()
+            || registry.all_topics().iter().any(|topic| topic.has_work_until(end))
+    };
+    let drained = async {
         let mut empty_rounds = 0;
+        // The last check follows the last pause, in which another node may begin to leave.
         while empty_rounds < EMPTY_ROUNDS {
-            empty_rounds = if is_left() { 0 } else { empty_rounds + 1 };
             tokio::time::sleep(ROUND).await;
+            empty_rounds = if is_left() { 0 } else { empty_rounds + 1 };
         }
     };
     // Either way the node stops.
-    let _ = tokio::time::timeout(time_max, consumed).await;
+    let _ = tokio::time::timeout(time_max, drained).await;
     let left: u64 = registry.unfinished().iter().map(|left| left.messages).sum();
     info!(left, "drained before the stop");
 }

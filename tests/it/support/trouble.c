@@ -33,3 +33,25 @@ ssize_t pwrite64(int fd, const void *from, size_t size, off_t at) {
     return -1;
 }
 #endif
+
+#ifdef WATCHES_RENAMES
+// Logs each file that replaces another one, and whether it was synced. A power cut may leave neither
+// file if it was not.
+#include <fcntl.h>
+#include <sys/stat.h>
+static __thread ino_t synced_last;
+
+int fdatasync(int fd) {
+    struct stat file;
+    if (!fstat(fd, &file)) synced_last = file.st_ino;
+    return syscall(SYS_fdatasync, fd);
+}
+
+int rename(const char *from, const char *to) {
+    struct stat file;
+    if (!access(to, F_OK) && !stat(from, &file) && !strstr(to, "/journal"))
+        dprintf(2, "replaced %s: %s\n", file.st_ino == synced_last ? "after a sync" : "unsynced", to);
+    synced_last = 0;
+    return syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
+}
+#endif

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_replication::{Chapter, ChapterState, Report, Role};
-use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, cut_at_hole};
+use grapevine_replication::{Chapter, Report, Role};
+use grapevine_storage::Salvage;
 
 use super::ledger::Handed;
 use super::names;
@@ -231,11 +231,17 @@ pub(crate) fn records_in(store: &Store, chapters: impl IntoIterator<Item = Chapt
     let mut records = Records::new();
     for chapter in chapters {
         let Some(dir) = store.chapter_dir(&chapter) else { continue };
-        let state = dir.main.read(CHAPTER_STATE_FILE).ok().flatten();
-        let state = state.and_then(|bytes| ChapterState::decode(&bytes)).unwrap_or_default();
-        // The next start cuts the log in the same way.
         let disk = dir.main.snapshot();
-        cut_at_hole(&disk, |from, to| state.needs_any(from, to)).ok();
+        // Records behind a hole count, wherever a start has put them.
+        if let Ok(Some(salvage)) = Salvage::find(disk.clone()) {
+            drop(salvage.records(&mut |record, seqs| {
+                if seqs.end == seqs.start + 1 {
+                    let place = (chapter.clone(), seqs.start);
+                    records.insert(place, number(record.body).unwrap_or(u64::MAX));
+                }
+                Ok(())
+            }));
+        }
         let Ok(mut log) = open_to_read(disk) else { continue };
         let read = log.read(log.start(), u64::MAX, &mut |record| {
             let place = (chapter.clone(), record.cursor.seq);

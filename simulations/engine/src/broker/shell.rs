@@ -26,6 +26,7 @@ use parts::waking;
 pub(crate) mod chapters;
 mod files;
 mod parts;
+mod salvage;
 
 /// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/tcp/session`.
 const PULL: PullLimits = PullLimits { messages_max: 512, bytes_max: 64 * 1024 };

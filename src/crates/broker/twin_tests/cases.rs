@@ -91,6 +91,38 @@ fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
     assert_eq!(numbers(&heir.pull("c", 100)), [0, 1, 2, 3, 4, 5]);
 }
 
+fn lose_states(twin: &mut Twin) {
+    for part in twin.server.copies.iter_mut().flat_map(|it| it.parts.values_mut()) {
+        part.known = crate::KnownPart::default();
+    }
+}
+
+#[test]
+fn all_durable_channels_get_a_part_whose_state_is_lost() {
+    let mut writer = after(&[Step::Create("c"), Step::Create("d")]);
+    writer.publish(3, 0);
+    writer.pull("d", 2);
+    writer.take(Step::Finish { channel: "d", pick: 0, count: 2 });
+    writer.server.tell_news();
+    lose_states(&mut writer);
+    writer.take(Step::Restart);
+    writer.server.tell_news();
+    assert_eq!(first_part(&writer).1.known.channels.len(), 2, "the other nodes are told");
+    assert_eq!(numbers(&writer.pull("c", 100)), [0, 1, 2]);
+    assert_eq!(numbers(&writer.pull("d", 100)), [2], "the journal knows what is finished");
+}
+
+#[test]
+fn a_part_whose_state_is_lost_waits_for_the_first_channel() {
+    let mut writer = with_messages(3);
+    writer.server.tell_news();
+    lose_states(&mut writer);
+    let mut heir = heir_of(&mut writer);
+    heir.take(Step::Restart);
+    heir.take(Step::Create("c"));
+    assert_eq!(numbers(&heir.pull("c", 100)), [0, 1, 2]);
+}
+
 #[test]
 fn a_backlog_that_was_finished_elsewhere_does_not_wait_for_the_first_channel() {
     let mut writer = after(&[Step::Publish { count: 3, delay_ms: 0 }]);

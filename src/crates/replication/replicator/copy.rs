@@ -7,9 +7,10 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::{Cursor, Ranges, Tries};
 
+use super::repair::Repair;
 use super::saving::Saving;
 use crate::chapter::{ChapterState, Claim};
-use crate::frame::News;
+use crate::frame::{News, RANGES_MAX};
 
 /// What a node does with its copy.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -33,6 +34,10 @@ pub(super) struct Copy {
     recent: BTreeMap<ChannelName, Ranges>,
     recent_from: u64,
     pub(super) saving: Saving,
+    /// When the regular round last saved the state.
+    pub(super) progress_saved: Moment,
+    /// Set while records wait behind a hole in the log.
+    pub(super) repair: Option<Repair>,
     /// The end of the log, and its end after the writes in progress.
     pub(super) end: Cursor,
     pub(super) next: Cursor,
@@ -57,6 +62,8 @@ pub(super) struct Copy {
     pub(super) began: Moment,
     /// The other nodes that should have copies. Publishers wait for these.
     pub(super) keepers: Vec<NodeId>,
+    /// While this node leaves and no keeper is complete: the one whose copy ignores `-repair-rate`.
+    pub(super) successor: Option<NodeId>,
     /// Publishers of records below this one know the number of copies.
     pub(super) settled: u64,
     /// When this node last took a role because of a claim.
@@ -110,6 +117,8 @@ impl Copy {
             recent: BTreeMap::new(),
             recent_from: 1,
             saving: Saving::default(),
+            progress_saved: now,
+            repair: None,
             end,
             next: end,
             heard_end: 0,
@@ -123,6 +132,7 @@ impl Copy {
             min: 1,
             began: now,
             keepers: Vec::new(),
+            successor: None,
             settled: end.seq,
             claimed: now,
             answered: BTreeSet::new(),
@@ -201,6 +211,9 @@ impl Copy {
         let (version, recent_from) = (self.version, self.recent_from);
         let told = std::mem::replace(&mut self.peer(to).told, version);
         if is_whole || told < recent_from {
+            if self.state.range_count() > RANGES_MAX {
+                self.peer(to).told = 0; // it gets only a part of them
+            }
             return Some(News { state: self.state.clone(), is_whole: true });
         }
         let recent =
@@ -222,7 +235,8 @@ impl Copy {
 
     /// Whether all records are finished, and no more are being written here.
     pub(super) fn is_over(&self) -> bool {
-        !self.is_written && self.next == self.end && self.state.is_finished(self.last())
+        let is_at_rest = !self.is_written && self.next == self.end && self.repair.is_none();
+        is_at_rest && self.state.is_finished(self.last())
     }
 
     /// The `clear` of a note: 1 + the end up to which this node needs nothing, even after a crash.

@@ -2,7 +2,7 @@
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, ORIGIN_BYTES_MAX, Span};
+use grapevine_storage::{Cursor, Span};
 
 use super::Replicator;
 use super::copy::{Copy, Role};
@@ -16,8 +16,9 @@ use crate::frame::{Frame, FrameError, Kind, News, WireCursor, Word, cursor, plac
 /// Bytes of a record besides its body.
 const RECORD_HEAD_BYTES: u64 = 40;
 
-/// Most bytes that a record has beside its head and its body: an origin, a key and an id.
-const BESIDE_BYTES_MAX: usize = ORIGIN_BYTES_MAX + 22;
+/// Most bytes of a record: its head, and what the length in it can say. `-max-msg-size` is no limit
+/// here, because it may be higher at the writer, or have been higher when the record was stored.
+const RECORD_BYTES_MAX: u64 = RECORD_HEAD_BYTES + u32::MAX as u64;
 
 /// The sender of a frame, and how far the sender has read.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +64,7 @@ impl Replicator {
             }
             Word::Records { index_base, first, end, bytes } => {
                 let span = Span { index_base, first: cursor(first), end: cursor(end) };
-                self.check(&span)?;
+                Self::check(&span)?;
                 self.take_piece(now, heard, Run { chapter, news, span, bytes: Vec::new() }, bytes)?;
             }
             Word::More { bytes } => {
@@ -96,13 +97,13 @@ impl Replicator {
     }
 
     /// Refuses records that are too long, or whose numbers contradict each other.
-    fn check(&self, span: &Span) -> Result<(), FrameError> {
+    fn check(span: &Span) -> Result<(), FrameError> {
         let Span { index_base, first, end } = *span;
         let count = end.seq.checked_sub(first.seq).filter(|&count| count > 0);
         let bytes = end.offset.checked_sub(first.offset);
         let (Some(count), Some(bytes)) = (count, bytes) else { return Err(FrameError::Turn) };
-        let longest = RECORD_HEAD_BYTES + (self.config.record_bytes_max + BESIDE_BYTES_MAX) as u64;
-        if bytes > longest.max(SPAN_BYTES_MAX as u64) || bytes / RECORD_HEAD_BYTES < count {
+        let longest = if count == 1 { RECORD_BYTES_MAX } else { SPAN_BYTES_MAX as u64 };
+        if bytes > longest || bytes / RECORD_HEAD_BYTES < count {
             return Err(FrameError::TooLong);
         }
         if index_base > first.seq { Err(FrameError::Turn) } else { Ok(()) }
@@ -141,7 +142,7 @@ impl Replicator {
             state.holders.extend([heard.from, self.me]);
             mutant!(C19, state.channels.pop_first());
             self.copies.insert(chapter.clone(), Copy::new(state, Cursor::default(), now));
-            // Saved before the records: after lost power, a start removes records without a state.
+            // Saved before the records, so that a start knows which channels they are for.
             self.save(&chapter, true);
         }
         let Some(copy) = self.copies.get_mut(&chapter) else { return };
@@ -260,7 +261,7 @@ impl Replicator {
     fn may_drop(&self, chapter: &Chapter, news: &ChapterState, end: Cursor) -> bool {
         let Some(copy) = self.copies.get(chapter) else { return false };
         let is_order = news.claim >= copy.state.claim || mutant!(C08);
-        let has_more = copy.state.first_kept(end.seq, copy.end.seq) < copy.end.seq;
+        let has_more = copy.state.needs_any(end.seq, copy.end_with_salvage());
         let is_known = news.covers(&copy.state) && !has_more;
         let is_at_rest = copy.role == Role::Holder && !copy.is_written && copy.next == copy.end;
         is_order && is_at_rest && self.is_quiet(copy) && (is_known || mutant!(C09))

@@ -10,7 +10,7 @@ pub(super) struct Saving {
     /// The caller was told to free records below this one.
     freed: u64,
     /// Whether there is a file, with all channels that this node has listed. Without a file the
-    /// next start removes the copy.
+    /// next start can only guess them.
     is_on_disk: bool,
     /// The version and the end for which a durable save was asked, with all records finished.
     clearing: Option<(u64, u64)>,

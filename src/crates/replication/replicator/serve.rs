@@ -12,6 +12,10 @@ use crate::chapter::{Chapter, ChapterState, Claim};
 use crate::events::{Leaving, Output};
 use crate::frame::Kind;
 
+/// A chapter ends when its state has more ranges of finished records, because each save writes all
+/// of them. Builds that read at most 2^20 ranges can then follow as long as consumers keep up.
+const OPEN_RANGES_MAX: usize = 1 << 18;
+
 impl Copy {
     /// Whether `node` has all records that a copy must have.
     fn is_whole_at(&self, node: NodeId) -> bool {
@@ -28,13 +32,16 @@ impl Replicator {
         if self.forget_if_clear(now, chapter) {
             return;
         }
-        if self.copies.get(chapter).is_some_and(|copy| !copy.saving.has(copy.version)) {
-            self.save(chapter, false); // files of finished records go only after this
-        }
         self.give(now, chapter); // records may have come from another copy
         let keepers = self.choose_keepers(now, chapter);
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         copy.keepers.clone_from(&keepers);
+        let is_safe = self.leaving == Leaving::No || keepers.iter().any(|it| copy.is_whole_at(*it));
+        copy.successor = keepers.first().copied().filter(|_| !is_safe);
+        if copy.is_written && !copy.is_ending && copy.state.range_count() > OPEN_RANGES_MAX {
+            copy.is_ending = true;
+            self.outputs.push_back(Output::End(chapter.clone()));
+        }
         let keepers: BTreeSet<NodeId> = keepers.into_iter().collect();
         if !keepers.is_subset(&copy.state.holders) {
             let holders = keepers.clone();

@@ -53,7 +53,8 @@ impl Copy {
     fn is_repair_at(&self, to: NodeId) -> bool {
         let has_publishers = self.state.claim.term == 0 && self.settled < self.end.seq;
         let is_at_rest = !self.is_written && !has_publishers;
-        self.role == Role::Serving && is_at_rest && to != self.state.claim.node
+        let is_awaited = to == self.state.claim.node || self.successor == Some(to);
+        self.role == Role::Serving && is_at_rest && !is_awaited
     }
 
     /// Whether `to` has no records, as far as this node knows.

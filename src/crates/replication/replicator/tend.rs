@@ -9,7 +9,7 @@ use grapevine_protocol::{Moment, TopicName};
 use super::Replicator;
 use super::copy::{Copy, Role};
 use crate::chapter::{Chapter, ChapterState, Claim};
-use crate::events::Output;
+use crate::events::{Leaving, Output};
 use crate::frame::Kind;
 
 /// How much longer the next holder in order waits before it claims a chapter.
@@ -28,6 +28,7 @@ impl Replicator {
         if was_refused {
             self.save(chapter, true);
         }
+        self.repair(now, chapter);
         match role {
             Role::Holder => self.hold(now, chapter),
             Role::Asking => self.decide(now, chapter),
@@ -55,19 +56,22 @@ impl Replicator {
             let others = self.streams.keys().copied().collect();
             return self.ask(now, chapter, &others);
         }
-        if !copy.saving.has(copy.version) && !mutant!(C11) {
-            self.save(chapter, false);
-        }
-        let Some(copy) = self.copies.get(chapter) else { return };
         if copy.is_wanted_back {
             return self.claim(now, chapter);
         }
         let (claim, is_void) = (copy.state.claim, copy.void == Some(copy.state.claim));
         if !is_void && claim.node != self.me && self.is_alive(claim.node, claim.epoch) {
+            let mut asked = BTreeSet::from([claim.node]);
+            // The server may leave too. Then this node must hear that another one has it all.
+            let is_needed = self.leaving != Leaving::No && self.to_hand_over(chapter, copy) > 0;
             if let Some(copy) = self.copies.get_mut(chapter) {
                 copy.gone_since = None;
+                if is_needed {
+                    asked.extend(&copy.state.holders);
+                    copy.hurry(now);
+                }
             }
-            return self.ask(now, chapter, &BTreeSet::from([claim.node]));
+            return self.ask(now, chapter, &asked);
         }
         // The last server claims first, if it is back. The other holders follow in order.
         let in_reach = copy.state.holders.iter().filter(|node| self.streams.contains_key(node));
@@ -76,6 +80,10 @@ impl Replicator {
         let patience = match claim.node == self.me {
             true if !is_void => Duration::ZERO,
             _ if is_void => CLAIM_STEP * before as u32,
+            // This copy may be the last one, and only a server can pass it on.
+            _ if self.leaving == Leaving::Drains && self.may_hand_over() => {
+                self.config.takeover_after.min(CLAIM_STEP) + CLAIM_STEP * before as u32
+            }
             _ => self.config.takeover_after + CLAIM_STEP * before as u32,
         };
         let Some(copy) = self.copies.get_mut(chapter) else { return };

@@ -20,6 +20,7 @@ impl Output {
                 | Self::Write { .. }
                 | Self::Free { .. }
                 | Self::Serve { .. }
+                | Self::Salvage(_)
                 | Self::Remove(_)
                 | Self::Forget(_)
         )
@@ -39,6 +40,7 @@ impl Output {
             | Self::Forget(chapter)
             | Self::Cease(chapter)
             | Self::End(chapter) => Some(chapter),
+            Self::Salvage(job) => Some(job.chapter()),
             Self::Send { .. }
             | Self::Close { .. }
             | Self::HangUp(_)

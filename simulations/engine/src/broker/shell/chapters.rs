@@ -12,8 +12,8 @@ use grapevine_replication::{
     Chapter, ChapterState, Config, Input, Output, Replicator, SPAN_BYTES_MAX, Wanted,
 };
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Cursor, Disk as _, Log, LogOptions, MemoryDisk, PartName, Span,
-    cut_at_hole,
+    Batch, CHAPTER_STATE_FILE, Cursor, Disk as _, Log, LogOptions, MemoryDisk, PartName, Salvage,
+    Span, has_records, lacks_room,
 };
 
 use super::Shell;
@@ -98,18 +98,31 @@ impl Shell {
         let (mut core, mut kept) = (Replicator::new(me, epoch, config), BTreeMap::new());
         for chapter in store.chapters() {
             let Some(dir) = store.chapter_dir(&chapter) else { continue };
-            let Some(bytes) = dir.main.read(CHAPTER_STATE_FILE)? else {
-                self.load_alone(store, &chapter, now)?;
-                continue;
-            };
-            let state = ChapterState::decode(&bytes).unwrap_or_default();
-            if state.holders.len() > 1 {
-                cut_at_hole(&dir.main, |from, to| state.needs_any(from, to))?;
+            let file = dir.main.read(CHAPTER_STATE_FILE)?;
+            if file.is_none() {
+                if self.load_alone(store, &chapter, now)? {
+                    continue;
+                }
+                if !has_records(&dir.main)? {
+                    store.remove_chapter(&chapter);
+                    continue;
+                }
             }
+            let state = file.and_then(|bytes| ChapterState::decode(&bytes));
+            let state =
+                state.unwrap_or_else(|| ChapterState::assumed(&chapter, me, wanted.replicas));
+            match state.set_aside_behind_hole(&dir.main) {
+                Err(error) if !lacks_room(&error) => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+            let set_aside = Salvage::find(dir.main.clone())?.map(|it| it.end()).transpose()?;
             let copy = KeptCopy::open(dir.main, self.file_options().log)?;
             let end = copy.end();
             let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
             core.handle(now.mono, found);
+            if let Some(end) = set_aside {
+                core.handle(now.mono, Input::SetAside { chapter: &chapter, end });
+            }
             if let Some(topic) = self.topic_for(&chapter)
                 && chapter.writer == me
                 && topic.lock().is_ordered()
@@ -123,15 +136,14 @@ impl Shell {
         Ok(())
     }
 
-    /// Loads a chapter that the other nodes have forgotten, if its topic still keeps it. Any other
-    /// folder without a state was left by an unfinished removal.
-    fn load_alone(&mut self, store: &mut Store, chapter: &Chapter, now: Now) -> io::Result<()> {
+    /// Loads a chapter that the other nodes have forgotten. Returns `false` unless its topic keeps
+    /// it as such.
+    fn load_alone(&mut self, store: &Store, chapter: &Chapter, now: Now) -> io::Result<bool> {
         let topic = self.topic_for(chapter);
         if topic.is_some_and(|it| it.lock().resting_parts().contains(&(chapter.name(), true))) {
-            return self.add(store, chapter, KnownPart::default(), now);
+            return self.add(store, chapter, KnownPart::default(), now).map(|()| true);
         }
-        store.remove_chapter(chapter);
-        Ok(())
+        Ok(false)
     }
 
     /// Passes an input to the core of copies.
@@ -213,7 +225,6 @@ impl Shell {
                 self.tell(now, Input::Read { chapter: &chapter, to, from, records });
             }
             Output::Save { chapter, state, version, is_durable } => {
-                let is_durable = is_durable || self.options.is_fsync;
                 if self.keeps_alone(&chapter) {
                     self.remove(store, &chapter); // another node has brought it back
                 }
@@ -256,12 +267,17 @@ impl Shell {
             | Output::Wished { .. }
             | Output::Ordered
             | Output::Serve { .. }
+            | Output::Salvage(_)
             | Output::Acknowledge { .. } => {} // carried out by `World`
         }
     }
 
     /// The open log of a copy that is no part of a topic here.
-    fn kept(&mut self, store: &mut Store, chapter: &Chapter) -> io::Result<&KeptCopy<MemoryDisk>> {
+    pub(super) fn kept(
+        &mut self,
+        store: &mut Store,
+        chapter: &Chapter,
+    ) -> io::Result<&KeptCopy<MemoryDisk>> {
         let options = self.file_options().log;
         let copies = self.copies.as_mut().ok_or(io::ErrorKind::NotFound)?;
         if !copies.kept.contains_key(chapter) {
@@ -284,7 +300,7 @@ impl Shell {
         }
     }
 
-    fn write(
+    pub(super) fn write(
         &mut self,
         store: &mut Store,
         chapter: &Chapter,

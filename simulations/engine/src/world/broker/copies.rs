@@ -202,6 +202,10 @@ impl World<'_> {
                     self.tell_copies(b, index, Input::NotServed(&chapter));
                 }
             }
+            Output::Salvage(job) => {
+                let new = shell.salvage(&mut host.store, &job, now);
+                b.copies.moved(copies::records_in(&host.store, new));
+            }
             other => shell.carry_out(&mut host.store, other, now),
         }
         Ok(())

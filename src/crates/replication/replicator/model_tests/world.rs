@@ -205,9 +205,11 @@ impl World {
                 self.answer(x, &chapter, through, copies);
                 Ok(())
             }
-            Output::Close { .. } | Output::HangUp(_) | Output::Wished { .. } | Output::Ordered => {
-                Ok(())
-            }
+            Output::Close { .. }
+            | Output::HangUp(_)
+            | Output::Wished { .. }
+            | Output::Ordered
+            | Output::Salvage(_) => Ok(()),
         }
     }
 

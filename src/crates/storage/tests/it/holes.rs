@@ -1,11 +1,15 @@
-//! What lost power leaves in the log of a copy, and which records other nodes then send again.
+//! What damage and lost power leave in the log of a replica, and that no good record is lost.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, Cursor, Disk as _, Log, LogOptions, MemoryDisk, Mode, cut_at_hole};
+use grapevine_storage::{
+    Batch, Cursor, Disk as _, Log, LogOptions, Marks, MemoryDisk, Mode, Salvage, SyncHandle as _,
+    set_aside_behind_hole,
+};
 
-const RECORDS: u64 = 60;
+const RECORDS: u64 = 40;
 
 fn open(disk: &MemoryDisk) -> Log<MemoryDisk> {
     let options =
@@ -13,60 +17,162 @@ fn open(disk: &MemoryDisk) -> Log<MemoryDisk> {
     Log::open(disk.clone(), options).expect("opens").0
 }
 
-/// A log of several files, and their names.
+/// A log of several files, and their names. Each record has 64 bytes, a key, and its seq as its id.
 fn written() -> (MemoryDisk, Vec<String>) {
     let disk = MemoryDisk::default();
     let mut log = open(&disk);
     for number in 0..RECORDS {
         let mut batch = Batch::new();
-        batch.push(format!("message {number}").as_bytes(), 0);
-        log.append(&mut batch, number + 1, 1, 0).expect("writes");
+        let marks = Marks { key: Some(7), id: None };
+        batch.push_marked(format!("message {number:012}").as_bytes(), 0, marks);
+        log.append(&mut batch, number, 1, 0).expect("writes");
     }
     let names = disk.list().expect("lists");
     assert!(names.len() >= 3, "{names:?}");
     (disk, names)
 }
 
-/// The numbers of the records that can be read.
+/// The ids of the records that the log has.
 fn records(disk: &MemoryDisk) -> Vec<u64> {
-    let (mut log, mut seqs) = (open(disk), Vec::new());
+    let (mut log, mut ids) = (open(disk), Vec::new());
     log.read(Cursor::default(), u64::MAX, &mut |record| {
-        seqs.push(record.cursor.seq);
+        ids.push(record.id);
         ControlFlow::Continue(())
     })
     .expect("reads");
-    seqs
+    ids
+}
+
+/// The ids of the records that are set aside.
+fn set_aside(disk: &MemoryDisk) -> Vec<u64> {
+    let mut ids = Vec::new();
+    if let Some(salvage) = Salvage::find(disk.clone()).expect("lists") {
+        let read = salvage.records(&mut |record, seqs| {
+            assert!(seqs.contains(&record.id), "{} is not in {seqs:?}", record.id);
+            ids.push(record.id);
+            Ok(())
+        });
+        read.expect("reads");
+    }
+    ids
+}
+
+/// The ids that are neither in the log nor set aside.
+fn lost(disk: &MemoryDisk) -> Vec<u64> {
+    let left = BTreeSet::from_iter(records(disk).into_iter().chain(set_aside(disk)));
+    (0..RECORDS).filter(|id| !left.contains(id)).collect()
 }
 
 #[test]
-fn a_copy_ends_before_its_first_hole() {
+fn a_copy_ends_before_its_first_hole_and_keeps_what_follows() {
     let (disk, names) = written();
     disk.truncate(&names[1], disk.len(&names[1]).unwrap() / 2).unwrap();
     let all = records(&disk);
-    cut_at_hole(&disk, |_, _| false).unwrap();
+    assert!(!set_aside_behind_hole(&disk, |_| false).unwrap());
     assert_eq!(records(&disk), all, "these records are finished, and no copy needs them");
 
-    cut_at_hole(&disk, |_, _| true).unwrap();
+    assert!(set_aside_behind_hole(&disk, |_| true).unwrap());
     let left = records(&disk);
     assert!(left.len() > 1 && left.len() < all.len());
     assert_eq!(left, (0..left.len() as u64).collect::<Vec<_>>());
     assert_eq!(open(&disk).end().seq, left.len() as u64);
+    assert_eq!([left, set_aside(&disk)].concat(), all);
+    assert!(!set_aside_behind_hole(&disk, |_| true).unwrap(), "the next start finds no hole");
 }
 
 #[test]
 fn a_copy_without_its_beginning_begins_again() {
     let (disk, names) = written();
     disk.remove(&names[0]).unwrap();
-    cut_at_hole(&disk, |_, _| true).unwrap();
+    let all = records(&disk);
+    assert!(!set_aside_behind_hole(&disk, |hole| !hole.is_before_files).unwrap());
+    assert!(set_aside_behind_hole(&disk, |_| true).unwrap());
     assert_eq!(open(&disk).end(), Cursor::default());
+    assert_eq!(set_aside(&disk), all);
 }
 
 #[test]
-fn a_file_without_a_header_goes_with_those_after_it() {
-    let (disk, names) = written();
-    disk.truncate(&names[1], 19).unwrap();
-    let first = records(&disk).into_iter().take_while(|seq| format!("{seq:020}.seg") < names[1]);
-    let first = first.count() as u64;
-    cut_at_hole(&disk, |_, _| true).unwrap();
-    assert_eq!(open(&disk).end().seq, first);
+fn a_file_without_a_header_keeps_its_good_records() {
+    for file in 0..3 {
+        let (disk, names) = written();
+        disk.damage(&names[file], |bytes| bytes[..150].fill(0));
+        assert!(set_aside_behind_hole(&disk, |_| true).unwrap());
+        let first = 15 * file as u64;
+        assert_eq!(open(&disk).end().seq, first);
+        assert_eq!(lost(&disk), [first, first + 1], "file {file}");
+    }
+}
+
+#[test]
+fn one_wrong_bit_costs_one_record_at_most() {
+    let (whole, names) = written();
+    let last = names.last().unwrap();
+    for at in 0..whole.len(last).unwrap() as usize {
+        for bit in 0..8 {
+            let disk = whole.snapshot();
+            disk.damage(last, |bytes| bytes[at] ^= 1 << bit);
+            let of_own_log = lost(&disk.snapshot());
+            assert!(of_own_log.len() <= 1, "bit {bit} of byte {at}: {of_own_log:?}");
+            set_aside_behind_hole(&disk, |_| true).unwrap();
+            assert_eq!(lost(&disk), of_own_log, "bit {bit} of byte {at}");
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_or_lost_power_loses_nothing_that_is_being_set_aside() {
+    let (whole, names) = written();
+    whole.sync_handle(&Vec::from_iter(names.iter().map(String::as_str))).sync().unwrap();
+    whole.damage(&names[2], |bytes| bytes[80 + 2 * 64 + 50] ^= 1);
+    for room in (0..700).step_by(50) {
+        let disk = whole.snapshot();
+        disk.set_room(Some(room));
+        drop(set_aside_behind_hole(&disk, |_| true));
+        disk.crash(&mut |_| 0);
+        assert_eq!(lost(&disk), [32], "room for {room} bytes");
+    }
+}
+
+#[test]
+fn records_go_back_into_the_log_once_the_hole_is_filled() {
+    let (whole, names) = written();
+    let disk = whole.snapshot();
+    disk.damage(&names[2], |bytes| bytes[80 + 2 * 64 + 50] ^= 1);
+    set_aside_behind_hole(&disk, |_| true).unwrap();
+    let (mut log, salvage) = (open(&disk), Salvage::find(disk.clone()).unwrap().unwrap());
+    assert_eq!(salvage.end().unwrap(), RECORDS);
+    let restore = |log: &mut Log<MemoryDisk>| {
+        let mut end = log.end();
+        let mut append = |_, span, bytes: &[u8]| log.append_span(span, bytes).map(|()| log.end());
+        salvage.restore(&mut end, &mut append).unwrap();
+        end.seq
+    };
+    assert_eq!(restore(&mut log), 32);
+
+    let mut bytes = Vec::new();
+    let span = open(&whole).read_span(log.end(), 3 * 64, &mut bytes).unwrap().unwrap();
+    log.append_span(span, &bytes).unwrap();
+    assert_eq!(restore(&mut log), RECORDS);
+    assert_eq!(records(&disk), records(&whole));
+}
+
+#[test]
+fn a_power_cut_may_empty_a_renamed_file_but_never_one_that_was_replaced() {
+    for keep in [0, 1, u64::MAX] {
+        let disk = MemoryDisk::default();
+        for name in ["renamed", "replaced"] {
+            disk.replace(name, b"old", true).unwrap();
+        }
+        disk.append("unsynced", 0, b"new").unwrap();
+        disk.rename("unsynced", "renamed").unwrap();
+        disk.replace("replaced", b"new", false).unwrap();
+        disk.crash(&mut |_| keep);
+        let left = ["renamed", "replaced"].map(|name| disk.read(name).unwrap().unwrap());
+        let wanted = match keep {
+            0 => ["", "old"],
+            1 => ["old", "new"],
+            _ => ["new", "new"],
+        };
+        assert_eq!(left, wanted.map(str::as_bytes));
+    }
 }

@@ -1,0 +1,170 @@
+//! Cases with real logs: damaged replicas, and nodes that leave with the only ones.
+
+mod nodes;
+
+use std::time::Duration;
+
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _};
+
+use self::nodes::Nodes;
+use crate::{Chapter, Config};
+
+const COUNT: u64 = 100;
+const BODY_BYTES: usize = 60;
+const SEGMENT: &str = "00000000000000000000.seg";
+
+/// Enough for a failover, and for the wait before records are salvaged.
+const A_WHILE: Duration = Duration::from_secs(30);
+
+/// Two nodes that have all messages, and are down.
+fn stopped_pair() -> (Nodes, Chapter) {
+    let mut nodes = Nodes::new(2, Config::default());
+    let (chapter, _) = nodes.publish(COUNT, BODY_BYTES);
+    nodes.kill(0);
+    nodes.kill(1);
+    (nodes, chapter)
+}
+
+fn flip_bit(nodes: &Nodes, index: usize, chapter: &Chapter, record: usize) {
+    let at = 80 + record * (40 + BODY_BYTES) + 50;
+    nodes.disk(index, chapter).unwrap().damage(SEGMENT, |bytes| bytes[at] ^= 1);
+}
+
+fn all_but(lost: &[u64]) -> Vec<u64> {
+    (0..COUNT).filter(|id| !lost.contains(id)).collect()
+}
+
+#[test]
+fn a_wrong_bit_in_the_last_replica_costs_one_message_until_another_node_returns() {
+    for (left, gone) in [(0, 1), (1, 0)] {
+        let (mut nodes, chapter) = stopped_pair();
+        flip_bit(&nodes, left, &chapter, 10);
+        nodes.start(left);
+        nodes.run(A_WHILE);
+        assert_eq!(nodes.consume(), all_but(&[10]));
+
+        nodes.start(gone);
+        nodes.run(A_WHILE);
+        assert!(nodes.consume().contains(&10));
+        nodes.run(A_WHILE);
+        assert!(nodes.are_empty());
+    }
+}
+
+#[test]
+fn wrong_bits_at_different_places_of_each_replica_cost_nothing() {
+    for (at_writer, at_keeper) in [(10, 20), (20, 10), (0, 1), (98, 0)] {
+        let (mut nodes, chapter) = stopped_pair();
+        flip_bit(&nodes, 0, &chapter, at_writer);
+        flip_bit(&nodes, 1, &chapter, at_keeper);
+        nodes.start(0);
+        nodes.start(1);
+        nodes.run(A_WHILE);
+        assert_eq!(nodes.consume(), all_but(&[]), "each message comes once");
+        nodes.run(A_WHILE);
+        assert!(nodes.are_empty());
+    }
+}
+
+#[test]
+fn the_same_wrong_bit_in_each_replica_costs_one_message() {
+    let (mut nodes, chapter) = stopped_pair();
+    for index in 0..2 {
+        flip_bit(&nodes, index, &chapter, 10);
+        nodes.start(index);
+    }
+    nodes.run(A_WHILE);
+    let mut ids = nodes.consume();
+    ids.dedup();
+    assert_eq!(ids, all_but(&[10]));
+}
+
+#[test]
+fn a_replica_without_its_first_block_gets_it_from_another() {
+    let (mut nodes, chapter) = stopped_pair();
+    nodes.disk(0, &chapter).unwrap().damage(SEGMENT, |bytes| bytes[..4096].fill(0));
+    nodes.start(0);
+    nodes.start(1);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume(), all_but(&[]));
+    assert_eq!(nodes.disk(0, &chapter).unwrap().list().unwrap(), [SEGMENT, CHAPTER_STATE_FILE]);
+}
+
+#[test]
+fn records_that_are_set_aside_outlast_a_restart_and_a_finished_log() {
+    let (mut nodes, chapter) = stopped_pair();
+    flip_bit(&nodes, 0, &chapter, 10);
+    nodes.start(0);
+    nodes.run(Duration::from_secs(3));
+    assert_eq!(nodes.consume(), Vec::from_iter(0..10));
+    nodes.run(Duration::from_secs(3));
+    nodes.kill(0);
+    nodes.start(0);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume(), Vec::from_iter(11..COUNT));
+}
+
+#[test]
+fn a_node_that_has_lost_a_state_learns_it_from_another_and_keeps_both_replicas() {
+    for damaged in 0..2 {
+        let (mut nodes, chapter) = stopped_pair();
+        nodes.disk(damaged, &chapter).unwrap().damage(CHAPTER_STATE_FILE, Vec::clear);
+        nodes.start(0);
+        nodes.start(1);
+        nodes.run(A_WHILE);
+        assert!((0..2).all(|index| nodes.disk(index, &chapter).is_some()));
+        assert_eq!(nodes.consume(), all_but(&[]));
+    }
+}
+
+#[test]
+fn a_message_gets_its_replica_whatever_its_size() {
+    let mut nodes = Nodes::new(2, Config::default());
+    let (chapter, keeper) = nodes.publish(1, 3 << 20);
+    assert!(nodes.disk(keeper, &chapter).unwrap().len(SEGMENT).unwrap() > 3 << 20);
+}
+
+#[test]
+fn partners_that_leave_together_wait_until_a_node_that_stays_has_everything() {
+    // At this rate a repair would take an hour.
+    let mut nodes = Nodes::new(3, Config { repair_rate: 1_000, ..Config::default() });
+    let (_, keeper) = nodes.publish(COUNT, 40_000);
+    nodes.drain(0);
+    assert_eq!(nodes.core(0).messages_to_hand_over(), 0, "the keeper stays");
+    nodes.drain(keeper);
+    for index in [0, keeper] {
+        assert_eq!(nodes.core(index).messages_to_hand_over(), COUNT);
+        assert!(nodes.core(index).may_hand_over());
+    }
+    nodes.run(Duration::from_secs(3));
+    for index in [0, keeper] {
+        assert_eq!(nodes.core(index).messages_to_hand_over(), 0);
+        nodes.kill(index);
+    }
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume(), all_but(&[]));
+}
+
+#[test]
+fn a_node_that_leaves_with_the_last_replica_passes_it_on() {
+    let mut nodes = Nodes::new(3, Config::default());
+    let (chapter, keeper) = nodes.publish(COUNT, BODY_BYTES);
+    nodes.kill(0);
+    nodes.drain(keeper);
+    assert_eq!(nodes.core(keeper).messages_to_hand_over(), COUNT);
+    assert_eq!(nodes.core(keeper).messages_without_server(), [(chapter.topic, COUNT)].into());
+    nodes.run(Duration::from_secs(4));
+    assert_eq!(nodes.core(keeper).messages_to_hand_over(), 0);
+    nodes.kill(keeper);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume(), all_but(&[]));
+}
+
+#[test]
+fn no_node_waits_when_all_leave() {
+    let mut nodes = Nodes::new(2, Config::default());
+    nodes.publish(COUNT, BODY_BYTES);
+    nodes.drain(0);
+    nodes.drain(1);
+    assert!(!nodes.core(0).may_hand_over() && !nodes.core(1).may_hand_over());
+}

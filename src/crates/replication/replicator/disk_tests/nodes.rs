@@ -1,0 +1,268 @@
+//! Nodes with real logs on disks in memory, and streams without delay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{ChannelName, Moment, TopicName};
+use grapevine_storage::{
+    Batch, CHAPTER_STATE_FILE, Cursor, Disk as _, Log, LogOptions, MemoryDisk, Mode, Salvage, Span,
+};
+
+use crate::{
+    Chapter, ChapterState, Config, Input, Leaving, Member, Output, Replicator, Role,
+    SPAN_BYTES_MAX, SalvageFiles, Wanted,
+};
+
+const STEP: Duration = Duration::from_millis(100);
+
+/// The chapters of one node.
+#[derive(Default)]
+struct Files {
+    disks: BTreeMap<Chapter, MemoryDisk>,
+    logs: BTreeMap<Chapter, Log<MemoryDisk>>,
+}
+
+impl Files {
+    fn log(&mut self, chapter: &Chapter) -> &mut Log<MemoryDisk> {
+        let disk = self.disks.entry(chapter.clone()).or_default();
+        self.logs.entry(chapter.clone()).or_insert_with(|| open(disk))
+    }
+}
+
+fn open(disk: &MemoryDisk) -> Log<MemoryDisk> {
+    let options =
+        LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 1 << 30, cache: Arc::default() };
+    Log::open(disk.clone(), options).unwrap().0
+}
+
+impl SalvageFiles for Files {
+    type Disk = MemoryDisk;
+
+    fn disk(&mut self, chapter: &Chapter) -> io::Result<MemoryDisk> {
+        Ok(self.disks.entry(chapter.clone()).or_default().clone())
+    }
+
+    fn append(&mut self, of: &Chapter, _: Cursor, span: Span, bytes: &[u8]) -> io::Result<Cursor> {
+        let log = self.log(of);
+        log.append_span(span, bytes).map(|()| log.end())
+    }
+
+    fn sync(&mut self, _: &Chapter) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn create(&mut self, chapter: &Chapter) -> io::Result<Log<MemoryDisk>> {
+        Ok(open(&self.disk(chapter)?))
+    }
+
+    fn discard(&mut self, chapter: &Chapter) {
+        self.logs.remove(chapter);
+        self.disks.remove(chapter);
+    }
+}
+
+#[derive(Default)]
+struct Node {
+    /// `None` while the node is down.
+    core: Option<Replicator>,
+    epoch: u64,
+    leaving: Leaving,
+    files: Files,
+}
+
+pub(super) struct Nodes {
+    nodes: Vec<Node>,
+    config: Config,
+    now: Moment,
+}
+
+pub(super) fn channel() -> ChannelName {
+    ChannelName::new("c").unwrap()
+}
+
+impl Nodes {
+    pub(super) fn new(count: usize, config: Config) -> Self {
+        let nodes = (0..count).map(|_| Node::default()).collect();
+        let mut all = Self { nodes, config, now: Moment(1_000_000_000) };
+        for index in 0..count {
+            all.start(index);
+        }
+        all
+    }
+
+    pub(super) fn core(&self, index: usize) -> &Replicator {
+        self.nodes[index].core.as_ref().unwrap()
+    }
+
+    pub(super) fn disk(&self, index: usize, chapter: &Chapter) -> Option<&MemoryDisk> {
+        self.nodes[index].files.disks.get(chapter)
+    }
+
+    fn tell(&mut self, index: usize, input: Input<'_>) {
+        if let Some(core) = &mut self.nodes[index].core {
+            core.handle(self.now, input);
+        }
+    }
+
+    fn running(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|index| self.nodes[*index].core.is_some()).collect()
+    }
+
+    fn tell_members(&mut self) {
+        for index in self.running() {
+            let others = self.running().into_iter().filter(|other| *other != index);
+            let members = others.map(|other| Member {
+                node: NodeId(other as u64),
+                epoch: self.nodes[other].epoch,
+                takes_copies: self.nodes[other].leaving == Leaving::No,
+                is_suspect: false,
+                is_near: false,
+                wire: 3,
+            });
+            let members = members.collect();
+            self.tell(index, Input::Members(members));
+        }
+    }
+
+    pub(super) fn start(&mut self, index: usize) {
+        let me = NodeId(index as u64);
+        let node = &mut self.nodes[index];
+        node.epoch += 1;
+        let epoch = node.epoch;
+        let mut core = Replicator::new(me, epoch, self.config);
+        for (chapter, disk) in &node.files.disks {
+            let state = disk.read(CHAPTER_STATE_FILE).unwrap();
+            let state = state.and_then(|bytes| ChapterState::decode(&bytes));
+            let state = state.unwrap_or_else(|| ChapterState::assumed(chapter, me, 2));
+            state.set_aside_behind_hole(disk).unwrap();
+            let end = open(disk).end();
+            let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
+            core.handle(self.now, found);
+            if let Some(salvage) = Salvage::find(disk.clone()).unwrap() {
+                core.handle(self.now, Input::SetAside { chapter, end: salvage.end().unwrap() });
+            }
+        }
+        let others = self.running();
+        self.nodes[index].core = Some(core);
+        self.tell_members();
+        for other in others {
+            let node = NodeId(other as u64);
+            self.tell(index, Input::Opened { node, epoch: self.nodes[other].epoch });
+            self.tell(other, Input::Opened { node: me, epoch });
+        }
+    }
+
+    pub(super) fn kill(&mut self, index: usize) {
+        self.nodes[index].core = None;
+        self.nodes[index].files.logs.clear();
+        for other in self.running() {
+            self.tell(other, Input::Lost(NodeId(index as u64)));
+        }
+        self.tell_members();
+    }
+
+    pub(super) fn drain(&mut self, index: usize) {
+        self.nodes[index].leaving = Leaving::Drains;
+        self.tell(index, Input::Leaving(Leaving::Drains));
+        self.tell_members();
+    }
+
+    /// Node 0 writes a chapter with two replicas and ends it. Each message has its seq as its id.
+    /// Returns the chapter, and the node with the other replica.
+    pub(super) fn publish(&mut self, count: u64, body_bytes: usize) -> (Chapter, usize) {
+        let topic = TopicName::new("t").unwrap();
+        let wanted = Wanted { replicas: 2, min: 2 };
+        let core = self.nodes[0].core.as_mut().unwrap();
+        let channels = BTreeSet::from([channel()]);
+        let chapter = core.begin(self.now, &topic, (&channels, false), wanted).unwrap();
+        let mut batch = Batch::new();
+        for _ in 0..count {
+            batch.push(&vec![b'x'; body_bytes], 0);
+        }
+        let log = self.nodes[0].files.log(&chapter);
+        log.append(&mut batch, 0, 1, 0).unwrap();
+        let end = log.end();
+        self.tell(0, Input::Ended { chapter: &chapter, end });
+        self.run(Duration::from_secs(1));
+        let keeper = (1..self.nodes.len()).find(|other| self.disk(*other, &chapter).is_some());
+        (chapter, keeper.expect("another node has a replica"))
+    }
+
+    pub(super) fn run(&mut self, time: Duration) {
+        let end = self.now + time;
+        while self.now < end {
+            self.now = self.now + STEP;
+            for index in self.running() {
+                self.tell(index, Input::Wake);
+            }
+            while let Some(index) = self.running().into_iter().find(|it| self.core(*it).has_work())
+            {
+                let output = self.nodes[index].core.as_mut().unwrap().poll().unwrap();
+                self.carry_out(index, output);
+            }
+        }
+    }
+
+    fn carry_out(&mut self, index: usize, output: Output) {
+        let files = &mut self.nodes[index].files;
+        match output {
+            Output::Send { to, frame } => {
+                self.tell(
+                    to.0 as usize,
+                    Input::Frame { from: NodeId(index as u64), bytes: &frame },
+                );
+            }
+            Output::Close { reason, .. } => panic!("node {index} closes a stream: {reason}"),
+            Output::Read { chapter, to, from } => {
+                let mut bytes = Vec::new();
+                let span = files.log(&chapter).read_span(from, SPAN_BYTES_MAX, &mut bytes).unwrap();
+                let records = span.map(|span| (span, &bytes[..]));
+                self.tell(index, Input::Read { chapter: &chapter, to, from, records });
+            }
+            Output::Save { chapter, state, version, .. } => {
+                files.disk(&chapter).unwrap().replace(CHAPTER_STATE_FILE, &state, true).unwrap();
+                self.tell(index, Input::Saved { chapter: &chapter, version, is_saved: true });
+            }
+            Output::Write { chapter, from, after, span, bytes } => {
+                let end = files.append(&chapter, after, span, &bytes).unwrap();
+                self.tell(index, Input::Written { chapter: &chapter, from, end, is_written: true });
+            }
+            Output::Salvage(job) => {
+                let salvaged = job.run(files);
+                self.tell(index, Input::Salvaged { chapter: job.chapter(), salvaged });
+            }
+            Output::Remove(chapter) | Output::Forget(chapter) => files.discard(&chapter),
+            _ => {}
+        }
+    }
+
+    /// Consumers take and finish all that the running nodes serve. Returns the ids, sorted.
+    pub(super) fn consume(&mut self) -> Vec<u64> {
+        let mut ids = Vec::new();
+        for index in self.running() {
+            let reports = self.core(index).report();
+            for report in reports.iter().filter(|report| report.role == Role::Serving) {
+                let chapter = &report.chapter;
+                let finished = self.core(index).finished(chapter).unwrap()[&channel()].clone();
+                let log = self.nodes[index].files.log(chapter);
+                let read = log.read(log.start(), u64::MAX, &mut |record| {
+                    ids.extend((!finished.contains(record.cursor.seq)).then_some(record.id));
+                    ControlFlow::Continue(())
+                });
+                let done = [(0, read.unwrap().seq)].into_iter().collect();
+                self.tell(index, Input::Finished { chapter, channel: &channel(), done: &done });
+            }
+        }
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Whether no running node has any file left.
+    pub(super) fn are_empty(&self) -> bool {
+        self.running().into_iter().all(|index| self.nodes[index].files.disks.is_empty())
+    }
+}

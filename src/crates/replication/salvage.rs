@@ -1,0 +1,216 @@
+//! Gives the good records behind a hole in a log back to the cluster.
+//!
+//! A start ends such a log before the hole and sets the rest aside. Once another node has filled
+//! the hole, the rest goes back into the log. If none can, the rest becomes a new chapter. The old
+//! one still lacks the hole's records and does not call them finished, so a node that returns with
+//! them has them delivered.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+
+use grapevine_storage::{
+    Batch, CHAPTER_STATE_FILE, Cursor, Disk, Hole, Log, Ranges, Salvage, Span,
+    set_aside_behind_hole,
+};
+
+use crate::chapter::{Chapter, ChapterState, Claim};
+
+/// Bytes of records that are appended to the new chapter at a time.
+const BATCH_BYTES: usize = 256 * 1024;
+
+impl ChapterState {
+    /// Prepares the log of this chapter at a start: see [`set_aside_behind_hole`]. Returns whether
+    /// it had a hole.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error.
+    pub fn set_aside_behind_hole<D: Disk>(&self, disk: &D) -> io::Result<bool> {
+        if self.holders.len() <= 1 && !self.lacks_channels() {
+            return Ok(false); // no other node can fill a hole, so readers skip it
+        }
+        set_aside_behind_hole(disk, |hole: Hole| {
+            // Only the lost state could tell that the first files were finished and removed.
+            let is_removed = hole.is_before_files && self.lacks_channels();
+            !is_removed && self.needs_any(hole.from, hole.until)
+        })
+    }
+}
+
+/// The files that a [`SalvageJob`] works on.
+pub trait SalvageFiles {
+    /// The kind of disk.
+    type Disk: Disk;
+
+    /// The folder of a chapter.
+    ///
+    /// # Errors
+    ///
+    /// It cannot be used.
+    fn disk(&mut self, chapter: &Chapter) -> io::Result<Self::Disk>;
+
+    /// Appends records to the log of a chapter, which must reach `end`. Returns its new end.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error.
+    fn append(&mut self, to: &Chapter, end: Cursor, at: Span, bytes: &[u8]) -> io::Result<Cursor>;
+
+    /// Makes the log of a chapter durable.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error.
+    fn sync(&mut self, chapter: &Chapter) -> io::Result<()>;
+
+    /// Creates the durable folder of a new chapter, and opens its log.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error.
+    fn create(&mut self, chapter: &Chapter) -> io::Result<Log<Self::Disk>>;
+
+    /// Removes a new chapter that could not be written whole.
+    fn discard(&mut self, chapter: &Chapter);
+}
+
+/// Work on the records that were set aside from the log of a chapter.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct SalvageJob {
+    chapter: Chapter,
+    state: ChapterState,
+    /// Where the log ends.
+    end: Cursor,
+    /// The new chapter for records that do not continue the log. `None`: they wait.
+    new: Option<Chapter>,
+}
+
+/// The result of a [`SalvageJob`].
+#[derive(Debug)]
+pub struct Salvaged {
+    /// Where the log of the chapter ends now.
+    pub end: Cursor,
+    /// What became of the records that did not continue it.
+    pub rest: io::Result<SalvageRest>,
+}
+
+/// What became of the records that were set aside, and did not continue their log.
+#[derive(Debug)]
+pub enum SalvageRest {
+    /// No channel needs any, and their files are gone.
+    Nothing,
+    /// They wait for another node to fill the hole.
+    Waiting,
+    /// They are a new chapter, and their old files are gone.
+    Moved {
+        /// The new chapter.
+        chapter: Chapter,
+        /// Its state, which is saved.
+        state: Box<ChapterState>,
+        /// Where its log ends.
+        end: Cursor,
+    },
+}
+
+impl SalvageJob {
+    pub(crate) const fn new(
+        chapter: Chapter,
+        state: ChapterState,
+        end: Cursor,
+        new: Option<Chapter>,
+    ) -> Self {
+        Self { chapter, state, end, new }
+    }
+
+    /// The chapter whose log has the hole.
+    pub const fn chapter(&self) -> &Chapter {
+        &self.chapter
+    }
+
+    /// Does the work. After a crash at any point, each record is in at least one place.
+    pub fn run(&self, files: &mut impl SalvageFiles) -> Salvaged {
+        let mut end = self.end;
+        let rest = self.salvage(files, &mut end);
+        Salvaged { end, rest }
+    }
+
+    /// Moves `end` only over records that are durable.
+    fn salvage(&self, files: &mut impl SalvageFiles, end: &mut Cursor) -> io::Result<SalvageRest> {
+        let Some(salvage) = Salvage::find(files.disk(&self.chapter)?)? else {
+            return Ok(SalvageRest::Nothing);
+        };
+        let mut restored = *end;
+        salvage.restore(&mut restored, &mut |after, span, bytes| {
+            files.append(&self.chapter, after, span, bytes)
+        })?;
+        // This also covers records from other nodes, which replace those that were set aside.
+        files.sync(&self.chapter)?;
+        *end = restored;
+        let mut is_needed = false;
+        salvage.records(&mut |_, seqs| {
+            is_needed |= self.needs(&seqs, restored);
+            Ok(())
+        })?;
+        let rest = match &self.new {
+            _ if !is_needed => SalvageRest::Nothing,
+            None => return Ok(SalvageRest::Waiting),
+            Some(new) => {
+                let moved =
+                    files.create(new).and_then(|log| self.copy(&salvage, restored, new, log));
+                moved.inspect_err(|_| files.discard(new))?
+            }
+        };
+        // If that fails, the next start finds the files again, which only causes duplicates.
+        drop(salvage.remove());
+        Ok(rest)
+    }
+
+    /// Whether a channel may need the record with one of `seqs`, and a log up to `end` lacks it.
+    fn needs(&self, seqs: &Range<u64>, end: Cursor) -> bool {
+        self.state.first_needed(seqs.start.max(end.seq), seqs.end) < seqs.end
+    }
+
+    /// Writes the needed records into the log of chapter `new`, and then its state.
+    fn copy<D: Disk>(
+        &self,
+        salvage: &Salvage<D>,
+        end: Cursor,
+        new: &Chapter,
+        mut log: Log<D>,
+    ) -> io::Result<SalvageRest> {
+        let names = self.state.channels.keys();
+        let mut channels = BTreeMap::from_iter(names.map(|name| (name.clone(), Ranges::new())));
+        let mut batch = Batch::new();
+        salvage.records(&mut |record, seqs| {
+            if !self.needs(&seqs, end) {
+                return Ok(());
+            }
+            let new_seq = log.end().seq + batch.len() as u64;
+            for (old, new) in self.state.channels.values().zip(channels.values_mut()) {
+                if old.first_missing(seqs.start.max(end.seq)) >= seqs.end {
+                    new.insert(new_seq, new_seq + 1);
+                }
+            }
+            batch.push_record(record);
+            if batch.bytes() >= BATCH_BYTES {
+                log.append(&mut std::mem::take(&mut batch), 0, 0, 0)?;
+            }
+            Ok(())
+        })?;
+        log.append(&mut batch, 0, 0, 0)?;
+        if let Some(syncing) = log.begin_sync()? {
+            log.end_sync(syncing.run())?;
+        }
+        let state = ChapterState {
+            channels,
+            is_early: self.state.is_early,
+            holders: [new.writer].into(),
+            claim: Claim { term: 0, node: new.writer, epoch: new.epoch },
+            replicas: self.state.replicas,
+            is_deleted: false,
+        };
+        log.disk().replace(CHAPTER_STATE_FILE, &state.encode(), true)?;
+        Ok(SalvageRest::Moved { chapter: new.clone(), state: Box::new(state), end: log.end() })
+    }
+}

@@ -1,0 +1,213 @@
+//! The records that a start has [set aside](crate::set_aside_behind_hole) behind a hole in a log.
+//!
+//! They are in segment files with other names, `<segment>.<number>.salvage`, which a log ignores.
+
+use std::io;
+use std::ops::{ControlFlow, Range};
+
+use crate::disk::{Disk, of_file};
+use crate::record::{Cursor, Record};
+use crate::resync::{first_record_in, resync_in};
+use crate::run::{Run, Span};
+use crate::segment::{SEGMENT_HEADER_BYTES, Segment, Stop, seq_in_name, walk};
+
+const SUFFIX: &str = ".salvage";
+
+/// Bytes read at a time, unless one record is longer.
+const READ_BYTES: u64 = 256 * 1024;
+
+/// The files with the records that were set aside from one log.
+#[derive(Debug)]
+pub struct Salvage<D> {
+    disk: D,
+    /// Ordered by the seqs of their first records. They may overlap after repeated damage.
+    files: Vec<File>,
+}
+
+#[derive(Debug)]
+struct File {
+    name: String,
+    segment: Segment,
+    /// Whether the file's header is good. Without it, `segment` is a guess from the file's name:
+    /// its records have the guessed seqs or lower ones, and their offsets are not known.
+    has_header: bool,
+}
+
+impl<D: Disk> Salvage<D> {
+    /// Finds the files on `disk`. `None`: there are none.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read.
+    pub fn find(disk: D) -> io::Result<Option<Self>> {
+        let mut files = Vec::new();
+        for name in disk.list()? {
+            let original = name.strip_suffix(SUFFIX).and_then(|name| name.rsplit_once('.'));
+            if let Some(seq) = original.and_then(|(segment, _number)| seq_in_name(segment)) {
+                files.push(File::open(&disk, &name, seq).map_err(|error| of_file(&name, error))?);
+            }
+        }
+        Ok((!files.is_empty()).then_some(Self { disk, files }))
+    }
+
+    /// A seq above those of all good records; 0 without any.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read.
+    pub fn end(&self) -> io::Result<u64> {
+        let mut end = 0;
+        for file in &self.files {
+            file.read(&self.disk, &mut |run| {
+                end = run.end.seq.max(end);
+                Ok(())
+            })?;
+        }
+        Ok(end)
+    }
+
+    /// Passes the records that continue a log without a gap to `append`, which returns the new end
+    /// of the log. `end` follows it, also if this fails later.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read, or the error of `append`.
+    pub fn restore(
+        &self,
+        end: &mut Cursor,
+        append: &mut dyn FnMut(Cursor, Span, &[u8]) -> io::Result<Cursor>,
+    ) -> io::Result<()> {
+        loop {
+            let before = *end;
+            for file in self.files.iter().filter(|file| file.has_header) {
+                if file.segment.first > *end || file.segment.end.offset <= end.offset {
+                    continue;
+                }
+                file.read(&self.disk, &mut |run| {
+                    if run.holds(end.offset) {
+                        let span =
+                            Span { index_base: run.index_base, first: run.first, end: run.end };
+                        *end = append(*end, span, run.bytes_from(run.first.offset))?;
+                    }
+                    Ok(())
+                })?;
+            }
+            // An earlier file may have what follows the last record of a later one.
+            if *end == before {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Passes each good record to `visit`, with the seqs that it may have had. That is one seq,
+    /// unless the header of its file is lost.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read, or the error of `visit`.
+    pub fn records(
+        &self,
+        visit: &mut dyn FnMut(&Record<'_>, Range<u64>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        for file in &self.files {
+            file.read(&self.disk, &mut |run| {
+                let mut result = Ok(());
+                let _ = run.visit(run.first, 0..u64::MAX, &mut |record| {
+                    let seq = record.cursor.seq;
+                    let lowest = if file.has_header { seq } else { file.segment.first.seq };
+                    result = visit(&record, lowest..seq + 1);
+                    if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                });
+                result
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Removes the files. Whatever is still needed of them must be durable in another place.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error.
+    pub fn remove(self) -> io::Result<()> {
+        self.files.iter().try_for_each(|file| self.disk.remove(&file.name))
+    }
+}
+
+impl File {
+    /// `seq`: the one in its name.
+    fn open<D: Disk>(disk: &D, name: &str, seq: u64) -> io::Result<Self> {
+        let mut head = [0; SEGMENT_HEADER_BYTES as usize];
+        let there = disk.read_at(name, 0, &mut head)?;
+        let decoded = Segment::decode_header(&head[..there])
+            .filter(|segment| segment.first.seq == seq && segment.index_base <= seq);
+        let mut segment = decoded.unwrap_or(Segment::empty(Cursor { seq, offset: 0 }, seq));
+        let bytes = disk.len(name)?.saturating_sub(SEGMENT_HEADER_BYTES);
+        segment.end = Cursor { seq: u64::MAX, offset: segment.first.offset.saturating_add(bytes) };
+        Ok(Self { name: name.to_owned(), segment, has_header: decoded.is_some() })
+    }
+
+    /// Passes the good records to `visit`, many at a time, and skips damage.
+    fn read<D: Disk>(
+        &self,
+        disk: &D,
+        visit: &mut dyn FnMut(&Run) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let Self { name, segment, has_header } = self;
+        let mut next = match has_header {
+            true => Some(segment.first),
+            false => first_record_in(disk, name, segment)?,
+        };
+        let mut run = Run { index_base: segment.index_base, ..Run::default() };
+        let mut wanted = READ_BYTES;
+        while let Some(first) = next {
+            let bytes = wanted.min(segment.end.offset - first.offset) as usize;
+            run.buffer.resize(bytes, 0);
+            if disk.read_at(name, segment.position(first.offset), &mut run.buffer)? < bytes {
+                return Err(of_file(name, io::ErrorKind::UnexpectedEof.into()));
+            }
+            let walked = walk(&run.buffer, first, segment.index_base, segment.end.offset);
+            if walked.records > 0 {
+                run.first = first;
+                run.end = walked.end;
+                visit(&run)?;
+            }
+            next = match walked.stop {
+                Stop::End => None,
+                Stop::Partial(record_bytes) => {
+                    wanted = record_bytes.max(READ_BYTES);
+                    Some(walked.end)
+                }
+                Stop::Damaged(_) => resync_in(disk, name, segment, walked.end)?,
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Whether a folder has any file that may hold records: a segment, or one that was set aside.
+///
+/// # Errors
+///
+/// The disk cannot be read.
+pub fn has_records<D: Disk>(disk: &D) -> io::Result<bool> {
+    for name in disk.list()? {
+        let is_segment = seq_in_name(&name).is_some() || name.ends_with(SUFFIX);
+        if is_segment && disk.len(&name)? > SEGMENT_HEADER_BYTES {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A name under which a segment can be set aside without replacing any of `names`.
+pub(crate) fn unused_name(segment: &str, names: &[String]) -> String {
+    let mut number = 0;
+    loop {
+        let name = format!("{segment}.{number}{SUFFIX}");
+        if names.binary_search(&name).is_err() {
+            return name;
+        }
+        number += 1;
+    }
+}

@@ -1,0 +1,59 @@
+//! The waits of a stop, which share one deadline.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::start::{CLOSE_TIME_MAX, Node};
+use super::upkeep::drain;
+
+/// The shortest time for which a stop waits for the answers of the gateway's clients.
+const ANSWER_TIME_MIN: Duration = Duration::from_secs(2);
+
+/// The times by which a stop ends its waits. A supervisor kills a node that takes longer than it
+/// was told, before the node has synced its files.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline {
+    began: Instant,
+    drain_on_stop: Duration,
+}
+
+impl Deadline {
+    /// The deadline of a stop that begins now.
+    pub(super) fn begin(drain_on_stop: Duration) -> Self {
+        Self { began: Instant::now(), drain_on_stop }
+    }
+
+    /// When the gateway hands out no more messages, so that its clients have time to answer.
+    fn of_deliveries(self) -> Instant {
+        self.began + self.drain_on_stop - ANSWER_TIME_MIN.min(self.drain_on_stop / 4)
+    }
+
+    /// Until when the clients of the gateway may answer.
+    pub(super) fn of_answers(self) -> Instant {
+        self.began + self.drain_on_stop.max(ANSWER_TIME_MIN)
+    }
+
+    /// The end of all waits. Handing over and closing clients share the time after the answers.
+    pub(super) fn end(self) -> Instant {
+        self.of_answers() + CLOSE_TIME_MAX
+    }
+}
+
+/// Waits for consumers and for replicas, as `-drain-on-stop` allows, and stops the gateway.
+pub(super) async fn drain(node: &Node, deadline: Deadline) {
+    if deadline.drain_on_stop.is_zero() {
+        return node.gateway.stop(deadline.of_answers()).await;
+    }
+    let (is_drained, drained) = tokio::sync::oneshot::channel();
+    let of_node = async {
+        drain::before_stop(&node.registry, deadline.drain_on_stop).await;
+        let _ = is_drained.send(()); // the gateway may have stopped waiting for it
+    };
+    // The gateway stops last, because its clients may be the only consumers.
+    let of_gateway = async {
+        let _ = tokio::time::timeout_at(deadline.of_deliveries(), drained).await;
+        node.gateway.stop(deadline.of_answers()).await;
+    };
+    tokio::join!(of_node, of_gateway);
+}
