@@ -6,6 +6,7 @@ mod driver;
 mod figures;
 mod handle;
 mod names;
+mod port;
 pub mod side;
 mod state;
 mod stream;
@@ -33,11 +34,13 @@ use crate::producer::Producer;
 use crate::view::LookupView;
 use deletions::Deletions;
 use driver::Driver;
+use names::NamesFile;
 use state::StateDir;
 use watches::Watches;
 
 pub use figures::{Figures, Move, Moves};
 pub use handle::{Handle, Member};
+pub use port::{DEFAULT_PORT, ask_for_port};
 pub use watches::{WATCHES_MAX, Watch};
 
 /// Attempts to find a port that is free for both UDP and TCP.
@@ -51,6 +54,8 @@ const RECEIVE_BUFFER_BYTES: usize = 1024 * 1024;
 pub struct Config {
     /// Where to listen, UDP and TCP (`--gossip-address`). Port 0 picks one.
     pub bind: SocketAddr,
+    /// Whether nobody has named the port, so that it [gives way](ask_for_port) to other programs.
+    pub gives_way: bool,
     /// Address for other nodes, if it is not the bound one. Port 0: the bound port.
     pub advertise: Option<SocketAddr>,
     /// `host:port` of nodes to join through. The names are resolved again and again.
@@ -76,7 +81,8 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            bind: SocketAddr::from(([0, 0, 0, 0], 4162)),
+            bind: SocketAddr::from(([0, 0, 0, 0], DEFAULT_PORT)),
+            gives_way: false,
             advertise: None,
             seeds: Vec::new(),
             cluster_name: "default".to_owned(),
@@ -122,6 +128,8 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     let (socket, listener, bound) =
         bind(config.bind).map_err(|source| StartError::Bind { address: config.bind, source })?;
     let addr = address::advertised(&config, bound).await;
+    // A key or an address for other nodes shows that these are expected.
+    let gives_way = config.gives_way && config.keys.is_none() && config.advertise.is_none();
     let node = state.node(rand::random())?;
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = state.next_epoch(u64::try_from(wall.as_millis()).unwrap_or(0), rand::random())?;
@@ -143,7 +151,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     if let Some(keys) = config.keys {
         cluster.set_keys(now_since(started), keys, rand::random());
     }
-    names::restore(&mut cluster, now_since(started), &state.names());
+    let names = NamesFile::restore(&state, &mut cluster, now_since(started));
     let watches = Arc::new(Watches::default());
     let view = Arc::new(LookupView::new(started, watches.clone()));
     let shared = Arc::new(Shared {
@@ -153,9 +161,9 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
         deletions: Mutex::default(),
         moves: Mutex::default(),
         started,
-        local_address: addr,
+        addresses: Mutex::new(Addresses { bound, advertised: addr }),
+        gives_way,
         seeds: config.seeds.clone(),
-        port: bound.port(),
         poked: Notify::new(),
         synced: watch::Sender::new(false),
         left: watch::Sender::new(false),
@@ -163,7 +171,7 @@ pub async fn start(config: Config) -> Result<Handle, StartError> {
     });
     let handle = Handle { shared: Arc::clone(&shared) };
     handle.set_producer_info(config.producer);
-    task::spawn(Driver::new(shared, socket, listener, state).run());
+    task::spawn(Driver::new(shared, socket, listener, state, names).run());
     Ok(handle)
 }
 
@@ -187,6 +195,13 @@ fn now_since(started: Instant) -> ClusterTime {
     ClusterTime { at: Moment(nanos), wall_ns: i64::try_from(wall.as_nanos()).unwrap_or(i64::MAX) }
 }
 
+/// Where gossip listens, and where other nodes reach it.
+#[derive(Clone, Copy, Debug)]
+struct Addresses {
+    bound: SocketAddr,
+    advertised: SocketAddr,
+}
+
 #[derive(Debug)]
 struct Shared {
     /// The core. Locked for one call at a time, never across I/O.
@@ -196,10 +211,10 @@ struct Shared {
     deletions: Mutex<Deletions>,
     moves: Mutex<Moves>,
     started: Instant,
-    local_address: SocketAddr,
+    addresses: Mutex<Addresses>,
+    /// Whether gossip may move to another port.
+    gives_way: bool,
     seeds: Vec<String>,
-    /// The bound port.
-    port: u16,
     /// Wakes the task after a call on a handle.
     poked: Notify,
     synced: watch::Sender<bool>,
@@ -210,9 +225,7 @@ struct Shared {
 impl Shared {
     fn handle(&self, input: Input<'_>) {
         let mut cluster = self.cluster.lock();
-        let now = now_since(self.started);
-        cluster.handle(now, input);
-        names::inherit(&mut cluster, now);
+        cluster.handle(now_since(self.started), input);
         cluster.publish(&self.view);
     }
 

@@ -5,6 +5,7 @@
 //! owner's section shows the effect.
 
 mod audit;
+mod names;
 mod owners;
 mod replica;
 mod rows;
@@ -15,14 +16,16 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
+use self::names::Names;
 use self::owners::Inactive;
 use crate::NodeId;
 use crate::config::Timings;
 use crate::repair::Digest;
 use crate::section::{Applied, Delta, Key, Name, Section, Snapshot, Value};
-use crate::wish::{Wish, Wishes};
+use crate::wish::{Audience, Wish, Wishes};
 use owners::Owners;
 
+pub use self::names::{INHERITED_MAX, NAMES_FILE_BYTES_MAX, StoredNames, Witness};
 pub(crate) use self::replica::HeadOf;
 pub use replica::Replica;
 
@@ -52,8 +55,7 @@ pub struct Catalogue {
     dirty_producers: bool,
     /// Whether the last write found this node's section full. The change to true is logged.
     is_full: bool,
-    /// Names of forgotten sections.
-    orphans: Vec<Key>,
+    names: Names,
     /// Owners whose sections may have changed since the auditor last asked; `None` without an
     /// audit.
     touched: Option<BTreeSet<NodeId>>,
@@ -78,7 +80,7 @@ impl Catalogue {
             dirty_topics: BTreeSet::new(),
             dirty_producers: false,
             is_full: false,
-            orphans: Vec::new(),
+            names: Names::default(),
             touched: None,
         }
     }
@@ -150,7 +152,11 @@ impl Catalogue {
         mutant!(Canary, return false);
         let is_deletion = value.is_none();
         let is_tombstone = matches!(value, Some(Value::Registered { tombstoned_at_ns: Some(_) }));
-        let is_refused = !self.own.write(key.clone(), value);
+        let is_new = !is_deletion && self.own.entry(&key).is_none();
+        let is_refused = !self.own.write(key.clone(), value.clone());
+        if is_refused && is_new && self.own.is_full() && self.make_room_for(&key, now) {
+            return self.write(key, value, now);
+        }
         let was_full = std::mem::replace(&mut self.is_full, is_refused && self.own.is_full());
         if self.is_full && !was_full {
             tracing::warn!("too many topics and channels; other nodes do not learn of new ones");
@@ -166,22 +172,25 @@ impl Catalogue {
             self.tombstones.push_back((now, self.own.ver, key.clone()));
         }
         self.changed(self.me, std::slice::from_ref(&key));
+        self.note_own_write(&key, now);
         true
     }
 
     /// Applies a delta to the replica of `owner`, which is never this node.
     pub fn apply_delta(&mut self, owner: NodeId, delta: &Delta) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own section");
+        let is_first = self.before_apply(owner, delta.epoch);
         let applied = self.replica_mut(owner).section.apply_delta(delta);
-        self.after_apply(owner, &applied);
+        self.after_apply(owner, &applied, is_first);
         applied
     }
 
     /// As [`apply_delta`](Self::apply_delta), for a whole section.
     pub fn apply_snapshot(&mut self, owner: NodeId, snapshot: &Snapshot) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own section");
+        let is_first = self.before_apply(owner, snapshot.epoch);
         let applied = self.replica_mut(owner).section.apply_snapshot(snapshot);
-        self.after_apply(owner, &applied);
+        self.after_apply(owner, &applied, is_first);
         applied
     }
 
@@ -189,6 +198,9 @@ impl Catalogue {
     pub fn member_up(&mut self, owner: NodeId, epoch: u64) {
         mutant!(N02 && self.replica_mut(owner).detached_at().is_some(), return);
         mutant!(X04, self.replica_mut(owner).section.ver /= 2);
+        if self.replica_mut(owner).section.epoch < epoch {
+            self.orphan_names_of(owner);
+        }
         let replica = self.replica_mut(owner);
         if replica.active_epoch() != Some(epoch) {
             if replica.detached_at().is_some() && replica.section.epoch == epoch {
@@ -196,6 +208,7 @@ impl Catalogue {
             }
             replica.activate(epoch);
             self.inactive.remove(owner);
+            self.note_new_section();
             self.touch(owner);
             self.all_changed(owner);
         }
@@ -203,6 +216,7 @@ impl Catalogue {
 
     /// Marks `owner` as down. Its producers are hidden, and its section is kept for a while.
     pub fn member_down(&mut self, owner: NodeId, now: Moment) {
+        self.orphan_names_of(owner);
         if let Some(replica) = self.replicas.get_mut(&owner)
             && replica.active_epoch().is_some()
         {
@@ -213,11 +227,11 @@ impl Catalogue {
         }
     }
 
-    /// Removes everything of `owner`, which left or was down for too long.
+    /// Removes the section of `owner`, which left or was down for too long. Its names stay.
     pub fn forget(&mut self, owner: NodeId) {
         mutant!(X01, self.own.ver += 1);
+        self.orphan_names_of(owner);
         if let Some(replica) = self.replicas.remove(&owner) {
-            self.note_orphans(owner, &replica.section);
             let _none = self.digest.replace(owner, replica.counted, None);
             self.inactive.remove(owner);
             self.touch(owner);
@@ -245,6 +259,7 @@ impl Catalogue {
         }
         self.end_tombstones(now);
         self.forget_detached(now, luck);
+        self.tend_names(now);
         for topic in self.wishes.expire(now) {
             sometimes!("wish_expired");
             self.dirty_topics.insert(topic);
@@ -311,9 +326,9 @@ impl Catalogue {
     }
 
     /// Adds a wish to another owner. This node's rows show its effect from now on.
-    pub fn wish(&mut self, wish: Wish, now: Moment) {
+    pub fn wish(&mut self, wish: Wish, audience: Audience, now: Moment) {
         self.dirty_topics.insert(Arc::clone(&wish.topic));
-        if let Some(dropped) = self.wishes.add(wish, now) {
+        if let Some(dropped) = self.wishes.add(wish, audience, now) {
             self.dirty_topics.insert(dropped);
         }
     }
@@ -349,11 +364,27 @@ impl Catalogue {
         })
     }
 
-    fn after_apply(&mut self, owner: NodeId, applied: &Applied) {
+    /// Keeps the names of a section that one of `epoch` is about to replace. Returns whether this
+    /// node has nothing of that epoch yet.
+    fn before_apply(&mut self, owner: NodeId, epoch: u64) -> bool {
+        let is_first = self.section(owner).is_none_or(|section| section.epoch < epoch);
+        if is_first {
+            self.orphan_names_of(owner);
+        }
+        is_first
+    }
+
+    fn after_apply(&mut self, owner: NodeId, applied: &Applied, is_first: bool) {
         mutant!(X05, self.replica_mut(owner).section.ver += 1);
         let Applied::Changed(keys) = applied else { return };
         self.touch(owner);
         self.changed(owner, keys);
+        // The deletions in a section that is new here may be older than the names that are kept.
+        if is_first {
+            self.note_new_section();
+        } else {
+            self.note_writes(owner, keys);
+        }
         let section = self.replicas.get(&owner).map(|replica| &replica.section);
         if let Some(section) = section {
             self.wishes.fulfilled_by(owner, section);
@@ -382,12 +413,17 @@ impl Catalogue {
                     self.owners_of.remove(&key.topic);
                 }
             }
-            if self.touched.is_none() {
-                self.dirty_topics.insert(Arc::clone(&key.topic));
-            }
+            self.mark_dirty(&key.topic);
         }
         if records_changed {
             self.all_changed(owner);
+        }
+    }
+
+    /// Has the row of `topic` made anew, unless there is an audit.
+    fn mark_dirty(&mut self, topic: &Name) {
+        if self.touched.is_none() {
+            self.dirty_topics.insert(Arc::clone(topic));
         }
     }
 

@@ -11,6 +11,7 @@ mod datagrams;
 mod join;
 mod keys;
 mod kin;
+mod names;
 mod periodic;
 mod streams;
 
@@ -36,6 +37,7 @@ use crate::spread::Spread;
 use belonging::Belonging;
 use join::Join;
 use keys::Refusals;
+use names::Inheritance;
 use periodic::Periodic;
 use streams::Streams;
 
@@ -195,6 +197,7 @@ pub struct Cluster {
     pulls: BTreeMap<NodeId, compare::PullInFlight>,
     boot: Boot,
     belonging: Belonging,
+    inheritance: Inheritance,
     seal: Seal,
     /// Seals with the cluster's keys, if this node has any.
     sealer: Option<Sealer>,
@@ -232,6 +235,7 @@ impl Cluster {
             periodic: Periodic::new(&boot.timings, now.at, &mut rng),
             pulls: BTreeMap::new(),
             belonging: Belonging::new(boot.node, now.at),
+            inheritance: Inheritance::default(),
             boot,
             seal,
             sealer: None,
@@ -368,6 +372,7 @@ impl Cluster {
     /// packets.
     fn after_input(&mut self, now: Moment) {
         self.take_changes(now);
+        self.keep_names(now);
         for identity in self.membership.take_failed_probes() {
             self.confirm_refusal(now, identity, 1);
         }
@@ -436,6 +441,8 @@ pub struct Sizes {
     pub wishes: usize,
     /// Keys of owners that are down.
     pub detached_keys: usize,
+    /// Names that are kept for nodes that are gone.
+    pub inherited: usize,
     /// Streams opened by this node.
     pub outbound: usize,
     /// Streams opened by others.
@@ -468,6 +475,7 @@ impl Cluster {
             left: self.membership.left().len(),
             wishes: self.catalogue.wishes_ref().len(),
             detached_keys: self.catalogue.inactive_keys(),
+            inherited: self.catalogue.inherited_count(),
             outbound,
             inbound,
             staged_bytes,

@@ -86,6 +86,8 @@ pub const POINTS: &[&str] = &[
     "wish_expired",
     "tombstone_ended",
     "draining",
+    "name_inherited",
+    "name_released",
     // This node.
     "stall_noticed",
     "slowness_raised",

@@ -21,6 +21,7 @@
 //! - Versions only grow. Each start takes a new epoch, on disk before other nodes see it.
 //! - A member that is down is hidden, and its section is kept for ten minutes. A member that left
 //!   is forgotten at once.
+//! - A durable name of a topic or channel stays until it is deleted, also without its node.
 //! - Rumours may be lost. Comparing digests finds every difference.
 
 #[macro_use]

@@ -107,6 +107,7 @@ mutants! {
     Y09 Brokers "a checkpoint that was not written counts as written",
     Y10 Brokers "with fsync, what is acknowledged is not yet on the device",
     Y11 Brokers "an fsync that failed is tried again, and counts if it succeeds then",
+    Y12 Brokers "the names of topics and channels leave with their node",
 
     P01 Policies "a full queue drops everything that waits",
     P02 Policies "a full queue takes messages all the same",

@@ -12,7 +12,7 @@ use crate::cluster::ClusterTime;
 use crate::envelope::WIRE_VERSION;
 use crate::producer::{KeyIds, Producer, ProducerRecord};
 use crate::section::{Key, ProducerId, Value};
-use crate::wish::{What, Wish};
+use crate::wish::{Audience, What, Wish};
 
 /// Nsqds that registered at this node by nsqlookupd's TCP protocol.
 #[derive(Debug)]
@@ -149,8 +149,36 @@ impl Registrar<'_> {
     /// `/topic/delete`, or `/channel/delete` with a channel: the name and every registration of
     /// it, in all sections.
     pub fn delete_registrations(&mut self, topic: &str, channel: Option<&str>) {
-        let what = || channel.map_or(What::DeleteTopic, |name| What::DeleteChannel(name.into()));
-        self.wish_everywhere(topic, |_| Some(what()));
+        self.catalogue.drop_names(topic, channel, self.now.at);
+        self.wish_everywhere(topic, |_| Some(What::delete(channel)));
+    }
+
+    /// Deletes the name of a topic or channel wherever it is kept without an nsqd that runs. An
+    /// nsqd that has the topic or channel stays listed, so that consumers find its messages.
+    pub fn delete_name(&mut self, topic: &str, channel: Option<&str>) {
+        self.catalogue.drop_names(topic, channel, self.now.at);
+        for key in self.keys_of(ProducerId::NAMES, topic, channel) {
+            self.write(key, None);
+        }
+        let name = Key::new(ProducerId::NAMES, topic, channel.unwrap_or_default());
+        for owner in self.catalogue.other_owners(topic) {
+            let Some(section) = self.catalogue.section(owner) else { continue };
+            let audience = match self.catalogue.running_section(owner) {
+                _ if !section.hosts(&name) => Audience::Owner,
+                None => Audience::Members,
+                Some(_) => continue,
+            };
+            let wish = Wish {
+                owner,
+                epoch: section.epoch,
+                as_of: section.ver,
+                topic: topic.into(),
+                what: What::delete(channel),
+            };
+            if wish.applies_to(section) {
+                self.catalogue.wish(wish, audience, self.now.at);
+            }
+        }
     }
 
     /// `/topic/tombstone`: hides the producer at `node` (`broadcast_address:http_port`).
@@ -186,7 +214,7 @@ impl Registrar<'_> {
                 if owner == me {
                     self.catalogue.fulfil(&wish, self.now.at);
                 } else {
-                    self.catalogue.wish(wish, self.now.at);
+                    self.catalogue.wish(wish, Audience::Owner, self.now.at);
                 }
             }
         }
@@ -217,7 +245,9 @@ impl Registrar<'_> {
 
     /// Registers `key` unless it is registered already, tombstoned or not.
     fn register_key(&mut self, key: Key) {
-        if self.catalogue.own().get(&key).is_none() {
+        if key.producer == ProducerId::NAMES {
+            self.catalogue.create_name(key, self.now.at);
+        } else if self.catalogue.own().get(&key).is_none() {
             self.write(key, Some(Value::REGISTERED));
         }
     }

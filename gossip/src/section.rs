@@ -249,6 +249,15 @@ impl Section {
         self.entries.topic(topic).filter(|(_, entry)| entry.value.is_some())
     }
 
+    /// Whether one of the owner's nsqds has the topic or channel that `name` names.
+    pub fn hosts(&self, name: &Key) -> bool {
+        let has = |producer| {
+            let entry = self.entries.at(&(&*name.topic, producer, &*name.channel));
+            entry.is_some_and(|entry| entry.value.is_some())
+        };
+        has(ProducerId::NSQD) || self.topic("").any(|(record, _)| has(record.producer))
+    }
+
     /// Whether the section has the channel of the topic, or still records its deletion.
     pub fn remembers(&self, topic: &str, channel: &str) -> bool {
         self.entries.topic(topic).any(|(key, _)| &*key.channel == channel)

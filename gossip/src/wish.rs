@@ -21,6 +21,9 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How long an unfulfilled deletion is kept. The section of an owner that is down is kept as long.
 const DELETION_LIFETIME: Duration = Duration::from_secs(600);
 
+/// How often a deletion is sent to all members while its owner is gone.
+const RELAYS: u32 = 3;
+
 /// A request to an owner to change its registrations of a topic, up to version `as_of`.
 ///
 /// Later registrations stay, so a wish may arrive late or twice without harm.
@@ -49,6 +52,13 @@ pub enum What {
     Tombstone(ProducerId, i64),
 }
 
+impl What {
+    /// The deletion of a channel, or with `None` of the whole topic.
+    pub fn delete(channel: Option<&str>) -> Self {
+        channel.map_or(Self::DeleteTopic, |name| Self::DeleteChannel(name.into()))
+    }
+}
+
 impl Wish {
     /// Whether the wish applies to `key`, last written at `ver`.
     pub fn concerns(&self, key: &Key, ver: u64) -> bool {
@@ -59,6 +69,17 @@ impl Wish {
                 What::DeleteChannel(channel) => key.channel == *channel,
                 What::Tombstone(producer, _) => key.channel.is_empty() && key.producer == *producer,
             }
+    }
+
+    /// Whether `section` has a key that the wish would change.
+    pub fn applies_to(&self, section: &Section) -> bool {
+        self.epoch == section.epoch
+            && section.topic(&self.topic).any(|(key, entry)| self.concerns(key, entry.ver))
+    }
+
+    /// Whether it deletes registrations.
+    pub const fn is_deletion(&self) -> bool {
+        matches!(self.what, What::DeleteTopic | What::DeleteChannel(_))
     }
 
     /// The new value in place of `value`; `None` deletes it.
@@ -79,6 +100,20 @@ struct Pending {
     until: Moment,
     next_send: Moment,
     pause: Duration,
+    /// How often it is still sent to the other members, if the owner is not reachable.
+    relays: u32,
+    audience: Audience,
+}
+
+/// The nodes to which a wish is sent.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Audience {
+    /// The owner. While it is gone, a deletion also goes to the other members.
+    Owner,
+    /// Only the other members. If the owner comes back, its registrations count again.
+    Members,
+    /// None, because another node has sent it here. It ends like one for `Members`.
+    Nobody,
 }
 
 /// Wishes that the owners' sections do not show yet, by topic.
@@ -92,7 +127,7 @@ pub struct Wishes {
 
 impl Wishes {
     /// Adds a wish, due at once. Returns the topic whose wishes were dropped to make room.
-    pub fn add(&mut self, wish: Wish, now: Moment) -> Option<Name> {
+    pub fn add(&mut self, wish: Wish, audience: Audience, now: Moment) -> Option<Name> {
         let same_topic = self.by_topic.get(&wish.topic).into_iter().flatten();
         if same_topic.into_iter().any(|pending| pending.wish == wish) {
             return None;
@@ -109,7 +144,9 @@ impl Wishes {
             What::DeleteTopic | What::DeleteChannel(_) => DELETION_LIFETIME,
         };
         let list = self.by_topic.entry(wish.topic.clone()).or_default();
-        list.push(Pending { wish, until: now + lifetime, next_send: now, pause: RETRY_FIRST });
+        let until = now + lifetime;
+        let relays = if wish.is_deletion() && audience != Audience::Nobody { RELAYS } else { 0 };
+        list.push(Pending { wish, until, next_send: now, pause: RETRY_FIRST, relays, audience });
         self.count += 1;
         dropped
     }
@@ -129,15 +166,22 @@ impl Wishes {
         self.by_topic.values().flatten().map(|pending| pending.next_send).min()
     }
 
-    /// Wishes to send now. Those to owners that are not reachable are retried later.
+    /// Wishes to send now. Those to owners that are not reachable are retried later; a deletion is
+    /// among them a few times all the same, for the other members.
     pub fn due(&mut self, now: Moment, is_reachable: impl Fn(NodeId) -> bool) -> Vec<Wish> {
         let mut due = Vec::new();
         for pending in self.by_topic.values_mut().flatten() {
             if pending.next_send > now {
                 continue;
             }
-            if is_reachable(pending.wish.owner) {
+            if !is_reachable(pending.wish.owner) {
+                due.extend((pending.relays > 0).then(|| pending.wish.clone()));
+                pending.relays = pending.relays.saturating_sub(1);
+            } else if pending.audience == Audience::Owner {
                 due.push(pending.wish.clone());
+            } else if pending.pause == RETRY_MAX {
+                // Not earlier: this node may be the last to find out that the owner is down.
+                pending.until = now;
             }
             pending.next_send = now + pending.pause;
             pending.pause = (pending.pause * 2).min(RETRY_MAX);
@@ -166,12 +210,7 @@ impl Wishes {
     /// Forgets the wishes to `owner` that its section fulfils, and those for another epoch.
     pub fn fulfilled_by(&mut self, owner: NodeId, section: &Section) {
         let before = self.count;
-        self.retain(|pending| {
-            let wish = &pending.wish;
-            wish.owner != owner
-                || (wish.epoch == section.epoch
-                    && section.topic(&wish.topic).any(|(key, e)| wish.concerns(key, e.ver)))
-        });
+        self.retain(|pending| pending.wish.owner != owner || pending.wish.applies_to(section));
         if self.count < before {
             sometimes!("wish_fulfilled");
         }
@@ -210,11 +249,14 @@ mod tests {
         };
         let (mut wishes, now) = (Wishes::default(), Moment(0));
         for number in 0..WISHES_MAX {
-            assert_eq!(wishes.add(wish(number), now), None);
+            assert_eq!(wishes.add(wish(number), Audience::Owner, now), None);
         }
-        assert_eq!(wishes.add(wish(7), now), None);
+        assert_eq!(wishes.add(wish(7), Audience::Owner, now), None);
         assert_eq!(wishes.len(), WISHES_MAX);
-        assert!(wishes.add(wish(WISHES_MAX), now).is_some(), "a new one needs room");
+        assert!(
+            wishes.add(wish(WISHES_MAX), Audience::Owner, now).is_some(),
+            "a new one needs room"
+        );
         assert_eq!(wishes.len(), WISHES_MAX);
     }
 }

@@ -1,6 +1,7 @@
 //! Addresses of listeners.
 
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 /// The address of a listener: the value of `-tcp-address`, `-http-address` and similar flags.
@@ -43,6 +44,23 @@ impl Address {
         match self {
             Self::Tcp(text) => text.rsplit_once(':').and_then(|(_, port)| port.parse().ok()),
             Self::Off | Self::Unix(_) => None,
+        }
+    }
+
+    /// The host, if it is written as a loopback address or as `localhost`.
+    pub(crate) fn loopback(&self) -> Option<IpAddr> {
+        let Self::Tcp(text) = self else { return None };
+        if text.starts_with("localhost:") {
+            return Some(Ipv4Addr::LOCALHOST.into());
+        }
+        text.parse().ok().map(|address: SocketAddr| address.ip()).filter(IpAddr::is_loopback)
+    }
+
+    /// The same port at `ip`.
+    pub(crate) fn at(&self, ip: IpAddr) -> Self {
+        match self.port() {
+            Some(port) => Self::Tcp(SocketAddr::new(ip, port).to_string()),
+            None => self.clone(),
         }
     }
 }

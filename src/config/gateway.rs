@@ -1,10 +1,11 @@
 //! The options of `grapevine gateway`.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use clap::{Arg, CommandFactory as _, Parser};
 
-use super::{Basics, Live, LogFormat, Options, ServerOptions, go_flags, is_host_port};
+use super::{Address, Basics, Live, LogFormat, Options, ServerOptions, go_flags, is_host_port};
 
 /// Beginnings of the names of the flags that a gateway has in common with a node.
 const SHARED: [&str; 21] = [
@@ -80,8 +81,16 @@ impl GatewayOptions {
     pub(crate) fn of_port(&self) -> Result<Options, String> {
         let mut given = self.basics.given.clone();
         given.retain(|flag, _| is_shared(flag));
-        for (flag, address) in PORTS {
-            given.entry(flag.to_owned()).or_insert_with(|| vec![address.to_owned()]);
+        // If one port is kept from the network, the other one is too unless it is named.
+        let mut named = PORTS.iter().filter_map(|(flag, _)| given.get(*flag)?.last());
+        let local = named.find_map(|address| match Address::from(address.as_str()) {
+            Address::Unix(_) => Some(Ipv4Addr::LOCALHOST.into()),
+            address => address.loopback(),
+        });
+        for (flag, default) in PORTS {
+            let default = Address::from(default);
+            let address = local.map_or_else(|| default.clone(), |ip| default.at(ip));
+            given.entry(flag.to_owned()).or_insert_with(|| vec![address.to_string()]);
         }
         let flags = given.iter().flat_map(|(flag, all)| all.iter().map(move |one| (flag, one)));
         let flags = Vec::from_iter(flags.map(|(flag, value)| (flag.clone(), value.clone())));
@@ -148,6 +157,15 @@ mod tests {
         assert_eq!(port.gateway_tcp_address.port(), Some(4155));
         assert!(port.gateway_http_address.is_off());
         assert!(matches!(parse("-data-path=x"), Err(OptionsError::Usage(_))));
+    }
+
+    #[test]
+    fn a_port_that_is_not_named_follows_the_other_one_to_loopback() {
+        for (tcp, http) in [("127.0.0.2:1", "127.0.0.2:4156"), ("192.0.2.1:1", "0.0.0.0:4156")] {
+            let line = format!("-nsqd-tcp-address=a:1 -gateway-tcp-address={tcp}");
+            let Ok(Invocation::Run(options, _)) = parse(&line) else { panic!("{line}") };
+            assert_eq!(options.of_port().unwrap().gateway_http_address.to_string(), http);
+        }
     }
 
     #[test]

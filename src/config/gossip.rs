@@ -1,6 +1,6 @@
 //! The flags with which a program joins its cluster.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 use super::address::is_host_port;
@@ -42,6 +42,24 @@ impl GossipOptions {
         }
     }
 
+    /// The address for gossip beside client ports on the `loopback` address. `None` if a seed or
+    /// the advertised address shows that other machines take part.
+    pub(crate) fn loopback_like(&self, loopback: IpAddr) -> Option<IpAddr> {
+        let mut others = Vec::from_iter(self.advertise_address.0.map(|address| address.ip()));
+        for seed in &self.seed_addresses {
+            others.push(Address::from(seed.as_str()).loopback()?);
+        }
+        if !others.iter().all(IpAddr::is_loopback) {
+            return None;
+        }
+        // A socket of one family reaches no seed of the other.
+        Some(match others.first() {
+            Some(IpAddr::V4(_)) if loopback.is_ipv6() => Ipv4Addr::LOCALHOST.into(),
+            Some(IpAddr::V6(_)) if loopback.is_ipv4() => Ipv6Addr::LOCALHOST.into(),
+            Some(_) | None => loopback,
+        })
+    }
+
     /// Warnings for the log about flags that were given and have no effect.
     pub(super) fn without_effect(&self, given: &Given) -> Vec<&'static str> {
         let is_given = |flags: &[&str]| flags.iter().any(|flag| given.contains_key(*flag));
@@ -76,5 +94,30 @@ impl FromStr for Advertised {
         address
             .map(|address| Self(Some(address)))
             .map_err(|_| "must be an IP address, or an IP address and a port".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Invocation, Options, ServerOptions as _};
+
+    #[test]
+    fn gossip_stays_on_loopback_unless_a_seed_or_its_advertised_address_is_elsewhere() {
+        for (flags, want) in [
+            ("", Some("127.0.0.7")),
+            (
+                "-gossip-seed-address=localhost:1 -gossip-seed-address=127.0.0.2:1",
+                Some("127.0.0.7"),
+            ),
+            ("-gossip-seed-address=[::1]:1", Some("::1")),
+            ("-gossip-seed-address=127.0.0.1:1 -gossip-seed-address=n1:1", None),
+            ("-gossip-seed-address=192.0.2.1:1", None),
+            ("-gossip-advertise-address=192.0.2.1", None),
+        ] {
+            let parsed = Options::parse_like_go(flags.split_whitespace().map(str::to_owned));
+            let Ok(Invocation::Run(options, _)) = parsed else { panic!("{flags}") };
+            let ip = options.gossip.loopback_like([127, 0, 0, 7].into());
+            assert_eq!(ip.map(|ip| ip.to_string()).as_deref(), want, "{flags}");
+        }
     }
 }

@@ -3,11 +3,15 @@
 //! If one of nsqd's own ports is in use, the node does not start, like nsqd. The ports of lookup
 //! and gossip are additions: sites that only replace nsqd have not chosen them. An nsqlookupd or a
 //! second node may use them there. A default port of these never stops a node.
+//!
+//! If the ports for clients are on loopback, so are all ports that nobody has named.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use grapevine_gossip::agent::{DEFAULT_PORT, ask_for_port};
+use grapevine_net::sockets;
 use grapevine_net::task::Tasks;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -36,10 +40,13 @@ impl Listeners {
         let https = if has_tls { &options.https_address } else { &Address::Off };
         let mut taken = Taken::new("/lookup is answered on the HTTP port");
         let given = &options.basics.given;
+        let tcp = bind("tcp-address", &options.tcp_address).await?;
+        let http = bind("http-address", &options.http_address).await?;
+        taken.follow(tcp.iter().chain(&http));
         Ok(Self {
-            tcp: bind("tcp-address", &options.tcp_address).await?,
-            http: bind("http-address", &options.http_address).await?,
-            https: bind("https-address", https).await?,
+            tcp,
+            http,
+            https: bind("https-address", &taken.placed(given, "https-address", https)).await?,
             lookup_http: taken
                 .bind(given, "lookup-http-address", &options.lookup_http_address)
                 .await?,
@@ -54,7 +61,17 @@ impl Listeners {
 
 /// Binds the `address` of `flag`; `None` if it is off.
 async fn bind(flag: &'static str, address: &Address) -> Result<Option<Listener>, StartError> {
+    make_way(address).await;
     Listener::bind(address).await.map_err(|error| StartError::Listen { flag, error })
+}
+
+/// Asks another process for `address`, if that may have it only as the default of its gossip.
+pub(super) async fn make_way(address: &Address) {
+    if address.port() == Some(DEFAULT_PORT)
+        && let Ok(own) = sockets::resolve_own(&address.to_string()).await
+    {
+        ask_for_port(own).await;
+    }
 }
 
 /// The sockets of a gateway.
@@ -91,9 +108,12 @@ impl GatewayListeners {
     }
 }
 
-/// Default addresses that could not be bound, usually because another program uses them.
+/// Places the addresses that nobody has named, and records those that could not be bound, usually
+/// because another program uses them.
 #[derive(Debug)]
 pub(super) struct Taken {
+    /// The address of the client ports, if other machines cannot reach them.
+    loopback: Option<IpAddr>,
     reason: Option<io::ErrorKind>,
     lookup: Vec<String>,
     /// For the log: what replaces the lookup listeners.
@@ -104,7 +124,32 @@ pub(super) struct Taken {
 
 impl Taken {
     pub(super) const fn new(instead: &'static str) -> Self {
-        Self { reason: None, lookup: Vec::new(), instead, gossip: None }
+        Self { loopback: None, reason: None, lookup: Vec::new(), instead, gossip: None }
+    }
+
+    /// Puts further default addresses on loopback, if all these ports for clients are local.
+    pub(super) fn follow<'a>(&mut self, clients: impl Iterator<Item = &'a Listener>) {
+        let ips = Vec::from_iter(clients.map(|listener| match listener {
+            Listener::Tcp(socket) => socket.local_addr().ok().map(|own| own.ip().to_canonical()),
+            Listener::Unix(..) => Some(Ipv4Addr::LOCALHOST.into()),
+        }));
+        // A client port that could not be bound yet is a default one, on all addresses.
+        if self.lookup.is_empty() && ips.iter().all(|ip| ip.is_some_and(|ip| ip.is_loopback())) {
+            self.loopback = ips.first().copied().flatten();
+        }
+    }
+
+    /// The address of the client ports, if other machines cannot reach them.
+    pub(super) const fn loopback(&self) -> Option<IpAddr> {
+        self.loopback
+    }
+
+    /// Where the listener of `flag` belongs.
+    fn placed(&self, given: &Given, flag: &str, address: &Address) -> Address {
+        match self.loopback {
+            Some(ip) if !given.contains_key(flag) => address.at(ip),
+            Some(_) | None => address.clone(),
+        }
     }
 
     /// Binds `address`. If that fails and `flag` is not in `given`, the program runs without it.
@@ -115,6 +160,7 @@ impl Taken {
         flag: &'static str,
         address: &Address,
     ) -> Result<Option<Listener>, StartError> {
+        let address = &self.placed(given, flag, address);
         match bind(flag, address).await {
             Err(StartError::Listen { error, .. }) if !given.contains_key(flag) => {
                 self.reason.get_or_insert(error.kind());
@@ -202,6 +248,21 @@ mod tests {
             let error = Listeners::open(&options(&values, &[flag]), false).await.err().unwrap();
             assert!(error.to_string().starts_with(&format!("{flag}: listen ({taken})")), "{error}");
         }
+    }
+
+    #[tokio::test]
+    async fn ports_that_nobody_has_named_follow_the_client_ports_to_loopback() {
+        let flags = ["https-address", "lookup-http-address", "lookup-tcp-address"];
+        let mut values = flags.map(|flag| (flag, "0.0.0.0:0")).to_vec();
+        let on_loopback = async |values: &[(&str, &str)], given: &[&str]| {
+            let open = Listeners::open(&options(values, given), true).await.unwrap();
+            let others = [open.https, open.lookup_http, open.lookup_tcp];
+            others.map(|listener| listener.unwrap().address().starts_with("127.0.0.1:"))
+        };
+        assert_eq!(on_loopback(&values, &[]).await, [true, true, true]);
+        assert_eq!(on_loopback(&values, &["lookup-http-address"]).await, [true, false, true]);
+        values.push(("http-address", "0.0.0.0:0"));
+        assert_eq!(on_loopback(&values, &[]).await, [false, false, false]);
     }
 
     #[tokio::test]

@@ -3,12 +3,14 @@
 use std::io::IsTerminal;
 
 use clap::Parser;
-use grapevine_protocol::documents::{SeekDocument, StatsDocument};
+use grapevine_protocol::documents::{LookupDocument, SeekDocument, StatsDocument};
 
+use super::any_node::in_one_line;
 use super::command_line::{Started, run};
 use super::patience::Patience;
 use super::plan::{Consent, Deed, Queue, Step};
 use super::replay;
+use super::servers::escaped;
 use super::survey::STATS;
 use crate::node::{place, wall_ns};
 
@@ -73,15 +75,47 @@ fn change(command: &str, deed: Deed, mut consent: Consent, words: &[String]) -> 
         Deed::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
         _ => SeekDocument { dropped: count, ..SeekDocument::default() },
     };
+    let mut path = format!("/{kind}/{action}?{query}");
+    if action == "delete" {
+        path += "&name=true";
+    }
     Ok(run(command, async {
+        if action == "delete" && delete_bare_name(&consent, &queue, &path).await? {
+            return Ok(());
+        }
         let (servers, nodes) = consent.node.nodes_of(&queue.topic).await?;
         let stats = servers.get_all(&nodes, &format!("{STATS}&{query}"), Patience::Full).await;
-        let path = format!("/{kind}/{action}?{query}");
         match &Step::at_each(stats, &path, |stats| count(&queue, &stats, action).map(counts))[..] {
             [] => Err(format!("no node has this {kind}")),
             steps => consent.make(&servers, steps, deed).await,
         }
     }))
+}
+
+/// Deletes a queue that the cluster knows by name, but no running node has. Returns `false` for any
+/// other queue.
+async fn delete_bare_name(consent: &Consent, queue: &Queue, path: &str) -> Result<bool, String> {
+    let servers = consent.node.servers();
+    let lookup = format!("/lookup?topic={}", escaped(&queue.topic));
+    let found = consent.node.ask::<LookupDocument>(&servers, &lookup).await;
+    let (asked, found) = found.map_err(|refused| in_one_line(&refused))?;
+    let nodes = Vec::from_iter(found.producers.iter().map(|producer| producer.http_address()));
+    let is_bare = match &queue.channel {
+        None => nodes.is_empty(),
+        Some(channel) if found.channels.contains(channel) => {
+            let stats = format!("{STATS}&{}", queue.query());
+            let replies = servers.get_all(&nodes, &stats, Patience::Full).await;
+            let lacks = |stats: &StatsDocument| count(queue, stats, "delete").is_none();
+            replies.iter().all(|(_, reply)| reply.as_ref().is_ok_and(lacks))
+        }
+        Some(_) => false,
+    };
+    if is_bare {
+        let step =
+            Step { node: asked, path: path.to_owned(), preview: Ok(SeekDocument::default()) };
+        consent.make(&servers, &[step], Deed::Plain("deleted: only its name was left")).await?;
+    }
+    Ok(is_bare)
 }
 
 /// The messages that `action` concerns at a node. `None`: the node does not have the queue.

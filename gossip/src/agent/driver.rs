@@ -12,10 +12,11 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
+use super::names::NamesFile;
 use super::state::StateDir;
 use super::stream::{self, StreamEvent};
 use super::successors::Lives;
-use super::{Handle, Shared, names, now_since};
+use super::{Handle, Shared, now_since, port};
 use crate::cluster::{ClusterEvent, ConnId, Input, Output};
 use crate::identity::Identity;
 
@@ -46,9 +47,6 @@ const GOODBYE_LATE_MAX: Duration = Duration::from_millis(200);
 /// Shortest time between two looks at names, successors and seeds.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// Most changes of the own section between two looks after which its names are stored at once.
-const URGENT_CHANGES_MAX: u64 = 16;
-
 /// Seeds may be starting too, so their troubles are logged only after this time.
 const SEED_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -67,14 +65,12 @@ pub(super) struct Driver {
     inbox: mpsc::Receiver<StreamEvent>,
     warn_at: Instant,
     look_at: Instant,
-    /// The version of the own section at the last look.
-    looked_version: u64,
     lives: Lives,
     /// Members that went down, each with the time until which its goodbye may still come.
     fallen: Vec<(Instant, Identity)>,
 
-    /// The version of the own section, and its stored names.
-    names: (u64, String),
+    names: NamesFile,
+    has_left: bool,
     /// Troubles of seeds that the log has.
     told_seeds: Vec<String>,
 }
@@ -86,6 +82,7 @@ impl Driver {
         listener: TcpListener,
 
         state: StateDir,
+        names: NamesFile,
     ) -> Self {
         let (events, inbox) = mpsc::channel(EVENTS_MAX);
         Self {
@@ -94,9 +91,9 @@ impl Driver {
             listener,
             lives: Lives::default(),
             fallen: Vec::new(),
-            names: (0, state.names()),
+            names,
+            has_left: false,
             look_at: Instant::now(),
-            looked_version: 0,
             told_seeds: Vec::new(),
             nameless: BTreeSet::new(),
             state,
@@ -118,8 +115,8 @@ impl Driver {
             self.look_if_due();
             self.judge_fallen(None);
             self.perform();
-            if *self.shared.left.borrow() {
-                return;
+            if self.has_left {
+                return self.finish().await;
             }
             let judge_at = self.fallen.first().map(|(at, _)| *at);
             let wake_at = judge_at.into_iter().fold(self.shared.next_wake(), Instant::min);
@@ -147,10 +144,18 @@ impl Driver {
         }
     }
 
+    /// Stores the names before the process may end.
+    async fn finish(mut self) {
+        self.names.store(&self.shared.cluster.lock(), now_since(self.shared.started).at);
+        self.state.flush().await;
+        self.shared.left.send_replace(true);
+    }
+
     fn read_datagrams(&mut self, datagram: &mut [u8]) {
         let started = Instant::now();
         for _ in 0..DATAGRAMS_PER_TURN_MAX {
             match self.socket.try_recv_from(datagram) {
+                Ok((len, from)) if port::is_request(from, &datagram[..len]) => self.give_way(),
                 Ok((len, from)) => {
                     self.lives.heard(from, now_since(self.shared.started).at);
                     self.shared.handle(Input::Datagram { from, bytes: &datagram[..len] });
@@ -167,6 +172,29 @@ impl Driver {
                 "slow gossip turn; peers may suspect this node"
             );
         }
+    }
+
+    /// Moves to any free port, unless other nodes may know this one.
+    fn give_way(&mut self) {
+        let old = self.shared.addresses.lock().bound;
+        if !self.shared.gives_way || !self.shared.cluster.lock().is_unknown() {
+            return;
+        }
+        let (socket, listener, bound) = match super::bind(SocketAddr::new(old.ip(), 0)) {
+            Ok(sockets) => sockets,
+            Err(error) => return tracing::warn!(%error, "gossip cannot move to another port"),
+        };
+        self.shared.cluster.lock().change_port(bound.port());
+        let mut addresses = self.shared.addresses.lock();
+        addresses.bound = bound;
+        addresses.advertised.set_port(bound.port());
+        self.socket = socket;
+        self.listener = listener;
+        tracing::warn!(
+            "another program of this machine needs port {}; gossip is on port {}",
+            old.port(),
+            bound.port()
+        );
     }
 
     fn take(&mut self, event: StreamEvent) {
@@ -303,7 +331,7 @@ impl Driver {
             ClusterEvent::MemberLeft(node) => tracing::info!(%node, "member left"),
             ClusterEvent::Left => {
                 tracing::info!("left the cluster");
-                self.shared.left.send_replace(true);
+                self.has_left = true;
             }
             ClusterEvent::NodeIdConflict => {
                 let rival = self.shared.cluster.lock().address_rival();
@@ -333,23 +361,12 @@ impl Driver {
     fn look_if_due(&mut self) {
         let cluster = self.shared.cluster.lock();
         let is_due = self.look_at <= Instant::now();
-        let version = cluster.catalogue().own().ver;
-        // A few changes are stored at once. A flood of them waits for the next look.
-        let is_urgent =
-            version < self.looked_version + URGENT_CHANGES_MAX || cluster.membership().has_left();
-        if (is_due || is_urgent) && version != self.names.0 {
-            let text = names::text(&cluster);
-            if text != self.names.1 {
-                self.state.keep_names(text.clone());
-            }
-            self.names = (version, text);
-        }
+        self.names.store_if_changed(&cluster, now_since(self.shared.started).at, is_due);
         drop(cluster);
         if !is_due {
             return;
         }
         self.look_at = Instant::now() + LOOK_PERIOD;
-        self.looked_version = version;
         let handle = Handle { shared: Arc::clone(&self.shared) };
         for node in self.lives.replaced(&handle.members(), now_since(self.shared.started).at) {
             tracing::info!(%node, "member forgotten; a new node has its address");

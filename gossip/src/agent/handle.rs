@@ -20,6 +20,10 @@ use crate::view::LookupView;
 /// How long [`Handle::leave`] waits at most.
 const LEAVE_MAX: Duration = Duration::from_millis(1500);
 
+/// The part of that time in which the last changes of names reach other nodes. These ignore the
+/// changes of a node that has left.
+const LAST_CHANGES_TAKE: Duration = Duration::from_millis(250);
+
 /// Changes this node's part of the cluster's state, and reads the whole.
 ///
 /// Each call takes a short lock. Its effect is in this node's own answers at once, and soon in
@@ -86,12 +90,12 @@ impl Handle {
 
     /// The gossip address at which other nodes reach this one, with the actual port.
     pub fn local_address(&self) -> SocketAddr {
-        self.shared.local_address
+        self.shared.addresses.lock().advertised
     }
 
     /// The port that gossip listens on. Behind NAT, other nodes may use another one.
     pub fn port(&self) -> u16 {
-        self.shared.port
+        self.shared.addresses.lock().bound.port()
     }
 
     /// Resolves when this node has the cluster's state from one of its seeds, or has no seeds.
@@ -104,10 +108,21 @@ impl Handle {
     /// Waiters of [`watch`](Self::watch) wake at once.
     pub async fn leave(&self) {
         self.shared.watches.end();
+        let deadline = tokio::time::Instant::now() + LEAVE_MAX;
+        if let Some(rest) = self.time_for_last_changes() {
+            tokio::time::sleep(rest).await;
+        }
         self.shared.cluster.lock().leave(now_since(self.shared.started));
         self.shared.poked.notify_one();
         let mut left = self.shared.left.subscribe();
-        let _ = tokio::time::timeout(LEAVE_MAX, left.wait_for(|is_left| *is_left)).await;
+        let _ = tokio::time::timeout_at(deadline, left.wait_for(|is_left| *is_left)).await;
+    }
+
+    /// How long other nodes may still need to learn this node's names.
+    fn time_for_last_changes(&self) -> Option<Duration> {
+        let cluster = self.shared.cluster.lock();
+        let age = now_since(self.shared.started).at.since(cluster.catalogue().names_written_at()?);
+        LAST_CHANGES_TAKE.checked_sub(age).filter(|_| !cluster.membership().active().is_empty())
     }
 
     /// `/channel/delete` of the lookup API. Returns false if the channel does not exist. Returns
@@ -128,6 +143,23 @@ impl Handle {
             deletions.note(topic, channel, now);
         }
         was_there
+    }
+
+    /// See [`Registrar::delete_name`]. Returns whether this node knew the name.
+    pub fn delete_name(&self, topic: &str, channel: Option<&str>) -> bool {
+        self.write(|own| {
+            let Some(row) = own.catalogue().row(topic) else { return false };
+            own.delete_name(topic, channel);
+            channel.is_none_or(|channel| row.channels().any(|name| name == channel))
+        })
+    }
+
+    /// Whether another member runs that stores messages. An nsqlookupd does not.
+    pub fn has_other_nodes(&self) -> bool {
+        let cluster = self.shared.cluster.lock();
+        let shown = cluster.catalogue().replicas().filter(|(_, replica)| replica.is_shown());
+        let mut records = shown.filter_map(|(_, replica)| replica.section.record(ProducerId::NSQD));
+        records.any(|record| record.producer.tcp_port != 0 || record.producer.http_port != 0)
     }
 
     /// Whether `producer` is the nsqd of a node of this cluster that is alive, this one included.
@@ -169,11 +201,7 @@ impl Handle {
 
     /// Makes all nodes forget a member that is down. Returns `false` if `node` is not down.
     pub fn forget(&self, node: NodeId) -> bool {
-        self.change(|cluster, now| {
-            let was_down = cluster.forget(now.at, node);
-            super::names::inherit(cluster, now);
-            was_down
-        })
+        self.change(|cluster, now| cluster.forget(now.at, node))
     }
 
     /// What keeps this node from other members, one sentence each.

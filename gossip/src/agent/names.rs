@@ -1,44 +1,56 @@
-//! Lets names that the lookup API has made outlive the node that was asked.
-//!
-//! The node stores them for its next start. Other nodes take them over when they forget that node.
+//! Keeps the file of names up to date.
 
+use grapevine_protocol::Moment;
+
+use super::state::StateDir;
+use crate::catalogue::{StoredNames, Witness};
 use crate::cluster::{Cluster, ClusterTime};
-use crate::section::ProducerId;
 
-/// Number of members that take over names: those with the lowest ids.
-const HEIRS: usize = 3;
+/// Most changes between two periodic checks that are stored at once. A flood of them waits.
+const URGENT_CHANGES_MAX: u64 = 16;
 
-/// Registers the names of forgotten members, if this node is an heir.
-pub(super) fn inherit(cluster: &mut Cluster, now: ClusterTime) {
-    let orphans = cluster.take_orphans();
-    let members = cluster.membership();
-    if !orphans.is_empty() && members.active().range(..members.me().node).nth(HEIRS - 1).is_none() {
-        register(cluster, now, orphans.iter().map(|key| (&*key.topic, &*key.channel)));
+/// The file of names, and what it was last written from.
+pub(super) struct NamesFile {
+    state: StateDir,
+    text: String,
+    revision: u64,
+    witnesses: Vec<Witness>,
+    /// The revision at the last periodic check.
+    checked_revision: u64,
+}
+
+impl NamesFile {
+    /// Reads the file, and gives its names to `cluster`.
+    pub(super) fn restore(state: &StateDir, cluster: &mut Cluster, now: ClusterTime) -> Self {
+        let text = state.names();
+        cluster.restore_names(now, StoredNames::parse(&text));
+        Self { state: state.clone(), text, revision: 0, witnesses: Vec::new(), checked_revision: 0 }
     }
-}
 
-/// This node's names as the text of a file: a line has a topic, a space and maybe a channel.
-pub(super) fn text(cluster: &Cluster) -> String {
-    let keys = cluster.catalogue().own().live().map(|(key, _)| key);
-    let names = keys.filter(|key| key.producer == ProducerId::NAMES);
-    names.map(|key| format!("{} {}\n", key.topic, key.channel)).collect()
-}
-
-/// Registers the names of a [`text`].
-pub(super) fn restore(cluster: &mut Cluster, now: ClusterTime, text: &str) {
-    register(cluster, now, text.lines().filter_map(|line| line.split_once(' ')));
-}
-
-fn register<'a>(
-    cluster: &mut Cluster,
-    now: ClusterTime,
-    names: impl Iterator<Item = (&'a str, &'a str)>,
-) {
-    cluster.local(now, |own| {
-        for (topic, channel) in names {
-            if ![topic, channel].iter().any(|name| name.ends_with("#ephemeral")) {
-                own.register(ProducerId::NAMES, topic, Some(channel).filter(|it| !it.is_empty()));
-            }
+    /// Stores names that have changed. The periodic check also looks for other witnesses.
+    pub(super) fn store_if_changed(&mut self, cluster: &Cluster, now: Moment, is_periodic: bool) {
+        let revision = cluster.catalogue().names_revision();
+        if is_periodic {
+            self.checked_revision = revision;
         }
-    });
+        let has_other_names =
+            revision != self.revision && revision < self.checked_revision + URGENT_CHANGES_MAX;
+        let has_other_witnesses = is_periodic
+            && !self.text.is_empty()
+            && !cluster.witnesses(now).eq(self.witnesses.iter().copied());
+        if has_other_names || has_other_witnesses {
+            self.store(cluster, now);
+        }
+    }
+
+    /// Writes the file in the background, unless its text is the same.
+    pub(super) fn store(&mut self, cluster: &Cluster, now: Moment) {
+        self.revision = cluster.catalogue().names_revision();
+        self.witnesses = cluster.witnesses(now).collect();
+        let text = cluster.names_to_store(now).text();
+        if text != self.text {
+            self.state.keep_names(text.clone());
+            self.text = text;
+        }
+    }
 }

@@ -12,10 +12,11 @@ use parking_lot::Mutex;
 
 use super::StartError;
 use crate::NodeId;
+use crate::catalogue::NAMES_FILE_BYTES_MAX;
 use crate::identity::{ClusterId, next_epoch};
 
-/// Largest state file that is read: 100,000 of the longest names fit.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Largest state file that is read. That of the names is the largest.
+const FILE_BYTES_MAX: u64 = NAMES_FILE_BYTES_MAX as u64;
 
 const NAMES_FILE: &str = "gossip.names";
 
@@ -89,9 +90,13 @@ impl StateDir {
         self.keep(CLUSTER_FILE, format!("{id}\n"));
     }
 
-    /// The text with the names of the lookup API. An unreadable one counts as empty.
+    /// The text with the stored names. Without a readable one, other nodes must have the names.
     pub(super) fn names(&self) -> String {
-        self.read(NAMES_FILE).ok().flatten().unwrap_or_default()
+        let text = self.read(NAMES_FILE).inspect_err(|error| {
+            let file = self.path(NAMES_FILE);
+            tracing::warn!(file = %file.display(), %error, "cannot read the stored names");
+        });
+        text.ok().flatten().unwrap_or_default()
     }
 
     pub(super) fn keep_names(&self, text: String) {
@@ -111,16 +116,24 @@ impl StateDir {
             return;
         }
         let state = self.clone();
-        drop(task::blocking(move || {
-            let _writing = state.writing.lock();
-            let all = std::mem::take(&mut *state.unwritten.lock());
-            for (file, content) in all {
-                if let Err(error) = state.write(file, &content) {
-                    tracing::warn!(file, %error, "cannot keep the state of gossip");
-                    state.unwritten.lock().entry(file).or_insert(content);
-                }
+        drop(task::blocking(move || state.write_unwritten()));
+    }
+
+    /// Waits until all files are written, or have failed.
+    pub(super) async fn flush(&self) {
+        let state = self.clone();
+        let _ = task::blocking(move || state.write_unwritten()).await;
+    }
+
+    fn write_unwritten(&self) {
+        let _writing = self.writing.lock();
+        let all = std::mem::take(&mut *self.unwritten.lock());
+        for (file, content) in all {
+            if let Err(error) = self.write(file, &content) {
+                tracing::warn!(file, %error, "cannot keep the state of gossip");
+                self.unwritten.lock().entry(file).or_insert(content);
             }
-        }));
+        }
     }
 
     pub(super) fn write_epoch(&self, epoch: u64) -> io::Result<()> {

@@ -23,7 +23,7 @@ impl Catalogue {
         }
     }
 
-    /// The row of `topic`; `None` if no section has the topic or its name.
+    /// The row of `topic`; `None` if this node knows neither the topic nor its name.
     pub fn row(&self, topic: &str) -> Option<TopicRow> {
         let mut row = TopicRow::default();
         let mut any = false;
@@ -55,6 +55,12 @@ impl Catalogue {
                 } else if let Some(record) = record {
                     row.add_producer(record, tombstoned_at_ns);
                 }
+            }
+        }
+        for name in self.unregistered_names(topic) {
+            any = true;
+            if !name.channel.is_empty() {
+                row.add_channel(&name.channel, None);
             }
         }
         any.then_some(row)

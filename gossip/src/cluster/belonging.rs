@@ -85,6 +85,7 @@ impl Cluster {
     /// stream, a node that is alone without topics changes to that cluster instead.
     pub(super) fn stays_apart(
         &mut self,
+        now: Moment,
         conn: ConnId,
         (other, purpose): (&Identity, Purpose),
         theirs: ClusterId,
@@ -103,16 +104,18 @@ impl Cluster {
         if is_by_seed && self.has_nothing() {
             self.take_id(theirs);
             self.belonging.unconfirmed.clear(); // those are of the former cluster
+            self.catalogue.drop_inherited(now);
             return false;
         }
         true
     }
 
-    /// Whether this node is alone and has no topics.
+    /// Whether this node is alone and has no topics. Inherited names belong to its cluster.
     fn has_nothing(&self) -> bool {
         let mut live = self.catalogue.own().live();
         !self.belonging.has_topics
             && self.membership.active().is_empty()
-            && live.all(|(key, _)| key.topic.is_empty())
+            && !self.catalogue.has_stored_own_names()
+            && live.all(|(key, _)| key.topic.is_empty() || self.catalogue.is_inherited(key))
     }
 }

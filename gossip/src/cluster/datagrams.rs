@@ -142,6 +142,8 @@ impl Cluster {
                 let before = self.catalogue.own().ver;
                 if self.catalogue.fulfil(&wish, now) {
                     sometimes!("wish_carried_out");
+                } else if wish.owner != self.boot.node && wish.is_deletion() {
+                    self.catalogue.apply_relayed(wish, now);
                 }
                 self.own_changed(before, now);
             }
@@ -287,12 +289,10 @@ impl Cluster {
     /// their members. Returns `false` if `node` is not down.
     pub fn forget(&mut self, now: Moment, node: NodeId) -> bool {
         let down = self.membership.down().into_iter().filter(|id| id.node == node);
-        down.map(|id| id.epoch).max().map(|epoch| self.learn_left(now, node, epoch)).is_some()
-    }
-
-    /// See [`Catalogue::take_orphans`](crate::catalogue::Catalogue::take_orphans).
-    pub fn take_orphans(&mut self) -> Vec<crate::section::Key> {
-        self.catalogue.take_orphans()
+        let Some(epoch) = down.map(|id| id.epoch).max() else { return false };
+        self.learn_left(now, node, epoch);
+        self.after_input(now);
+        true
     }
 
     /// Records that `node` left in `epoch`, and deletes its section.

@@ -5,11 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
-use rand::RngExt;
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::{Boot, Cluster, ClusterEvent, Output};
 use crate::NodeId;
 use crate::identity::{Identity, is_epoch_jump};
+use crate::membership::Membership;
 use crate::message::Purpose;
 
 /// Most addresses used of one seed name.
@@ -119,6 +121,26 @@ impl Cluster {
         };
         let is_known = self.join.resolving == 0 && !self.join.has_nameless;
         self.boot.seeds == 0 || is_known && self.join.seeds_at.iter().all(is_here)
+    }
+
+    /// Whether no other node can know this one: it has no seeds, and has never had a member.
+    pub fn is_unknown(&self) -> bool {
+        self.boot.seeds == 0
+            && self.join.peers.is_empty()
+            && self.membership.active().is_empty()
+            && self.membership.down().is_empty()
+            && self.membership.left().is_empty()
+    }
+
+    /// Takes another port, which only a node may do that [`is_unknown`](Self::is_unknown).
+    pub fn change_port(&mut self, port: u16) {
+        debug_assert!(self.is_unknown(), "members would call the old port");
+        let mut me = self.membership.me();
+        me.addr.set_port(port);
+        self.boot.addr.set_port(port);
+        self.join.own_addrs = vec![self.boot.addr];
+        let rng = Xoshiro256PlusPlus::seed_from_u64(self.rng.random());
+        self.membership = Membership::new(me, &self.boot.timings, self.seal.hash_key(), rng);
     }
 
     /// Starts a round: looks up the seeds, then calls one address after the other. Members of the
@@ -278,6 +300,7 @@ impl Cluster {
     /// Records a complete exchange with another node.
     pub(super) fn joined(&mut self, now: Moment) {
         self.exchanged_at = Some(now);
+        self.inheritance.has_compared = true;
         self.join.candidates.clear();
         self.join.next_call = None;
         if !self.join.is_synced {

@@ -52,6 +52,7 @@ impl Cluster {
             return self.close(id);
         }
         conn.hello = Some(caller);
+        self.inheritance.has_newcomer |= conn.is_acceptor() && purpose == Purpose::Join;
         if purpose != Purpose::Pull {
             let theirs = conn.cluster;
             self.share_id(identity.node, theirs);

@@ -13,6 +13,7 @@ use crate::config::{DIGEST_NODES_FEW, Timings};
 use crate::identity::Identity;
 use crate::message::{Message, Purpose};
 use crate::registrar::Registrar;
+use crate::wish::Wish;
 
 /// Time between two housekeeping ticks.
 const TICK: Duration = Duration::from_secs(1);
@@ -399,12 +400,21 @@ impl Cluster {
         let due = self.catalogue.wishes().due(now, |owner| active.contains_key(&owner));
         for wish in due {
             let is_late = buggify!("wish_late", self.boot.seed, now.0);
-            if let Some(owner) =
-                self.membership.active().get(&wish.owner).copied().filter(|_| !is_late)
-            {
+            let Some(owner) = self.membership.active().get(&wish.owner).copied() else {
+                self.relay(&wish);
+                continue;
+            };
+            if !is_late {
                 sometimes!("wish_sent");
                 self.send(owner.addr, Message::Wish(wish));
             }
+        }
+    }
+
+    /// Tells all members of a deletion whose owner is gone, because they keep its names.
+    fn relay(&mut self, wish: &Wish) {
+        for member in Vec::from_iter(self.membership.active().values().copied()) {
+            self.send(member.addr, Message::Wish(wish.clone()));
         }
     }
 

@@ -342,7 +342,7 @@ impl Cluster {
             self.own_address_elsewhere(now, identity);
             return false;
         }
-        if self.stays_apart(id, (&identity, purpose), cluster) {
+        if self.stays_apart(now, id, (&identity, purpose), cluster) {
             return self.keep_apart(id, identity, cluster);
         }
         let is_own = cluster == self.id() && cluster.is_drawn();

@@ -20,7 +20,7 @@ pub struct ProducerId(pub u32);
 impl ProducerId {
     /// The owner's own nsqd.
     pub const NSQD: Self = Self(0);
-    /// No producer at all: names that exist without one (`/topic/create` of the lookup API).
+    /// No producer at all: names from the lookup API, and those of nsqds that are gone.
     pub const NAMES: Self = Self(u32::MAX);
 }
 
@@ -53,7 +53,7 @@ impl Key {
         !self.topic.is_empty() && self.channel.is_empty()
     }
 
-    pub(super) fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         if self.topic.is_empty() {
             return self.channel.is_empty() && self.producer != ProducerId::NAMES;
         }

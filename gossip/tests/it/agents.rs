@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use grapevine_gossip::agent::{Config, start};
+use grapevine_gossip::agent::{Config, ask_for_port, start};
 use grapevine_gossip::{Handle, Producer, ProducerId};
 use tokio::runtime::Runtime;
 
@@ -134,8 +134,8 @@ fn a_killed_node_is_gone_and_comes_back_once() {
         keeps(config);
         config.bind = address;
     });
-    within(3, "back, without its old topic", || {
-        nodes.iter().all(|n| n.producers("orders").is_none() && n.listed() == [1, 2, 3, 4])
+    within(3, "back, and only the name of its old topic is left", || {
+        nodes.iter().all(|n| n.producers("orders") == Some(vec![]) && n.listed() == [1, 2, 3, 4])
     });
     again.handle.topic_created("orders");
     nodes.push(again);
@@ -151,8 +151,39 @@ fn a_node_that_leaves_is_gone_at_once() {
     nodes[3].leave();
     assert!(started.elapsed() < Duration::from_millis(1500));
     within(1, "gone", || {
-        nodes[..3].iter().all(|n| n.producers("orders").is_none() && n.listed() == [1, 2, 3])
+        nodes[..3].iter().all(|n| n.producers("orders") == Some(vec![]) && n.listed() == [1, 2, 3])
     });
+}
+
+#[test]
+fn a_channel_that_is_created_right_before_the_stop_is_kept_and_stored() {
+    let directory = tempfile::tempdir().unwrap();
+    let keeps = |config: &mut Config| config.state_dir = Some(directory.path().to_path_buf());
+    let heir = Node::start_with(1, &[], keeps);
+    let leaving = Node::start(2, &[heir.handle.local_address()]);
+    within(5, "they have met", || heir.listed() == [1, 2] && leaving.listed() == [1, 2]);
+    leaving.handle.channel_created("orders", "audit");
+    leaving.leave();
+    within(3, "gone", || heir.listed() == [1]);
+    heir.leave();
+    drop(heir);
+    assert_eq!(Node::start_with(1, &[], keeps).handle.view().channels("orders"), ["audit"]);
+}
+
+#[test]
+fn a_port_that_nobody_has_named_gives_way_until_the_node_has_a_member() {
+    let named = Node::start(1, &[]);
+    let node = Node::start_with(2, &[], |config| config.gives_way = true);
+    let has_moved = |node: &Node| {
+        let before = node.handle.local_address();
+        node.runtime.as_ref().unwrap().block_on(ask_for_port(before));
+        node.handle.local_address() != before
+    };
+    assert!(!has_moved(&named));
+    assert!(has_moved(&node));
+    let other = Node::start(3, &[node.handle.local_address()]);
+    within(5, "they meet at the new port", || node.listed() == [2, 3] && other.listed() == [2, 3]);
+    assert!(!has_moved(&node));
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod clusters;
 mod join;
 mod limits;
 mod model;
+mod names;
 mod net;
 mod rules;
 mod seal;

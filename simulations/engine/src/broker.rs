@@ -26,7 +26,7 @@ pub(crate) mod wires;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_broker::Rules;
@@ -78,6 +78,8 @@ pub(crate) struct Host {
     pub(crate) was_full: bool,
     /// When its process began to gossip (ns of the run).
     pub(crate) up_since: u64,
+    /// The channels, by topic, that its process has known since it heard from the cluster.
+    pub(crate) known: BTreeSet<(u32, u32)>,
     /// Whether the node hands its chapters over before it leaves.
     pub(crate) leaving: Leaving,
     /// Work on copies that waits for the disk. All later outputs wait behind it.

@@ -30,6 +30,8 @@ pub(crate) struct Files {
     pub(crate) peers: Vec<SocketAddr>,
     /// `cluster.id`.
     pub(crate) cluster: ClusterId,
+    /// `gossip.names`.
+    pub(crate) names: String,
 }
 
 /// One file's new content.
@@ -39,6 +41,7 @@ pub(crate) enum Write {
     Epoch(u64),
     Peers(Vec<SocketAddr>),
     Cluster(ClusterId),
+    Names(String),
 }
 
 impl Files {
@@ -48,6 +51,7 @@ impl Files {
             Write::Epoch(epoch) => self.epoch = Some(*epoch),
             Write::Peers(peers) => self.peers.clone_from(peers),
             Write::Cluster(id) => self.cluster = *id,
+            Write::Names(text) => self.names.clone_from(text),
         }
     }
 
@@ -64,6 +68,8 @@ impl Files {
             Write::Peers(peers) => self.peers = peers[..peers.len() / 2].to_vec(),
             // What is left is the id of no cluster. The node does without until it meets a member.
             Write::Cluster(_) => self.cluster = ClusterId::NONE,
+            // The file is replaced whole, or is empty.
+            Write::Names(_) => self.names.clear(),
         }
     }
 }

@@ -124,7 +124,7 @@ fn planted_bugs_of_copies_are_found() {
 fn each_planted_bug_breaks_its_rule() {
     use grapevine_gossip::mutant::{Mutant, Set, plant};
 
-    let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1"];
+    let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1", "V10"];
     let of_policies = ["Q1", "Q2", "Q2", "Q3", "Q4"];
     let of_order = ["Q6", "Q6", "Q6", "Q5", "Q7", "M1", "Q8", "Q8"];
     for (shelf, name, rules) in [

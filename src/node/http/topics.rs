@@ -30,6 +30,9 @@ pub(super) async fn create_topic(State(node): State<Arc<Node>>, query: Query) ->
 
 pub(super) async fn delete_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let name = query.require("topic", "MISSING_ARG_TOPIC")?;
+    if delete_name(&node, &query, name, None)? && node.registry.existing_topic(name).is_none() {
+        return Ok(empty());
+    }
     let stats = existing_topic(&node, name)?.stats(&|_| true);
     let messages = stats.depth + stats.channels.iter().map(|it| it.unfinished()).sum::<u64>();
     if node.registry.delete_topic(name) {
@@ -70,7 +73,27 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
 }
 
 pub(super) async fn delete_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {
+    let (topic, channel) = topic_and_channel(&query)?;
+    let is_here = node.registry.existing_topic(&topic).is_some_and(|it| it.has_channel(&channel));
+    if delete_name(&node, &query, &topic, Some(&channel))? && !is_here {
+        return Ok(empty());
+    }
     drop_messages(&node, &query, Topic::delete_channel)
+}
+
+/// With `name=true`, deletes the name that the cluster keeps of a topic or channel. Returns whether
+/// that was asked for, and the cluster knew the name.
+fn delete_name(
+    node: &Node,
+    query: &Query,
+    topic: &str,
+    channel: Option<&str>,
+) -> Result<bool, ApiError> {
+    match query.first("name") {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(node.registry.cluster().handle().delete_name(topic, channel)),
+        Some(_) => Err(ApiError::bad_request("INVALID_ARG_NAME")),
+    }
 }
 
 pub(super) async fn empty_channel(State(node): State<Arc<Node>>, query: Query) -> Outcome {

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use grapevine_gossip::{Handle, Producer, agent};
 use grapevine_net::{sockets, task};
-use tracing::warn;
+use tracing::{info, warn};
 
 use self::keys::KeyFile;
 use crate::config::{Address, GossipOptions, Options};
-use crate::node::listeners::Taken;
+use crate::node::listeners::{Taken, make_way};
 use crate::node::start::StartError;
 
 /// Bind address of a node without gossip. No other node learns it.
@@ -41,13 +41,18 @@ impl Membership<'_> {
     pub(crate) async fn start(&self, taken: &mut Taken) -> Result<Handle, StartError> {
         let bind = match &self.options.address {
             Address::Off => None,
-            address => Some(own_address(address).await?),
+            address if self.is_port_named => {
+                make_way(address).await;
+                Some(own_address(address).await?)
+            }
+            address => Some(self.default_address(own_address(address).await?, taken)),
         };
         let key_file = Some(&self.options.key_file).filter(|it| bind.is_some() && !it.is_empty());
         let key_file = key_file.map(|path| KeyFile::open(path)).transpose();
         let (key_file, keys) = key_file.map_err(StartError::Gossip)?.unzip();
         let config = agent::Config {
             bind: bind.unwrap_or(NO_GOSSIP),
+            gives_way: bind.is_some() && !self.is_port_named,
             advertise: self.options.advertise_address.0,
             seeds: self.options.seed_addresses.clone(),
             cluster_name: self.options.cluster_name.clone(),
@@ -69,6 +74,15 @@ impl Membership<'_> {
             task::spawn(file.watch(gossip.clone()));
         }
         Ok(gossip)
+    }
+
+    /// Where gossip listens if no address is named.
+    fn default_address(&self, default: SocketAddr, taken: &Taken) -> SocketAddr {
+        let Some(ip) = taken.loopback().and_then(|ip| self.options.loopback_like(ip)) else {
+            return default;
+        };
+        info!("gossip stays on loopback like the client ports; -gossip-address opens it to others");
+        SocketAddr::new(ip, default.port())
     }
 
     /// Joins with the wanted port. If it is taken and is only the default, uses another one.

@@ -42,6 +42,7 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let mut taken = Taken::new("this nsqlookupd listens there as soon as the port is free");
     let http = taken.bind(&options.basics.given, "http-address", &options.http_address).await?;
     let tcp = taken.bind(&options.basics.given, "tcp-address", &options.tcp_address).await?;
+    taken.follow(tcp.iter().chain(&http));
     let membership = Membership {
         options: &options.gossip,
         is_port_named: options.basics.given.contains_key("gossip-address"),

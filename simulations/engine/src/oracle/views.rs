@@ -57,6 +57,8 @@ pub(crate) struct Views {
     /// Since when all nodes list each other. Counted only after the healing.
     members_agreed: Option<Moment>,
     lookups_agreed: Option<Moment>,
+    /// Seconds of the run in which a node has released an inherited name.
+    releases: BTreeSet<usize>,
     /// When all nodes first agreed in the present calm.
     agreed_in_calm: Option<Moment>,
     /// Producers that operators ask to hide: node and topic.
@@ -98,6 +100,7 @@ impl Views {
             lives_changed_at: Moment(0),
             members_agreed: None,
             lookups_agreed: None,
+            releases: BTreeSet::new(),
             agreed_in_calm: None,
             hidden: faults
                 .filter_map(|fault| match fault {
@@ -165,6 +168,7 @@ impl Views {
         }
         for touched in touched {
             if touched.owner == cluster.catalogue().me() {
+                self.note_releases(touched, now);
                 self.check_hidden(node, touched)?;
                 continue;
             }

@@ -407,6 +407,7 @@ fn of_the_living(cluster: &Cluster, topic: u32) -> Vec<u32> {
     let catalogue = cluster.catalogue();
     let alive = catalogue.replicas().filter(|(owner, _)| active.contains_key(owner));
     let keys = alive.flat_map(|(_, replica)| replica.section.topic(&name));
+    let keys = keys.filter(|(key, _)| key.producer != ProducerId::NAMES);
     let channels = keys.filter_map(|(key, _)| names::channel_number(&key.channel));
     BTreeSet::from_iter(channels).into_iter().collect()
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use grapevine_gossip::catalogue::StoredNames;
 use grapevine_gossip::cluster::{Boot, Cluster};
 use grapevine_gossip::config::Timings;
 use grapevine_gossip::identity::next_epoch;
@@ -88,6 +89,7 @@ impl World<'_> {
         let id = node.id;
         if let Some(cluster) = node.cluster.as_mut() {
             self.oracle.started(index, cluster, super::Moment(now));
+            cluster.restore_names(time, StoredNames::parse(&node.disk.files().names));
         }
         self.link(kind::BOOTED, index, id.0 ^ epoch);
         self.record_life(index, "up");
@@ -143,6 +145,11 @@ impl World<'_> {
         node.turn_at = None;
         let is_dark = node.is_dark;
         let Some(cluster) = node.cluster.take() else { return };
+        // A node stores its names as they change. Only what it has at its end matters here.
+        let names = cluster.names_to_store(node.clock.read(self.now).at).text();
+        if names != node.disk.files().names {
+            node.disk.finish(self.now, &Write::Names(names));
+        }
         let parcels = std::mem::take(&mut node.inbox).datagrams;
         node.recorded.copies.clear();
         for (name, count) in cluster.counters() {

@@ -209,7 +209,7 @@ impl World<'_> {
                 self.later(pause, index, Task::Written(write));
                 Ok(())
             }
-            Write::Node(_) | Write::Peers(_) | Write::Cluster(_) => Ok(()),
+            Write::Node(_) | Write::Peers(_) | Write::Cluster(_) | Write::Names(_) => Ok(()),
         }
     }
 }

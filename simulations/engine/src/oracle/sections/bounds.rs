@@ -1,6 +1,6 @@
 //! How much a node may hold.
 
-use grapevine_gossip::catalogue::DETACHED_KEYS_MAX;
+use grapevine_gossip::catalogue::{DETACHED_KEYS_MAX, INHERITED_MAX};
 use grapevine_gossip::cluster::Sizes;
 use grapevine_gossip::membership::MEMBERS_MAX;
 use grapevine_gossip::section::SECTION_KEYS_MAX;
@@ -20,6 +20,7 @@ pub(super) fn check(sizes: &Sizes, owners: usize) -> Result<(), Broken> {
         ("wishes", sizes.wishes, WISHES_MAX),
         // Surplus keys are dropped once a second. Until then one more owner may go down.
         ("detached-keys", sizes.detached_keys, DETACHED_KEYS_MAX + SECTION_KEYS_MAX),
+        ("inherited-names", sizes.inherited, INHERITED_MAX),
         ("outbound", sizes.outbound, Sizes::STREAMS_MAX),
         ("inbound", sizes.inbound, Sizes::STREAMS_MAX),
         ("staged-bytes", sizes.staged_bytes, Sizes::STAGED_BYTES_MAX),

@@ -1,9 +1,9 @@
 //! One process: what it writes, what it holds, and what it may send.
 
-use grapevine_gossip::NodeId;
 use grapevine_gossip::audit::Touch;
 use grapevine_gossip::envelope::Sender;
 use grapevine_gossip::section::{Section, Value};
+use grapevine_gossip::{NodeId, ProducerId};
 use rustc_hash::FxHashMap;
 
 use super::copies::HeldSection;
@@ -67,6 +67,8 @@ pub(super) fn take_writes(
             format!("key={} ver={} is={is}", name(&touch.key), entry.ver)
         };
         let may_write = match cause {
+            // Any news of another member may make a node inherit or release a name.
+            _ if touch.key.producer == ProducerId::NAMES => true,
             Cause::Start | Cause::Local => true,
             Cause::Wake => match &entry.value {
                 Some(Value::Producer(_)) => true,

@@ -104,8 +104,7 @@ impl Rows {
     /// Ends a registration. The name stays, unless it is ephemeral.
     fn leave_name(&mut self, key: &Key) {
         self.remove(key);
-        let is_ephemeral = |name: &str| name.ends_with("#ephemeral");
-        if !is_ephemeral(&key.topic) && !is_ephemeral(&key.channel) {
+        if is_durable(key) {
             self.register(Key { producer: ProducerId::NAMES, ..key.clone() });
         }
     }
@@ -129,7 +128,9 @@ impl Rows {
         let must = self.must.get(key);
         let is_right = match (must, is) {
             (None, None) => true,
-            (None, Some(_)) | (Some(_), None) => false,
+            // An inherited name. Rule V10 checks that none is lost.
+            (None, Some(_)) => key.producer == ProducerId::NAMES && is_durable(key),
+            (Some(_), None) => false,
             (Some(Must::Registration), Some(Value::Registered { tombstoned_at_ns: at })) => {
                 at.is_none() || self.may_be_hidden(key)
             }
@@ -153,4 +154,8 @@ impl Rows {
             && key.channel.is_empty()
             && self.hidden.contains(&*key.topic)
     }
+}
+
+fn is_durable(key: &Key) -> bool {
+    !key.topic.ends_with("#ephemeral") && !key.channel.ends_with("#ephemeral")
 }

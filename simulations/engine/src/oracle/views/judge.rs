@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use grapevine_gossip::ProducerId;
+use grapevine_gossip::audit::Touched;
 use grapevine_gossip::cluster::Cluster;
 use grapevine_protocol::Moment;
 
@@ -21,6 +23,9 @@ const IDLE_S_MIN: usize = 5;
 
 /// Seconds after the start in which the cluster forms.
 const SETTLING_S: usize = 10;
+
+/// First idle seconds in which heirs may still release names. Later releases count as idle traffic.
+const RELEASING_S: usize = 12;
 
 impl Views {
     /// V9: a node that lists members probes them.
@@ -272,6 +277,16 @@ impl Views {
         }
     }
 
+    /// Notes a node's own writes that release a name. They are changes, so their time is not idle.
+    pub(super) fn note_releases(&mut self, own: &Touched, now: Moment) {
+        let mut names = own.touches.iter().filter(|touch| touch.key.producer == ProducerId::NAMES);
+        if names.any(|touch| touch.after.as_ref().is_some_and(|entry| entry.value.is_none())) {
+            // The rumour may last into the next second.
+            let second = (now.as_nanos() / 1_000_000_000) as usize;
+            self.releases.extend([second, second + 1]);
+        }
+    }
+
     /// Average bytes per node and second in idle seconds, and the number of such seconds so far.
     pub(super) fn idle(&self, stats: &Stats, now: Moment) -> Option<(f64, usize)> {
         let plan = &self.plan;
@@ -285,8 +300,9 @@ impl Views {
         let from = agreed.map(|at| second(at.max(self.lives_changed_at)) + IDLE_AFTER_S);
         let by_second = stats.bytes_by_second.iter().enumerate();
         let idle = by_second.filter(|&(at, _)| {
+            let is_release = |from| at < from + RELEASING_S && self.releases.contains(&at);
             (SETTLING_S..before).contains(&at)
-                || from.is_some_and(|from| (from..until).contains(&at))
+                || from.is_some_and(|from| (from..until).contains(&at) && !is_release(from))
         });
         let idle: Vec<f64> = idle.map(|(_, &bytes)| f64::from(bytes)).collect();
         (!idle.is_empty()).then(|| (idle.iter().sum::<f64>() / idle.len() as f64, idle.len()))

@@ -1,5 +1,6 @@
 //! Starts, checkpoints, stops and crashes of brokers, and the final check.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_broker::Now;
@@ -40,6 +41,7 @@ impl World<'_> {
         let options = b.options(index);
         let host = &mut b.hosts[index];
         host.up_since = self.now;
+        host.known.clear();
         let shell = Shell::start(&host.store, options, now).map_err(|error| {
             violation("M1", "nothing-lost", index, format!("cannot-load={:?}", error.kind()))
         })?;
@@ -83,6 +85,7 @@ impl World<'_> {
     /// Writes checkpoints of all that changed, and checks the counts of channels.
     pub(super) fn broker_round(&mut self, b: &mut Brokers, index: usize) -> Result {
         self.broker_later(ROUND, index, BrokerEvent::Round);
+        self.see_names(b, index)?;
         let now = self.broker_now(index);
         let host = &mut b.hosts[index];
         let Some(shell) = &mut host.shell else { return Ok(()) };
@@ -106,6 +109,26 @@ impl World<'_> {
         b.hosts[index].store.remember(self.now);
         self.settle_broker(b, index);
         self.see_free_keys(b, index)
+    }
+
+    /// V10: a process goes on knowing each channel that it has known. Brokers delete none.
+    fn see_names(&self, b: &mut Brokers, index: usize) -> Result {
+        let host = &mut b.hosts[index];
+        let is_synced = host.shell.as_ref().is_some_and(|shell| shell.is_synced);
+        let Some(cluster) = self.nodes[index].cluster.as_ref().filter(|_| is_synced) else {
+            return Ok(());
+        };
+        let mut known = BTreeSet::new();
+        for topic in 0..b.topics {
+            let row = cluster.catalogue().row(&names::topic(topic)).unwrap_or_default();
+            known.extend(row.channels().filter_map(names::channel_number).map(|it| (topic, it)));
+        }
+        if let Some((topic, channel)) = host.known.difference(&known).next() {
+            let what = format!("topic=m{topic:03} channel=c{channel} known-and-forgotten");
+            return Err(violation("V10", "lost-name", index, what));
+        }
+        host.known = known;
+        Ok(())
     }
 
     /// Runs the background sync.

@@ -1,0 +1,223 @@
+//! The names that a node stores for its next start.
+//!
+//! A stored name may have been deleted while the node was stopped. So the file also lists
+//! *witnesses*: members that knew all these names. If one of them still runs, the cluster has kept
+//! each name that was not deleted. Without a witness every name is registered again.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use grapevine_protocol::Moment;
+
+use super::{Catalogue, has_name, is_durable};
+use crate::NodeId;
+use crate::section::{Key, ProducerId};
+
+/// Largest file of names, for its writer and its reader: twice the largest section.
+pub const NAMES_FILE_BYTES_MAX: usize = 16 << 20;
+
+/// Most witnesses in a file.
+const WITNESSES_MAX: usize = 32;
+
+/// Time after which the other members know a name that was created here.
+const KNOWN_AFTER: Duration = Duration::from_secs(2);
+
+/// These lines have no space, so builds that know only names skip them.
+const WITNESS_LINE: &str = "#witness=";
+const INHERITED_LINE: &str = "#inherited";
+
+/// One process of a member.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Witness {
+    node: NodeId,
+    epoch: u64,
+}
+
+impl Witness {
+    pub(crate) const fn new(node: NodeId, epoch: u64) -> Self {
+        Self { node, epoch }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (node, epoch) = text.split_once('/')?;
+        Some(Self { node: NodeId(u64::from_str_radix(node, 16).ok()?), epoch: epoch.parse().ok()? })
+    }
+}
+
+/// The content of the file of names.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct StoredNames {
+    witnesses: Vec<Witness>,
+    created: BTreeSet<Key>,
+    pub(super) inherited: BTreeSet<Key>,
+}
+
+impl StoredNames {
+    /// Reads a [`text`](Self::text). Lines that make no sense are skipped.
+    pub fn parse(text: &str) -> Self {
+        let mut stored = Self::default();
+        let mut is_inherited = false;
+        for line in text.lines() {
+            if let Some(witness) = line.strip_prefix(WITNESS_LINE) {
+                stored.witnesses.extend(Witness::parse(witness));
+            } else if line == INHERITED_LINE {
+                is_inherited = true;
+            } else if let Some((topic, channel)) = line.split_once(' ') {
+                let names = if is_inherited { &mut stored.inherited } else { &mut stored.created };
+                let name = Key::new(ProducerId::NAMES, topic, channel);
+                if name.is_valid() && is_durable(&name) {
+                    names.insert(name);
+                }
+            }
+        }
+        stored
+    }
+
+    /// The text of the file. The line of a name has a topic, a space and maybe a channel.
+    pub fn text(&self) -> String {
+        if self.is_empty() {
+            return String::new();
+        }
+        let witnesses = self.witnesses.iter();
+        let witnesses = witnesses.map(|it| format!("{WITNESS_LINE}{}/{}\n", it.node, it.epoch));
+        let line = |name: &Key| format!("{} {}\n", name.topic, name.channel);
+        let lines = witnesses
+            .chain(self.created.iter().map(line))
+            .chain([format!("{INHERITED_LINE}\n")])
+            .chain(self.inherited.iter().map(line));
+        let mut text = String::new();
+        for line in lines {
+            if text.len() + line.len() > NAMES_FILE_BYTES_MAX {
+                tracing::warn!("too many names of topics and channels; not all are stored");
+                break;
+            }
+            text += &line;
+        }
+        text
+    }
+
+    fn is_empty(&self) -> bool {
+        self.created.is_empty() && self.inherited.is_empty()
+    }
+
+    pub(super) fn of_topic(&self, topic: &str) -> impl Iterator<Item = &Key> {
+        let sets = [&self.created, &self.inherited].into_iter().filter(|set| !set.is_empty());
+        sets.flat_map(move |set| {
+            let from_first = set.range(Key::new(ProducerId::NAMES, topic, "")..);
+            from_first.take_while(move |name| *name.topic == *topic)
+        })
+    }
+
+    pub(super) fn remove(&mut self, name: &Key) -> bool {
+        self.created.remove(name) | self.inherited.remove(name)
+    }
+}
+
+impl Catalogue {
+    /// Shows the names of the last run, until [`register_stored`](Self::register_stored).
+    pub(crate) fn restore_names(&mut self, stored: StoredNames) {
+        for name in stored.created.iter().chain(&stored.inherited) {
+            self.mark_dirty(&name.topic);
+        }
+        self.names.stored = stored;
+    }
+
+    /// The witnesses of the stored names; `None` if no stored name waits.
+    pub(crate) fn stored_witnesses(&self) -> Option<&[Witness]> {
+        (!self.names.stored.is_empty()).then_some(&self.names.stored.witnesses)
+    }
+
+    /// Whether a name that was created here in the last run waits to be registered.
+    pub(crate) fn has_stored_own_names(&self) -> bool {
+        !self.names.stored.created.is_empty()
+    }
+
+    /// Registers the names of the last run. With a witness, those that the cluster no longer has
+    /// are left out.
+    pub(crate) fn register_stored(&mut self, has_witness: bool, now: Moment) {
+        let StoredNames { mut created, mut inherited, .. } = std::mem::take(&mut self.names.stored);
+        for name in created.iter().chain(&inherited) {
+            self.mark_dirty(&name.topic);
+        }
+        if has_witness {
+            created.retain(|name| self.knows_name(name));
+            inherited.retain(|name| self.knows_name(name));
+        } else {
+            self.names.created_at = Some(now);
+        }
+        for name in created {
+            self.create_name(name, now);
+        }
+        for name in inherited {
+            self.inherit(name, None, now);
+        }
+        self.names.revision += 1;
+    }
+
+    /// A number that changes with the names to store.
+    pub fn names_revision(&self) -> u64 {
+        self.names.revision
+    }
+
+    /// Whether the other members have had time to learn every name of this node.
+    pub(crate) fn are_names_known(&self, now: Moment) -> bool {
+        self.names.created_at.is_none_or(|at| now.since(at) >= KNOWN_AFTER)
+    }
+
+    /// The names to store. Stored names that still wait keep their own witnesses.
+    pub(crate) fn names_to_store(&self, members: impl Iterator<Item = Witness>) -> StoredNames {
+        let mut stored = self.names.stored.clone();
+        let is_waiting = !stored.is_empty();
+        let mut has_own = false;
+        for (name, _) in self.own.live().filter(|(key, _)| key.producer == ProducerId::NAMES) {
+            has_own = true;
+            if self.is_inherited(name) {
+                stored.inherited.insert(name.clone());
+            } else {
+                stored.created.insert(name.clone());
+            }
+        }
+        if !is_waiting {
+            stored.witnesses = members.take(WITNESSES_MAX).collect();
+        } else if has_own {
+            // The old witnesses have not seen the names of this run.
+            stored.witnesses.clear();
+        }
+        stored
+    }
+
+    fn knows_name(&self, name: &Key) -> bool {
+        let mut sections = self.owners(&name.topic).filter_map(|owner| self.section(owner));
+        self.names.orphans.contains_key(name) || sections.any(|section| has_name(section, name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_read_as_it_was_written_and_older_builds_find_only_its_names() {
+        let text = "#witness=000000000000002a/7\nt \nt c\n#inherited\nu \n";
+        assert_eq!(StoredNames::parse(text).text(), text);
+        let older = Vec::from_iter(text.lines().filter_map(|line| line.split_once(' ')));
+        assert_eq!(older, [("t", ""), ("t", "c"), ("u", "")]);
+    }
+
+    #[test]
+    fn damaged_lines_and_ephemeral_names_cost_no_other_name() {
+        let text = "#witness=x/7\nt c\n\u{fffd} c\nt c#ephemeral\n \nhalf";
+        assert_eq!(StoredNames::parse(text).text(), "t c\n#inherited\n");
+    }
+
+    #[test]
+    fn no_file_is_written_that_is_too_large_to_be_read() {
+        let mut stored = StoredNames::default();
+        for number in 0..140_000 {
+            let name = format!("{number:064}");
+            stored.created.insert(Key::new(ProducerId::NAMES, &name, &name));
+        }
+        let text = stored.text();
+        assert!(text.len() <= NAMES_FILE_BYTES_MAX && text.ends_with('\n'));
+    }
+}
