@@ -32,7 +32,7 @@ use super::upkeep::neighbours::Neighbours;
 use super::upkeep::policies::PolicyBook;
 use super::upkeep::storekeeper::for_each;
 use super::upkeep::timekeeper::Timekeeper;
-use crate::config::Durability;
+use crate::config::{Durability, ReplicasRule};
 
 /// Options for the registry and its topics.
 #[derive(Clone, Debug)]
@@ -160,6 +160,11 @@ impl Registry {
     /// `--init-grace`.
     pub(crate) const fn init_grace(&self) -> Duration {
         self.options.init_grace
+    }
+
+    /// The highest replication factor that `--replicas` gives to any topic.
+    pub(crate) fn most_replicas(&self) -> u8 {
+        ReplicasRule::most_replicas(&self.options.replication.replicas)
     }
 
     /// Options of a log that is a copy for another node. It is always written at once.

@@ -28,7 +28,7 @@ use super::tcp::client::Client;
 use super::tcp::upgrade::Tls;
 use super::upkeep::health::Task;
 use super::upkeep::policies::{self, PolicyFile};
-use super::upkeep::{dead_letters, drain, neighbours, statsd, storekeeper};
+use super::upkeep::{alone, dead_letters, drain, neighbours, statsd, storekeeper};
 use super::{copies, http};
 use crate::config::Options;
 use crate::http_auth::HttpAuth;
@@ -339,6 +339,7 @@ fn keep(
     tasks.spawn(dead_letters::run(Arc::clone(registry)));
     tasks.spawn(policies::run(Arc::clone(registry)));
     tasks.spawn(neighbours::run(Arc::clone(registry)));
+    tasks.spawn(alone::run(Arc::clone(registry)));
     let streams = registry.cluster.handle().take_streams(grapevine_gossip::side::COPIES);
     tasks.spawn(copies::run(Arc::clone(registry), streams));
     if !registry.is_fsync {

@@ -4,7 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Nsqd, Trouble, command, eventually_ok, set_policy, tool};
+use crate::support::{
+    Cluster, Nsqd, Trouble, command, eventually, eventually_ok, set_policy, tool,
+};
 
 /// A bound for a debug build beside other tests. On a quiet machine all take less than 5 s.
 const NAMED_MAX: Duration = Duration::from_secs(30);
@@ -118,6 +120,17 @@ fn missing_copies_are_named() {
     let _consumer = node.consumer("t", "c", 1);
     node.post_ok("/pub?topic=t", b"x");
     named(&node, "copies", &["1 message with fewer copies"]);
+}
+
+#[test]
+fn a_node_that_wants_replicas_says_that_it_is_alone_until_another_one_joins() {
+    for flag in ["-replicas=2", "-replicas=^orders=2"] {
+        let first = Nsqd::start(&[flag]);
+        named(&first, "alone", &["is alone", "1 replica instead of 2"]);
+        eventually(NAMED_MAX, "a warning", || first.log().contains("this node is alone"));
+        let _second = Nsqd::start(&[&format!("-gossip-seed-address={}", first.gossip())]);
+        eventually(NAMED_MAX, "all is well", || tool(&first, "status").0 == Some(0));
+    }
 }
 
 #[test]

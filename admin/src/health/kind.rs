@@ -57,6 +57,7 @@ kinds! {
     WrongKey "wrong_key" Warning "refuses a node";
     Clock "clock" Warning "wrong clock";
     Copies "copies" Warning "copies missing";
+    Alone "alone" Warning "alone";
     Overflow "overflow" Warning "drops messages";
     Blocked "blocked" Warning "a key is blocked";
     Failing "failing" Warning "a message fails";

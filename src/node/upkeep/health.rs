@@ -287,6 +287,7 @@ impl Registry {
         ];
         let own = [
             (!is_ok).then(|| (Kind::Storage, storage())),
+            self.why_alone().map(|text| (Kind::Alone, text)),
             (missing > 0).then(|| (Kind::Copies, copies())),
             (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
             self.drain.is_on().then(|| {
