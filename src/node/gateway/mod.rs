@@ -52,6 +52,10 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 /// Time between two heartbeats of a leg, unless `-max-heartbeat-interval` is shorter.
 const LEG_HEARTBEAT: Duration = Duration::from_secs(60);
 
+/// The lowest limit for an answer of another node, the same as for a frame over TCP. That node may
+/// have larger messages than `-max-msg-size` allows here, and they must not be stranded.
+const ANSWER_BYTES_LIMIT_MIN: u64 = 1 << 30;
+
 /// Bytes on their way in each direction of the leg to the own node.
 const PIPE_BYTES: usize = 64 * 1024;
 
@@ -95,7 +99,8 @@ impl Gateway {
         let limits = Limits {
             connect_timeout: options.http_client_connect_timeout,
             request_timeout: WAIT_MAX + ANSWER_TIME_MAX * 2,
-            body_bytes_max: usize::try_from(body_bytes.max(1 << 20)).unwrap_or(usize::MAX),
+            body_bytes_max: usize::try_from(body_bytes.max(ANSWER_BYTES_LIMIT_MIN))
+                .unwrap_or(usize::MAX),
         };
         let registry = own.as_ref().and_then(|port| port.registry.as_ref());
         let handles = registry.map(|registry| Arc::clone(&registry.handles));
