@@ -152,6 +152,7 @@ mutants! {
     K05 Parts "a moved message is finished in its old place before the new one has copies",
     K06 Parts "a second message with an id in flight replaces the first",
     K07 Parts "a part goes although an ephemeral channel reads it",
+    K08 Parts "a part whose state is lost is for no channel",
 
     Canary Canary "a write of this node's own is lost at once",
 }

@@ -106,7 +106,7 @@ const SHORTER: &[(u32, &str, &str)] =
     &[(1, "fault.0.for", "20s"), (7, "fault.2.crash.restart", "15s"), (30, "run.heal", "25m")];
 
 /// Files and seeds that once broke a rule. They must pass.
-const ONCE_BROKEN: &[(u32, u64)] = &[(11, 0x81)];
+const ONCE_BROKEN: &[(u32, u64)] = &[(11, 0x81), (35, 0x6)];
 
 /// Checks that a run had the events that its file describes.
 type Proof = fn(&Seen) -> bool;
@@ -167,12 +167,13 @@ const PROOFS: &[(u32, &str, Proof)] = &[
         s.had("life crashed") == 2 && s.said("acknowledged") > 500 && s.said("lost_allowed") == 0
     }),
     (34, "a node leaves", |s| s.had("life left") == 1 && s.said("acknowledged") > 500),
+    (35, "all nodes lose power", |s| s.had("life crashed") >= 3 && s.said("acknowledged") > 500),
 ];
 
 #[test]
 fn the_cases_are_numbered_and_each_says_what_it_is() {
     let files = files();
-    assert_eq!(files.len(), 34);
+    assert_eq!(files.len(), 35);
     for (index, (name, text)) in files.iter().enumerate() {
         assert!(name.starts_with(&format!("{:02}-", index + 1)), "{name}");
         let scenario = Scenario::parse(text, name).unwrap_or_else(|error| panic!("{error}"));

@@ -1,6 +1,6 @@
 //! The life of a topic's parts with copies: they begin, end, hear of other nodes, and go.
 //!
-//! `ARCHITECTURE.md` has the rules K1 to K7. The topic does not know where the copies are. Its
+//! `ARCHITECTURE.md` has the rules K1 to K8. The topic does not know where the copies are. Its
 //! owner does, and implements [`Copier`].
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -330,7 +330,8 @@ fn replays_bring_the_same_messages() {
 fn each_planted_bug_is_found() {
     use grapevine_gossip::mutant::{Mutant, Set, plant};
 
-    let tests: [fn(); 5] = [
+    let tests: [fn(); 6] = [
+        cases::all_durable_channels_get_a_part_whose_state_is_lost,
         cases::a_deletion_spares_records_that_this_node_never_had,
         cases::two_messages_with_one_id_come_one_after_the_other,
         cases::a_moved_message_is_finished_only_when_it_has_its_copies,

@@ -10,8 +10,7 @@ use std::io;
 use std::ops::Range;
 
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Cursor, Disk, Hole, Log, Ranges, Salvage, Span,
-    set_aside_behind_hole,
+    Batch, CHAPTER_STATE_FILE, Cursor, Disk, Log, Ranges, Salvage, Span, set_aside_behind_hole,
 };
 
 use crate::chapter::{Chapter, ChapterState, Claim};
@@ -30,11 +29,7 @@ impl ChapterState {
         if self.holders.len() <= 1 && !self.lacks_channels() {
             return Ok(false); // no other node can fill a hole, so readers skip it
         }
-        set_aside_behind_hole(disk, |hole: Hole| {
-            // Only the lost state could tell that the first files were finished and removed.
-            let is_removed = hole.is_before_files && self.lacks_channels();
-            !is_removed && self.needs_any(hole.from, hole.until)
-        })
+        set_aside_behind_hole(disk, |from, until| self.needs_any(from, until))
     }
 }
 

@@ -13,17 +13,6 @@ use crate::recovery::{Recovered, read_file_of, recover};
 use crate::salvage::unused_name;
 use crate::segment::{Segment, seq_in_name};
 
-/// Records that a log lacks.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Hole {
-    /// The seq of the first one.
-    pub from: u64,
-    /// The seq after the last one.
-    pub until: u64,
-    /// Whether they come before all files. The removal of finished files leaves such a hole too.
-    pub is_before_files: bool,
-}
-
 /// Where a log must end.
 struct Cut {
     /// The last segment that stays, with its new end. `None`: no segment stays.
@@ -32,15 +21,16 @@ struct Cut {
     rest: Option<Cursor>,
 }
 
-/// Ends the log on `disk` before its first hole that `is_needed`, and sets aside the records behind
-/// it. Returns whether there was such a hole.
+/// Ends the log on `disk` before its first hole that matters, and sets aside the records behind it.
+/// Returns whether there was such a hole. `is_needed`: whether a replica must have any of the
+/// records from one seq up to another.
 ///
 /// # Errors
 ///
 /// The disk cannot be read or written. No record is lost then, and the call may be repeated.
 pub fn set_aside_behind_hole<D: Disk>(
     disk: &D,
-    is_needed: impl Fn(Hole) -> bool,
+    is_needed: impl Fn(u64, u64) -> bool,
 ) -> io::Result<bool> {
     let found = recover(disk)?;
     let names = disk.list()?;
@@ -71,18 +61,15 @@ fn find_cut<D: Disk>(
     disk: &D,
     found: &Recovered,
     seqs: &[u64],
-    is_needed: &impl Fn(Hole) -> bool,
+    is_needed: &impl Fn(u64, u64) -> bool,
 ) -> io::Result<Option<Cut>> {
     let Some(first) = found.segments.front() else {
         return Ok((!seqs.is_empty()).then_some(Cut { last: None, rest: None }));
     };
-    let is_before_files = seqs.first() == Some(&first.first.seq);
-    if first.first.seq > 0 && is_needed(Hole { from: 0, until: first.first.seq, is_before_files }) {
+    let is_needed = |from: u64, until: u64| from < until && is_needed(from, until);
+    if is_needed(0, first.first.seq) {
         return Ok(Some(Cut { last: None, rest: None }));
     }
-    let is_needed = |from: u64, until: u64| {
-        from < until && is_needed(Hole { from, until, is_before_files: false })
-    };
     for (i, segment) in found.segments.iter().enumerate() {
         let next = found.segments.get(i + 1).map(|next| next.first);
         let is_short = next.is_some_and(|next| segment.end.offset < next.offset);

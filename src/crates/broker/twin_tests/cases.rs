@@ -98,7 +98,7 @@ fn lose_states(twin: &mut Twin) {
 }
 
 #[test]
-fn all_durable_channels_get_a_part_whose_state_is_lost() {
+pub(super) fn all_durable_channels_get_a_part_whose_state_is_lost() {
     let mut writer = after(&[Step::Create("c"), Step::Create("d")]);
     writer.publish(3, 0);
     writer.pull("d", 2);

@@ -105,6 +105,17 @@ fn records_that_are_set_aside_outlast_a_restart_and_a_finished_log() {
 }
 
 #[test]
+fn a_hole_that_another_node_has_without_knowing_strands_nothing() {
+    let (mut nodes, chapter) = stopped_pair();
+    flip_bit(&nodes, 0, &chapter, 10);
+    nodes.start(0);
+    nodes.start(1);
+    flip_bit(&nodes, 1, &chapter, 10);
+    nodes.run(3 * A_WHILE);
+    assert_eq!(nodes.consume(), all_but(&[10]));
+}
+
+#[test]
 fn a_node_that_has_lost_a_state_learns_it_from_another_and_keeps_both_replicas() {
     for damaged in 0..2 {
         let (mut nodes, chapter) = stopped_pair();

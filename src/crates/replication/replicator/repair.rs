@@ -16,13 +16,19 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Shortest wait for the records of a hole. Streams to other nodes open within a second.
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
 
+/// How much longer to wait if another node has a longer log. It may be busy with other repairs,
+/// but it may also have the same hole without knowing.
+const OFFER_WAIT: Duration = Duration::from_secs(60);
+
 /// The repair of one copy whose log ends before a hole.
 #[derive(Clone, Debug)]
 pub(super) struct Repair {
     /// The records that were set aside have lower seqs than this.
     end: u64,
-    /// Where the log ended after the last job, and since when no node has offered what follows.
-    stalled: Option<(u64, Moment)>,
+    /// Where the log ends, and since when it has waited there.
+    stalled: (u64, Moment),
+    /// Where the log ended after the last job.
+    tried_at: Option<u64>,
     /// The earliest time for the next job. `Moment::MAX` while one runs.
     next_at: Moment,
 }
@@ -33,25 +39,29 @@ impl Copy {
         self.repair.as_ref().map_or(0, |repair| repair.end).max(self.end.seq)
     }
 
-    /// Whether another node may be about to send the records that follow the log's end.
-    fn expects_records(&self) -> bool {
-        let has_heard_server = match self.role {
+    /// Whether the log is at rest, and the nodes that could continue it have reported their ends.
+    fn knows_offers(&self) -> bool {
+        let server = self.peers.get(&self.state.claim.node);
+        let has_heard = match self.role {
             Role::Serving => true,
             Role::Asking => false,
-            Role::Holder => {
-                self.peers.get(&self.state.claim.node).is_some_and(|it| it.has.is_some())
-            }
+            Role::Holder => server.is_some_and(|server| server.has.is_some()),
         };
+        has_heard && !self.is_old && self.next == self.end
+    }
+
+    /// Whether another node seems to have needed records that follow the log's end.
+    fn has_offer(&self) -> bool {
         let mut ends = self.peers.values().filter_map(|peer| peer.has);
-        let is_offered = ends.any(|end| self.state.needs_any(self.end.seq, end.seq));
-        !has_heard_server || is_offered || self.next != self.end
+        ends.any(|end| self.state.needs_any(self.end.seq, end.seq))
     }
 }
 
 impl Replicator {
     pub(super) fn set_aside(&mut self, now: Moment, chapter: &Chapter, end: u64) {
         if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.repair = Some(Repair { end, stalled: None, next_at: now });
+            let stalled = (copy.end.seq, now);
+            copy.repair = Some(Repair { end, stalled, tried_at: None, next_at: now });
         }
     }
 
@@ -65,27 +75,23 @@ impl Replicator {
         let Some(copy) = self.copies.get_mut(chapter).filter(|copy| copy.repair.is_some()) else {
             return;
         };
-        let must_wait = copy.is_old || copy.expects_records();
+        let knows_offers = copy.knows_offers();
+        let has_offer = copy.has_offer();
         let Some(repair) = copy.repair.as_mut().filter(|repair| repair.next_at <= now) else {
             return;
         };
-        if must_wait {
-            repair.stalled = None;
-            return;
+        if !knows_offers || repair.stalled.0 != copy.end.seq {
+            repair.stalled = (copy.end.seq, now);
         }
-        let new = match repair.stalled.filter(|(end, _)| *end == copy.end.seq) {
-            None => None,
-            Some((_, since)) if now.since(since) < patience => return,
-            Some(_) => {
-                self.chapters_begun += 1;
-                let topic = chapter.topic.clone();
-                Some(Chapter {
-                    topic,
-                    writer: self.me,
-                    epoch: self.epoch,
-                    number: self.chapters_begun,
-                })
-            }
+        let patience = if has_offer { patience + OFFER_WAIT } else { patience };
+        let new = if now.since(repair.stalled.1) >= patience {
+            self.chapters_begun += 1;
+            let topic = chapter.topic.clone();
+            Some(Chapter { topic, writer: self.me, epoch: self.epoch, number: self.chapters_begun })
+        } else if knows_offers && !has_offer && repair.tried_at != Some(copy.end.seq) {
+            None
+        } else {
+            return;
         };
         repair.next_at = Moment::MAX;
         let job = SalvageJob::new(chapter.clone(), copy.state.clone(), copy.end, new);
@@ -99,7 +105,7 @@ impl Replicator {
             copy.hurry(now);
             match (&salvaged.rest, &mut copy.repair) {
                 (Ok(SalvageRest::Waiting), Some(repair)) => {
-                    repair.stalled = Some((salvaged.end.seq, now));
+                    repair.tried_at = Some(salvaged.end.seq);
                     repair.next_at = now;
                 }
                 (Err(_), Some(repair)) => repair.next_at = now + RETRY_AFTER,

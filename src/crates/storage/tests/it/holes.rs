@@ -68,16 +68,16 @@ fn a_copy_ends_before_its_first_hole_and_keeps_what_follows() {
     let (disk, names) = written();
     disk.truncate(&names[1], disk.len(&names[1]).unwrap() / 2).unwrap();
     let all = records(&disk);
-    assert!(!set_aside_behind_hole(&disk, |_| false).unwrap());
+    assert!(!set_aside_behind_hole(&disk, |_, _| false).unwrap());
     assert_eq!(records(&disk), all, "these records are finished, and no copy needs them");
 
-    assert!(set_aside_behind_hole(&disk, |_| true).unwrap());
+    assert!(set_aside_behind_hole(&disk, |_, _| true).unwrap());
     let left = records(&disk);
     assert!(left.len() > 1 && left.len() < all.len());
     assert_eq!(left, (0..left.len() as u64).collect::<Vec<_>>());
     assert_eq!(open(&disk).end().seq, left.len() as u64);
     assert_eq!([left, set_aside(&disk)].concat(), all);
-    assert!(!set_aside_behind_hole(&disk, |_| true).unwrap(), "the next start finds no hole");
+    assert!(!set_aside_behind_hole(&disk, |_, _| true).unwrap(), "the next start finds no hole");
 }
 
 #[test]
@@ -85,8 +85,7 @@ fn a_copy_without_its_beginning_begins_again() {
     let (disk, names) = written();
     disk.remove(&names[0]).unwrap();
     let all = records(&disk);
-    assert!(!set_aside_behind_hole(&disk, |hole| !hole.is_before_files).unwrap());
-    assert!(set_aside_behind_hole(&disk, |_| true).unwrap());
+    assert!(set_aside_behind_hole(&disk, |_, _| true).unwrap());
     assert_eq!(open(&disk).end(), Cursor::default());
     assert_eq!(set_aside(&disk), all);
 }
@@ -96,7 +95,7 @@ fn a_file_without_a_header_keeps_its_good_records() {
     for file in 0..3 {
         let (disk, names) = written();
         disk.damage(&names[file], |bytes| bytes[..150].fill(0));
-        assert!(set_aside_behind_hole(&disk, |_| true).unwrap());
+        assert!(set_aside_behind_hole(&disk, |_, _| true).unwrap());
         let first = 15 * file as u64;
         assert_eq!(open(&disk).end().seq, first);
         assert_eq!(lost(&disk), [first, first + 1], "file {file}");
@@ -113,7 +112,7 @@ fn one_wrong_bit_costs_one_record_at_most() {
             disk.damage(last, |bytes| bytes[at] ^= 1 << bit);
             let of_own_log = lost(&disk.snapshot());
             assert!(of_own_log.len() <= 1, "bit {bit} of byte {at}: {of_own_log:?}");
-            set_aside_behind_hole(&disk, |_| true).unwrap();
+            set_aside_behind_hole(&disk, |_, _| true).unwrap();
             assert_eq!(lost(&disk), of_own_log, "bit {bit} of byte {at}");
         }
     }
@@ -127,7 +126,7 @@ fn a_full_disk_or_lost_power_loses_nothing_that_is_being_set_aside() {
     for room in (0..700).step_by(50) {
         let disk = whole.snapshot();
         disk.set_room(Some(room));
-        drop(set_aside_behind_hole(&disk, |_| true));
+        drop(set_aside_behind_hole(&disk, |_, _| true));
         disk.crash(&mut |_| 0);
         assert_eq!(lost(&disk), [32], "room for {room} bytes");
     }
@@ -138,7 +137,7 @@ fn records_go_back_into_the_log_once_the_hole_is_filled() {
     let (whole, names) = written();
     let disk = whole.snapshot();
     disk.damage(&names[2], |bytes| bytes[80 + 2 * 64 + 50] ^= 1);
-    set_aside_behind_hole(&disk, |_| true).unwrap();
+    set_aside_behind_hole(&disk, |_, _| true).unwrap();
     let (mut log, salvage) = (open(&disk), Salvage::find(disk.clone()).unwrap().unwrap());
     assert_eq!(salvage.end().unwrap(), RECORDS);
     let restore = |log: &mut Log<MemoryDisk>| {
