@@ -40,7 +40,7 @@ impl Cluster {
 
     /// The names to store for the next start.
     pub fn names_to_store(&self, now: Moment) -> StoredNames {
-        self.catalogue.names_to_store(self.witnesses(now))
+        self.catalogue.names_to_store(self.witnesses(now), self.membership.has_left())
     }
 
     /// The members that know all names of this node, in order.

@@ -254,6 +254,21 @@ fn a_name_that_is_deleted_while_its_heirs_are_away_does_not_come_back_with_them(
 }
 
 #[test]
+fn a_name_from_the_lookup_api_can_be_deleted_while_its_node_is_stopped() {
+    let mut nodes = Nodes::new();
+    for channel in ["audit", "billing"] {
+        nodes.write(LAST, |own| own.register(ProducerId::NAMES, "orders", Some(channel)));
+    }
+    nodes.run(1);
+    let file = nodes.stop(LAST);
+    nodes.write(5, |own| own.delete_registrations("orders", Some("audit")));
+    nodes.run(1);
+    nodes.start(LAST, &file);
+    nodes.run(3);
+    nodes.assert_all_show(Some("billing"));
+}
+
+#[test]
 fn a_name_that_no_other_node_has_learned_comes_back_from_the_file() {
     let mut nodes = Nodes::new();
     nodes.write(LAST, |own| own.register(ProducerId::NAMES, "orders", Some("audit")));

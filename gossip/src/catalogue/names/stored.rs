@@ -24,6 +24,7 @@ const KNOWN_AFTER: Duration = Duration::from_secs(2);
 
 /// These lines have no space, so builds that know only names skip them.
 const WITNESS_LINE: &str = "#witness=";
+const LEFT_LINE: &str = "#left";
 const INHERITED_LINE: &str = "#inherited";
 
 /// One process of a member.
@@ -48,6 +49,9 @@ impl Witness {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct StoredNames {
     witnesses: Vec<Witness>,
+    /// Whether the node has said goodbye. Older builds inherit its own names only then, so only
+    /// then does a witness prove that these were deleted.
+    has_left: bool,
     created: BTreeSet<Key>,
     pub(super) inherited: BTreeSet<Key>,
 }
@@ -60,6 +64,8 @@ impl StoredNames {
         for line in text.lines() {
             if let Some(witness) = line.strip_prefix(WITNESS_LINE) {
                 stored.witnesses.extend(Witness::parse(witness));
+            } else if line == LEFT_LINE {
+                stored.has_left = true;
             } else if line == INHERITED_LINE {
                 is_inherited = true;
             } else if let Some((topic, channel)) = line.split_once(' ') {
@@ -82,6 +88,7 @@ impl StoredNames {
         let witnesses = witnesses.map(|it| format!("{WITNESS_LINE}{}/{}\n", it.node, it.epoch));
         let line = |name: &Key| format!("{} {}\n", name.topic, name.channel);
         let lines = witnesses
+            .chain(self.has_left.then(|| format!("{LEFT_LINE}\n")))
             .chain(self.created.iter().map(line))
             .chain([format!("{INHERITED_LINE}\n")])
             .chain(self.inherited.iter().map(line));
@@ -135,12 +142,13 @@ impl Catalogue {
     /// Registers the names of the last run. With a witness, those that the cluster no longer has
     /// are left out.
     pub(crate) fn register_stored(&mut self, has_witness: bool, now: Moment) {
-        let StoredNames { mut created, mut inherited, .. } = std::mem::take(&mut self.names.stored);
+        let StoredNames { mut created, mut inherited, has_left, .. } =
+            std::mem::take(&mut self.names.stored);
         for name in created.iter().chain(&inherited) {
             self.mark_dirty(&name.topic);
         }
         if has_witness {
-            created.retain(|name| self.knows_name(name));
+            created.retain(|name| !has_left || self.knows_name(name));
             inherited.retain(|name| self.knows_name(name));
         } else {
             self.names.created_at = Some(now);
@@ -165,7 +173,11 @@ impl Catalogue {
     }
 
     /// The names to store. Stored names that still wait keep their own witnesses.
-    pub(crate) fn names_to_store(&self, members: impl Iterator<Item = Witness>) -> StoredNames {
+    pub(crate) fn names_to_store(
+        &self,
+        members: impl Iterator<Item = Witness>,
+        has_left: bool,
+    ) -> StoredNames {
         let mut stored = self.names.stored.clone();
         let is_waiting = !stored.is_empty();
         let mut has_own = false;
@@ -179,6 +191,7 @@ impl Catalogue {
         }
         if !is_waiting {
             stored.witnesses = members.take(WITNESSES_MAX).collect();
+            stored.has_left = has_left;
         } else if has_own {
             // The old witnesses have not seen the names of this run.
             stored.witnesses.clear();
@@ -198,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_file_is_read_as_it_was_written_and_older_builds_find_only_its_names() {
-        let text = "#witness=000000000000002a/7\nt \nt c\n#inherited\nu \n";
+        let text = "#witness=000000000000002a/7\n#left\nt \nt c\n#inherited\nu \n";
         assert_eq!(StoredNames::parse(text).text(), text);
         let older = Vec::from_iter(text.lines().filter_map(|line| line.split_once(' ')));
         assert_eq!(older, [("t", ""), ("t", "c"), ("u", "")]);
