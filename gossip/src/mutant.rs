@@ -45,6 +45,9 @@ pub enum Set {
     Rules,
     /// Bugs of brokers, found by scenarios with brokers.
     Brokers,
+    /// Bugs that lose names. They need topics that few nodes have, so a test of the simulator has
+    /// a scenario for them.
+    Names,
     /// Bugs of policies, found by scenarios with a `policy`.
     Policies,
     /// Bugs of `in_order` and `once`, found by the scenario `order`.
@@ -107,7 +110,8 @@ mutants! {
     Y09 Brokers "a checkpoint that was not written counts as written",
     Y10 Brokers "with fsync, what is acknowledged is not yet on the device",
     Y11 Brokers "an fsync that failed is tried again, and counts if it succeeds then",
-    Y12 Brokers "the names of topics and channels leave with their node",
+
+    Y12 Names "the names of topics and channels leave with their node",
 
     P01 Policies "a full queue drops everything that waits",
     P02 Policies "a full queue takes messages all the same",

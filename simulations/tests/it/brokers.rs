@@ -4,7 +4,7 @@ use grapevine_engine::POLICIES;
 use grapevine_simulations::execute::execute;
 use grapevine_simulations::outcome::Outcome;
 use grapevine_simulations::plan::Plan;
-use grapevine_simulations::scenario::builtin;
+use grapevine_simulations::scenario::{Scenario, builtin};
 use grapevine_simulations::trace::{Record, Trace, What};
 
 fn plan(seed: u64) -> Plan {
@@ -124,7 +124,7 @@ fn planted_bugs_of_copies_are_found() {
 fn each_planted_bug_breaks_its_rule() {
     use grapevine_gossip::mutant::{Mutant, Set, plant};
 
-    let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1", "V10"];
+    let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1"];
     let of_policies = ["Q1", "Q2", "Q2", "Q3", "Q4"];
     let of_order = ["Q6", "Q6", "Q6", "Q5", "Q7", "M1", "Q8", "Q8"];
     for (shelf, name, rules) in [
@@ -175,4 +175,36 @@ fn the_copies_of_many_topics_do_not_wait_for_each_other() {
     };
     let [quick, slow, hanging] = ["0s", "20ms", "2s"].map(degraded);
     assert!(slow <= quick + 5 && hanging > 50, "per cent with one copy: {quick} {slow} {hanging}");
+}
+
+/// So many topics and so few messages that most topics are on one node when it goes.
+const RARE_TOPICS: &str = r#"
+schema = 1
+name = "rare-topics"
+description = "Nodes leave and die with topics that no other node has"
+cluster = { nodes = 6 }
+topics = { count = 30 }
+broker = { publish = 1.0, consumers = 1, channels = 2 }
+fault = [
+    { at = "20s", leave = { node = 5, restart = "10s" } },
+    { at = "23s", leave = { node = 4, restart = "2s" } },
+    { at = "26s", crash = { node = 3, restart = "1s", disk = "lose" } },
+]
+run = { heal = "35s", end = "heal + 30s" }
+"#;
+
+#[test]
+fn names_outlive_the_only_node_of_their_topic() {
+    let scenario = Scenario::parse(RARE_TOPICS, "rare-topics").expect("a valid scenario");
+    let run = |seed| execute(&scenario.plan(seed), None).violation;
+    for seed in 0..10 {
+        assert_eq!(run(seed), None, "seed {seed:#x}");
+    }
+    #[cfg(feature = "mutants")]
+    {
+        use grapevine_gossip::mutant::{Mutant, plant};
+
+        let mut found = (0..10).filter_map(|seed| plant(Some(Mutant::Y12), || run(seed)));
+        assert!(found.any(|it| it.rule == "V10"), "Y12 breaks no V10");
+    }
 }
