@@ -1,5 +1,7 @@
 //! Keeps the file of names up to date.
 
+use std::time::Duration;
+
 use grapevine_protocol::Moment;
 
 use super::state::StateDir;
@@ -9,6 +11,9 @@ use crate::cluster::{Cluster, ClusterTime};
 /// Most changes between two periodic checks that are stored at once. A flood of them waits.
 const URGENT_CHANGES_MAX: u64 = 16;
 
+/// Shortest time between two writes for the names of other members, which may change all the time.
+const SEEN_PERIOD: Duration = Duration::from_secs(2);
+
 /// The file of names, and what it was last written from.
 pub(super) struct NamesFile {
     state: StateDir,
@@ -17,6 +22,9 @@ pub(super) struct NamesFile {
     witnesses: Vec<Witness>,
     /// The revision at the last periodic check.
     checked_revision: u64,
+    /// The revision of running members' names, and the earliest time for storing another one.
+    seen_revision: u64,
+    seen_due: Moment,
 }
 
 impl NamesFile {
@@ -24,7 +32,15 @@ impl NamesFile {
     pub(super) fn restore(state: &StateDir, cluster: &mut Cluster, now: ClusterTime) -> Self {
         let text = state.names();
         cluster.restore_names(now, StoredNames::parse(&text));
-        Self { state: state.clone(), text, revision: 0, witnesses: Vec::new(), checked_revision: 0 }
+        Self {
+            state: state.clone(),
+            text,
+            revision: 0,
+            witnesses: Vec::new(),
+            checked_revision: 0,
+            seen_revision: 0,
+            seen_due: now.at,
+        }
     }
 
     /// Stores names that have changed. The periodic check also looks for other witnesses.
@@ -38,7 +54,10 @@ impl NamesFile {
         let has_other_witnesses = is_periodic
             && !self.text.is_empty()
             && !cluster.witnesses(now).eq(self.witnesses.iter().copied());
-        if has_other_names || has_other_witnesses {
+        let has_seen_others = is_periodic
+            && self.seen_due <= now
+            && cluster.catalogue().seen_revision() != self.seen_revision;
+        if has_other_names || has_other_witnesses || has_seen_others {
             self.store(cluster, now);
         }
     }
@@ -47,6 +66,8 @@ impl NamesFile {
     pub(super) fn store(&mut self, cluster: &Cluster, now: Moment) {
         self.revision = cluster.catalogue().names_revision();
         self.witnesses = cluster.witnesses(now).collect();
+        self.seen_revision = cluster.catalogue().seen_revision();
+        self.seen_due = now + SEEN_PERIOD;
         let text = cluster.names_to_store(now).text();
         if text != self.text {
             self.state.keep_names(text.clone());

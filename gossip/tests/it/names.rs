@@ -197,6 +197,36 @@ fn names_survive_a_rolling_replacement_of_all_nodes_and_a_full_restart() {
 }
 
 #[test]
+fn a_node_that_stopped_before_the_node_of_a_topic_and_starts_before_it_knows_its_channels() {
+    let mut nodes = Nodes::with_orders_at(LAST);
+    let file = nodes.stop(1);
+    for node in 2..=LAST {
+        nodes.stop(node);
+    }
+    nodes.start(1, &file);
+    nodes.assert_stays(BOTH, 5);
+    nodes.start(2, "");
+    nodes.run(5);
+    nodes.assert_stays(BOTH, 5);
+}
+
+#[test]
+fn a_name_that_a_stopped_node_has_only_seen_stays_deleted_if_its_node_runs() {
+    let mut nodes = Nodes::with_orders_at(LAST);
+    let file = nodes.stop(1);
+    nodes.write(LAST, |own| own.delete_registrations("orders", Some("audit")));
+    nodes.run(2);
+    for node in 2..=LAST {
+        nodes.kill(node);
+    }
+    nodes.start(LAST, "");
+    nodes.write(LAST, |own| own.register(ProducerId::NSQD, "orders", Some("billing")));
+    nodes.start(1, &file);
+    nodes.run(5);
+    nodes.assert_stays(Some("billing"), 5);
+}
+
+#[test]
 fn the_names_of_a_stock_nsqd_outlive_its_lookup_and_ephemeral_names_do_not() {
     let mut nodes = Nodes::new();
     nodes.write(LAST, |own| {

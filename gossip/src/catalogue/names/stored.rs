@@ -3,13 +3,15 @@
 //! A stored name may have been deleted while the node was stopped. So the file also lists
 //! *witnesses*: members that knew all these names. If one of them still runs, the cluster has kept
 //! each name that was not deleted. Without a witness every name is registered again.
+//!
+//! The file also has the names of running members, in case this node starts again before them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
-use super::{Catalogue, has_name, is_durable};
+use super::{Catalogue, Source, has_name, is_durable, name_of, of_topic};
 use crate::NodeId;
 use crate::section::{Key, ProducerId};
 
@@ -19,6 +21,9 @@ pub const NAMES_FILE_BYTES_MAX: usize = 16 << 20;
 /// Most witnesses in a file.
 const WITNESSES_MAX: usize = 32;
 
+/// Most keys of running members that are looked at for the file, under the lock of gossip.
+const SEEN_KEYS_MAX: usize = 20_000;
+
 /// Time after which the other members know a name that was created here.
 const KNOWN_AFTER: Duration = Duration::from_secs(2);
 
@@ -26,6 +31,7 @@ const KNOWN_AFTER: Duration = Duration::from_secs(2);
 const WITNESS_LINE: &str = "#witness=";
 const LEFT_LINE: &str = "#left";
 const INHERITED_LINE: &str = "#inherited";
+const SEEN_LINE: &str = "#seen=";
 
 /// One process of a member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -54,6 +60,8 @@ pub struct StoredNames {
     has_left: bool,
     created: BTreeSet<Key>,
     pub(super) inherited: BTreeSet<Key>,
+    /// Names that this node lacks, each with a running member that had it.
+    seen: BTreeMap<Key, NodeId>,
 }
 
 impl StoredNames {
@@ -64,6 +72,8 @@ impl StoredNames {
         for line in text.lines() {
             if let Some(witness) = line.strip_prefix(WITNESS_LINE) {
                 stored.witnesses.extend(Witness::parse(witness));
+            } else if let Some(seen) = line.strip_prefix(SEEN_LINE) {
+                stored.seen.extend(parse_seen(seen));
             } else if line == LEFT_LINE {
                 stored.has_left = true;
             } else if line == INHERITED_LINE {
@@ -91,7 +101,10 @@ impl StoredNames {
             .chain(self.has_left.then(|| format!("{LEFT_LINE}\n")))
             .chain(self.created.iter().map(line))
             .chain([format!("{INHERITED_LINE}\n")])
-            .chain(self.inherited.iter().map(line));
+            .chain(self.inherited.iter().map(line))
+            .chain(self.seen.iter().map(|(name, owner)| {
+                format!("{SEEN_LINE}{owner}/{}/{}\n", name.topic, name.channel)
+            }));
         let mut text = String::new();
         for line in lines {
             if text.len() + line.len() > NAMES_FILE_BYTES_MAX {
@@ -104,26 +117,36 @@ impl StoredNames {
     }
 
     fn is_empty(&self) -> bool {
-        self.created.is_empty() && self.inherited.is_empty()
+        self.created.is_empty() && self.inherited.is_empty() && self.seen.is_empty()
     }
 
     pub(super) fn of_topic(&self, topic: &str) -> impl Iterator<Item = &Key> {
         let sets = [&self.created, &self.inherited].into_iter().filter(|set| !set.is_empty());
-        sets.flat_map(move |set| {
+        let own = sets.flat_map(move |set| {
             let from_first = set.range(Key::new(ProducerId::NAMES, topic, "")..);
             from_first.take_while(move |name| *name.topic == *topic)
-        })
+        });
+        own.chain(of_topic(&self.seen, topic))
     }
 
     pub(super) fn remove(&mut self, name: &Key) -> bool {
-        self.created.remove(name) | self.inherited.remove(name)
+        self.created.remove(name) | self.inherited.remove(name) | self.seen.remove(name).is_some()
     }
+}
+
+/// Reads `<node>/<topic>/<channel>`.
+fn parse_seen(text: &str) -> Option<(Key, NodeId)> {
+    let (owner, name) = text.split_once('/')?;
+    let (topic, channel) = name.split_once('/')?;
+    let name = Key::new(ProducerId::NAMES, topic, channel);
+    let owner = NodeId(u64::from_str_radix(owner, 16).ok()?);
+    (name.is_valid() && is_durable(&name)).then_some((name, owner))
 }
 
 impl Catalogue {
     /// Shows the names of the last run, until [`register_stored`](Self::register_stored).
     pub(crate) fn restore_names(&mut self, stored: StoredNames) {
-        for name in stored.created.iter().chain(&stored.inherited) {
+        for name in stored.created.iter().chain(&stored.inherited).chain(stored.seen.keys()) {
             self.mark_dirty(&name.topic);
         }
         self.names.stored = stored;
@@ -142,15 +165,16 @@ impl Catalogue {
     /// Registers the names of the last run. With a witness, those that the cluster no longer has
     /// are left out.
     pub(crate) fn register_stored(&mut self, has_witness: bool, now: Moment) {
-        let StoredNames { mut created, mut inherited, has_left, .. } =
+        let StoredNames { mut created, mut inherited, has_left, seen, .. } =
             std::mem::take(&mut self.names.stored);
-        for name in created.iter().chain(&inherited) {
+        for name in created.iter().chain(&inherited).chain(seen.keys()) {
             self.mark_dirty(&name.topic);
         }
+        let has_own = !created.is_empty() || !inherited.is_empty();
         if has_witness {
             created.retain(|name| !has_left || self.knows_name(name));
             inherited.retain(|name| self.knows_name(name));
-        } else {
+        } else if has_own {
             self.names.created_at = Some(now);
         }
         for name in created {
@@ -159,7 +183,29 @@ impl Catalogue {
         for name in inherited {
             self.inherit(name, None, now);
         }
+        for (name, owner) in seen.into_iter().filter(|_| !has_witness) {
+            // A member that is back knows best whether it still has the name.
+            if self.running_section(owner).is_none() && !self.knows_name(&name) {
+                self.names.changed.insert(name.topic.clone());
+                self.names.orphans.insert(name, Source { owner, epoch: 0, ver: 0 });
+            }
+        }
         self.names.revision += 1;
+    }
+
+    /// A number that changes with the names of running members.
+    pub fn seen_revision(&self) -> u64 {
+        let running = self.replicas().filter_map(|(owner, _)| self.running_section(owner));
+        running.fold(0, |sum, section| sum.wrapping_add(section.epoch).wrapping_add(section.ver))
+    }
+
+    /// The durable names of running members that this node has not itself.
+    fn seen_names(&self) -> BTreeMap<Key, NodeId> {
+        let running = self.replicas().filter_map(|(it, _)| Some((it, self.running_section(it)?)));
+        let keys = running.flat_map(|(owner, all)| all.live().map(move |(key, _)| (key, owner)));
+        let durable = keys.take(SEEN_KEYS_MAX).filter(|(key, _)| is_durable(key));
+        let names = durable.map(|(key, owner)| (name_of(key), owner));
+        names.filter(|(name, _)| !has_name(&self.own, name)).collect()
     }
 
     /// A number that changes with the names to store.
@@ -192,6 +238,7 @@ impl Catalogue {
         if !is_waiting {
             stored.witnesses = members.take(WITNESSES_MAX).collect();
             stored.has_left = has_left;
+            stored.seen = self.seen_names();
         } else if has_own {
             // The old witnesses have not seen the names of this run.
             stored.witnesses.clear();
