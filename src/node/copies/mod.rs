@@ -274,13 +274,6 @@ impl Replication {
         self.state.lock().core.messages_to_hand_over()
     }
 
-    /// Whether a node that leaves has a reason to wait: another node may take messages that only
-    /// nodes which leave have.
-    pub(crate) fn is_handing_over(&self) -> bool {
-        let core = &self.state.lock().core;
-        core.may_hand_over() && core.messages_to_hand_over() > 0
-    }
-
     /// See [`Replicator::messages_without_server`].
     pub(crate) fn messages_without_server(&self) -> BTreeMap<TopicName, u64> {
         self.state.lock().core.messages_without_server()
@@ -320,6 +313,18 @@ impl Replication {
 }
 
 impl Registry {
+    /// Whether a node that leaves has a reason to wait: another node may take messages that only
+    /// nodes which leave have. A node that is down, and has not said goodbye, may come back.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        let may_return = self.cluster.handle().members().iter().any(|member| {
+            let record = member.record.as_ref();
+            member.state == "down"
+                && record.is_some_and(|record| record.producer.tcp_port != 0 && !record.draining)
+        });
+        let core = &self.replication.state.lock().core;
+        (may_return || core.may_hand_over()) && core.messages_to_hand_over() > 0
+    }
+
     /// Number of nodes that should have the messages of a topic, and the source of the number.
     pub(crate) fn replicas_of(&self, topic: &str) -> (u8, &'static str) {
         let Replication { state, options, .. } = &self.replication;

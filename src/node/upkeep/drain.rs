@@ -173,7 +173,7 @@ pub(crate) async fn before_stop(registry: &Registry, time_max: Duration) {
     info!(?time_max, "draining before the stop; another signal stops at once");
     let end = registry.clock.moment() + time_max;
     let is_left = || {
-        registry.replication.is_handing_over()
+        registry.is_handing_over()
             || registry.all_topics().iter().any(|topic| topic.has_work_until(end))
     };
     let drained = async {

@@ -18,7 +18,10 @@ impl Replicator {
 
     /// Whether any other node may stay, so that waiting for it makes sense.
     pub fn may_hand_over(&self) -> bool {
-        self.members.as_ref().is_none_or(|all| all.values().any(|member| member.takes_copies))
+        let Some(members) = &self.members else { return true };
+        // A stream may open before gossip lists its node.
+        members.values().any(|member| member.takes_copies)
+            || self.streams.keys().any(|node| !members.contains_key(node))
     }
 
     /// Unfinished messages that no topic here delivers yet, and that no node in reach has, by
