@@ -106,7 +106,7 @@ const SHORTER: &[(u32, &str, &str)] =
     &[(1, "fault.0.for", "20s"), (7, "fault.2.crash.restart", "15s"), (30, "run.heal", "25m")];
 
 /// Files and seeds that once broke a rule. They must pass.
-const ONCE_BROKEN: &[(u32, u64)] = &[(11, 0x81), (35, 0x6)];
+const ONCE_BROKEN: &[(u32, u64)] = &[(11, 0x81), (35, 0x6), (35, 0x2b), (35, 0x6e)];
 
 /// Checks that a run had the events that its file describes.
 type Proof = fn(&Seen) -> bool;

@@ -63,6 +63,10 @@ pub struct Claim {
     pub epoch: u64,
 }
 
+/// Stands among the channels of a state whose list a node has assumed, with all records finished.
+/// It travels and is saved like a channel. Brokers ignore it, as they do every ephemeral name.
+pub(crate) const ASSUMED: &str = "assumed#ephemeral";
+
 /// Everything that a node knows about a chapter besides its records.
 ///
 /// A state only grows, and states can be [joined](Self::join) in any order. So a late or duplicate
@@ -102,6 +106,12 @@ impl ChapterState {
     /// durable channels of the topic get such a chapter.
     pub fn lacks_channels(&self) -> bool {
         self.channels.is_empty() && !self.is_early
+    }
+
+    /// Whether the list of channels is lost or assumed. An absent node may know another channel, so
+    /// finished records stay until the chapter is forgotten.
+    pub fn may_lack_channels(&self) -> bool {
+        self.lacks_channels() || self.channels.contains_key(ASSUMED)
     }
 
     /// Number of ranges of finished records, of all channels.

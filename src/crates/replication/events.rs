@@ -121,6 +121,14 @@ pub enum Input<'a> {
         /// See [`Salvage::end`](grapevine_storage::Salvage::end).
         end: u64,
     },
+    /// After [`Input::Found`]: this node wrote the chapter and has lost its list of channels. These
+    /// are the durable channels of its topic now. Another node's list may be a guess without them.
+    Assumed {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The channels.
+        channels: Vec<ChannelName>,
+    },
     /// The answer to [`Output::Salvage`].
     Salvaged {
         /// The chapter.

@@ -36,7 +36,7 @@ use self::saving::Saving;
 use self::ship::Allowance;
 use self::stream::Stream;
 use self::wave::WAVE_JOBS_MAX;
-use crate::chapter::{Chapter, ChapterState};
+use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
 
 /// Decides which copies a node keeps, sends and serves.
@@ -127,6 +127,7 @@ impl Replicator {
                 copy.into_iter().for_each(|copy| copy.is_wanted_back = true);
             }
             Input::SetAside { chapter, end } => self.set_aside(now, chapter, end),
+            Input::Assumed { chapter, channels } => self.assume(chapter, channels),
             Input::Salvaged { chapter, salvaged } => self.salvaged(now, chapter, salvaged),
             Input::Appended { chapter, end } => self.appended(now, chapter, end),
             Input::Ended { chapter, end } => self.ended(now, chapter, end),
@@ -293,7 +294,10 @@ impl Replicator {
                 return;
             }
         }
-        let channels = BTreeMap::from([(channel.clone(), done.clone())]);
+        let mut channels = BTreeMap::from([(channel.clone(), done.clone())]);
+        if copy.state.lacks_channels() {
+            channels.extend(ChannelName::new(ASSUMED).map(|name| (name, Ranges::all())));
+        }
         self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
     }
 
@@ -394,7 +398,10 @@ impl Replicator {
             is_durable |= was_durable;
         }
         let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.saving.begin(copy.version, |freed| copy.state.first_kept(freed, copy.end.seq));
+        copy.saving.begin(copy.version, |freed| match copy.state.may_lack_channels() {
+            true => freed,
+            false => copy.state.first_kept(freed, copy.end.seq),
+        });
         let mut state = copy.state.encode();
         let version = copy.version;
         if mutant!(C17) && copy.role == Role::Serving && !copy.is_over() {

@@ -75,7 +75,7 @@ impl<D: Disk> Salvage<D> {
     pub fn restore(
         &self,
         end: &mut Cursor,
-        append: &mut dyn FnMut(Cursor, Span, &[u8]) -> io::Result<Cursor>,
+        append: &mut impl FnMut(Cursor, Span, &[u8]) -> io::Result<Cursor>,
     ) -> io::Result<()> {
         loop {
             let before = *end;
@@ -107,7 +107,7 @@ impl<D: Disk> Salvage<D> {
     /// The disk cannot be read, or the error of `visit`.
     pub fn records(
         &self,
-        visit: &mut dyn FnMut(&Record<'_>, Range<u64>) -> io::Result<()>,
+        visit: &mut impl FnMut(&Record<'_>, Range<u64>) -> io::Result<()>,
     ) -> io::Result<()> {
         for file in &self.files {
             file.read(&self.disk, &mut |run| {

@@ -110,7 +110,13 @@ impl Registry {
         let has_others = state.holders.iter().any(|&node| node != self.replication.me);
         let is_old = is_old && has_others;
         let tell = |input: Input<'_>| self.replication.tell(self.clock.moment(), input);
+        let must_assume = state.lacks_channels() && chapter.writer == self.replication.me;
         tell(Input::Found { chapter: chapter.clone(), state, end, is_old });
+        if must_assume && let Some(topic) = self.existing_topic(&chapter.topic) {
+            let mut channels = topic.channel_names();
+            channels.retain(|name| !name.is_ephemeral());
+            tell(Input::Assumed { chapter, channels });
+        }
         if let Some(end) = set_aside {
             tell(Input::SetAside { chapter, end });
         }

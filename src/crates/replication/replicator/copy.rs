@@ -36,6 +36,8 @@ pub(super) struct Copy {
     pub(super) saving: Saving,
     /// When the regular round last saved the state.
     pub(super) progress_saved: Moment,
+    /// Channels to add once another node has sent a list. See [`Input::Assumed`](crate::Input).
+    pub(super) assumed: Vec<ChannelName>,
     /// Set while records wait behind a hole in the log.
     pub(super) repair: Option<Repair>,
     /// The end of the log, and its end after the writes in progress.
@@ -118,6 +120,7 @@ impl Copy {
             recent_from: 1,
             saving: Saving::default(),
             progress_saved: now,
+            assumed: Vec::new(),
             repair: None,
             end,
             next: end,

@@ -129,6 +129,23 @@ fn a_node_that_has_lost_a_state_learns_it_from_another_and_keeps_both_replicas()
 }
 
 #[test]
+fn no_file_is_freed_on_the_word_of_an_assumed_list_of_channels() {
+    let (mut nodes, chapter) = stopped_pair();
+    nodes.disk(1, &chapter).unwrap().damage(CHAPTER_STATE_FILE, Vec::clear);
+    nodes.start(1);
+    nodes.run(A_WHILE);
+    nodes.finish(1, &chapter, "other", COUNT);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.freed_below(), 0);
+
+    nodes.start(0);
+    nodes.run(A_WHILE);
+    assert_eq!(nodes.consume(), all_but(&[]));
+    nodes.run(A_WHILE);
+    assert!(nodes.are_empty());
+}
+
+#[test]
 fn a_message_gets_its_replica_whatever_its_size() {
     let mut nodes = Nodes::new(2, Config::default());
     let (chapter, keeper) = nodes.publish(1, 3 << 20);

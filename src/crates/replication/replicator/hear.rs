@@ -247,6 +247,8 @@ impl Replicator {
             copy.is_old = false; // another node knows the chapter
         }
         mutant!(C19, news.channels.pop_first());
+        self.limit_assumed(now, chapter, &news);
+        self.list_assumed(now, chapter, &news);
         self.learn(now, chapter, &news, Some(from));
         let Some(copy) = self.copies.get(chapter) else { return };
         let claim = copy.state.claim;
@@ -262,7 +264,8 @@ impl Replicator {
         let Some(copy) = self.copies.get(chapter) else { return false };
         let is_order = news.claim >= copy.state.claim || mutant!(C08);
         let has_more = copy.state.needs_any(end.seq, copy.end_with_salvage());
-        let is_known = news.covers(&copy.state) && !has_more;
+        let is_listed = copy.assumed.iter().all(|name| news.channels.contains_key(name));
+        let is_known = news.covers(&copy.state) && is_listed && !has_more;
         let is_at_rest = copy.role == Role::Holder && !copy.is_written && copy.next == copy.end;
         is_order && is_at_rest && self.is_quiet(copy) && (is_known || mutant!(C09))
     }

@@ -1,12 +1,14 @@
-//! Decides when the records that were set aside behind a hole are [salvaged](crate::SalvageJob).
+//! Repairs what a start has found damaged: a lost list of channels, and a hole in a log. The
+//! records behind a hole are [salvaged](crate::SalvageJob).
 
 use std::time::Duration;
 
-use grapevine_protocol::Moment;
+use grapevine_protocol::{ChannelName, Moment};
+use grapevine_storage::Ranges;
 
 use super::Replicator;
 use super::copy::{Copy, Role};
-use crate::chapter::Chapter;
+use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
 use crate::salvage::{SalvageJob, SalvageRest, Salvaged};
 
@@ -58,6 +60,41 @@ impl Copy {
 }
 
 impl Replicator {
+    pub(super) fn assume(&mut self, chapter: &Chapter, channels: Vec<ChannelName>) {
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.assumed = channels;
+        }
+    }
+
+    /// If this node has the real list and `news` an assumed one, finishes for the channels of the
+    /// latter what the real ones have finished. These records may be gone, and a gap that a channel
+    /// needs would keep the later records from the server.
+    pub(super) fn limit_assumed(&mut self, now: Moment, chapter: &Chapter, news: &ChapterState) {
+        let Some(copy) = self.copies.get(chapter) else { return };
+        if copy.state.may_lack_channels() || !news.may_lack_channels() || copy.state.is_early {
+            return;
+        }
+        let done = Ranges::below(copy.state.first_needed(0, copy.end.seq));
+        let unlisted = news.channels.keys().filter(|name| !copy.state.channels.contains_key(*name));
+        let real = unlisted.filter(|name| !name.is_ephemeral());
+        let channels = real.map(|name| (name.clone(), done.clone())).collect();
+        self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
+    }
+
+    /// Lists the assumed channels, before `news` of another node end the lack of a list.
+    pub(super) fn list_assumed(&mut self, now: Moment, chapter: &Chapter, news: &ChapterState) {
+        let Some(copy) = self.copies.get_mut(chapter).filter(|_| !news.lacks_channels()) else {
+            return;
+        };
+        let assumed = std::mem::take(&mut copy.assumed);
+        // Only the real state is early. Its backlog goes to the channels of its server.
+        if copy.state.lacks_channels() && !news.is_early {
+            let unlisted = assumed.into_iter().filter(|name| !news.channels.contains_key(name));
+            let channels = unlisted.map(|name| (name, Ranges::new())).collect();
+            self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
+        }
+    }
+
     pub(super) fn set_aside(&mut self, now: Moment, chapter: &Chapter, end: u64) {
         if let Some(copy) = self.copies.get_mut(chapter) {
             let stalled = (copy.end.seq, now);

@@ -118,8 +118,13 @@ impl Shell {
             let set_aside = Salvage::find(dir.main.clone())?.map(|it| it.end()).transpose()?;
             let copy = KeptCopy::open(dir.main, self.file_options().log)?;
             let end = copy.end();
+            let must_assume = state.lacks_channels() && chapter.writer == me;
             let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
             core.handle(now.mono, found);
+            if must_assume && let Some(topic) = self.topic_for(&chapter) {
+                let channels = topic.lock().channel_names().cloned().collect();
+                core.handle(now.mono, Input::Assumed { chapter: &chapter, channels });
+            }
             if let Some(end) = set_aside {
                 core.handle(now.mono, Input::SetAside { chapter: &chapter, end });
             }

@@ -225,6 +225,13 @@ impl World<'_> {
         if !has_topic && !self.create_topic(b, index, topic)? {
             return Ok(false);
         }
+        if known.lacks_channels()
+            && let Some(cluster) = self.nodes[index].cluster.as_ref()
+        {
+            for channel in super::channels_for(cluster, topic) {
+                self.create_channel(b, index, topic, channel);
+            }
+        }
         let (now, host) = (self.broker_now(index), &mut b.hosts[index]);
         let Some(shell) = &mut host.shell else { return Ok(false) };
         Ok(shell.serve(&host.store, chapter, known, now).is_ok())

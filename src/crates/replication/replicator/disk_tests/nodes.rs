@@ -78,6 +78,8 @@ pub(super) struct Nodes {
     nodes: Vec<Node>,
     config: Config,
     now: Moment,
+    /// The highest record below which any node was told to free files.
+    freed_below: u64,
 }
 
 pub(super) fn channel() -> ChannelName {
@@ -87,7 +89,7 @@ pub(super) fn channel() -> ChannelName {
 impl Nodes {
     pub(super) fn new(count: usize, config: Config) -> Self {
         let nodes = (0..count).map(|_| Node::default()).collect();
-        let mut all = Self { nodes, config, now: Moment(1_000_000_000) };
+        let mut all = Self { nodes, config, now: Moment(1_000_000_000), freed_below: 0 };
         for index in 0..count {
             all.start(index);
         }
@@ -235,6 +237,7 @@ impl Nodes {
                 let salvaged = job.run(files);
                 self.tell(index, Input::Salvaged { chapter: job.chapter(), salvaged });
             }
+            Output::Free { below, .. } => self.freed_below = self.freed_below.max(below),
             Output::Remove(chapter) | Output::Forget(chapter) => files.discard(&chapter),
             _ => {}
         }
@@ -253,12 +256,22 @@ impl Nodes {
                     ids.extend((!finished.contains(record.cursor.seq)).then_some(record.id));
                     ControlFlow::Continue(())
                 });
-                let done = [(0, read.unwrap().seq)].into_iter().collect();
-                self.tell(index, Input::Finished { chapter, channel: &channel(), done: &done });
+                self.finish(index, chapter, &channel(), read.unwrap().seq);
             }
         }
         ids.sort_unstable();
         ids
+    }
+
+    /// A channel of a node finishes the records below `end`.
+    pub(super) fn finish(&mut self, index: usize, chapter: &Chapter, channel: &str, end: u64) {
+        let channel = ChannelName::new(channel).unwrap();
+        let done = [(0, end)].into_iter().collect();
+        self.tell(index, Input::Finished { chapter, channel: &channel, done: &done });
+    }
+
+    pub(super) const fn freed_below(&self) -> u64 {
+        self.freed_below
     }
 
     /// Whether no running node has any file left.
