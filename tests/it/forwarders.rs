@@ -119,6 +119,23 @@ fn nsq_to_nsq_moves_equal_bodies_into_a_topic_with_once() {
 }
 
 #[test]
+fn nsq_to_nsq_leaves_repeats_to_the_id_pointer_of_the_destination() {
+    let source = Nsqd::start(&[]);
+    let target = small_node("t");
+    set_policy(&target, "once = '10m'\nid = '/0'");
+    source.create_channel("t", "nsq_to_nsq");
+    source.post_ok("/pub?topic=t", b"[1]");
+    let flags = [
+        "-topic=t".to_owned(),
+        format!("-nsqd-tcp-address={}", source.tcp()),
+        format!("-destination-nsqd-tcp-address={}", target.tcp()),
+    ];
+    let _tool = Running::start("nsq_to_nsq", &flags);
+    assert_eq!(bodies(&target, "t", 1), ["[1]"]);
+    assert_eq!(target.post("/pub?topic=t", b"[1,2]").header("x-nsq-repeats"), Some("1"));
+}
+
+#[test]
 fn nsq_to_http_posts_each_message_to_an_address_that_works() {
     let (source, target, mut down) = (Nsqd::start(&[]), small_node("t"), Nsqd::start(&[]));
     down.kill();

@@ -107,10 +107,10 @@ impl<D: Disk> Topic<D> {
             is_used |= channel.rules().is_bounded();
             self.freed.extend((was_ordered || channel.is_ordered()).then(|| name.clone()));
         }
-        let old_id = self.bounds.marker.as_ref().and_then(|it| it.fields.id.as_ref());
-        let new_id = marker.as_ref().and_then(|it| it.fields.id.as_ref());
+        let old_id = self.bounds.marker.as_ref().map(|it| &it.fields.id);
+        let new_id = marker.as_ref().map(|it| &it.fields.id);
         if old_id.zip(new_id).is_some_and(|(old, new)| old != new) {
-            // Order 7 is no repeat of the message whose event was 7.
+            // The ids of earlier builds have no domain, and order 7 is no repeat of event 7.
             self.forget_ids();
         }
         // An equal marker stays the same one, so that `KeyCheck` sees all publishers that have it.

@@ -15,6 +15,22 @@ use crate::lines::NO_KEY;
 /// Keeps the ids that are made of a key and a body apart from all others.
 const KEYED_BODY_SEED: u64 = 1;
 
+/// The same for the ids that stand in for a body, such as those of `nsq_to_nsq`.
+const DEFAULT_ID_SEED: u64 = 2;
+
+// An id is the hash of some bytes, XORed with a domain that says what these bytes are. So a body
+// `42`, an event 42 and an order 42 are three ids, whichever file or replica they come back from.
+// Data paths have these ids: no domain may change.
+
+/// The domain of whole bodies.
+const BODY_DOMAIN: u128 = 0x6f1d_3c52_a98e_47b0_d2c7_15e4_8b3a_f609;
+
+/// The domain of named ids while the policy has no pointer `id`.
+const NAMED_DOMAIN: u128 = 0xb47a_e0c3_51d9_862f_3e95_7ac8_04f1_6d2b;
+
+/// Makes the domain of a pointer from its text.
+const POINTER_SEED: u64 = 3;
+
 /// What serializers write for a field that was not set, besides `null`.
 const EMPTY_VALUES: [&[u8]; 3] = [b"", b"{}", b"[]"];
 
@@ -37,6 +53,8 @@ pub struct Named<'a> {
     pub key: &'a [u8],
     /// The id.
     pub id: &'a [u8],
+    /// An id that counts only in place of the body: `id` and the policy's pointer win over it.
+    pub default_id: &'a [u8],
 }
 
 impl<'a> Named<'a> {
@@ -58,12 +76,15 @@ impl<'a> Named<'a> {
         };
         let mut key = None;
         let mut id = None;
+        let mut default_id = None;
         let mut unknown = None;
         for word in words.split(|byte| *byte == b' ').filter(|word| !word.is_empty()) {
             let (known, value) = if let Some(value) = word.strip_prefix(b"key=") {
                 (&mut key, value)
             } else if let Some(value) = word.strip_prefix(b"id=") {
                 (&mut id, value)
+            } else if let Some(value) = word.strip_prefix(b"default_id=") {
+                (&mut default_id, value)
             } else {
                 unknown.get_or_insert(word);
                 continue;
@@ -72,10 +93,19 @@ impl<'a> Named<'a> {
                 return Err(invalid("second value", word));
             }
         }
-        match unknown {
-            Some(word) if key.is_some() || id.is_some() => Err(invalid("unknown word", word)),
-            Some(_) | None => Ok(Self { key: key.unwrap_or_default(), id: id.unwrap_or_default() }),
+        if let Some(word) = unknown.filter(|_| key.or(id).or(default_id).is_some()) {
+            return Err(invalid("unknown word", word));
         }
+        Ok(Self {
+            key: key.unwrap_or_default(),
+            id: id.unwrap_or_default(),
+            default_id: default_id.unwrap_or_default(),
+        })
+    }
+
+    /// Whether it names an id of either kind, which can stand for only one message.
+    pub const fn has_id(&self) -> bool {
+        !self.id.is_empty() || !self.default_id.is_empty()
     }
 }
 
@@ -98,10 +128,20 @@ impl Marker {
         let id = match (named.id, &self.fields.id) {
             _ if !self.has_ids => None,
             ([], Some(pointer)) => pointer.id_of(body),
-            ([], None) => Some(default_id(named.key, body)),
-            (id, _) => Some(xxh3_128(id)),
+            ([], None) => Some(default_id(named, body)),
+            (id, Some(pointer)) => Some(xxh3_128(id) ^ pointer.domain),
+            (id, None) => Some(xxh3_128(id) ^ NAMED_DOMAIN),
         };
         Marks { key, id }
+    }
+
+    /// The domains that its ids can have. An id without its domain is the one that earlier builds
+    /// stored for the same message, and matches no id that this build stores.
+    pub(crate) fn domains(&self) -> Vec<u128> {
+        match &self.fields.id {
+            Some(pointer) => vec![pointer.domain],
+            None => vec![BODY_DOMAIN, NAMED_DOMAIN],
+        }
     }
 }
 
@@ -111,11 +151,14 @@ fn hash_key(key: &[u8]) -> u32 {
 }
 
 /// The id of a message that has no other. A key from a pointer is a part of the body already.
-fn default_id(named_key: &[u8], body: &[u8]) -> u128 {
-    if named_key.is_empty() {
-        return xxh3_128(body);
+fn default_id(named: Named<'_>, body: &[u8]) -> u128 {
+    if !named.default_id.is_empty() {
+        return xxh3_128_with_seed(named.default_id, DEFAULT_ID_SEED);
     }
-    let both = [xxh3_128(named_key).to_le_bytes(), xxh3_128(body).to_le_bytes()];
+    if named.key.is_empty() {
+        return xxh3_128(body) ^ BODY_DOMAIN;
+    }
+    let both = [xxh3_128(named.key).to_le_bytes(), xxh3_128(body).to_le_bytes()];
     xxh3_128_with_seed(both.as_flattened(), KEYED_BODY_SEED)
 }
 
@@ -124,6 +167,8 @@ fn default_id(named_key: &[u8], body: &[u8]) -> u128 {
 pub struct Pointer {
     text: String,
     steps: Vec<String>,
+    /// The domain of its values as ids, and of the ids that publishers name in their place.
+    domain: u128,
 }
 
 impl Pointer {
@@ -132,7 +177,8 @@ impl Pointer {
         let steps = text.strip_prefix('/')?.split('/');
         let steps = steps.map(|step| step.replace("~1", "/").replace("~0", "~")).collect();
         let is_sound = text.split('~').skip(1).all(|rest| rest.starts_with(['0', '1']));
-        is_sound.then(|| Self { text: text.to_owned(), steps })
+        let domain = xxh3_128_with_seed(text.as_bytes(), POINTER_SEED);
+        is_sound.then(|| Self { text: text.to_owned(), steps, domain })
     }
 
     /// As a policy has it.
@@ -156,7 +202,7 @@ impl Pointer {
     /// The same as an id. An empty value is none: all messages that lack an id would share it.
     fn id_of(&self, body: &[u8]) -> Option<u128> {
         let value = self.find(body)?;
-        (!EMPTY_VALUES.contains(&&*value)).then(|| xxh3_128(&value))
+        (!EMPTY_VALUES.contains(&&*value)).then(|| xxh3_128(&value) ^ self.domain)
     }
 
     /// Whether some pointer finds this key in `body`. Earlier builds hashed values as they are
@@ -321,8 +367,9 @@ mod tests {
         for empty in [r#""""#, "null", "{ }", "[]"] {
             assert_eq!(id_of(empty.as_bytes()), None, "{empty}");
         }
-        assert_eq!(id_of(b"0"), Some(xxh3_128(b"0")));
-        assert_eq!(id_of(b"\"M\xfc\\/\""), Some(xxh3_128(b"M\xfc/")));
+        let domain = xxh3_128_with_seed(b"/i", 3);
+        assert_eq!(id_of(b"0"), Some(xxh3_128(b"0") ^ domain));
+        assert_eq!(id_of(b"\"M\xfc\\/\""), Some(xxh3_128(b"M\xfc/") ^ domain));
     }
 
     #[test]
@@ -335,8 +382,36 @@ mod tests {
         assert_ne!(id_of("key=7", "close"), id_of("key=8", "close"));
         assert_ne!(id_of("key=7", "1close"), id_of("key=71", "close"));
         // Data paths have these hashes.
-        assert_eq!(id_of("", "close"), xxh3_128(b"close"));
-        assert_eq!(id_of("key=7 id=e1", "close"), xxh3_128(b"e1"));
+        assert_eq!(id_of("", "close"), xxh3_128(b"close") ^ BODY_DOMAIN);
+        assert_eq!(id_of("key=7 id=e1", "close"), xxh3_128(b"e1") ^ NAMED_DOMAIN);
+    }
+
+    fn id_under(pointer: &str, words: &str, body: &str) -> Option<u128> {
+        let fields = Fields { key: None, id: Pointer::new(pointer) };
+        Marker { fields, has_ids: true }.marks(body.as_bytes(), named(words.as_bytes())).id
+    }
+
+    #[test]
+    fn the_same_bytes_in_different_roles_are_different_ids() {
+        let ids = std::collections::BTreeSet::from([
+            id_under("", "", "42"),
+            id_under("", "id=42", "x"),
+            id_under("", "default_id=42", "x"),
+            id_under("/0", "", "[42,42]"),
+            id_under("/1", "", "[42,42]"),
+            Some(xxh3_128(b"42")),
+        ]);
+        assert_eq!(ids.len(), 6);
+    }
+
+    #[test]
+    fn a_default_id_counts_only_in_place_of_the_body() {
+        assert_eq!(id_under("", "default_id=a", "x"), id_under("", "default_id=a", "y"));
+        assert_ne!(id_under("", "default_id=a", "x"), id_under("", "default_id=b", "x"));
+        assert_eq!(id_under("", "default_id=a id=7", "x"), id_under("", "id=7", "x"));
+        assert_eq!(id_under("/0", "default_id=a", "[7]"), id_under("/0", "", "[7]"));
+        assert_eq!(id_under("/0", "default_id=a", "[]"), None);
+        assert!(Named::in_words(Verb::Pub, b"default_id=a b").is_err());
     }
 
     fn json() -> impl Strategy<Value = Value> {

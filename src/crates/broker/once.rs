@@ -18,7 +18,7 @@ use rustc_hash::FxHashSet;
 
 use self::originals::Index;
 use crate::gauge::first_at;
-use crate::{Now, Role, Stored, Topic};
+use crate::{Marker, Now, Role, Stored, Topic};
 
 /// A set of ids spans at most this share of the window. The oldest set goes whole, so no id needs
 /// a date.
@@ -40,6 +40,8 @@ pub(crate) struct Once {
     pub(crate) ids_max: usize,
     /// The oldest first.
     sets: VecDeque<Set>,
+    /// See [`Marker::domains`].
+    domains: Vec<u128>,
     /// Whether the last set that went was still within the window.
     is_cut: bool,
     repeats: u64,
@@ -56,6 +58,8 @@ struct Set {
     /// Monotonic times of its first and last id, in nanoseconds. Below 0: before the process.
     times: (i64, i64),
     ids: FxHashSet<u128>,
+    /// Whether it has ids from files or replicas, which an earlier build may have written.
+    is_recalled: bool,
 }
 
 /// What the files lack.
@@ -90,13 +94,22 @@ const fn mono(now: Now) -> i64 {
 }
 
 impl Once {
+    /// Whether a new message with this id is a repeat. The ids of earlier builds have no domain.
+    /// They expire like all others, so they count for one window after an upgrade.
+    fn is_known(&self, id: u128) -> bool {
+        self.sets.iter().any(|set| {
+            set.ids.contains(&id)
+                || set.is_recalled && self.domains.iter().any(|it| set.ids.contains(&(id ^ it)))
+        })
+    }
+
     /// Takes the messages out of a batch whose ids are known, or stand earlier in it.
     pub(crate) fn drop_repeats(&mut self, batch: &mut Batch, now: Now) {
         self.expire(now);
         let (mut seen, has_several) = (FxHashSet::default(), batch.len() > 1);
         let repeats = Vec::from_iter(batch.messages().filter_map(|message| {
             let id = message.marks.id?;
-            let is_known = self.sets.iter().any(|set| set.ids.contains(&id));
+            let is_known = self.is_known(id);
             mutant!(P12, self.remember(id, mono(now)));
             (is_known || has_several && !seen.insert(id)).then_some(message.index)
         }));
@@ -124,7 +137,8 @@ impl Once {
             self.sets.pop_front();
             self.is_cut = true;
         }
-        self.sets.push_back(Set { times: (at, at), ids: FxHashSet::from_iter([id]) });
+        let ids = FxHashSet::from_iter([id]);
+        self.sets.push_back(Set { times: (at, at), ids, is_recalled: false });
     }
 
     /// Remembers an id that was published at this wall time, unless that is too long ago.
@@ -135,6 +149,13 @@ impl Once {
         }
     }
 
+    /// Notes that any set may have got ids that this process has not computed.
+    fn mark_recalled(&mut self) {
+        for set in &mut self.sets {
+            set.is_recalled = true;
+        }
+    }
+
     /// Notes ids that a log has, and the files do not.
     pub(crate) fn recall(
         &mut self,
@@ -142,6 +163,12 @@ impl Once {
         noted: impl IntoIterator<Item = Noted>,
         now: Now,
     ) {
+        self.note(source, noted, now);
+        self.mark_recalled();
+    }
+
+    /// Remembers the ids of records, and keeps them for the files.
+    fn note(&mut self, source: Source, noted: impl IntoIterator<Item = Noted>, now: Now) {
         for it @ (seq, wall, id) in noted {
             self.remember_from(id, wall, now);
             self.ends.insert(source, seq + 1);
@@ -203,6 +230,7 @@ impl<D: Disk> Topic<D> {
         let once = self.once.get_or_insert_default();
         once.window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         once.ids_max = self.settings.order.ids_max.max(1);
+        once.domains = self.bounds.marker.as_deref().map(Marker::domains).unwrap_or_default();
         if !had_ids {
             self.forget_ids();
         }
@@ -242,7 +270,7 @@ impl<D: Disk> Topic<D> {
         match &mut self.once {
             Some(once) => {
                 once.repeats += batch.repeats().len() as u64;
-                once.recall(source, noted, now);
+                once.note(source, noted, now);
             }
             None => noted.for_each(drop),
         }
@@ -251,8 +279,7 @@ impl<D: Disk> Topic<D> {
     /// Whether a batch has nothing but repeats, and so takes no disk space.
     pub fn has_only_repeats(&self, batch: &Batch) -> bool {
         let Some(once) = &self.once else { return false };
-        let is_known = |id: u128| once.sets.iter().any(|set| set.ids.contains(&id));
-        batch.messages().all(|message| message.marks.id.is_some_and(is_known))
+        batch.messages().all(|message| message.marks.id.is_some_and(|id| once.is_known(id)))
     }
 
     /// Where messages with known ids are. A repeat gets `OK` when these are as safe as any other.
@@ -341,6 +368,7 @@ impl<D: Disk> Topic<D> {
         let end = if line.part.is_none() { self.end_of(PartId::OWN) } else { line.covered };
         let Some(once) = &mut self.once else { return };
         line.ids.iter().for_each(|id| once.remember_from(*id, line.wall, now));
+        once.mark_recalled();
         if let Some(files) = &mut once.files {
             files.covered.insert(line.part, line.covered.min(end));
         }

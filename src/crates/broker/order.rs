@@ -9,7 +9,7 @@ use grapevine_storage::{Disk, PartName};
 
 pub(crate) use self::key_check::KeyCheck;
 use crate::part::Parts;
-use crate::{Channel, Marker, Now, Topic, Wakes};
+use crate::{Channel, Marker, Named, Now, Topic, Wakes};
 
 /// Most keys of a channel that a [`Gauge`](crate::Gauge) names.
 const BLOCKED_MAX: usize = 10;
@@ -69,7 +69,8 @@ pub(crate) fn blocked<D: Disk>(
             // A delivery reports the errors of a log.
             let _ = parts.body_of(first, &mut |body| {
                 let text = pointer.find(body).unwrap_or_default();
-                if marker.marks(&[], crate::Named { key: &text, id: &[] }).key == Some(first.key) {
+                let named = Named { key: &text, ..Named::default() };
+                if marker.marks(&[], named).key == Some(first.key) {
                     key = String::from_utf8_lossy(&text).chars().take(KEY_CHARS_MAX).collect();
                 }
             });

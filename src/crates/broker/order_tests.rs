@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Batch, CacheBudget, Disk, LogOptions, MemoryDisk, Mode, TopicFiles};
+use grapevine_storage::{
+    Batch, CacheBudget, Disk, LogOptions, Marks, MemoryDisk, Mode, TopicFiles,
+};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -92,7 +94,7 @@ impl Bench {
         let at = if delay.is_zero() { 0 } else { self.now.wall + delay.as_nanos() as i64 };
         for body in bodies.split(' ') {
             let key = if body.starts_with('[') { "" } else { body.split(':').next().unwrap() };
-            let named = Named { key: key.as_bytes(), id: &[] };
+            let named = Named { key: key.as_bytes(), ..Named::default() };
             batch.push_marked(body.as_bytes(), at, marker.marks(body.as_bytes(), named));
         }
         self.topic.lock().publish(&mut batch, &self.ids, self.now, &mut Wakes::default())?;
@@ -347,11 +349,23 @@ fn no_new_message_passes_a_backlog_from_before_the_key_was_set() {
         assert!(bench.gauge().reads_no_further && !bench.gauge().blocked.is_empty());
         bench.pass(SECOND);
         assert_eq!(bench.pull(), "[1,0]");
-        assert_eq!([bench.finish("[1,0]"), bench.finish("[2,0]")], ["[2,0]", "[]"]);
-        // After a crash, any message without a key may be from before the pointer.
-        let side_by_side = if has_crash { "[2,1] [3,1]" } else { "[2,1] [3,1] [] [4,1]" };
-        assert_eq!(bench.finish("[]"), side_by_side);
+        assert_eq!(bench.finish("[1,0]"), "[2,0]");
+        assert_eq!(bench.finish("[2,0]"), "[] [2,1] [3,1] [4,1]");
+        assert_eq!(bench.finish("[]"), "[]");
     }
+}
+
+#[test]
+fn a_message_without_a_key_holds_back_no_other_key_after_a_crash() {
+    let mut bench = Bench::new(IN_ORDER);
+    bench.set_key("/0");
+    bench.publish("[]");
+    assert_eq!(bench.pull(), "[]");
+    bench.requeue("[]", 1_800 * SECOND);
+    bench.pass(SECOND);
+    bench.crash();
+    bench.publish("[1] [2]");
+    assert_eq!(bench.pull(), "[1] [2]");
 }
 
 #[test]
@@ -511,6 +525,22 @@ fn the_ids_of_another_pointer_are_forgotten() {
     assert_eq!(bench.publish("[7,2]"), 1);
     set_id("/1");
     assert_eq!(bench.publish("[8,7]"), 0);
+}
+
+#[test]
+fn the_ids_of_an_earlier_build_count_for_their_window() {
+    let mut bench = Bench::new(once());
+    let mut batch = Batch::new();
+    let marks = Marks { key: None, id: Some(xxhash_rust::xxh3::xxh3_128(b"[1]")) };
+    batch.push_marked(b"[1]", 0, marks);
+    bench.topic.lock().publish(&mut batch, &bench.ids, bench.now, &mut Wakes::default()).unwrap();
+    bench.crash();
+    assert_eq!(bench.publish("[1] [2]"), 1);
+    bench.pass(SECOND);
+    bench.crash();
+    assert_eq!(bench.publish("[1] [2]"), 2);
+    bench.pass(125 * SECOND);
+    assert_eq!(bench.publish("[1]"), 0);
 }
 
 #[test]

@@ -148,6 +148,31 @@ impl Producer {
         id: &[u8],
         body: Bytes,
     ) -> Result<(), ClientError> {
+        self.send_with_id(topic, b"id=", id, body).await
+    }
+
+    /// As [`publish_with_id`](Self::publish_with_id), with an id that counts only in place of the
+    /// body. If the topic's policy has a pointer `id`, that decides what a repeat is.
+    ///
+    /// # Errors
+    ///
+    /// As [`publish_with_id`](Self::publish_with_id).
+    pub async fn publish_with_default_id(
+        &self,
+        topic: &TopicName,
+        id: &[u8],
+        body: Bytes,
+    ) -> Result<(), ClientError> {
+        self.send_with_id(topic, b"default_id=", id, body).await
+    }
+
+    async fn send_with_id(
+        &self,
+        topic: &TopicName,
+        prefix: &[u8],
+        id: &[u8],
+        body: Bytes,
+    ) -> Result<(), ClientError> {
         if body.is_empty() {
             return Err(ClientError::EmptyMessage);
         }
@@ -156,7 +181,7 @@ impl Producer {
                 "an id must have 1 to {ID_BYTES_MAX} bytes, and no space or line break"
             )));
         }
-        self.send(topic, What::WithId { word: [b"id=", id].concat(), body }).await
+        self.send(topic, What::WithId { word: [prefix, id].concat(), body }).await
     }
 
     /// Publishes a message that consumers get after `delay`, in whole milliseconds.

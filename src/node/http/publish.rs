@@ -195,6 +195,7 @@ fn named(query: &Query) -> Named<'_> {
     Named {
         key: query.first_bytes("key").unwrap_or_default(),
         id: query.first_bytes("id").unwrap_or_default(),
+        default_id: &[],
     }
 }
 
@@ -204,6 +205,7 @@ async fn topic(node: &Node, query: &Query) -> Result<Arc<Topic>, ApiError> {
     if node.registry.drain.is_on() {
         return Err(DRAINING);
     }
+    node.registry.wait_for_policies().await;
     node.registry.topic(&name).await.map_err(|_| EXITING)
 }
 

@@ -72,6 +72,8 @@ pub(crate) struct PolicyBook {
     changed: Notify,
     /// Set when this process has asked the cluster for its policies.
     first_exchange: OnceCell<()>,
+    /// Set when publishes no longer wait for that, whether or not the cluster has answered.
+    wait_after_start: OnceCell<()>,
 }
 
 #[derive(Debug, Default)]

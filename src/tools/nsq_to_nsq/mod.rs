@@ -178,7 +178,8 @@ struct Nodes<'a> {
 impl Outlet for Nodes<'_> {
     async fn send(&self, destination: usize, body: &Bytes) -> Result<(), Failure> {
         let node = &self.nodes[destination];
-        let publishing = node.publish_with_id(&self.topic, self.id.as_bytes(), body.clone());
+        let publishing =
+            node.publish_with_default_id(&self.topic, self.id.as_bytes(), body.clone());
         let sent = if self.nodes.len() == 1 {
             publishing.await
         } else {

@@ -60,6 +60,12 @@ impl<D: Disk> Topic<D> {
         if is_cut_short {
             return Ok(None);
         }
-        Ok(Some(ids.iter().filter_map(|id| index.seqs.get(id).copied()).collect()))
+        let mut seqs = Vec::new();
+        for id in ids {
+            seqs.extend(index.seqs.get(id).copied());
+            // An earlier build has stored the id without its domain.
+            seqs.extend(once.domains.iter().filter_map(|it| index.seqs.get(&(id ^ it)).copied()));
+        }
+        Ok(Some(seqs))
     }
 }

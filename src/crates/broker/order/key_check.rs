@@ -61,14 +61,14 @@ impl KeyCheck {
     /// Whether the key of a record says nothing about the newer messages that belong to it.
     pub(crate) fn is_outdated(&self, record: &Record<'_>) -> bool {
         let stored = record.marks().key;
-        let may_be_outdated = self.may_be_outdated(record.id, record.timestamp);
-        if stored.is_some() && !may_be_outdated {
+        if stored.is_some() && !self.may_be_outdated(record.id, record.timestamp) {
             return false;
         }
         let today = self.pointer.as_ref().and_then(|pointer| pointer.key_of(record.body));
         match stored {
-            // A batch that was under way when the first pointer came has no keys either.
-            None => today.is_some() || may_be_outdated && self.pointer.is_some(),
+            // A batch that was under way when the first pointer came has no keys either. A message
+            // that has none today is in the right line already.
+            None => today.is_some(),
             // A key that no pointer can have found was named by the publisher, and is still right.
             Some(key) => today != Some(key) && Pointer::any_gives(key, record.body),
         }

@@ -65,7 +65,7 @@ impl Session {
         self.aim(Verb::Mpub, topic).await?;
         let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
         let named = Named::in_words(Verb::Mpub, self.decoder.words())?;
-        if marker.is_some_and(|it| it.has_ids) && !named.id.is_empty() {
+        if marker.is_some_and(|it| it.has_ids) && named.has_id() {
             self.pending = None;
             return Err(ClientError::publish_failed(
                 Verb::Mpub,
@@ -124,6 +124,7 @@ impl Session {
         }
         let name =
             TopicName::new(name).map_err(|error| ClientError::publish_failed(verb, error))?;
+        registry.wait_for_policies().await;
         let topic = registry.topic(&name).await;
         let topic =
             topic.map_err(|error| self.refused(verb, error.to_string(), self.command_at))?;

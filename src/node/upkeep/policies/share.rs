@@ -26,10 +26,29 @@ const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of members that are told of a change at once.
 const TOLD_MAX: usize = 8;
 
-/// How long a new topic waits for the first exchange. A member that hangs never answers.
+/// How long publishes and new topics wait for the first exchange, since a member may hang.
 const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// How long after a start publishes wait for any other node to answer. The topics that a node has
+/// must not be unavailable for all of `-init-grace` because its seeds are down.
+const FIRST_SYNC_TIME_MAX: Duration = Duration::from_secs(1);
+
 impl Registry {
+    /// Holds a publish right after a start, until the node has the policies of the cluster. They
+    /// may have changed while it was down, also for the topics that it has.
+    #[inline] // for each publish over HTTP
+    pub(crate) async fn wait_for_policies(self: &Arc<Self>) {
+        if self.policies.wait_after_start.initialized() {
+            return;
+        }
+        let wait = async || {
+            if timeout(FIRST_SYNC_TIME_MAX, self.cluster.handle().first_sync()).await.is_ok() {
+                self.first_exchange_of_policies().await;
+            }
+        };
+        Box::pin(self.policies.wait_after_start.get_or_init(wait)).await;
+    }
+
     /// Asks the other nodes for their policies, once. Call it when the cluster has answered, before
     /// a topic is created. A node that has just joined would otherwise store its first messages
     /// without the keys and ids that the policies of the cluster ask for.
@@ -39,7 +58,12 @@ impl Registry {
             for address in some_members(self, TOLD_MAX) {
                 calls.spawn(exchange_with(Arc::clone(self), address));
             }
-            let all = async { while calls.join_next().await.is_some() {} };
+            let all = async {
+                while calls.join_next().await.is_some() {}
+                // Another exchange may have brought the policies, and still be applying them.
+                let registry = Arc::clone(self);
+                let _ = task::blocking(move || drop(registry.creating())).await;
+            };
             if timeout(FIRST_EXCHANGE_TIME_MAX, all).await.is_err() {
                 debug!("not all members have sent their policies in time");
             }
@@ -51,6 +75,8 @@ impl Registry {
 /// Exchanges policies, for ever.
 pub(in crate::node) async fn run(registry: Arc<Registry>) {
     let first_exchange = async {
+        // The wait counts from the start, and not from the first publish.
+        registry.wait_for_policies().await;
         registry.cluster.handle().first_sync().await;
         registry.first_exchange_of_policies().await;
     };
