@@ -110,21 +110,22 @@ impl Nodes {
             }
         }
         let effects = Effects::of(old, new, &depths(&self.servers, &self.names).await);
-        let risk = effects.risk();
-        // Another order or another pattern changes settings that none of these lines has.
-        let is_shown = |name: &str| gone.iter().chain(&come).any(|line| line.starts_with(name));
-        for line in effects.lines(|name| risk.is_some() || !is_shown(name)) {
+        // The lines above do not say which queues a setting reaches: order and patterns decide.
+        for line in effects.lines() {
             consent.say(&format!("~ {line}\n"));
         }
         if effects.is_empty() {
             consent.say("No queue gets other settings.\n");
         }
         let nodes = counted(self.names.len(), "node");
-        match risk {
+        match effects.risk() {
             Some(risk) => consent.confirm("", &format!("on {nodes}, {risk}")),
             None if effects.weakens() && !gone.is_empty() => {
                 let lines = counted(gone.len(), "line");
                 consent.confirm("", &format!("this takes away {lines} on {nodes}"))
+            }
+            None if effects.weakens() => {
+                consent.confirm("", &format!("this takes away or lowers a setting on {nodes}"))
             }
             None => Ok(()),
         }

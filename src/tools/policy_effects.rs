@@ -112,10 +112,9 @@ impl Effects {
         self.weakens
     }
 
-    /// A line for each change of those settings whose names `wants` selects.
-    pub(super) fn lines(&self, wants: impl Fn(&str) -> bool) -> Vec<String> {
-        let wanted = self.settings.iter().filter(|(setting, _)| wants(setting.name));
-        let lines = wanted.map(|(SettingChange { name, old, new }, affected)| {
+    /// A line for each change of a setting.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let lines = self.settings.iter().map(|(SettingChange { name, old, new }, affected)| {
             let [old, new] = [old, new].map(|value| plain(value.as_deref().unwrap_or("not set")));
             format!("{name} of {}: {old} -> {new}", listed(&affected.names, NAMED_MAX))
         });
@@ -170,7 +169,7 @@ mod tests {
         let depths = Depths::from([(QueueName::new("orders", Some("billing")), 3)]);
         let old = format!("{EXCEPTION}{GENERAL}");
         let effects = Effects::of(&old, &format!("{GENERAL}{EXCEPTION}"), &depths);
-        let [line] = &effects.lines(|_| true)[..] else { panic!("{effects:?}") };
+        let [line] = &effects.lines()[..] else { panic!("{effects:?}") };
         assert!(line.starts_with("message_ttl of orders/billing") && line.ends_with("0s -> 1s"));
         let risk = effects.risk().unwrap();
         assert!(risk.contains("orders/billing") && risk.ends_with("(3 messages now)"), "{risk}");

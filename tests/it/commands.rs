@@ -66,7 +66,7 @@ fn policies_are_set_edited_and_removed_for_all_nodes() {
     std::fs::write(&file, policy("max_mesages = 5")).expect("written");
     assert_says(node, &set, 1, "line 3");
     std::fs::write(&file, policy("max_messages = 5")).expect("written");
-    assert_says(node, &set, 0, "+ max_messages = 5\nsaved on 2 nodes");
+    assert_says(node, &set, 0, "not set -> 5\nsaved on 2 nodes");
     let mut edit = command_of(env!("CARGO_BIN_EXE_grapevine"));
     edit.args(["policy", "edit", "-yes", "-nsqd-http-address", &node.http()]);
     edit.env("VISUAL", "sed -i s/5/7/");
@@ -258,4 +258,27 @@ fn a_renewed_certificate_is_taken_and_a_bad_one_is_not() {
     assert!(is_signed_by(&old) && !is_signed_by(&new));
     renew("server.key");
     eventually(SPREAD_MAX, "the new one is shown", || is_signed_by(&new));
+}
+
+#[test]
+fn a_setting_that_is_lost_without_a_lost_line_is_shown_and_asked_for() {
+    let node = Nsqd::start(&[]);
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let set = format!("policy set {}", file.path().display());
+    let of = |topic: &str, rules: &str| format!("[[policy]]\ntopic = '{topic}'\n{rules}\n");
+    let reordered = [of("*", "replicas = 1"), of("t", "replicas = 3"), of("q", "replicas = 2")];
+    let moved = [of("t", "once = '1m'"), of("u", "once = '1m'\nid = '/e'")];
+    for (old, new, line) in [
+        (reordered[1].clone() + &reordered[0], reordered.concat(), "~ replicas of t: 3 -> 1"),
+        (
+            of("t", "once = '1m'\nid = '/e'") + &of("u", "once = '1m'"),
+            moved.concat(),
+            "~ id of t: /e -> not set",
+        ),
+    ] {
+        std::fs::write(&file, old).expect("written");
+        assert_says(&node, &format!("{set} -yes"), 0, "saved on 1 node");
+        std::fs::write(&file, new).expect("written");
+        assert_says(&node, &set, 1, line);
+    }
 }
