@@ -68,8 +68,15 @@ pub(super) fn main(flags: PeekFlags, words: &[String]) -> Started {
     Ok(run("peek", async {
         let (servers, nodes) = node.nodes_of(&queue.topic).await?;
         let mut replies = servers.get_all(&nodes, &path, Patience::Full).await;
-        for error in replies.iter_mut().filter_map(|(_, reply)| reply.as_mut().err()) {
-            if queue.channel.is_none() && error.reason == "NOT_FOUND" {
+        for (address, reply) in &mut replies {
+            let Some(error) = reply.as_mut().err().filter(|it| it.reason == "NOT_FOUND") else {
+                continue;
+            };
+            // Every node has `/info`, and no gateway.
+            let info = servers.get::<serde::de::IgnoredAny>(address, "/info").await;
+            if info.is_err_and(|it| it.reason == "NOT_FOUND") {
+                error.reason = "a gateway shows no messages; name a node of the cluster".to_owned();
+            } else if queue.channel.is_none() {
                 error.reason = "this node is too old to show a topic; name a channel".to_owned();
             }
         }

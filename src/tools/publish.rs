@@ -26,8 +26,8 @@ pub(super) struct PubFlags {
     #[command(flatten)]
     node: AnyNode,
     /// time before consumers get the message
-    #[arg(long, value_name = "duration", default_value = "0s", value_parser = duration)]
-    defer: Duration,
+    #[arg(long, value_name = "duration", value_parser = duration)]
+    defer: Vec<Duration>,
     /// the message's key, for the policy in_order
     #[arg(long, value_name = "string")]
     key: Vec<String>,
@@ -45,6 +45,7 @@ pub(super) fn main(
         return Err("name a topic and one message in quotes, or pipe the message in".to_owned());
     }
     let queue = Queue::named(&words[..1])?;
+    let defer = one_value("defer", defer)?;
     let key = one_value("key", key)?;
     let id = one_value("id", id)?;
     any.check()?;
@@ -85,8 +86,9 @@ pub(super) fn main(
     }))
 }
 
-/// The value of a flag, or an empty one. Dropping one of two could make different messages one.
-fn one_value(flag: &str, mut values: Vec<String>) -> Result<String, String> {
+/// The value of a flag, or the default of its type. Dropping one of two could make different
+/// messages one, or deliver a message early.
+fn one_value<T: Default + PartialEq>(flag: &str, mut values: Vec<T>) -> Result<T, String> {
     values.dedup();
     if values.len() > 1 {
         return Err(format!("-{flag} has different values; a message has only one"));

@@ -405,3 +405,16 @@ fn a_stats_request_for_a_channel_always_has_a_list() {
     let topics = node.get("/stats?format=json&topic=none&channel=c").json()["topics"].clone();
     assert_eq!(topics, if is_reference() { json!(null) } else { json!([]) });
 }
+
+#[test]
+fn peek_says_that_a_gateway_shows_no_messages() {
+    if is_reference() {
+        return;
+    }
+    let node = Nsqd::start(&[]);
+    let (_program, [_, http]) = program(&format!("-lookupd-http-address={}", node.http()));
+    let mut peek = command_of(env!("CARGO_BIN_EXE_grapevine"));
+    peek.args(["peek", "t", &format!("-nsqd-http-address={http}")]);
+    let said = crate::support::run_to_exit(peek).stderr;
+    assert!(said.contains("a gateway shows no messages"), "{said}");
+}

@@ -181,6 +181,7 @@ fn a_publish_with_two_values_for_a_parameter_is_refused() {
         node.post_ok(&format!("{path}?topic=t&topic=t&key=1&key=%31"), b"x");
     }
     assert_says(&node, "pub -id=1 -id=2 t x", 2, "-id has different values");
+    assert_says(&node, "pub -defer=1h -defer=0s t x", 2, "-defer has different values");
     assert_eq!(depth(&node), 2);
 }
 
@@ -223,6 +224,38 @@ fn a_node_that_has_just_joined_applies_the_policies_to_its_first_message() {
     node.launch();
     node.post_ok("/pub?topic=t&id=e1", b"a");
     assert_eq!(node.post("/pub?topic=t&id=e1", b"a").header("x-nsq-repeats"), Some("1"));
+}
+
+#[test]
+fn a_node_that_was_down_applies_new_policies_to_the_topics_that_it_has() {
+    let mut cluster = Cluster::of(2);
+    let [seed, node] = &mut cluster.nodes[..] else { unreachable!() };
+    node.create_channel("t", "c");
+    assert!(node.terminate().success());
+    set_policy(seed, RULES);
+    node.launch();
+    node.post_ok("/pub?topic=t&id=e1", b"a");
+    assert_eq!(node.post("/pub?topic=t&id=e1", b"a").header("x-nsq-repeats"), Some("1"));
+}
+
+#[test]
+fn ids_of_another_pointer_or_of_a_body_make_no_repeat() {
+    let mut cluster = Cluster::with(2, &["-replicas=2"]);
+    let node = &mut cluster.nodes[0];
+    node.create_channel("t", "c");
+    let assert_stored = |node: &Nsqd, query: &str, body: &str| {
+        let answer = node.post(&format!("/pub?topic=t{query}"), body.as_bytes());
+        assert_eq!((answer.status, answer.header("x-nsq-repeats")), (200, None), "{body}");
+    };
+    set_policy(node, "once = '10m'");
+    assert_stored(node, "", "42");
+    assert_stored(node, "&id=42", "another body");
+    set_policy(node, "once = '10m'\nid = '/event'");
+    assert_stored(node, "", r#"{"event":7,"order":1}"#);
+    set_policy(node, "once = '10m'\nid = '/order'");
+    node.kill();
+    node.launch();
+    assert_stored(node, "", r#"{"event":8,"order":7}"#);
 }
 
 #[test]

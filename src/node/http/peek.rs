@@ -32,6 +32,9 @@ const STATES: [(&str, MessageState); 3] = [
 /// Most channels that a request for a topic looks into. Each may read 16 MiB for each state.
 const CHANNELS_MAX: usize = 16;
 
+/// The messages in one state. `None`: there is no such channel.
+type Found = io::Result<Option<Vec<Seen>>>;
+
 /// The messages that a request asks for.
 struct Selection {
     states: Vec<(&'static str, MessageState)>,
@@ -68,26 +71,28 @@ impl Selection {
         self.id.is_none_or(|wanted| wanted == id) && contains(body, &self.text)
     }
 
-    /// The messages of a channel in one state. `None`: there is no such channel.
-    fn in_channel(
-        &self,
-        topic: &Arc<Topic>,
-        channel: &ChannelName,
-        state: MessageState,
-    ) -> io::Result<Option<Vec<Seen>>> {
+    /// The messages of a channel in one state.
+    fn in_channel(&self, topic: &Arc<Topic>, channel: &ChannelName, state: MessageState) -> Found {
         topic.peek(channel, state, (self.limits, &|id, body| self.wants(id, body)))
     }
 
     /// The messages of a topic in one state: those of its channels, then those that it holds back.
-    fn in_topic(&self, topic: &Arc<Topic>, state: MessageState) -> io::Result<Vec<Seen>> {
+    /// `shown` has the ids that the answer has already, since channels differ in a message's state.
+    fn in_topic(
+        &self,
+        topic: &Arc<Topic>,
+        state: MessageState,
+        shown: &mut BTreeSet<u64>,
+    ) -> io::Result<Vec<Seen>> {
         let mut channels = topic.consuming_channels();
         channels.sort_by_key(ChannelName::is_ephemeral);
         let mut all = Vec::new();
-        let mut ids = BTreeSet::new();
         for channel in channels.iter().take(CHANNELS_MAX) {
-            if all.len() < self.limits.messages_max {
-                let found = self.in_channel(topic, channel, state)?.unwrap_or_default();
-                all.extend(found.into_iter().filter(|seen| ids.insert(seen.id)));
+            let room = self.limits.messages_max.saturating_sub(all.len());
+            if room > 0 {
+                let is_new = |id: u64, body: &[u8]| !shown.contains(&id) && self.wants(id, body);
+                let found = topic.peek(channel, state, (self.limits, &is_new))?.unwrap_or_default();
+                all.extend(found.into_iter().take(room).filter(|seen| shown.insert(seen.id)));
             }
         }
         all.extend(topic.peek_backlog(state, self.limits, &|id, body| self.wants(id, body))?);
@@ -112,15 +117,18 @@ pub(super) async fn of_topic(State(node): State<Arc<Node>>, query: Query) -> Out
         return Err(ApiError::bad_request("INVALID_ARG_CHANNEL"));
     }
     let selection = Selection::of(&query)?;
-    answer(node, selection, move |selection, state| selection.in_topic(&topic, state).map(Some))
-        .await
+    let mut shown = BTreeSet::new();
+    answer(node, selection, move |selection, state| {
+        selection.in_topic(&topic, state, &mut shown).map(Some)
+    })
+    .await
 }
 
 /// Answers with what `find` returns for each selected state. `find` may read files.
 async fn answer(
     node: Arc<Node>,
     selection: Selection,
-    find: impl Fn(&Selection, MessageState) -> io::Result<Option<Vec<Seen>>> + Send + 'static,
+    mut find: impl FnMut(&Selection, MessageState) -> Found + Send + 'static,
 ) -> Outcome {
     let found = task::blocking(move || {
         let mut messages = Vec::new();

@@ -31,6 +31,8 @@ async fn on_routes_of_nsq_only_its_own_parameters_may_be_repeated() {
     assert_eq!(bench.post("/channel/create?topic=t&channel=c&channel=other").await, "200 ");
     for (method, uri, name) in [
         ("POST", "/channel/create?topic=t&channel=d&from=oldest&from=newest", "from"),
+        ("POST", "/topic/delete?topic=t&name=false&name=true", "name"),
+        ("POST", "/channel/delete?topic=t&channel=c&name=false&name=true", "name"),
         ("GET", "/stats?topics=a&topics=b", "topics"),
         ("GET", "/lookup?topic=t&wait=1s&wait=2s", "wait"),
         ("POST", "/dead/make?topic=t&channel=c&id=1&id=2", "id"),

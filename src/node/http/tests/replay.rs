@@ -128,4 +128,8 @@ async fn a_topic_shows_its_messages_with_and_without_channels() {
     bench.ask("POST", "/pub?topic=t", "held back").await;
     assert_eq!(bodies("").await, ["one", "two", "in both", "held back"]);
     assert_eq!(bodies("&count=1").await, ["one"]);
+
+    bench.post("/message/take?topic=t&channel=d&count=10").await;
+    assert!(bodies("&state=in_flight").await.contains(&"in both".to_owned()));
+    assert_eq!(bodies("").await, ["one", "two", "in both", "held back"]);
 }
