@@ -34,9 +34,21 @@ use crate::waiting::Wait;
 pub struct DataPath {
     dir: Arc<Path>,
     /// The locked directory. `syncfs` on this handle reports every write that has failed.
-    lock: Arc<File>,
+    lock: Arc<DirLock>,
     open_files: Arc<OpenFiles>,
     folders: Arc<TopicFolders>,
+}
+
+/// A directory that this process has locked.
+#[derive(Debug)]
+struct DirLock(File);
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that another thread is starting shares the handle, and
+        // with it the lock, until it runs its program (flock(2)).
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
 }
 
 /// Why a data path cannot be used. Nothing has been changed in it.
@@ -85,6 +97,7 @@ impl DataPath {
         }
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| DataPathError::Locked { dir: dir.to_owned() })?;
+        let lock = DirLock(lock);
         let case = probe_case(dir)
             .map_err(|error| DataPathError::NotWritable { dir: dir.to_owned(), error })?;
         let folders = Arc::new(TopicFolders::find(dir, case).map_err(open_error)?);
@@ -122,7 +135,7 @@ impl DataPath {
         if !tells_errors_of_syncfs() {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        Ok(syncfs(&*self.lock)?)
+        Ok(syncfs(&self.lock.0)?)
     }
 
     /// Names of the topics that have a directory, sorted. Other entries are logged and left alone.
@@ -270,3 +283,17 @@ pub(crate) const TOPICS_DIR: &str = "topics";
 const SIDE_DIR: &str = "~.side";
 /// Written and removed to see whether the directory can be written at all.
 const PROBE_FILE: &str = ".writable";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lock_ends_although_a_starting_child_still_has_its_handle() {
+        let folder = tempfile::tempdir().unwrap();
+        let data_path = DataPath::open(folder.path()).unwrap();
+        let _of_child = data_path.lock.0.try_clone().unwrap();
+        drop(data_path);
+        DataPath::open(folder.path()).unwrap();
+    }
+}
