@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use grapevine_broker::IdSource;
+use grapevine_broker::{IDS_FILE, IdSource};
 use grapevine_storage::{DataPath, Staging};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -13,7 +13,7 @@ use super::error::ImportError;
 use super::files::{self, Found, OldFile, scan};
 use super::plan::{Plan, plan};
 use super::topic::{Imported, import_topic};
-use crate::node::{IDS_FILE, Startup};
+use crate::node::Startup;
 
 /// Settings of the node that the import needs.
 #[derive(Clone, Copy, Debug)]

@@ -29,7 +29,6 @@ pub use listener::Listener;
 pub use lookup::cluster::ClusterLink;
 pub use lookup::lookupd::Lookupds;
 pub use lookup::nsqlookupd::run_lookupd;
-pub(crate) use registry::IDS_FILE;
 pub use registry::{Registry, RegistryOptions};
 pub use start::{Node, StartError, run};
 pub use startup::Startup;

@@ -436,16 +436,12 @@ impl Registry {
 
     /// Saves which message ids were given out.
     pub(crate) fn save_ids(&self) -> std::io::Result<()> {
-        let mark = self.ids.mark().to_string();
-        self.data_path.replace_file(IDS_FILE, mark.as_bytes(), self.is_fsync)
+        self.ids.save_mark(&self.data_path.disk(), self.is_fsync)
     }
 }
 
 /// Number of locks for creating and deleting topics.
 const CREATION_LOCKS: usize = 256;
-
-/// File with the mark below which message ids were given out, as a decimal number.
-pub(crate) const IDS_FILE: &str = "message-ids";
 
 /// Bytes that must fit on the disk before a failing topic counts as healthy: room for some
 /// messages, not only for a directory entry.

@@ -20,7 +20,7 @@ use super::listeners::Listeners;
 use super::lookup::cluster::ClusterLink;
 use super::lookup::lookupd::Lookupds;
 use super::lookup::{LookupServer, gossip, tcp};
-use super::registry::{IDS_FILE, Registry};
+use super::registry::Registry;
 use super::settings::{import_limits, registry_options, session_options};
 use super::stop::Deadline;
 use super::tcp::auth::Authenticator;
@@ -413,7 +413,7 @@ impl Stopping {
 /// Source of message ids: `-node-id` and six random bits that stay with the data path. New ids are
 /// above the mark of the last run.
 fn message_ids(data_path: &DataPath, options: &Options) -> std::io::Result<IdSource> {
-    let mark = data_path.read_file(IDS_FILE)?.and_then(|file| IdSource::read_mark(&file));
+    let mark = IdSource::load_mark(&data_path.disk())?;
     let few_bits = match mark {
         Some(mark) => (mark & 0x3f) as u16,
         None => rand::random::<u16>() & 0x3f,

@@ -1,6 +1,15 @@
 //! Message ids: unique across the cluster and across restarts, increasing within a topic.
 
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use grapevine_storage::Disk;
+
+/// File with the mark below which message ids were given out, as a decimal number.
+pub const IDS_FILE: &str = "message-ids";
+
+/// The same for a mark that could not replace that file, because its sync has failed.
+const UNSYNCED_IDS_FILE: &str = "message-ids.unsynced";
 
 /// Start of the id counter: 2026-01-01T00:00:00Z in Unix nanoseconds, so that 48 bits last longer.
 const EPOCH_UNIX_NS: i64 = 1_767_225_600_000_000_000;
@@ -66,6 +75,36 @@ impl IdSource {
         self.high_water().saturating_add(MARK_AHEAD * Self::STEP)
     }
 
+    /// Saves the [`mark`](Self::mark) for the next start.
+    ///
+    /// # Errors
+    ///
+    /// The disk's error. If only a sync has failed, the mark still survives the end of the process.
+    pub fn save_mark<D: Disk>(&self, disk: &D, is_durable: bool) -> io::Result<()> {
+        let mark = self.mark().to_string();
+        disk.replace(IDS_FILE, mark.as_bytes(), is_durable).inspect_err(|_| {
+            // A file that replaces no other needs no sync.
+            let removed = disk.remove(UNSYNCED_IDS_FILE);
+            drop(removed.and_then(|()| disk.replace(UNSYNCED_IDS_FILE, mark.as_bytes(), false)));
+        })
+    }
+
+    /// The highest mark that was saved; `None` if there is no good one.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read.
+    pub fn load_mark<D: Disk>(disk: &D) -> io::Result<Option<u64>> {
+        let mut highest = None;
+        for name in [IDS_FILE, UNSYNCED_IDS_FILE] {
+            let in_file =
+                |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
+            let file = disk.read(name).map_err(in_file)?;
+            highest = highest.max(file.and_then(|file| Self::read_mark(&file)));
+        }
+        Ok(highest)
+    }
+
     /// Parses the mark's file, a decimal number; `None` if it is damaged.
     pub fn read_mark(file: &[u8]) -> Option<u64> {
         str::from_utf8(file).ok()?.trim().parse().ok()
@@ -108,5 +147,19 @@ mod tests {
         // The clock shows an earlier time than the epoch of ids, as one without a battery does.
         assert!(IdSource::new(0x2a, mark).reserve(1, 0) > last);
         assert_eq!(mark & 0x3f, 0x2a, "the random bits of a node are kept in its mark");
+    }
+
+    #[test]
+    fn a_mark_whose_sync_fails_outlasts_the_process_and_replaces_no_durable_one() {
+        let disk = grapevine_storage::MemoryDisk::default();
+        let ids = IdSource::new(1, 0);
+        ids.save_mark(&disk, true).unwrap();
+        let durable = ids.mark();
+        ids.reserve(5, 0);
+        disk.set_bad_syncs(true);
+        ids.save_mark(&disk, false).unwrap_err();
+        assert_eq!(IdSource::load_mark(&disk).unwrap(), Some(ids.mark()));
+        disk.crash(&mut |_| 0);
+        assert_eq!(IdSource::load_mark(&disk).unwrap(), Some(durable));
     }
 }

@@ -76,7 +76,7 @@ pub use copies::{Copier, NewPart, Stored};
 pub use dead::{DEAD_SUFFIX, DeadLetter, KeptEnd, Letter, dead_topic};
 pub use deliver::{Delivery, PullLimits, Pulled};
 pub use gauge::Gauge;
-pub use ids::IdSource;
+pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use kept::KeptCopy;
 pub use marker::{Fields, Marker, Named, Pointer};

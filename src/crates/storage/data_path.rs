@@ -149,6 +149,11 @@ impl DataPath {
         TopicDir::within(&self.dir, topic, self)
     }
 
+    /// The directory as a disk, for files of the node itself.
+    pub fn disk(&self) -> DirDisk {
+        DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
+    }
+
     /// A file of the node itself; `None` if there is none.
     pub fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         let path = self.dir.join(name);

@@ -4,14 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_broker::{ChannelStats, IdSource, Notice, Now, StoredTopic, TopicOwner};
-use grapevine_storage::Disk as _;
 
 use super::{Hosted, Options, Shell};
 use crate::broker::names;
 use crate::broker::store::Store;
-
-/// Holds the mark below which message ids were used.
-const IDS_FILE: &str = "message-ids";
 
 /// Ignores all events: a simulated node has no log.
 pub(super) struct NoLog;
@@ -23,7 +19,7 @@ impl TopicOwner for NoLog {
 impl Shell {
     /// Starts a process, which loads its files. An unreadable file is an error.
     pub(crate) fn start(store: &Store, options: Options, now: Now) -> io::Result<Self> {
-        let mark = store.node().read(IDS_FILE)?.and_then(|file| IdSource::read_mark(&file));
+        let mark = IdSource::load_mark(&store.node())?;
         let ids = IdSource::new(options.id_bits, mark.unwrap_or(0));
         let mut shell = Self::empty(options, ids);
         for topic in store.topics() {
@@ -51,8 +47,7 @@ impl Shell {
     }
 
     fn save_ids(&mut self, store: &Store) -> io::Result<()> {
-        let mark = self.ids.mark().to_string();
-        store.node().replace(IDS_FILE, mark.as_bytes(), self.options.is_fsync)?;
+        self.ids.save_mark(&store.node(), self.options.is_fsync)?;
         self.saved_ids = self.ids.high_water();
         Ok(())
     }
