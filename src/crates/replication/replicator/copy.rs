@@ -64,7 +64,7 @@ pub(super) struct Copy {
     pub(super) began: Moment,
     /// The other nodes that should have copies. Publishers wait for these.
     pub(super) keepers: Vec<NodeId>,
-    /// While this node leaves and no keeper is complete: the one whose copy ignores `-repair-rate`.
+    /// While this node leaves and no replica is complete: the one exempt from `-repair-rate`.
     pub(super) successor: Option<NodeId>,
     /// Publishers of records below this one know the number of copies.
     pub(super) settled: u64,

@@ -53,10 +53,10 @@ fn a_wrong_bit_in_the_last_replica_costs_one_message_until_another_node_returns(
 
 #[test]
 fn wrong_bits_at_different_places_of_each_replica_cost_nothing() {
-    for (at_writer, at_keeper) in [(10, 20), (20, 10), (0, 1), (98, 0)] {
+    for (at_writer, at_replica) in [(10, 20), (20, 10), (0, 1), (98, 0)] {
         let (mut nodes, chapter) = stopped_pair();
         flip_bit(&nodes, 0, &chapter, at_writer);
-        flip_bit(&nodes, 1, &chapter, at_keeper);
+        flip_bit(&nodes, 1, &chapter, at_replica);
         nodes.start(0);
         nodes.start(1);
         nodes.run(A_WHILE);
@@ -148,24 +148,24 @@ fn no_file_is_freed_on_the_word_of_an_assumed_list_of_channels() {
 #[test]
 fn a_message_gets_its_replica_whatever_its_size() {
     let mut nodes = Nodes::new(2, Config::default());
-    let (chapter, keeper) = nodes.publish(1, 3 << 20);
-    assert!(nodes.disk(keeper, &chapter).unwrap().len(SEGMENT).unwrap() > 3 << 20);
+    let (chapter, replica) = nodes.publish(1, 3 << 20);
+    assert!(nodes.disk(replica, &chapter).unwrap().len(SEGMENT).unwrap() > 3 << 20);
 }
 
 #[test]
 fn partners_that_leave_together_wait_until_a_node_that_stays_has_everything() {
     // At this rate a repair would take an hour.
     let mut nodes = Nodes::new(3, Config { repair_rate: 1_000, ..Config::default() });
-    let (_, keeper) = nodes.publish(COUNT, 40_000);
+    let (_, replica) = nodes.publish(COUNT, 40_000);
     nodes.drain(0);
-    assert_eq!(nodes.core(0).messages_to_hand_over(), 0, "the keeper stays");
-    nodes.drain(keeper);
-    for index in [0, keeper] {
+    assert_eq!(nodes.core(0).messages_to_hand_over(), 0, "the replica stays");
+    nodes.drain(replica);
+    for index in [0, replica] {
         assert_eq!(nodes.core(index).messages_to_hand_over(), COUNT);
         assert!(nodes.core(index).may_hand_over());
     }
     nodes.run(Duration::from_secs(3));
-    for index in [0, keeper] {
+    for index in [0, replica] {
         assert_eq!(nodes.core(index).messages_to_hand_over(), 0);
         nodes.kill(index);
     }
@@ -176,14 +176,14 @@ fn partners_that_leave_together_wait_until_a_node_that_stays_has_everything() {
 #[test]
 fn a_node_that_leaves_with_the_last_replica_passes_it_on() {
     let mut nodes = Nodes::new(3, Config::default());
-    let (chapter, keeper) = nodes.publish(COUNT, BODY_BYTES);
+    let (chapter, replica) = nodes.publish(COUNT, BODY_BYTES);
     nodes.kill(0);
-    nodes.drain(keeper);
-    assert_eq!(nodes.core(keeper).messages_to_hand_over(), COUNT);
-    assert_eq!(nodes.core(keeper).messages_without_server(), [(chapter.topic, COUNT)].into());
+    nodes.drain(replica);
+    assert_eq!(nodes.core(replica).messages_to_hand_over(), COUNT);
+    assert_eq!(nodes.core(replica).messages_without_server(), [(chapter.topic, COUNT)].into());
     nodes.run(Duration::from_secs(4));
-    assert_eq!(nodes.core(keeper).messages_to_hand_over(), 0);
-    nodes.kill(keeper);
+    assert_eq!(nodes.core(replica).messages_to_hand_over(), 0);
+    nodes.kill(replica);
     nodes.run(A_WHILE);
     assert_eq!(nodes.consume(), all_but(&[]));
 }

@@ -190,8 +190,8 @@ impl Nodes {
         let end = log.end();
         self.tell(0, Input::Ended { chapter: &chapter, end });
         self.run(Duration::from_secs(1));
-        let keeper = (1..self.nodes.len()).find(|other| self.disk(*other, &chapter).is_some());
-        (chapter, keeper.expect("another node has a replica"))
+        let replica = (1..self.nodes.len()).find(|other| self.disk(*other, &chapter).is_some());
+        (chapter, replica.expect("another node has a replica"))
     }
 
     pub(super) fn run(&mut self, time: Duration) {
