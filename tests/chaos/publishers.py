@@ -1,0 +1,89 @@
+"""A publisher that stays with one node, and sends one request at a time."""
+
+import struct
+import threading
+
+from ledger import Ledger, Message, Send
+from nodes import GATEWAY_HTTP, GATEWAY_TCP, HTTP, TCP, Node
+from plan import EVENTS, ORDERS, Plan
+from wire import Connection, Refused, request, sized
+
+KEYS = 4
+
+
+class Publisher:
+    def __init__(self, plan: Plan, ledger: Ledger, node: Node, topic: str) -> None:
+        self.features = plan.features
+        self.ledger = ledger
+        self.node = node
+        self.topic = topic
+        self.draw = plan.draw(f"publisher/{node.name}/{topic}")
+        self.uses_http = "http" in plan.features and self.draw.random() < 0.5
+        # A gateway may pass a publish on to another node, and then promises neither order nor `once`.
+        uses_gateway = "gateway" in plan.features and topic == EVENTS
+        tcp, http = (GATEWAY_TCP, GATEWAY_HTTP) if uses_gateway else (TCP, HTTP)
+        self.address = (node.host, http if self.uses_http else tcp)
+        self.connection: Connection | None = None
+        self.sent: list[Message] = []
+
+    def run(self, stop: threading.Event) -> None:
+        while not stop.wait(self.draw.uniform(0.05, 0.5)):
+            batch = self.next_batch()
+            while not self.publish(batch) and not stop.wait(0.25):
+                pass
+        self.disconnect()
+
+    def next_batch(self) -> list[Message]:
+        luck = self.draw.random()
+        if luck < 0.15 and "once" in self.features and self.topic == ORDERS and self.sent:
+            return [self.draw.choice(self.draw.choice([self.sent, self.sent[-3:]]))]
+        if luck > 0.9 and "deferred" in self.features:
+            return [self.new_message(delay=self.draw.choice([0.5, 2, 6]))]
+        return [self.new_message(delay=0) for _ in range(self.draw.choice([1, 1, 1, 3]))]
+
+    def new_message(self, delay: float) -> Message:
+        name = self.node.name
+        message = Message(
+            id=f"{name}-{self.topic}-{len(self.sent)}",
+            topic=self.topic,
+            node=name,
+            key=f"{name}-{self.draw.randrange(KEYS)}",
+            padding=self.draw.choice([0, 100, 400, 2000]),
+            delay=delay,
+            is_poison="dead-letters" in self.features and self.topic == ORDERS and self.draw.random() < 0.04,
+        )
+        self.sent.append(message)
+        self.ledger.messages[message.id] = message
+        return message
+
+    def publish(self, batch: list[Message]) -> bool:
+        bodies = [message.body(len(message.sends)) for message in batch]
+        send = Send(self.ledger.now(), self.node.disk)
+        for message in batch:
+            message.sends.append(send)
+        try:
+            self.transmit(bodies, int(batch[0].delay * 1000))
+            send.outcome = "ok"
+        except OSError as error:
+            send.outcome = "refused" if isinstance(error, Refused) else "unknown"
+            self.disconnect()
+        send.ended = self.ledger.now()
+        return send.outcome == "ok"
+
+    def transmit(self, bodies: list[bytes], delay_ms: int) -> None:
+        if self.uses_http:
+            path = f"/{'pub' if len(bodies) == 1 else 'mpub'}?topic={self.topic}"
+            request(self.address, "POST", path + (f"&defer={delay_ms}" if delay_ms else ""), b"\n".join(bodies))
+            return
+        self.connection = self.connection or Connection(self.address)
+        if delay_ms:
+            self.connection.command(f"DPUB {self.topic} {delay_ms}", bodies[0])
+        elif len(bodies) == 1:
+            self.connection.command(f"PUB {self.topic}", bodies[0])
+        else:
+            self.connection.command(f"MPUB {self.topic}", struct.pack(">I", len(bodies)) + b"".join(map(sized, bodies)))
+
+    def disconnect(self) -> None:
+        if self.connection is not None:
+            self.connection.close()
+            self.connection = None

@@ -1,0 +1,103 @@
+"""Does to a cluster what a plan says.
+
+One node is disturbed at a time, and the cluster settles before the next. So no step excuses a lost message.
+"""
+
+import shutil
+import signal
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from failovers import log_sizes
+from ledger import Ledger, Period
+from nodes import Node, create_queues
+from plan import BILLING, ORDERS, Plan, Step
+from replicas import wait_until_settled, wait_until_whole
+from rot import choose_spot
+
+
+class Operator:
+    def __init__(self, plan: Plan, ledger: Ledger, nodes: Sequence[Node]) -> None:
+        self.ledger = ledger
+        self.nodes = nodes
+        self.draw = plan.draw("damage")
+
+    def perform(self, step: Step) -> None:
+        node = self.nodes[step.node]
+        with self.pause(step.paused):
+            time.sleep(step.calm)
+            wait_until_settled(self.nodes)
+            kind = f"damage+{step.restart}" if step.kind == "damage" and step.restart else step.kind
+            period = Period(kind, node.name, self.ledger.now())
+            self.ledger.steps.append(period)
+            self.ledger.log_sizes.append(log_sizes(self.nodes))
+            self.ledger.note(f"step: {kind} {node.name} ({node.host}) for {step.lasts:.1f} s")
+            self.disturb(step, node)
+            self.ledger.note(f"step: {kind} {node.name} is over")
+            wait_until_settled(self.nodes)
+            period.ended = self.ledger.now()
+
+    def disturb(self, step: Step, node: Node) -> None:
+        match step.kind:
+            case "stop" | "kill":
+                self.end(node, step.kind)
+                time.sleep(step.lasts)
+                node.start()
+            case "lost-disk":
+                node.kill()
+                shutil.rmtree(node.data)
+                node.data.mkdir()
+                node.disk += 1
+                time.sleep(step.lasts)
+                node.start()
+            case "drain":
+                node.tell("POST", "/drain")
+                time.sleep(step.lasts)
+                node.tell("DELETE", "/drain")
+            case "freeze":
+                node.send(signal.SIGSTOP)
+                time.sleep(step.lasts)
+                node.send(signal.SIGCONT)
+            case "damage":
+                self.damage(node, step.restart)
+            case _:
+                time.sleep(step.lasts / 2)
+
+    def end(self, node: Node, how: str) -> None:
+        if how == "kill":
+            node.kill()
+        else:
+            node.stop()
+
+    def damage(self, node: Node, restart: str | None) -> None:
+        # Without its state, a folder is only kept for `retention`, and is no replica any more.
+        files = [file for state in node.data.glob("chapters/*/*/chapter.state") for file in state.parent.glob("*.seg")]
+        spot = choose_spot(self.draw, files, by_size=True)
+        # The chosen bytes may be so new that no other node has them yet.
+        wait_until_whole(self.nodes)
+        if restart:
+            self.end(node, restart)
+        self.ledger.note(f"step: {spot.damage() if spot else 'there is no replica to damage'}")
+        if restart:
+            node.start()
+        wait_until_whole(self.nodes)
+
+    @contextmanager
+    def pause(self, what: str | None) -> Iterator[None]:
+        if what is None:
+            yield
+            return
+        query = f"topic={ORDERS}" + (f"&channel={BILLING[1]}" if what == "channel" else "")
+        self.tell_all(f"/{what}/pause?{query}")
+        period = Period(what, "", self.ledger.now())
+        self.ledger.pauses.append(period)
+        yield
+        period.ended = self.ledger.now()
+        self.tell_all(f"/{what}/unpause?{query}")
+
+    def tell_all(self, path: str) -> None:
+        self.ledger.note(f"step: {path}")
+        create_queues(self.nodes, [BILLING])  # a node with a new disk may not have it yet
+        for node in self.nodes:
+            node.tell("POST", path)
