@@ -98,6 +98,10 @@ impl Hand {
             held.source = Source::Lost { has_copies };
             self.lost += 1;
         }
+        debug_assert_eq!(
+            self.lost,
+            self.held.values().filter(|held| matches!(held.source, Source::Lost { .. })).count()
+        );
     }
 
     pub(super) const fn set_ready(&mut self, count: usize) {
@@ -125,13 +129,7 @@ impl Hand {
         now: Moment,
         step: &mut impl FnMut(Step),
     ) {
-        let is_same = |held: &Held| match held.source {
-            Source::Node(of) => of == node, // it has timed out there
-            Source::Lost { has_copies } => has_copies,
-        };
-        if self.held.get(&message.id).is_some_and(is_same) {
-            self.answered(message.id, now);
-        }
+        self.forget_timed_out(node, &message, now);
         self.slots.received(node, 1, now);
         let waiting = Waiting { node, arrived: now, message };
         if self.waiting.is_empty() && self.has_slot_for(&waiting) {
@@ -140,6 +138,21 @@ impl Hand {
             self.waiting.push_back(waiting);
         } else {
             self.give_back(&waiting, now, step);
+        }
+    }
+
+    /// A node sends a message again when its earlier delivery has timed out there.
+    fn forget_timed_out(&mut self, node: NodeId, message: &Message, now: Moment) {
+        if self.held.get(&message.id).is_some_and(|held| held.source == Source::Node(node)) {
+            self.answered(message.id, now);
+        }
+        // First deliveries need no search.
+        let is_same = |it: &Waiting| it.node == node && it.message.id == message.id;
+        if message.attempts != 1
+            && let Some(index) = self.waiting.iter().position(is_same)
+        {
+            self.waiting.remove(index);
+            self.slots.answered(node, 1, now);
         }
     }
 
@@ -183,6 +196,11 @@ impl Hand {
                 self.waiting.push_back(waiting);
             }
         }
+        debug_assert_eq!(
+            self.slots.in_flight() + self.lost,
+            self.held.len() + self.waiting.len(),
+            "each message has a slot at its node, unless that node is gone"
+        );
         // CLS stops the nodes. A RDY after it would be in vain.
         if !self.is_closing {
             self.slots.allow(self.ready.saturating_sub(self.lost));
@@ -219,7 +237,12 @@ impl Hand {
     }
 
     fn has_slot_for(&self, waiting: &Waiting) -> bool {
-        self.held.len() < self.ready && !self.held.contains_key(&waiting.message.id)
+        match self.held.get(&waiting.message.id).map(|held| held.source) {
+            None => self.held.len() < self.ready,
+            // The client still has the lost one, so no other message may take its slot.
+            Some(Source::Lost { has_copies: true }) => self.held.len() <= self.ready,
+            Some(_) => false,
+        }
     }
 
     fn deliver(&mut self, waiting: Waiting, now: Moment, step: &mut impl FnMut(Step)) {
@@ -229,7 +252,12 @@ impl Hand {
         }
         let deadline = now + self.timeout;
         self.next_timeout = self.next_timeout.min(deadline);
-        self.held.insert(message.id, Held { source: Source::Node(node), arrived, deadline });
+        let held = Held { source: Source::Node(node), arrived, deadline };
+        if let Some(replaced) = self.held.insert(message.id, held) {
+            debug_assert_eq!(replaced.source, Source::Lost { has_copies: true });
+            self.lost -= 1;
+        }
+        debug_assert!(self.held.len() <= self.ready, "a delivery beyond RDY");
         step(Step::Deliver(message));
     }
 
@@ -238,6 +266,9 @@ impl Hand {
         step(Step::GiveBack(waiting.node, waiting.message.id));
     }
 }
+
+#[cfg(test)]
+mod history_tests;
 
 #[cfg(test)]
 mod tests {
@@ -327,6 +358,26 @@ mod tests {
             hand.settle(at(ms), &mut |step| steps.push(step));
             assert_eq!(steps.pop(), ready.map(Step::Ready));
         }
+    }
+
+    #[test]
+    fn a_copy_of_a_lost_message_frees_no_slot_for_another_message() {
+        let mut hand = hand(1);
+        assert!(arrive(&mut hand, 0, 1) && !arrive(&mut hand, 1, 2));
+        hand.lost(0, true);
+        arrive(&mut hand, 1, 1);
+        assert_eq!(settle(&mut hand, 0), [Step::Deliver(message(1))]);
+    }
+
+    #[test]
+    fn a_message_that_its_node_sends_again_waits_once() {
+        let mut hand = hand(1);
+        assert!(arrive(&mut hand, 0, 1) && !arrive(&mut hand, 1, 2));
+        let again = || Message { attempts: 2, ..message(2) };
+        hand.arrived(1, again(), at(0), &mut |step| panic!("{step:?}"));
+        hand.answered(ID(1), at(0));
+        assert_eq!(settle(&mut hand, 0), [Step::Deliver(again())]);
+        assert_eq!(settle(&mut hand, 1_000), [], "a REQ would take it from the client");
     }
 
     #[test]

@@ -194,6 +194,11 @@ impl Slots {
         self.due
     }
 
+    /// Number of unanswered messages from the connected nodes.
+    pub fn in_flight(&self) -> usize {
+        self.nodes.iter().map(|node| node.in_flight).sum()
+    }
+
     /// Whether a node waits for answers before it sends more, or soon will.
     ///
     /// Source: `IsStarved`, consumer.go (go-nsq v1.1.0).
