@@ -65,7 +65,7 @@ def _flaw(nodes: Sequence[Node], lengths: Mapping[str, int]) -> str | None:
             return f"{file} is left"
     for chapter in needed_chapters([node.get("/replicas") for node in nodes]):
         try:
-            logs = {node.name: records_of_log(node.data / chapter.folder) for node in nodes}
+            logs = {node.name: records_of_log(node.data / chapter.folder, chapter.finished) for node in nodes}
         except Damaged as damage:
             return str(damage)
         # Cutting the damage off leaves intact files too. Only finished messages may be gone, from the head.

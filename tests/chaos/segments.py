@@ -41,26 +41,40 @@ def _header(file: Path, data: bytes) -> tuple[int, int]:
     raise Damaged(f"{file}: both copies of the header are damaged")
 
 
-def records_of_file(file: Path) -> range:
+def _record_end(data: bytes, at: int, index: int) -> int | None:
+    """Where the record at `at` ends, if it is intact and has this index."""
+    if at + RECORD.size > len(data):
+        return None
+    length, crc, its_index = RECORD.unpack_from(data, at)
+    body, end = at + RECORD.size, at + RECORD.size + length
+    is_intact = its_index == index and end <= len(data) and crc == crc32c(data[body:end] + data[at + 8 : body])
+    return end if is_intact else None
+
+
+def records_of_file(file: Path, finished: int) -> range:
+    """The seqs in a file. If records below `finished` are damaged, only those from there on."""
     data = file.read_bytes()
     index_base, first = _header(file, data)
     at, seq = 2 * HEADER.size, first
     while at < len(data):
-        if at + RECORD.size > len(data):
-            raise Damaged(f"{file}: it ends inside the record at byte {at}")
-        length, crc, index = RECORD.unpack_from(data, at)
-        body, end = at + RECORD.size, at + RECORD.size + length
-        if index != seq - index_base or end > len(data) or crc != crc32c(data[body:end] + data[at + 8 : body]):
+        if end := _record_end(data, at, seq - index_base):
+            at, seq = end, seq + 1
+        elif seq < finished:
+            # The other replicas may have removed these records, so no node can repair them.
+            starts = (it for it in range(at, len(data)) if _record_end(data, it, finished - index_base))
+            at, seq, first = next(starts, len(data)), finished, finished
+        else:
             raise Damaged(f"{file}: record {seq} at byte {at} is damaged")
-        at, seq = end, seq + 1
     return range(first, seq)
 
 
-def records_of_log(folder: Path) -> range:
-    """The seqs in a folder of segments, which must all be intact and leave no gap."""
+def records_of_log(folder: Path, finished: int) -> range:
+    """The seqs in a folder of segments, which must be intact and leave no gap from `finished` on."""
     whole: range | None = None
     for file in sorted(folder.glob("*.seg")):
-        part = records_of_file(file)
+        part = records_of_file(file, finished)
+        if whole is not None and part.start <= finished:
+            whole = None
         if whole is not None and whole.stop != part.start:
             raise Damaged(f"{file}: it begins at record {part.start}, and the file before it ends at {whole.stop}")
         whole = part if whole is None else range(whole.start, part.stop)
