@@ -137,6 +137,7 @@ thread_local! {
 }
 
 /// The state of the hooks in this thread.
+#[derive(Clone)]
 struct Watch {
     is_on: Cell<bool>,
     reached: Cell<u128>,
@@ -166,17 +167,19 @@ impl Reached {
 /// `deviation` is the probability that a site is armed in this run, and that an armed site
 /// deviates. Equal `luck` gives equal deviations. They last until [`disarm`].
 pub fn watch<T>(deviation: f64, luck: u64, what: impl FnOnce() -> T) -> (T, Reached) {
-    /// Switches the hooks off, even after a panic.
-    struct Off;
-    impl Drop for Off {
+    /// Restores the hooks of a run around this one, if any, even after a panic.
+    struct Outer(Watch);
+    impl Drop for Outer {
         fn drop(&mut self) {
             WATCH.with(|watch| {
-                watch.is_on.set(false);
-                watch.threshold.set(0);
+                watch.is_on.swap(&self.0.is_on);
+                watch.reached.swap(&self.0.reached);
+                watch.luck.swap(&self.0.luck);
+                watch.threshold.swap(&self.0.threshold);
             });
         }
     }
-    let off = Off;
+    let _outer = Outer(WATCH.with(Watch::clone));
     WATCH.with(|watch| {
         watch.is_on.set(true);
         watch.reached.set(0);
@@ -184,7 +187,6 @@ pub fn watch<T>(deviation: f64, luck: u64, what: impl FnOnce() -> T) -> (T, Reac
         watch.threshold.set((deviation.clamp(0.0, 1.0) * (1_u64 << 32) as f64) as u64);
     });
     let result = what();
-    drop(off);
     (result, Reached(WATCH.with(|watch| watch.reached.get())))
 }
 

@@ -57,6 +57,10 @@ pub enum Set {
     /// Bugs of copies on other nodes, found by scenarios with `replicas` and by the tests of
     /// `grapevine-replication`.
     Copies,
+    /// Bugs that show on bad disks, found by the scenario `bad-disks`.
+    Damage,
+    /// Bugs of failovers and handovers, found by the scenario `handovers`.
+    Handovers,
     /// Bugs of a topic's parts, found by the tests of `grapevine-broker`.
     Parts,
     /// Every run must find this bug, or the search itself is broken.
@@ -155,6 +159,15 @@ mutants! {
     C18 Copies "without a channel nothing is owed, so everything is finished",
     C19 Copies "a holder leaves out one of the writer's channels",
     C20 Copies "a node needs nothing any more while records from it are on their way",
+    C21 Damage "a damaged message is given up without asking other replicas",
+    C22 Damage "a damaged message is given up while a node with a replica is away",
+    C23 Damage "replicas are compared by their lengths alone",
+    C24 Damage "a start does not look for holes in a replica",
+    C25 Handovers "a handover does not wait for the messages that consumers hold",
+    C26 Damage "right after a start, the ids and the order of old chapters are forgotten",
+    C27 Damage "no scrub looks for damage",
+    C28 Damage "the state of a chapter is replaced by a file that is not synced",
+    C29 Damage "a start cuts off the good records behind a hole",
 
     K01 Parts "a pause does not end the open part",
     K02 Parts "a channel that is made during a pause begins with the next part",
@@ -164,6 +177,10 @@ mutants! {
     K06 Parts "a second message with an id in flight replaces the first",
     K07 Parts "a part goes although an ephemeral channel reads it",
     K08 Parts "a part whose state is lost is for no channel",
+    K09 Damage "a damaged message that a channel has skipped counts as finished",
+    K10 Handovers "after a failover, messages that were tried are unread ones",
+    K11 Handovers "after a failover, a newer chapter does not wait for older ones",
+    K12 Handovers "a writer takes its ordered chapters back only at a start",
 
     Canary Canary "a write of this node's own is lost at once",
 }

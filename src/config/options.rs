@@ -265,6 +265,13 @@ pub struct Options {
     /// maximum bytes per second that this node sends to rebuild replicas, such as 32MiB
     #[arg(long, value_name = "int", default_value = "33554432", value_parser = size)]
     pub repair_rate: u64,
+    /// maximum bytes per second that this node reads in the background to find damage in its
+    /// replicas; 0 turns this scrub off
+    #[arg(long, value_name = "int", default_value = "4194304", value_parser = size)]
+    pub scrub_rate: u64,
+    /// shortest time between the starts of two scrubs of all replicas
+    #[arg(long, value_name = "duration", default_value = "10s", value_parser = duration)]
+    pub scrub_interval: Duration,
     /// how long finished messages are remembered for an absent node; if it returns later, it does
     /// not deliver its old replicas by itself
     #[arg(long, value_name = "duration", default_value = "168h", value_parser = duration)]

@@ -11,7 +11,7 @@ use super::*;
 const NSQD_FLAGS: &str = include_str!("nsqd_flags.txt");
 
 /// Flags that nsqd does not have.
-const OUR_FLAGS: [&str; 33] = [
+const OUR_FLAGS: [&str; 35] = [
     "check-config",
     "gateway-tcp-address",
     "gateway-http-address",
@@ -41,6 +41,8 @@ const OUR_FLAGS: [&str; 33] = [
     "policy-file",
     "repair-after",
     "repair-rate",
+    "scrub-rate",
+    "scrub-interval",
     "replicas",
     "replication-timeout",
     "takeover-after",

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -53,6 +53,8 @@ pub struct RegistryOptions {
 
 /// Topics by name, clients by id, and the state that they share.
 pub struct Registry {
+    /// For the topics that a failover creates.
+    this: Weak<Self>,
     topics: DashMap<TopicName, Arc<Topic>>,
     clients: DashMap<ConsumerId, Arc<Client>>,
     /// Held while a topic is created or deleted, so that an old and a new topic never mix files.
@@ -100,7 +102,8 @@ impl Registry {
         ids: IdSource,
         cluster: ClusterLink,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
             topics: DashMap::new(),
             clients: DashMap::new(),
             creation: [const { Lock::new(()) }; CREATION_LOCKS],
@@ -296,14 +299,16 @@ impl Registry {
     ///
     /// The disk's error, or the node stops.
     pub(crate) fn topic_of_copies(
-        self: &Arc<Self>,
+        &self,
         name: &TopicName,
+        prepare: impl FnOnce(&Arc<Topic>),
     ) -> Result<Arc<Topic>, PublishError> {
         if let Some(topic) = self.existing_topic(name) {
             return Ok(topic);
         }
-        let topic = self.create_topic(name, BTreeSet::new(), Topic::follow_orders)?;
-        let (registry, created) = (Arc::clone(self), Arc::clone(&topic));
+        let registry = self.this.upgrade().ok_or(PublishError::Exiting)?;
+        let topic = registry.create_topic(name, BTreeSet::new(), prepare)?;
+        let created = Arc::clone(&topic);
         task::spawn(async move {
             for channel in registry.cluster.channels_at_lookupds(created.name()).await {
                 created.create_channel(&channel);

@@ -47,6 +47,8 @@ pub(super) fn registry_options(options: &Options) -> RegistryOptions {
                 takeover_after: options.takeover_after,
                 repair_after: options.repair_after,
                 repair_rate: options.repair_rate,
+                scrub_rate: options.scrub_rate,
+                scrub_interval: options.scrub_interval,
                 forget_after: options.forget_after,
                 ..Config::default()
             },

@@ -237,7 +237,7 @@ async fn load(
         import::take_over(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
-        loading.load_orders().map_err(StartError::Load)?;
+        loading.executor().load_orders().map_err(StartError::Load)?;
         let highest_id = loading.load().map_err(StartError::Load)?;
         loading.load_chapters().map_err(StartError::Load)?;
         Ok(highest_id)
@@ -342,6 +342,7 @@ fn keep(
     tasks.spawn(alone::run(Arc::clone(registry)));
     let streams = registry.cluster.handle().take_streams(grapevine_gossip::side::COPIES);
     tasks.spawn(copies::run(Arc::clone(registry), streams));
+    tasks.spawn(copies::scrub(Arc::clone(registry)));
     if !registry.is_fsync {
         tasks.spawn(storekeeper::run_syncs(Arc::clone(registry), sync_timeout));
     }

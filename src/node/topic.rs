@@ -121,7 +121,7 @@ impl Topic {
     }
 
     /// Receives events of the topic's files.
-    fn owner(&self) -> Owner<'_> {
+    pub(super) fn owner(&self) -> Owner<'_> {
         Owner { name: &self.name, registry: &self.registry }
     }
 
@@ -208,11 +208,21 @@ impl Topic {
     pub fn create_channel(self: &Arc<Self>, channel: &ChannelName) {
         let mut wanted = vec![channel.clone()];
         if self.core.takes_lack_of_channels() {
-            let known = self.registry.cluster.channels_for_new_topic(&self.name);
-            wanted.extend(known.iter().flat_map(ChannelName::new));
+            wanted.extend(self.known_channels());
         }
-        let created = self.change(|core, now, wakes| core.create_channels(&wanted, now, wakes));
+        self.create_channels(&wanted);
+    }
+
+    /// Creates channels together, so that each gets the topic's backlog.
+    pub(super) fn create_channels(self: &Arc<Self>, channels: &[ChannelName]) {
+        let created = self.change(|core, now, wakes| core.create_channels(channels, now, wakes));
         self.channels_came(&created);
+    }
+
+    /// The durable channels that the cluster knows for this topic.
+    pub(super) fn known_channels(&self) -> Vec<ChannelName> {
+        let known = self.registry.cluster.channels_for_new_topic(&self.name);
+        known.iter().flat_map(ChannelName::new).collect()
     }
 
     /// As [`create_channel`](Self::create_channel), for a client's task, which stays free to send
@@ -231,7 +241,7 @@ impl Topic {
     }
 
     /// Saves new channels, and announces them.
-    fn channels_came(&self, channels: &[ChannelName]) {
+    pub(super) fn channels_came(&self, channels: &[ChannelName]) {
         for channel in channels {
             self.core.save_channel(channel, self.now(), &self.owner());
             info!(topic = %self.name, channel = %channel, "channel created");
@@ -299,7 +309,9 @@ impl Topic {
                 error!(topic = %self.name, %error, "cannot remove the topic's files");
             }
         });
-        self.delete_parts();
+        if self.registry.replication.is_active() {
+            self.registry.executor().delete_parts(self);
+        }
         self.registry.health.forget(&self.name);
         close_all(deleted);
     }

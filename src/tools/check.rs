@@ -9,10 +9,9 @@ use std::time::Duration;
 use clap::Parser;
 use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOwner};
 use grapevine_protocol::TopicName;
-use grapevine_replication::ChapterState;
 use grapevine_storage::{
-    CHAPTER_STATE_FILE, CacheBudget, Cursor, Damage, DataPath, Disk, DryDisk, Flaw, Log,
-    LogOptions, Mode, Recovery, TopicFiles, mend,
+    CacheBudget, Cursor, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Recovery,
+    TopicFiles, mend,
 };
 use parking_lot::Mutex;
 
@@ -21,6 +20,7 @@ use crate::cli::{EXIT_FAILURE, logging, terminal};
 use crate::node::{Clock, stored_policies};
 
 mod format;
+mod replica;
 
 /// Messages read between two collections of damage. The log remembers only some of it.
 const READ_TOGETHER: u64 = 1_000;
@@ -51,28 +51,49 @@ pub(super) fn main(flags: CheckFlags, words: &[String]) -> Started {
         return Err("-write-format accepts only 1; a node writes format 2 itself".to_owned());
     }
     logging::install("", Arc::default());
-    let count = match check(&flags, path) {
-        Ok(count) => count,
+    let found = match check(&flags, path) {
+        Ok(found) => found,
         Err(why) => return Ok(command_line::ended("check", Err(why))),
     };
-    terminal::out(&match count {
+    terminal::out(&summary(&flags, found));
+    Ok(if found == Found::default() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILURE) })
+}
+
+/// The number of findings.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+struct Found {
+    /// In files that only this node has.
+    own: usize,
+    /// In replicas, which only a running node can repair.
+    replicas: usize,
+}
+
+fn summary(flags: &CheckFlags, found: Found) -> String {
+    let own = match found.own {
+        0 if found.replicas > 0 => String::new(),
         0 if flags.write_format.is_some() => {
             "The data path has format 1. This build converts it at its next startup.\n".to_owned()
         }
         0 => "Nothing is damaged.\n".to_owned(),
-        _ if flags.repair => {
+        count if flags.repair => {
             format!("{count} found and repaired; lost messages cannot be restored.\n")
         }
-        _ => format!(
+        count => format!(
             "{count} found: -repair fixes what can be fixed; lost messages are listed until all \
              channels have passed them.\n"
         ),
-    });
-    Ok(if count == 0 { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILURE) })
+    };
+    match found.replicas {
+        0 => own,
+        count => format!(
+            "{own}{count} found in replicas, which -repair does not change: start the node, and \
+             it fetches what it needs from the other replicas.\n"
+        ),
+    }
 }
 
-/// Checks all topics and copies. Returns the number of findings.
-fn check(flags: &CheckFlags, path: &str) -> Result<usize, String> {
+/// Checks all topics and copies.
+fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
     let data_path = DataPath::open(path).map_err(|error| error.to_string())?;
     let failed = |error: io::Error| error.to_string();
     if ["topics", "chapters", "node.id"].iter().all(|name| !data_path.dir().join(name).exists()) {
@@ -82,10 +103,10 @@ fn check(flags: &CheckFlags, path: &str) -> Result<usize, String> {
     if flags.repair {
         data_path.mark_format().map_err(failed)?;
     }
-    let mut count = 0;
+    let mut found = Found::default();
     if let Err(why) = stored_policies(&data_path) {
         terminal::out(&format!("{why}\n"));
-        count += 1;
+        found.own += 1;
     }
     let topics = data_path.topics().map_err(failed)?;
     let topics =
@@ -97,28 +118,19 @@ fn check(flags: &CheckFlags, path: &str) -> Result<usize, String> {
     });
     for (name, files, is_copy) in topics.chain(copies) {
         let findings = match is_copy {
-            true => of_replica(&files.log),
+            true => replica::findings(&files.log),
             false => of_topic(&name, &files, flags.repair),
         };
         let findings = findings.map_err(|error| format!("topic {name}: {error}"))?;
         findings.iter().for_each(|line| terminal::out(&format!("{name}: {line}\n")));
-        count += findings.len();
+        *if is_copy { &mut found.replicas } else { &mut found.own } += findings.len();
     }
-    if flags.write_format.is_some() && count == 0 {
+    if flags.write_format.is_some() && found == Found::default() {
         format::write_format_1(&data_path)?;
     } else if flags.write_format.is_some() {
         terminal::out("The format is not changed until the check finds no damage.\n");
     }
-    Ok(count)
-}
-
-/// Checks the files of a replica. Nothing is repaired, because other nodes may have what it lacks.
-fn of_replica<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
-    let mut lines = Vec::from_iter(damage(disk)?.iter().map(describe));
-    if disk.read(CHAPTER_STATE_FILE)?.is_some_and(|bytes| ChapterState::decode(&bytes).is_none()) {
-        lines.push(format!("{CHAPTER_STATE_FILE}: damaged; finished messages may be redelivered"));
-    }
-    Ok(lines)
+    Ok(found)
 }
 
 /// Checks the files of a topic, and mends them if `repairs`. Returns a line for each finding.
@@ -241,7 +253,7 @@ impl TopicOwner for Findings {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_storage::{Batch, Frame, Journal, SavedTopic};
+    use grapevine_storage::{Batch, CHAPTER_STATE_FILE, Frame, Journal, SavedTopic};
 
     use super::*;
 
@@ -260,10 +272,11 @@ mod tests {
         drop((log, files));
         let flags = |repair| CheckFlags { repair, write_format: None };
         let path = folder.path().to_str().unwrap();
-        assert_eq!(check(&flags(false), path), Ok(0));
+        let own = |own| Found { own, replicas: 0 };
+        assert_eq!(check(&flags(false), path), Ok(own(0)));
         let policies = folder.path().join("policies");
         std::fs::write(&policies, b"\0\0").unwrap();
-        assert_eq!(check(&flags(false), path), Ok(1), "a node would not start");
+        assert_eq!(check(&flags(false), path), Ok(own(1)), "a node would not start");
         std::fs::remove_file(policies).unwrap();
 
         let topic = folder.path().join("topics/t.topic");
@@ -274,15 +287,19 @@ mod tests {
         let mut journal = std::fs::read(topic.join("journal")).unwrap();
         journal[50] ^= 1;
         std::fs::write(topic.join("journal"), &journal).unwrap();
-        assert_eq!(check(&flags(false), path), Ok(2), "a record and a frame");
+        assert_eq!(check(&flags(false), path), Ok(own(2)), "a record and a frame");
         assert_eq!(std::fs::read(&segment).unwrap(), bytes, "it was only read");
-        assert_eq!(check(&flags(true), path), Ok(2));
+        assert_eq!(check(&flags(true), path), Ok(own(2)));
         assert!(topic.join("00000000000000000004.seg").exists(), "the good rest");
-        assert_eq!(check(&flags(false), path), Ok(0));
+        assert_eq!(check(&flags(false), path), Ok(own(0)));
         let replica = folder.path().join("chapters/t.topic/00000000000000a1-1-1");
         std::fs::create_dir_all(&replica).unwrap();
         std::fs::write(replica.join(CHAPTER_STATE_FILE), "").unwrap();
-        assert_eq!(check(&flags(false), path), Ok(1), "a power cut has emptied the state");
+        assert_eq!(
+            check(&flags(false), path),
+            Ok(Found { own: 0, replicas: 1 }),
+            "a power cut has emptied the state"
+        );
         for path in ["/no/such".into(), topic.display().to_string()] {
             assert!(check(&flags(false), &path).is_err(), "no data path");
         }

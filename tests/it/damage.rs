@@ -1,6 +1,7 @@
 //! Replicas whose files are damaged or gone, and what a power cut may leave of them.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,9 +14,9 @@ fn bodies() -> BTreeSet<String> {
     (0..50).map(|number| format!("message {number:02}")).collect()
 }
 
-/// Two nodes that both have [`bodies`] for the channels `c` and `d`, and are killed.
-fn killed_pair() -> Cluster {
-    let mut cluster = Cluster::with(2, &FLAGS);
+/// Two nodes that both have [`bodies`] for the channels `c` and `d`.
+fn pair() -> Cluster {
+    let cluster = Cluster::with(2, &FLAGS);
     let writer = &cluster.nodes[0];
     wait_for_copies(writer, "first");
     for channel in ["c", "d"] {
@@ -27,15 +28,22 @@ fn killed_pair() -> Cluster {
         let chapters = cluster.nodes[1].get("/replicas?topic=t").json();
         chapters["chapters"][0]["messages"] == 50
     });
+    cluster
+}
+
+/// The same, killed.
+fn killed_pair() -> Cluster {
+    let mut cluster = pair();
     for node in &mut cluster.nodes {
         node.kill();
     }
     cluster
 }
 
-/// A file of the only chapter of topic `t`.
+/// A file of the only chapter of topic `t`, or of its dead letters if it has any.
 fn file(node: &Nsqd, name: &str) -> PathBuf {
-    let mut chapters = node.data_path().join("chapters/t.topic").read_dir().expect("a folder");
+    let chapters_of = |topic| node.data_path().join(format!("chapters/{topic}.topic")).read_dir();
+    let mut chapters = chapters_of("t.c.dead").or_else(|_| chapters_of("t")).expect("a folder");
     chapters.next().expect("a chapter").expect("an entry").path().join(name)
 }
 
@@ -55,22 +63,101 @@ fn all_channels_get_the_messages_of_a_chapter_whose_states_are_empty_or_gone() {
     }
 }
 
+const SEGMENT: &str = "00000000000000000000.seg";
+
+/// Where a body is in a node's replica; `None` if it is damaged.
+fn position(node: &Nsqd, body: &str) -> Option<u64> {
+    let bytes = std::fs::read(file(node, SEGMENT)).expect("a file");
+    bytes.windows(body.len()).position(|it| it == body.as_bytes()).map(|at| at as u64)
+}
+
+/// Changes one byte of a body in a node's replica.
+fn damage(node: &Nsqd, body: &str) {
+    let segment = std::fs::File::options().write(true).open(file(node, SEGMENT)).expect("a file");
+    segment.write_all_at(b"?", position(node, body).expect("a body")).expect("a write");
+}
+
 #[test]
-fn a_wrong_bit_in_the_last_replica_costs_one_message() {
+fn a_damaged_message_is_skipped_and_comes_when_a_node_with_a_replica_returns() {
     if is_reference() {
         return;
     }
     let mut cluster = killed_pair();
     let keeper = &mut cluster.nodes[1];
-    let segment = file(keeper, "00000000000000000000.seg");
-    let mut bytes = std::fs::read(&segment).expect("a file");
-    let at = bytes.windows(10).position(|body| body == b"message 07").expect("a body");
-    bytes[at] ^= 1;
-    std::fs::write(&segment, bytes).expect("a file");
+    damage(keeper, "message 07");
     keeper.launch();
     let mut others = bodies();
-    others.remove("message 07");
+    let damaged = BTreeSet::from_iter(others.take("message 07"));
     assert_eq!(take_all_of_channel("t", "c", &[keeper], others), 0);
+    cluster.nodes[0].launch();
+    take_all_of_channel("t", "c", &Vec::from_iter(&cluster.nodes), damaged);
+}
+
+#[test]
+fn replicas_that_are_damaged_in_different_places_repair_each_other() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = killed_pair();
+    damage(&cluster.nodes[0], "message 07");
+    damage(&cluster.nodes[1], "message 31");
+    for node in &mut cluster.nodes {
+        node.launch();
+    }
+    take_all_of_channel("t", "c", &Vec::from_iter(&cluster.nodes), bodies());
+}
+
+#[test]
+fn the_scrub_repairs_a_replica_that_nobody_reads() {
+    if is_reference() {
+        return;
+    }
+    let cluster = pair();
+    let keeper = &cluster.nodes[1];
+    damage(keeper, "message 07");
+    eventually(Duration::from_secs(30), "the message is repaired", || {
+        keeper.get("/metrics").text().contains("grapevine_replica_repaired_messages_total 1")
+    });
+    assert!(position(keeper, "message 07").is_some());
+}
+
+#[test]
+fn damage_that_only_an_absent_node_can_repair_is_a_trouble_until_that_node_returns() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = pair();
+    cluster.nodes[1].kill();
+    damage(&cluster.nodes[0], "message 07");
+    let is_reported = |node: &Nsqd| node.get("/health/report").text().contains("1 damaged message");
+    eventually(Duration::from_secs(30), "it is reported", || is_reported(&cluster.nodes[0]));
+    cluster.nodes[1].launch();
+    eventually(Duration::from_secs(30), "it is repaired", || !is_reported(&cluster.nodes[0]));
+    assert!(position(&cluster.nodes[0], "message 07").is_some());
+}
+
+#[test]
+fn a_return_of_dead_letters_keeps_a_damaged_one_for_the_absent_node_that_has_it() {
+    if is_reference() {
+        return;
+    }
+    let mut cluster = Cluster::with(2, &FLAGS);
+    let [writer, keeper] = &mut cluster.nodes[..] else { unreachable!() };
+    wait_for_copies(writer, "first");
+    writer.create_channel("t", "c");
+    writer.post_ok("/mpub?topic=t.c.dead", Vec::from_iter(bodies()).join("\n").as_bytes());
+    eventually(Duration::from_secs(10), "both nodes have the letters", || {
+        keeper.get("/replicas?topic=t.c.dead").json()["chapters"][0]["messages"] == 50
+    });
+    keeper.kill();
+    damage(writer, "message 07");
+    let says = |text| writer.get("/health/report").text().contains(text);
+    eventually(Duration::from_secs(30), "it is skipped", || says("wait for an absent node"));
+    assert_eq!(writer.post("/dead/return?topic=t&channel=c", b"").status, 200);
+    keeper.launch();
+    eventually(Duration::from_secs(30), "it is repaired", || !says("damaged message"));
+    assert_eq!(writer.post("/dead/return?topic=t&channel=c", b"").status, 200);
+    take_all_of_channel("t", "c", &[writer, keeper], bodies());
 }
 
 #[test]

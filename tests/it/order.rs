@@ -136,6 +136,25 @@ fn a_node_takes_back_what_it_handed_over_before_it_delivers_new_messages() {
 }
 
 #[test]
+fn a_slow_consumer_of_a_channel_without_order_does_not_keep_a_writer_from_its_messages() {
+    let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2"]);
+    let [node, other] = &mut cluster.nodes[..] else { unreachable!() };
+    set_policy(node, RULES);
+    for channel in ["c", "archive"] {
+        node.create_channel("t", channel);
+    }
+    eventually(WAIT_MAX, "a publish", || {
+        node.post("/pub?topic=t", order(7, "created").as_bytes()).status == 200
+    });
+    assert!(node.terminate().success());
+    other.wait_for_stat("t", "archive", "depth", 1);
+    let _holds_it = other.consumer("t", "archive", 1);
+    other.wait_for_stat("t", "archive", "in_flight_count", 1);
+    node.launch();
+    assert_eq!(node.consumer("t", "c", 10).take(), order(7, "created"));
+}
+
+#[test]
 fn ephemeral_topics_keep_the_order_too() {
     let node = Nsqd::start(&[]);
     set_policy(&node, RULES);

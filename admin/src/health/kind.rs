@@ -58,6 +58,7 @@ kinds! {
     Network "network" Warning "network problem";
     Link "link" Warning "link problem";
     Clock "clock" Warning "clock skew";
+    Damaged "damaged" Warning "damaged replica";
     Copies "copies" Warning "under-replicated";
     Alone "alone" Warning "alone";
     Overflow "overflow" Warning "dropping messages";

@@ -9,7 +9,8 @@
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
-//! | `copies`, `wires` | with `replicas`: the rules R1 to R9, and the streams between brokers |
+//! | `copies`, `wires` | with `replicas`: the rules R1 to R11, and the streams between brokers |
+//! | `publishers` | with `replicas`: publishers that wait for their answers |
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
 
@@ -19,6 +20,7 @@ pub(crate) mod ledger;
 pub(crate) mod names;
 pub(crate) mod order;
 pub(crate) mod policies;
+pub(crate) mod publishers;
 pub(crate) mod shell;
 pub(crate) mod store;
 pub(crate) mod wires;
@@ -30,7 +32,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_broker::Rules;
-use grapevine_replication::{Chapter, Leaving, Wanted};
+use grapevine_gossip::NodeId;
+use grapevine_replication::{Chapter, Config, Leaving, Wanted};
 use grapevine_storage::Mode;
 use serde::Serialize;
 
@@ -39,7 +42,8 @@ use crate::plan::{BrokerPlan, DiskFate, Fault, Plan};
 use clients::{Clients, Consumer};
 use copies::CopyLedger;
 use ledger::Ledger;
-use shell::chapters::CopyOptions;
+use publishers::Publishers;
+use shell::copies::CopyOptions;
 use shell::{Options, Shell};
 use store::Store;
 use wires::Wires;
@@ -82,8 +86,15 @@ pub(crate) struct Host {
     pub(crate) known: BTreeSet<(u32, u32)>,
     /// Whether the node hands its chapters over before it leaves.
     pub(crate) leaving: Leaving,
+    /// Whether its process is about to end, and not only drains.
+    pub(crate) is_stopping: bool,
+    /// Whether its disk has ever lost anything.
+    pub(crate) has_lost_data: bool,
+    /// Until then (ns of the run), messages of a chapter that has changed hands may block keys.
+    pub(crate) keys_busy_until: u64,
+    pub(crate) publishers: Publishers,
     /// Work on copies that waits for the disk. All later outputs wait behind it.
-    pub(crate) wave: Vec<grapevine_replication::Output>,
+    pub(crate) wave: Vec<Vec<grapevine_replication::Output>>,
     /// The finished messages in answers that wait behind other outputs.
     pub(crate) answers: BTreeMap<Chapter, wires::Done>,
     /// Answers that have come while outputs waited. They reach the topics behind those outputs.
@@ -107,6 +118,12 @@ pub(crate) struct Brokers {
     pub(crate) luck: Domain,
     /// Registrations that the nodes still have to gossip: node, topic, channel.
     pub(crate) registrations: Vec<(usize, u32, Option<u32>)>,
+    /// Whether nothing has happened so far but what operators have planned.
+    pub(crate) is_planned: bool,
+    /// The ids of nodes that have lost their disks.
+    pub(crate) dead_ids: Vec<NodeId>,
+    /// The ids of nodes that have gone back to a snapshot.
+    pub(crate) reused_ids: Vec<NodeId>,
     seed: u64,
     /// All topics have begun at all nodes by this time (ns of the run).
     open_by: u64,
@@ -140,6 +157,9 @@ impl Brokers {
             figures: Figures::default(),
             luck,
             registrations: Vec::new(),
+            is_planned: true,
+            dead_ids: Vec::new(),
+            reused_ids: Vec::new(),
             seed: plan.seed,
             open_by: crate::world::nanos(until),
             rules: policies::rules(&broker.policy),
@@ -150,6 +170,11 @@ impl Brokers {
     /// Whether messages have copies on other nodes.
     pub(crate) const fn has_copies(&self) -> bool {
         self.plan.replicas > 1
+    }
+
+    /// Whether brokers take keys and ids from the bodies. Otherwise publishers name them.
+    pub(crate) const fn has_json_bodies(&self) -> bool {
+        self.has_copies() && self.rules.once.is_some()
     }
 
     /// Whether messages are synced before they are acknowledged.
@@ -177,14 +202,18 @@ impl Brokers {
             is_fsync: self.is_fsync(),
             segment_bytes_max: between(1, 500.0, 10_000.0),
             msg_timeout: self.plan.msg_timeout,
-            policies: policies::policies(self.rules),
+            policies: policies::policies(self.rules, self.has_json_bodies()),
             id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.word(2) as u16 & 0x3f),
             copies: self.has_copies().then(|| CopyOptions {
                 wanted: Wanted {
                     replicas: u8::try_from(self.plan.replicas).unwrap_or(u8::MAX),
                     min: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
                 },
-                takeover_after: self.plan.takeover_after,
+                config: Config {
+                    takeover_after: self.plan.takeover_after,
+                    repair_after: self.plan.repair_after,
+                    ..Config::default()
+                },
             }),
         }
     }
@@ -254,6 +283,8 @@ pub(crate) const POWER: u64 = 4;
 pub(crate) const ROOM: u64 = 5;
 pub(crate) const TURN: u64 = 6;
 pub(crate) const REPEAT: u64 = 7;
+pub(crate) const ROT: u64 = 8;
+pub(crate) const OPERATION: u64 = 9;
 
 /// Time in which all nodes must learn of a channel while nothing is wrong. The design's p99 is
 /// below 1 s.

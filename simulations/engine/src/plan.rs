@@ -197,6 +197,50 @@ pub struct BrokerPlan {
     /// Time that the disk takes for each wave of work on copies.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     pub disk_delay: Duration,
+    /// `--repair-after`.
+    #[serde(default = "first_repair_after", skip_serializing_if = "is_first_repair_after")]
+    pub repair_after: Duration,
+    /// Number of zones, over which the nodes are spread in turn; 0: none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub zones: usize,
+    /// Requests of operators per second: pauses, deletions, drains and the like.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub operations: f64,
+}
+
+impl BrokerPlan {
+    /// `repair_after` of plans and scenarios from before it could be set.
+    pub const FIRST_REPAIR_AFTER: Duration = Duration::from_secs(8);
+
+    /// Time after the healing by which consumers must have got all messages.
+    pub fn settle_time(&self) -> Duration {
+        /// Time for consumers to find every node and take all messages.
+        const CATCH_UP: Duration = Duration::from_secs(15);
+        /// Time for failovers and repairs, of which the settings of short runs are a part.
+        const REPAIR_MIN: Duration = Duration::from_secs(40);
+        const REPAIR_WORK: Duration = Duration::from_secs(20);
+        let repair = REPAIR_MIN.max(self.takeover_after + self.repair_after + REPAIR_WORK);
+        let repair = if self.replicas > 1 { repair } else { Duration::ZERO };
+        CATCH_UP + self.defer_max + 4 * self.msg_timeout + repair
+    }
+}
+
+/// The defaults of a node for `--msg-timeout`, `--takeover-after` and `--repair-after`.
+pub fn node_timeouts() -> (Duration, Duration, Duration) {
+    let config = grapevine_replication::Config::default();
+    (Duration::from_secs(60), config.takeover_after, config.repair_after)
+}
+
+const fn first_repair_after() -> Duration {
+    BrokerPlan::FIRST_REPAIR_AFTER
+}
+
+fn is_first_repair_after(time: &Duration) -> bool {
+    *time == BrokerPlan::FIRST_REPAIR_AFTER
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// Default for plans that older builds saved without copies.

@@ -147,15 +147,7 @@ impl<'r> World<'r> {
         if self.recorder.is_some() {
             self.queue.add(0, Event::Sample);
         }
-        let mut result = Ok(());
-        while let Some((at, event)) = self.queue.next(self.end) {
-            self.now = at;
-            self.note_progress(event.node());
-            result = self.happen(event);
-            if result.is_err() {
-                break;
-            }
-        }
+        let mut result = self.run_events();
         if result.is_ok() {
             self.now = self.end;
         }
@@ -175,6 +167,24 @@ impl<'r> World<'r> {
             recorder.end(Duration::from_nanos(self.now), violation.as_ref());
         }
         Outcome { hash: self.hash, checkpoints: self.checkpoints, stats: self.stats, violation }
+    }
+
+    fn run_events(&mut self) -> Result<(), Violation> {
+        while let Some((at, event)) = self.queue.next(self.end) {
+            self.now = at;
+            self.note_progress(event.node());
+            self.happen(event)?;
+        }
+        Ok(())
+    }
+
+    /// The world of the same plan at an earlier time. Runs are deterministic, so it is exactly what
+    /// this one was then.
+    fn as_it_was(&self, then: Duration) -> Result<World<'static>, Violation> {
+        let mut world = World::new(&self.plan).until(then);
+        let luck = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
+        watch(self.plan.knobs.buggify, luck, || world.run_events()).0?;
+        Ok(world)
     }
 
     /// Adds the plan's starts, faults and healing to the queue.

@@ -288,6 +288,10 @@ pub enum SetName {
     Policies,
     /// Bugs of in_order and once, for the scenario order
     Order,
+    /// Bugs that show on bad disks, for bad-disks and the scenario files 42 and 43
+    Damage,
+    /// Bugs of failovers and handovers, for the scenario handovers
+    Handovers,
     /// All bugs that need no brokers
     All,
 }

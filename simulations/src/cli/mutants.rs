@@ -71,6 +71,8 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
             SetName::Copies => &[Set::Copies],
             SetName::Policies => &[Set::Policies],
             SetName::Order => &[Set::Order],
+            SetName::Damage => &[Set::Damage],
+            SetName::Handovers => &[Set::Handovers],
             SetName::All => &[Set::First, Set::Second, Set::Rules, Set::Canary],
         };
         return Ok(sets.iter().flat_map(|&set| Mutant::on(set)).collect());

@@ -86,6 +86,9 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
         }
         Fault::Start { node } => format!("node {node} joins"),
         Fault::Leave { node, .. } => format!("node {node} leaves gracefully"),
+        Fault::Snapshot { node, age } => {
+            format!("node {node} goes back to a snapshot of {} ago", text::time(*age))
+        }
         Fault::NewAddress { node } => format!("node {node} gets another address"),
         Fault::Pause { node } => format!("node {node} is paused"),
         Fault::SlowCpu { node, per_input } => {
@@ -206,6 +209,7 @@ fn broken(trouble: DiskTrouble) -> String {
         DiskTrouble::Full => "is full".into(),
         DiskTrouble::Torn(_) => "may tear writes".into(),
         DiskTrouble::FsyncLies => "ignores fsync".into(),
+        DiskTrouble::Rot => "flips bits and zeroes blocks".into(),
         DiskTrouble::FsyncFails => "fails every second fsync".into(),
     }
 }

@@ -40,6 +40,8 @@ builtins! {
     "broker"
     "policies"
     "order"
+    "bad-disks"
+    "handovers"
     "copies"
 }
 

@@ -80,6 +80,8 @@ pub(super) enum ChaosClass {
     NoUdp,
     NewAddress,
     Balancer,
+    Rot,
+    Snapshot,
 }
 
 /// Everything that the random choices add to a plan.
@@ -263,6 +265,8 @@ impl Luck<'_> {
         let window = to.saturating_sub(from).as_secs_f64();
         let most = (window / FAULT_PAUSE_S * self.intensity).ceil().clamp(1.0, FAULTS_MAX);
         let count = 1 + self.index(most as usize, "count");
+        // Each snapshot costs another run up to its time.
+        let count = if self.class == ChaosClass::Snapshot { 1 } else { count };
         let mut faults = Vec::new();
         for number in 0..count as u64 {
             self.number = number;
@@ -298,6 +302,10 @@ impl Luck<'_> {
                 faults.map(|fault| (zero, Some(lasts), fault, "no UDP")).collect()
             }
             ChaosClass::NewAddress => event(Fault::NewAddress { node }, "new address"),
+            ChaosClass::Rot => lasting(Fault::Disk { node, trouble: DiskTrouble::Rot }, "disk rot"),
+            ChaosClass::Snapshot => {
+                event(Fault::Snapshot { node, age: self.seconds(0.2, 10.0, "age") }, "snapshot")
+            }
             ChaosClass::Pause => lasting(Fault::Pause { node }, "pause"),
             ChaosClass::SlowCpu => {
                 let per_input = self.seconds(0.0001, 0.05 * self.intensity.max(0.01), "per_input");

@@ -14,7 +14,7 @@ use super::{chaos, faults, links, lives, span};
 use crate::plan::{BrokerPlan, Expect, Fault, Knobs, Link, LinkRule, Plan, TimedFault, Workload};
 
 /// The only supported version of the format.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// Default number of topics.
 const TOPICS: usize = 10;
 /// Default start of chaos. The cluster has formed by then.
@@ -56,7 +56,7 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
     let [version, cluster, run] = ["schema", "cluster", "run"].map(|name| file.get(name));
     let said = version.exact().unwrap_or(u32::MAX);
     version.require(
-        said == VERSION,
+        (1..=VERSION).contains(&said),
         format!("there is no version {said}; write schema = {VERSION}"),
     )?;
     let ground = ground(&file, Roster::of(&cluster, dice)?)?;
@@ -80,6 +80,10 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
     let is_random = core.value().map(Nodes::of) == Some(Ok(Nodes::Random));
     let core = roster.select_some(&core)?;
     let core = core.map(|core| if is_random { with_a_seed(core, &ground.seeds) } else { core });
+    let broker = file.has("broker").then(|| broker(&file.get("broker"), said));
+    // With the timeouts of a real node, a short run would end before its messages can be checked.
+    let settle_time = broker.as_ref().filter(|_| said > 1).map(BrokerPlan::settle_time);
+    let after_heal = settle_time.unwrap_or_default().max(AFTER_HEAL);
     Ok(Plan {
         name: name.to_owned(),
         seed: dice.seed,
@@ -96,8 +100,8 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
         faults,
         heal_at,
         core: core.or(drawn.core).filter(|_| is_mended),
-        end: end.unwrap_or(heal_at.unwrap_or(ground.window.1) + AFTER_HEAL),
-        broker: file.has("broker").then(|| broker(&file.get("broker"))),
+        end: end.unwrap_or(heal_at.unwrap_or(ground.window.1) + after_heal),
+        broker,
         expect: expect(&file.get("expect"), is_mended)?,
         seeds: ground.seeds,
         link: ground.link,
@@ -250,13 +254,18 @@ fn workload(table: &Key<'_>, foreign: usize) -> Workload {
     }
 }
 
-fn broker(table: &Key<'_>) -> BrokerPlan {
+/// `version`: that of the file. Version 1 has shorter timeouts than a node.
+fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
     let word = |name, all: &[&'static str], otherwise| match table.get(name).word() {
         Some("any") => all[table.get(name).pick(all.len())].to_owned(),
         Some("os") | None => str::to_owned(otherwise),
         Some(word) => word.to_owned(),
     };
     let seconds = Duration::from_secs;
+    let (msg_timeout, takeover_after, repair_after) = match version {
+        1 => (seconds(2), seconds(3), BrokerPlan::FIRST_REPAIR_AFTER),
+        _ => crate::plan::node_timeouts(),
+    };
     BrokerPlan {
         durability: word("durability", &["memory", "kernel", "fsync"], "kernel"),
         publish: table.or("publish", 20.0),
@@ -266,14 +275,17 @@ fn broker(table: &Key<'_>) -> BrokerPlan {
         channels: table.count("channels", 2),
         requeue: table.or("requeue", 0.05),
         timeout: table.or("timeout", 0.02),
-        msg_timeout: table.or("msg_timeout", seconds(2)),
+        msg_timeout: table.or("msg_timeout", msg_timeout),
         body_bytes: table.count("body_bytes", 100),
         policy: word("policy", &POLICIES, ""),
         replicas: table.count("replicas", 1),
         min_replicas: table.count("min_replicas", 1),
-        takeover_after: table.or("takeover_after", seconds(3)),
+        takeover_after: table.or("takeover_after", takeover_after),
         drain_on_stop: table.or("drain_on_stop", seconds(0)),
         disk_delay: table.or("disk_delay", seconds(0)),
+        repair_after: table.or("repair_after", repair_after),
+        zones: table.count("zones", 0),
+        operations: table.or("operations", 0.0),
     }
 }
 

@@ -38,7 +38,7 @@ const LASTS: bool = true;
 const AT_ONCE: bool = false;
 
 /// Each action that a `[[fault]]` may have: its key, whether it takes `for`, and its faults.
-const ACTIONS: [(&str, bool, Make); 18] = {
+const ACTIONS: [(&str, bool, Make); 19] = {
     use Make::{AtNode, Itself, Where};
     [
         ("partition", LASTS, Itself(partition::pieces)),
@@ -51,6 +51,7 @@ const ACTIONS: [(&str, bool, Make); 18] = {
         ("leave", AT_ONCE, AtNode(leave)),
         ("start", AT_ONCE, AtNode(|_, node| Ok(Fault::Start { node }))),
         ("new_address", AT_ONCE, AtNode(|_, node| Ok(Fault::NewAddress { node }))),
+        ("snapshot", AT_ONCE, AtNode(|of, node| Ok(Fault::Snapshot { node, age: of.of("age") }))),
         ("rolling_restart", AT_ONCE, Where(rolling_restart)),
         ("disk", LASTS, AtNode(disk)),
         ("slow_cpu", LASTS, AtNode(slow_cpu)),
@@ -240,11 +241,14 @@ fn disk(of: &Key<'_>, node: usize) -> Checked<Fault> {
         flag("full", DiskTrouble::Full),
         flag("fsync_lies", DiskTrouble::FsyncLies),
         flag("fsync_fails", DiskTrouble::FsyncFails),
+        flag("rot", DiskTrouble::Rot),
     ];
     match Vec::from_iter(troubles.into_iter().flatten())[..] {
         [trouble] => Ok(Fault::Disk { node, trouble }),
-        _ => of
-            .refuse("set one of latency, full = true, torn, fsync_lies = true, fsync_fails = true"),
+        _ => of.refuse(
+            "set one of latency, full = true, torn, fsync_lies = true, fsync_fails = true, \
+             rot = true",
+        ),
     }
 }
 

@@ -118,7 +118,7 @@ fn check_table(key: &Key<'_>, table: &toml::Table, schema: &Schema) -> Checked {
     let required = schema["required"].as_array().into_iter().flatten().filter_map(Schema::as_str);
     match required.into_iter().find(|name| !key.has(name)) {
         Some("schema") => {
-            key.refuse("the file has no format version\nwrite schema = 1 in the first line")
+            key.refuse("the file has no format version\nwrite schema = 2 in the first line")
         }
         Some(name) => key.refuse(format!("the key \"{name}\" is missing")),
         None => Ok(()),

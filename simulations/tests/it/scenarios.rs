@@ -178,12 +178,18 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (41, "the line is cut, and nobody is declared down", |s| {
         s.had("drop cut") > 0 && s.had("member down") == 0
     }),
+    (42, "a disk rots, and nothing is consumed", |s| {
+        s.began("disk") > 0 && s.said("acknowledged") > 100 && s.said("delivered") == 0
+    }),
+    (43, "both disks rot, and both nodes lose power", |s| {
+        s.began("disk") == 2 && s.had("life crashed") == 2 && s.said("acknowledged") > 50
+    }),
 ];
 
 #[test]
 fn the_cases_are_numbered_and_each_says_what_it_is() {
     let files = files();
-    assert_eq!(files.len(), 41);
+    assert_eq!(files.len(), 43);
     for (index, (name, text)) in files.iter().enumerate() {
         assert!(name.starts_with(&format!("{:02}-", index + 1)), "{name}");
         let scenario = Scenario::parse(text, name).unwrap_or_else(|error| panic!("{error}"));
@@ -237,6 +243,22 @@ fn what_ships_passes_with_more_seeds_than_one() {
             let (outcome, _) = play(&scenario.plan(seed));
             let repro = format!("simulate run --seed {seed} {}", builtin.name);
             assert_eq!(outcome.violation, None, "{repro}");
+        }
+    }
+}
+
+#[test]
+fn seeds_with_replicas_that_once_broke_a_rule_pass() {
+    let once_broken: [(&str, &[u64]); 2] = [
+        ("bad-disks", &[0x15, 0x41, 0xf6, 0x10e, 0x11f]),
+        ("handovers", &[0x1d, 0x56, 0x65, 0xa1, 0x117, 0x184]),
+    ];
+    for (name, seeds) in once_broken {
+        let builtin = builtin::list().iter().find(|it| it.name == name).expect("a scenario");
+        let scenario = Scenario::parse(builtin.text, name).expect("a scenario");
+        for &seed in seeds {
+            let (outcome, _) = play(&scenario.plan(seed));
+            assert_eq!(outcome.violation, None, "simulate run --seed {seed} {name}");
         }
     }
 }

@@ -345,6 +345,9 @@ fn keys_change_under_load_and_during_a_cut_and_nothing_is_lost() {
         min_replicas: 1,
         takeover_after: secs(3),
         drain_on_stop: Duration::ZERO,
+        repair_after: BrokerPlan::FIRST_REPAIR_AFTER,
+        zones: 0,
+        operations: 0.0,
     };
     for seed in 0..3 {
         // The three steps take from the 4th to the 24th second.

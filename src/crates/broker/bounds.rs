@@ -230,7 +230,7 @@ impl<D: Disk> Topic<D> {
                 continue;
             }
             let mut to = from;
-            part.log.read(from, end.seq, &mut |record: Record<'_>| {
+            part.log.read_gapless(from, end.seq, &mut |record: Record<'_>| {
                 cut.pass_lost(to, record.cursor);
                 if *bytes_left == 0 || !cut.takes(&record) {
                     part.oldest = Some((to.seq, (record.id, record.timestamp)));

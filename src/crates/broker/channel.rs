@@ -7,6 +7,7 @@
 mod delivery;
 mod order;
 mod parts;
+mod repair;
 mod saved;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,7 +155,8 @@ impl Channel {
         if self.order.is_some() {
             return self.waiting_in_order();
         }
-        self.depth().max(u64::from(self.readings.first_unread().is_some()))
+        let depth = self.depth() - self.readings.stalled_depth();
+        depth.max(u64::from(self.readings.first_readable().is_some()))
     }
 
     /// The lowest position in a part that this channel holds, or `next` if that is lower.

@@ -90,13 +90,17 @@ impl<D: Disk> Topic<D> {
         self.touch_at_new_segment();
         let mut frame = Frame::default();
         let is_saved = !self.name.is_ephemeral();
+        let with_skips = self.parts.iter().filter(|(_, part)| !part.log.skipped().is_empty());
+        let with_skips = Vec::from_iter(with_skips.map(|(id, _)| id));
         let (deleted, mut created) = std::mem::take(&mut self.unsaved_names);
         for (name, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
             if all {
                 channel.write_whole();
                 created.insert(name.clone());
             }
-            if is_saved && let Some(entry) = channel.checkpoint(now, self.whole_bytes_max) {
+            if is_saved
+                && let Some(entry) = channel.checkpoint(now, self.whole_bytes_max, &with_skips)
+            {
                 frame.channels.push((name.to_string(), entry));
             }
         }

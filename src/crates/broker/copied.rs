@@ -9,6 +9,7 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{BACKLOG, Cursor, Disk, PartId, PartName, Ranges, SavedPart, Tries};
 
 use crate::copies::PartNews;
+use crate::handover::Handover;
 use crate::part::Part;
 use crate::reading::Reading;
 use crate::{Channel, Copier};
@@ -46,6 +47,10 @@ pub(crate) struct Copied {
     /// The saved state of the part shows the records below this one as finished. Only their files
     /// may go: the next start takes any other gap for damage.
     pub(crate) free_below: u64,
+    /// The handover that waits until no message of the part is in flight.
+    pub(crate) waits_for_answers: Option<Handover>,
+    /// Damaged records that are finished, or that no node is going to repair.
+    pub(crate) given_up: Ranges,
     listed: BTreeMap<ChannelName, ListedChannel>,
     /// Listed channels that were deleted before the release, and the number of records then.
     deleted: BTreeMap<ChannelName, u64>,
@@ -78,6 +83,8 @@ impl Copied {
             is_of_this_process: false,
             is_open: false,
             free_below: 0,
+            waits_for_answers: None,
+            given_up: Ranges::new(),
             listed,
             deleted: BTreeMap::new(),
             newly_listed: Vec::new(),

@@ -7,10 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Batch, Cursor, Disk, Log, PartId, PartName, Ranges, Span, Tries, Try};
+use grapevine_storage::{
+    Batch, Cursor, DamagedSpan, Disk, Log, PartId, PartName, Ranges, Span, Tries, Try,
+};
 
 use crate::clock::Now;
 use crate::copied::{Copied, Role};
+use crate::handover::Handover;
 use crate::in_flight::Held;
 use crate::part::{DeferredPublish, Part};
 use crate::reading::Reading;
@@ -50,6 +53,9 @@ pub trait Copier<D: Disk> {
 
     /// Number of nodes that have a part up to `end`. `None`: it is finished and forgotten.
     fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize>;
+
+    /// Whether this node has written a part.
+    fn is_own(&self, part: PartName) -> bool;
 }
 
 /// Where a batch was stored.
@@ -84,7 +90,8 @@ impl<D: Disk> Topic<D> {
         let listed: BTreeSet<_> = lasting.cloned().collect();
         let is_early = listed.is_empty() || self.is_paused && !is_side;
         let new = NewPart { listed, is_early, is_side };
-        let (name, log) = copier.begin(&new)?;
+        let (name, mut log) = copier.begin(&new)?;
+        log.set_replicated(true);
         let (id, copied) = (self.next_part_id(is_side), Copied::begun(name, new.listed, is_early));
         self.parts.insert(id, Part::new(log, Cursor::default(), Some(copied)));
         *(if is_side { &mut self.moved_to } else { &mut self.written }) = Some(id);
@@ -204,22 +211,6 @@ impl<D: Disk> Topic<D> {
         of_channels.max().unwrap_or(0) + self.parts.get(id).map_or(0, Part::backlog)
     }
 
-    /// See [`Log::read_span`].
-    ///
-    /// # Errors
-    ///
-    /// When the log cannot be read, or the part is gone.
-    pub fn read_span(
-        &mut self,
-        name: PartName,
-        from: Cursor,
-        bytes_max: usize,
-        bytes: &mut Vec<u8>,
-    ) -> io::Result<Option<Span>> {
-        let part = self.parts.id_of(name).and_then(|id| self.parts.get_mut(id));
-        part.ok_or(io::ErrorKind::NotFound)?.log.read_span(from, bytes_max, bytes)
-    }
-
     /// Appends records of another copy, and releases them. Returns the end of the log, and the
     /// channels that were created for the records.
     ///
@@ -335,9 +326,12 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Notes that the other nodes have forgotten a part. It stays while this node needs it (K7).
-    pub fn forget_part(&mut self, name: PartName) {
+    pub fn forget_part(&mut self, name: PartName, wakes: &mut Wakes) {
         if let Some(id) = self.parts.id_of(name) {
+            self.set_handed_over(name, None, wakes);
             self.set_role(id, Role::Alone);
+            self.parts.get_mut(id).into_iter().for_each(|part| part.log.set_replicated(false));
+            self.end_wait_for_repair(id, wakes);
         }
     }
 
@@ -398,6 +392,10 @@ pub struct PartNews {
     pub tried: Vec<(ChannelName, Tries)>,
     /// Whether only the part's state has some of this, so that it must be saved at once.
     pub must_save: bool,
+    /// All damage in its log that is not repaired, if that has changed.
+    pub damage: Option<Vec<DamagedSpan>>,
+    /// Whether consumers have answered all messages of a part that is being handed over.
+    pub is_answered: bool,
 }
 
 /// What one channel has done with messages that have copies.
@@ -442,15 +440,25 @@ impl<D: Disk> Topic<D> {
             return Vec::new();
         }
         for (name, channel) in &mut self.channels {
-            for (id, (done, tries)) in channel.take_news() {
+            let skipped = |id| {
+                mutant!(K09, return Ranges::new());
+                self.parts.get(id).map(|part| part.log.skipped()).unwrap_or_default()
+            };
+            for (id, (done, tries)) in channel.take_news(skipped) {
                 if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
                     copied.note(name, done, tries);
                 }
             }
         }
-        let news = self.parts.iter_mut().filter_map(|(_, part)| {
+        let durable = || self.channels.iter().filter(|(name, _)| !name.is_ephemeral());
+        let news = self.parts.iter_mut().filter_map(|(id, part)| {
             let copied = part.copies.as_mut()?;
-            let news = copied.take_news(part.released);
+            let mut news = copied.take_news(part.released);
+            news.damage = part.log.take_unrepaired();
+            let is_answered = |handover: &mut Handover| {
+                !durable().any(|(_, it)| handover.waits_for(it) && it.has_in_flight(id))
+            };
+            news.is_answered = copied.waits_for_answers.take_if(is_answered).is_some();
             (copied.role != Role::Alone && news != PartNews::default())
                 .then_some((copied.name, news))
         });

@@ -112,6 +112,7 @@ impl<D: Disk> Topic<D> {
                             is_given_up,
                         });
                     }
+                    None if self.parts.may_repair(&held) => {}
                     // The record is damaged, so the message could not be delivered either.
                     None => {
                         channel.bury(id);
@@ -180,23 +181,32 @@ impl<D: Disk> Topic<D> {
         for id in parts {
             let Some(part) = self.parts.get_mut(id).filter(|_| letters.is_empty()) else { break };
             let first = if end.part == id { end.cursor.max(part.released) } else { part.released };
-            part.log.read(first, u64::MAX, &mut |record: Record<'_>| {
-                let (body, origin) = (record.body.to_vec(), record.origin.to_vec());
-                let key = record.marks().key;
-                letters.push(Letter {
-                    id: record.id,
-                    timestamp: record.timestamp,
-                    body,
-                    origin,
-                    key,
-                });
-                bytes += record.body.len();
-                end = KeptEnd { part: id, cursor: record.next };
-                match letters.len() < count.min(LETTERS_MAX) && bytes < LETTER_BYTES_MAX {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                }
-            })?;
+            // The caller drops all before the end, so that must not pass letters that may return.
+            let copied = part.copies.as_ref();
+            let awaited =
+                copied.map(|it| part.log.skipped().without(&it.given_up)).unwrap_or_default();
+            let gap = awaited.iter().find(|(_, until)| *until > first.seq);
+            part.log.read_gapless(
+                first,
+                gap.map_or(u64::MAX, |(from, _)| from),
+                &mut |record: Record<'_>| {
+                    let (body, origin) = (record.body.to_vec(), record.origin.to_vec());
+                    let key = record.marks().key;
+                    letters.push(Letter {
+                        id: record.id,
+                        timestamp: record.timestamp,
+                        body,
+                        origin,
+                        key,
+                    });
+                    bytes += record.body.len();
+                    end = KeptEnd { part: id, cursor: record.next };
+                    match letters.len() < count.min(LETTERS_MAX) && bytes < LETTER_BYTES_MAX {
+                        true => ControlFlow::Continue(()),
+                        false => ControlFlow::Break(()),
+                    }
+                },
+            )?;
         }
         Ok((letters, end))
     }

@@ -4,11 +4,15 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_storage::{Cursor, Disk, Lock, Log, LogOptions, Recovery, Span};
+use grapevine_storage::{Cursor, Disk, Lock, Log, LogOptions, Span};
 
 /// The log of a copy behind a short lock.
+///
+/// A process opens each log once, and then passes it between this type and a topic. Opening it
+/// again would take damage at its end for a torn write, and cut it off.
 pub struct KeptCopy<D: Disk> {
-    log: Lock<Log<D>>,
+    /// `None` once a topic has taken it.
+    log: Lock<Option<Log<D>>>,
     /// Held during a sync until the log has the result: the system reports a failure only once.
     device: Lock<()>,
     /// Whether records came since the last sync.
@@ -16,21 +20,56 @@ pub struct KeptCopy<D: Disk> {
 }
 
 impl<D: Disk> KeptCopy<D> {
-    /// Opens the log on this disk, or an empty one.
+    /// Opens the log on this disk, or an empty one. It ends at its last record: other nodes bring
+    /// the rest.
     ///
     /// # Errors
     ///
     /// The disk cannot be read.
     pub fn open(disk: D, options: LogOptions) -> io::Result<Self> {
-        let (mut log, _) = open_copy(disk, options)?;
+        let (log, recovery) = Log::open(disk.clone(), options.clone())?;
+        // Lost power left an empty file. That is removed, but this log would go on after it.
+        Ok(Self::new(if recovery.emptied.is_some() { Log::open(disk, options)?.0 } else { log }))
+    }
+
+    /// Keeps a log whose records are all synced.
+    pub fn new(mut log: Log<D>) -> Self {
+        log.set_replicated(true);
         log.go_idle();
         let is_unsynced = AtomicBool::new(false);
-        Ok(Self { log: Lock::new(log), device: Lock::new(()), is_unsynced })
+        Self { log: Lock::new(Some(log)), device: Lock::new(()), is_unsynced }
+    }
+
+    /// Syncs the log and takes it out, for a topic.
+    ///
+    /// # Errors
+    ///
+    /// The device's error, or it was taken before.
+    pub fn take_log(&self) -> io::Result<Log<D>> {
+        if self.must_sync() {
+            self.sync()?;
+        }
+        let _no_sync = self.device.lock();
+        self.log.lock().take().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    /// Ends all work on the log, before its files are removed.
+    pub fn close(&self) {
+        self.log.lock().take();
+    }
+
+    /// Runs `work` on the log, under its lock.
+    ///
+    /// # Errors
+    ///
+    /// That of `work`, or a topic has taken the log.
+    pub fn with_log<R>(&self, work: impl FnOnce(&mut Log<D>) -> io::Result<R>) -> io::Result<R> {
+        work(self.log.lock().as_mut().ok_or(io::ErrorKind::NotFound)?)
     }
 
     /// Where the log ends.
     pub fn end(&self) -> Cursor {
-        self.log.lock().end()
+        self.log.lock().as_ref().map(Log::end).unwrap_or_default()
     }
 
     /// The latest time of publication in the last file, in Unix nanoseconds; 0 without a record.
@@ -39,29 +78,17 @@ impl<D: Disk> KeptCopy<D> {
     ///
     /// When the log cannot be read.
     pub fn last_published(&self) -> io::Result<i64> {
-        let (mut log, mut last) = (self.log.lock(), 0);
-        let mut filled = log.segments().into_iter().filter(|segment| segment.first < segment.end);
-        let first = filled.next_back().map_or(log.end(), |segment| segment.first);
-        log.read(first, u64::MAX, &mut |record| {
-            last = record.timestamp.max(last);
-            ControlFlow::Continue(())
-        })?;
-        log.go_idle();
-        Ok(last)
-    }
-
-    /// See [`Log::read_span`].
-    ///
-    /// # Errors
-    ///
-    /// As [`Log::read_span`].
-    pub fn read(
-        &self,
-        from: Cursor,
-        bytes_max: usize,
-        bytes: &mut Vec<u8>,
-    ) -> io::Result<Option<Span>> {
-        self.log.lock().read_span(from, bytes_max, bytes)
+        self.with_log(|log| {
+            let mut filled = log.segments().into_iter().filter(|it| it.first < it.end);
+            let first = filled.next_back().map_or(log.end(), |segment| segment.first);
+            let mut last = 0;
+            log.read(first, u64::MAX, &mut |record| {
+                last = record.timestamp.max(last);
+                ControlFlow::Continue(())
+            })?;
+            log.go_idle();
+            Ok(last)
+        })
     }
 
     /// Adds records of another copy. Returns where the log ends then.
@@ -71,11 +98,12 @@ impl<D: Disk> KeptCopy<D> {
     /// The log ends before `after`, because an earlier write has failed; or as
     /// [`Log::append_span`].
     pub fn write(&self, after: Cursor, span: Span, bytes: &[u8]) -> io::Result<Cursor> {
-        let mut log = self.log.lock();
-        must_reach(log.end(), after)?;
-        log.append_span(span, bytes)?;
-        self.is_unsynced.store(true, Ordering::Relaxed);
-        Ok(log.end())
+        self.with_log(|log| {
+            must_reach(log.end(), after)?;
+            log.append_span(span, bytes)?;
+            self.is_unsynced.store(true, Ordering::Relaxed);
+            Ok(log.end())
+        })
     }
 
     /// Whether a sync is due: there are new records, or an earlier sync has failed. After a failure
@@ -86,7 +114,7 @@ impl<D: Disk> KeptCopy<D> {
 
     /// Whether a sync has failed, and its records were not written again.
     pub fn is_doubtful(&self) -> bool {
-        self.log.lock().is_doubtful()
+        self.log.lock().as_ref().is_some_and(Log::is_doubtful)
     }
 
     /// Brings the records to the device. After a failure, writes again what may be lost.
@@ -98,10 +126,10 @@ impl<D: Disk> KeptCopy<D> {
         let _one_at_a_time = self.device.lock();
         self.mend()?;
         self.is_unsynced.store(false, Ordering::Relaxed);
-        let syncing = self.log.lock().begin_sync()?;
+        let syncing = self.log.lock().as_mut().map_or(Ok(None), Log::begin_sync)?;
         let Some(syncing) = syncing else { return Ok(()) };
         let synced = syncing.run();
-        let result = self.log.lock().end_sync(synced);
+        let result = self.with_log(|log| log.end_sync(synced));
         if result.is_err() {
             self.is_unsynced.store(true, Ordering::Relaxed);
             drop(self.mend()); // the next sync tries again
@@ -110,10 +138,10 @@ impl<D: Disk> KeptCopy<D> {
     }
 
     fn mend(&self) -> io::Result<()> {
-        let rewrite = self.log.lock().begin_rewrite();
+        let rewrite = self.log.lock().as_mut().and_then(Log::begin_rewrite);
         let Some(rewrite) = rewrite else { return Ok(()) };
         let rewritten = rewrite.run();
-        self.log.lock().end_rewrite(rewritten)
+        self.with_log(|log| log.end_rewrite(rewritten))
     }
 
     /// Removes the files that have only records before `seq`. `before`: called first, if there are
@@ -123,22 +151,15 @@ impl<D: Disk> KeptCopy<D> {
     ///
     /// That of `before`, or the disk's.
     pub fn free(&self, seq: u64, before: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let mut log = self.log.lock();
-        let names = log.release_before(seq);
-        if names.is_empty() {
-            return Ok(());
-        }
-        before()?;
-        names.iter().try_for_each(|name| log.disk().remove(name))
+        self.with_log(|log| {
+            let names = log.release_before(seq);
+            if names.is_empty() {
+                return Ok(());
+            }
+            before()?;
+            names.iter().try_for_each(|name| log.disk().remove(name))
+        })
     }
-}
-
-/// Opens the log of a part with copies. It ends at its last record: other nodes bring the rest.
-pub(crate) fn open_copy<D: Disk>(disk: D, options: LogOptions) -> io::Result<(Log<D>, Recovery)> {
-    let (log, recovery) = Log::open(disk.clone(), options.clone())?;
-    // Lost power left an empty file. That is removed, but this log would go on after it.
-    let log = if recovery.emptied.is_some() { Log::open(disk, options)?.0 } else { log };
-    Ok((log, recovery))
 }
 
 /// Fails if a log ends before `after`: the next records would leave a hole.

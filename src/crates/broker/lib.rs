@@ -13,6 +13,7 @@ macro_rules! mutant {
 }
 
 mod bounds;
+mod catch_up;
 mod channel;
 mod checkpoint;
 #[cfg(test)]
@@ -26,6 +27,7 @@ mod device;
 #[cfg(test)]
 mod edge_tests;
 mod gauge;
+mod handover;
 mod holdings;
 mod ids;
 mod in_flight;
@@ -47,6 +49,7 @@ mod policy_change;
 mod reading;
 mod recovery;
 mod release;
+mod repair;
 mod retention;
 mod roster;
 mod seek;
@@ -76,6 +79,7 @@ pub use copies::{Copier, NewPart, Stored};
 pub use dead::{DEAD_SUFFIX, DeadLetter, KeptEnd, Letter, dead_topic};
 pub use deliver::{Delivery, PullLimits, Pulled};
 pub use gauge::Gauge;
+pub use handover::Handover;
 pub use ids::{IDS_FILE, IdSource};
 pub use in_flight::Unanswered;
 pub use kept::KeptCopy;

@@ -86,7 +86,7 @@ impl<D: Disk> Topic<D> {
             return Ok(false);
         }
         self.keep_in_memory()?;
-        let cargo = self.gather(false, is_thorough)?;
+        let cargo = self.gather(None, is_thorough)?;
         if cargo.records.is_empty() {
             return Ok(false);
         }
@@ -115,7 +115,7 @@ impl<D: Disk> Topic<D> {
         if self.moving.is_some() || self.is_exiting {
             return Ok(None);
         }
-        let cargo = self.gather(true, is_thorough)?;
+        let cargo = self.gather(Some(&*copier), is_thorough)?;
         if cargo.records.is_empty() {
             return Ok(None);
         }
@@ -212,7 +212,8 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Reads the unfinished messages of old segments: those that have copies, or the others.
-    fn gather(&mut self, with_copies: bool, is_thorough: bool) -> io::Result<Cargo> {
+    fn gather(&mut self, copier: Option<&dyn Copier<D>>, is_thorough: bool) -> io::Result<Cargo> {
+        let (with_copies, is_ordered) = (copier.is_some(), self.is_ordered());
         let has_lasting = self.channels.keys().any(|name| !name.is_ephemeral());
         let has_copies = |part: &Part<D>| has_lasting && part.role() == Some(Role::Given);
         let (mut cargo, mut held) = (Cargo::default(), None);
@@ -228,6 +229,14 @@ impl<D: Disk> Topic<D> {
             let heads = self.channels.values().filter_map(|it| Some(it.readings().get(id)?.next));
             let head = heads.fold(part.released, Cursor::min);
             let is_forced = !part.is_open() && too_many.contains(&id);
+            // A writer takes back only its own parts, so its next messages would pass moved ones.
+            let name = part.copies.as_ref().map(|copied| copied.name);
+            if is_ordered
+                && !is_forced
+                && name.zip(copier).is_some_and(|(name, it)| !it.is_own(name))
+            {
+                continue;
+            }
             let is_thorough = id != PartId::SIDE && is_thorough
                 || !part.is_open() && newer >= SEGMENTS_BEHIND_MAX;
             let mut old = behind(&part.log, head, is_thorough, is_forced);

@@ -276,6 +276,11 @@ impl<D: Disk> Topic<D> {
         }
     }
 
+    /// Whether the topic has the policy `once`.
+    pub const fn has_once(&self) -> bool {
+        self.once.is_some()
+    }
+
     /// Whether a batch has nothing but repeats, and so takes no disk space.
     pub fn has_only_repeats(&self, batch: &Batch) -> bool {
         let Some(once) = &self.once else { return false };

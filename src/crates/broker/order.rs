@@ -9,7 +9,7 @@ use grapevine_storage::{Disk, PartName};
 
 pub(crate) use self::key_check::KeyCheck;
 use crate::part::Parts;
-use crate::{Channel, Marker, Named, Now, Topic, Wakes};
+use crate::{Channel, Marker, Named, Now, Policy, Topic, Wakes};
 
 /// Most keys of a channel that a [`Gauge`](crate::Gauge) names.
 const BLOCKED_MAX: usize = 10;
@@ -81,6 +81,12 @@ pub(crate) fn blocked<D: Disk>(
 }
 
 impl<D: Disk> Topic<D> {
+    /// Whether any channel has `in_order`, or a future one may have it.
+    pub fn may_be_ordered(&self) -> bool {
+        let orders = |it: &Policy| it.rules.in_order == Some(true) && it.topic.fits(&self.name);
+        self.is_ordered() || self.channels.is_empty() && self.bounds.policies.iter().any(orders)
+    }
+
     /// Whether any channel has `in_order`.
     pub fn is_ordered(&self) -> bool {
         self.channels.values().any(Channel::is_ordered)

@@ -23,6 +23,13 @@ pub(crate) struct Age {
     name: PartName,
 }
 
+impl Age {
+    /// Whether one node has written both parts, and this one first.
+    pub(crate) fn precedes(&self, other: &Self) -> bool {
+        self.name.writer == other.name.writer && self < other
+    }
+}
+
 /// One log of a topic.
 pub(crate) struct Part<D: Disk> {
     pub(crate) log: Log<D>,
@@ -165,6 +172,12 @@ impl<D: Disk> Parts<D> {
     /// The parts with messages that wait for their release, oldest first.
     pub(crate) fn with_backlog(&self) -> Vec<PartId> {
         self.oldest_first(|_, part| part.backlog() > 0)
+    }
+
+    /// Whether another node may repair the record of a message, if that is damaged.
+    pub(crate) fn may_repair(&self, held: &Held) -> bool {
+        mutant!(K09, return false);
+        self.get(held.part).is_some_and(|part| part.log.awaits_repair(held.cursor))
     }
 
     /// Passes the body of a held message to `visit`. Returns `false` if its record is damaged.

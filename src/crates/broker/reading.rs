@@ -29,6 +29,10 @@ pub(crate) struct Reading {
     pub(crate) tries: Tries,
     /// The copies were told that all records below this one are finished.
     pub(crate) told: u64,
+    /// Whether the channel has met damage in the part, and waits for its repair.
+    pub(crate) waits_for_repair: bool,
+    /// Whether the channel delivers nothing of the part, because another node is to take it.
+    pub(crate) is_handed_over: bool,
     age: Age,
 }
 
@@ -36,6 +40,10 @@ impl Reading {
     /// A reading that begins at `next`, and has got nothing yet.
     pub(crate) fn new(age: Age, next: Cursor) -> Self {
         Self { next, end: next, age, ..Self::default() }
+    }
+
+    const fn is_stalled(&self) -> bool {
+        self.waits_for_repair || self.is_handed_over
     }
 
     /// Whether the log has records that the channel has not passed.
@@ -124,6 +132,11 @@ pub(crate) struct Readings {
     /// Sums over `others`.
     depth: u64,
     waiting: Waiting,
+    /// Those of `others` that cannot be read for now, and the sum of their depths.
+    stalled: BTreeSet<PartId>,
+    stalled_depth: u64,
+    /// Number of those that wait for a repair.
+    awaited_repairs: usize,
 }
 
 impl Readings {
@@ -144,6 +157,11 @@ impl Readings {
         let reading = self.others.remove(&part)?;
         self.unread.remove(&(reading.age, part));
         self.depth -= reading.depth();
+        if reading.is_stalled() {
+            self.stalled.remove(&part);
+            self.stalled_depth -= reading.depth();
+            self.awaited_repairs -= usize::from(reading.waits_for_repair);
+        }
         self.waiting = self.waiting.without(reading.unread());
         Some(reading)
     }
@@ -162,6 +180,11 @@ impl Readings {
             self.unread.insert((reading.age, part));
         }
         self.depth += reading.depth();
+        if reading.is_stalled() {
+            self.stalled.insert(part);
+            self.stalled_depth += reading.depth();
+            self.awaited_repairs += usize::from(reading.waits_for_repair);
+        }
         self.waiting = self.waiting.and(reading.unread());
         self.others.insert(part, reading);
     }
@@ -206,6 +229,50 @@ impl Readings {
             false if self.unread.is_empty() => None,
             false => self.unread.first().map(|&(_, part)| part),
         }
+    }
+
+    /// Those of [`with_unread`](Self::with_unread) that can be read now.
+    pub(crate) fn readable(&self) -> impl Iterator<Item = PartId> {
+        self.with_unread().filter(|part| !self.stalled.contains(part))
+    }
+
+    /// The first of [`readable`](Self::readable).
+    pub(crate) fn first_readable(&self) -> Option<PartId> {
+        if self.stalled.is_empty() { self.first_unread() } else { self.readable().next() }
+    }
+
+    /// Those of [`depth`](Self::depth) that cannot be read now.
+    pub(crate) const fn stalled_depth(&self) -> u64 {
+        self.stalled_depth
+    }
+
+    /// Whether the channel waits for the repair of any part.
+    pub(crate) const fn wait_for_repair(&self) -> bool {
+        self.awaited_repairs > 0
+    }
+
+    /// Whether another node is to take this part.
+    pub(crate) fn is_handed_over(&self, part: PartId) -> bool {
+        self.stalled.contains(&part) && self.get(part).is_some_and(|it| it.is_handed_over)
+    }
+
+    /// Whether a part that another node is to take has unread messages, while a later part of its
+    /// writer goes on here.
+    pub(crate) fn would_pass_handed_over(&self) -> bool {
+        let waiting = self.stalled.iter().filter_map(|part| self.get(*part));
+        waiting.filter(|older| older.is_handed_over && older.has_unread()).any(|older| {
+            self.others
+                .values()
+                .any(|later| !later.is_handed_over && older.age.precedes(&later.age))
+        })
+    }
+
+    /// Whether a part can be read that its writer has written before one that `is_meant`.
+    pub(crate) fn has_unread_before(&self, is_meant: impl Fn(PartId) -> bool) -> bool {
+        let readable = self.unread.iter().filter(|(_, part)| !self.stalled.contains(part));
+        readable.map(|(age, _)| age).any(|age| {
+            self.others.iter().any(|(&part, later)| age.precedes(&later.age) && is_meant(part))
+        })
     }
 
     /// Messages that are not handed out yet, without deferred ones.

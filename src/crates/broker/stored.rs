@@ -50,7 +50,7 @@ pub struct StoredTopic<D: Disk> {
     files: Lock<Files<D>>,
     /// Whether the files are being removed or gone. For syncs, which do not wait for `files`.
     pub(crate) is_deleted: AtomicBool,
-    /// Whether the start has found messages, and no saved state that names their channels.
+    /// Whether the start has found no saved state that names the channels.
     pub(crate) lacks_channels: AtomicBool,
     /// Whether data must be written again after a failed sync.
     pub(crate) is_doubtful: AtomicBool,
@@ -114,10 +114,12 @@ impl<D: Disk> StoredTopic<D> {
         for lost in missing(&log, side.as_ref(), &found)? {
             owner.tell(Notice::Lost(Loss::Messages(&lost)));
         }
+        // With replicas the own log is empty, so that says nothing about the channels.
+        let lacks_channels = found.topic.is_none();
         let core = Topic::recover(name, log, side, found, settings, now)?;
         let highest_id = recovery.highest_id.max(core.highest_held_id());
         let topic = Self::new(core, Some((journal, files.side)), options);
-        topic.lacks_channels.store(is_lost, std::sync::atomic::Ordering::Relaxed);
+        topic.lacks_channels.store(lacks_channels, std::sync::atomic::Ordering::Relaxed);
         Ok((topic, highest_id))
     }
 
@@ -225,7 +227,7 @@ impl<D: Disk> StoredTopic<D> {
         (!files.is_gone).then(work)
     }
 
-    /// Returns `true` once, if the start has found messages but not their channels. Then create all
+    /// Returns `true` once, if the start has not found the topic's channels. Then create all
     /// channels that other nodes know together: the first one would take the messages alone.
     pub fn takes_lack_of_channels(&self) -> bool {
         self.lacks_channels.swap(false, Ordering::Relaxed)
@@ -459,37 +461,37 @@ impl<D: Disk> StoredTopic<D> {
         Ok(Log::open(side, self.options.side.clone())?.0)
     }
 
-    /// Opens a part that another process wrote, and gives it to the channels. Returns the channels
-    /// that were created for it, and its highest message id.
+    /// Gives a part that another process wrote to the channels. Returns the channels that were
+    /// created for it.
     ///
     /// # Errors
     ///
     /// The log cannot be read; or as [`Topic::add_part`].
     pub fn add_part(
         &self,
-        (name, disk): (PartName, D),
+        (name, mut log): (PartName, Log<D>),
         mut known: KnownPart,
         now: Now,
         wakes: &mut Wakes,
-        owner: &dyn TopicOwner,
-    ) -> io::Result<(Vec<ChannelName>, u64)> {
-        let (mut log, recovery) = crate::kept::open_copy(disk, self.options.log.clone())?;
-        owner.tell(Notice::Opened(&recovery));
+    ) -> io::Result<Vec<ChannelName>> {
         self.recall_part(name, &mut log, now)?;
         let assumed = self.lock().assume_channels(name, &mut known);
         let from = self.lock().search_from(name, &known);
-        let searched = Searched::new(log, from, &known, now)?;
+        let mut searched = Searched::new(log, from, &known, now)?;
+        let positions = self.lock().saved_positions(name);
+        searched.catch_up(&known, &positions)?;
         let mut core = self.lock();
         let created = core.add_part(name, (searched, known), now, wakes)?;
         core.announce_channels(name, assumed);
         core.wake_for_free_keys(wakes);
         self.is_doubtful.fetch_or(core.is_doubtful(), Ordering::Relaxed);
         self.touch();
-        Ok((created, recovery.highest_id))
+        Ok(created)
     }
 
     /// Takes a part out of the topic, and ends all writes to its files. Take the
-    /// [news](Topic::news) first. `is_kept`: the files stay, as a copy for another node.
+    /// [news](Topic::news) first. `is_kept`: the files stay, as a copy for another node. Returns
+    /// the log, if the topic had the part.
     ///
     /// # Errors
     ///
@@ -500,8 +502,8 @@ impl<D: Disk> StoredTopic<D> {
         is_kept: bool,
         wakes: &mut Wakes,
         owner: &dyn TopicOwner,
-    ) -> io::Result<()> {
-        let Some((id, _)) = self.lock().part(name) else { return Ok(()) };
+    ) -> io::Result<Option<Log<D>>> {
+        let Some((id, _)) = self.lock().part(name) else { return Ok(None) };
         if is_kept {
             // With `--durability=memory`, some records may exist only in memory.
             self.lock().parts.get_mut(id).map_or(Ok(()), |part| part.log.flush())?;
@@ -510,9 +512,9 @@ impl<D: Disk> StoredTopic<D> {
         let (_files, device) = (self.files.lock(), self.device(id));
         let _no_sync = device.lock();
         let log = self.lock().remove_part(id, wakes);
-        log.into_iter().for_each(|log| log.disk().close_idle());
+        log.iter().for_each(|log| log.disk().close_idle());
         self.touch();
-        Ok(())
+        Ok(log)
     }
 
     /// Drops messages that are too old or too many, in steps. The lock is free between two steps.

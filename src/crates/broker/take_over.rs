@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
@@ -13,6 +13,7 @@ use grapevine_storage::{
     SavedReading, Tries,
 };
 
+use crate::catch_up::Progress;
 use crate::clock::Now;
 use crate::copied::{Copied, ListedChannel, Role};
 use crate::part::{DeferredPublish, Part};
@@ -68,6 +69,7 @@ pub struct Searched<D: Disk> {
     deferred: Vec<DeferredPublish>,
     /// For some seqs: the place of that record, or of the next one.
     places: BTreeMap<u64, Cursor>,
+    progress: Progress,
 }
 
 impl<D: Disk> Searched<D> {
@@ -82,21 +84,70 @@ impl<D: Disk> Searched<D> {
         wanted.sort_unstable_by(|a, b| b.cmp(a));
         let (from, end) = (from.clamp(log.start(), log.end()), log.end());
         let (mut deferred, mut places) = (Vec::new(), BTreeMap::new());
+        let mut last_end = from;
         if wanted.last().is_some_and(|&first| first < end.seq) || from > log.start() {
             log.read(from, end.seq, &mut |record| {
                 while let Some(seq) = wanted.pop_if(|seq| *seq <= record.cursor.seq) {
-                    places.insert(seq, record.cursor);
+                    // The record may be damaged, and a channel must not begin behind it.
+                    places.insert(
+                        seq,
+                        if seq == record.cursor.seq { record.cursor } else { last_end },
+                    );
                 }
+                last_end = record.next;
                 deferred.extend(DeferredPublish::of(PartId::OWN, &record, now));
                 ControlFlow::Continue(())
             })?;
         }
         log.go_idle();
-        Ok(Self { log, from, deferred, places })
+        Ok(Self { log, from, deferred, places, progress: Progress::default() })
+    }
+
+    /// Finds how far the channels have got at other nodes. `saved`: their positions in the journal.
+    pub(crate) fn catch_up(
+        &mut self,
+        known: &KnownPart,
+        saved: &BTreeMap<ChannelName, Cursor>,
+    ) -> io::Result<()> {
+        let Self { log, from, places, .. } = self;
+        let (start, end) = (log.start(), log.end());
+        self.progress = Progress::find(log, known, |name, finished| match saved.get(name) {
+            Some(position) => (*position).clamp(start, end),
+            None => first_unfinished(places, finished, *from, start..end),
+        })?;
+        log.go_idle();
+        Ok(())
     }
 }
 
+/// The place of the record `seq` in a log with the places `all`, or an earlier one.
+fn place_of(places: &BTreeMap<u64, Cursor>, seq: u64, all: Range<Cursor>) -> Cursor {
+    match places.range(..=seq).next_back() {
+        _ if seq >= all.end.seq => all.end,
+        known => known.map_or(all.start, |(_, place)| *place),
+    }
+}
+
+/// Where a channel without a saved position begins. `searched_from`: where `places` begin.
+fn first_unfinished(
+    places: &BTreeMap<u64, Cursor>,
+    finished: &Ranges,
+    searched_from: Cursor,
+    all: Range<Cursor>,
+) -> Cursor {
+    let first = place_of(places, finished.first_missing(0), all.clone());
+    // After a search that began later, the first place is not known.
+    if first <= searched_from { all.start } else { first }
+}
+
 impl<D: Disk> Topic<D> {
+    /// The positions that the journal has for the channels of a resting part.
+    pub(crate) fn saved_positions(&self, name: PartName) -> BTreeMap<ChannelName, Cursor> {
+        let Some(id) = self.resting_id(name) else { return BTreeMap::new() };
+        let all = self.channels.iter();
+        all.filter_map(|(name, it)| Some((name.clone(), it.resting(id)?.reading.next))).collect()
+    }
+
     fn resting_id(&self, name: PartName) -> Option<PartId> {
         self.resting.iter().find(|(_, part)| part.name == name).map(|(&id, _)| id)
     }
@@ -208,13 +259,9 @@ impl<D: Disk> Topic<D> {
         let saved = self.resting.remove(&id);
         self.stop_awaiting(name);
         searched.deferred.iter_mut().for_each(|publish| publish.held.part = id);
-        let Searched { log, from, mut deferred, places } = searched;
+        let Searched { mut log, from, mut deferred, places, progress } = searched;
         let (start, end) = (log.start(), log.end());
-        let place_of = |seq: u64| match places.range(..=seq).next_back() {
-            _ if seq >= end.seq => end,
-            known => known.map_or(start, |(_, place)| *place),
-        };
-        let told = place_of(known.backlog_from());
+        let told = place_of(&places, known.backlog_from(), start..end);
         let backlog_from = match saved.as_ref().and_then(|saved| saved.backlog_from) {
             Some(own) if known.channels.contains_key(BACKLOG) => Some(told.max(own)),
             Some(own) => Some(own),
@@ -222,6 +269,7 @@ impl<D: Disk> Topic<D> {
         };
         let released = backlog_from.map_or(end, |from| from.clamp(start, end));
         let copied = copied(name, known, saved, backlog_from.map(|_| released.seq), end.seq);
+        log.set_replicated(copied.role != Role::Alone);
         let mut part = Part::new(log, released, Some(copied));
         part.deferred =
             deferred.split_off(deferred.partition_point(|it| it.held.cursor < released));
@@ -236,16 +284,19 @@ impl<D: Disk> Topic<D> {
             let saved_end = channel.resting(id).map(|saved| saved.reading.known_end);
             if saved_end.is_some() || copied.is_listed(name) {
                 let ListedChannel { finished, tries } = copied.take_known(name);
-                let first = place_of(finished.first_missing(0));
-                // After a search that began later, the first place is not known.
-                let first = if first <= from { start } else { first.min(released) };
+                let first = first_unfinished(&places, &finished, from, start..end).min(released);
                 let fresh = SavedReading { next: first, known_end: first, ..Default::default() };
                 let fresh = Resting { reading: fresh, held: Vec::new() };
+                let mut saved = channel.resting(id).cloned().unwrap_or(fresh);
+                if progress.advance((name, id), &mut saved, released) {
+                    let ahead = saved.held.iter().filter(|it| it.cursor >= saved.reading.next);
+                    saved.reading.deferred_ahead = ahead.count() as u64;
+                }
                 let mut reading = Reading::new(age, released);
                 (reading.elsewhere, reading.tries) = (finished, tries);
                 reading.deferred_from =
                     if saved_end.unwrap_or(first) < from { from } else { start };
-                channel.add_part((id, &part.log), (reading, fresh), &deferred, (now, wakes));
+                channel.add_part((id, &part.log), (reading, saved), &deferred, (now, wakes));
                 self.next_due = self.next_due.min(channel.next_due());
             }
             if has_backlog {

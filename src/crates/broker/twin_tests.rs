@@ -243,17 +243,23 @@ impl Twin {
         format!("{topic:?} {:?}", Vec::from_iter(channels))
     }
 
-    /// Takes all that is left for these channels.
+    /// Takes all that is left for these channels, under the policies of the history.
     fn rest(&mut self, channels: &[&'static str]) -> Vec<BTreeSet<u64>> {
-        self.server.lock().set_policies(&Arc::default());
-        let begin = channels.iter().flat_map(|&it| [Step::Create(it), Step::Leave(it)]);
-        let steps = begin.chain([Step::Pause(false), Step::Pass { ms: 1_000_000 }]);
-        steps.for_each(|step| drop(self.take(step)));
-        let of_channel = |&channel| {
+        for &channel in channels {
+            self.take(Step::Create(channel));
+            self.take(Step::Leave(channel));
             self.take(Step::PauseChannel(channel, false));
-            self.pull(channel, 100_000).into_iter().map(|(number, _)| number).collect()
-        };
-        channels.iter().map(of_channel).collect()
+        }
+        self.take(Step::Pause(false));
+        let mut left = vec![BTreeSet::new(); channels.len()];
+        // First at once: unread messages would expire while the deferred ones become due.
+        for ms in [0, 1_000_000] {
+            self.take(Step::Pass { ms });
+            for (channel, left) in channels.iter().zip(&mut left) {
+                left.extend(self.pull(channel, 100_000).into_iter().map(|(number, _)| number));
+            }
+        }
+        left
     }
 }
 
@@ -273,11 +279,20 @@ fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
             return Some(format!("{step:?}\nwithout copies {a:?}\nwith copies    {b:?}"));
         }
     }
-    let is_there = |name: &&str| plain.server.lock().has_channel(name);
-    let mut channels = Vec::from_iter(CHANNELS[..2].iter().copied().filter(is_there));
+    let mut channels = CHANNELS[..2].to_vec();
+    channels.retain(|name| plain.server.lock().has_channel(name));
     if channels.is_empty() {
         channels.push(CHANNELS[0]);
     }
+    if kind == Kind::Bounds {
+        // Replicas do not hear of a first delivery, so the heir's limits would count it as unread.
+        // The consumers hand their messages back, as at a clean stop.
+        for &channel in &channels {
+            plain.take(Step::Leave(channel));
+            copied.take(Step::Leave(channel));
+        }
+    }
+    let is_there = |name: &&str| plain.server.lock().has_channel(name);
     let mut heir = Twin::new(copied.server.heir(copied.now), copied.now);
     // A replay ends with a takeover. Backlog goes to a channel that was deleted during the pause.
     let has_more = heir.server.lock().channel_names().any(|name| !is_there(&&**name));

@@ -1,11 +1,12 @@
 //! Inputs, outputs and settings of a [`Replicator`](crate::Replicator).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Cursor, Ranges, Span, Tries};
+use grapevine_storage::{Cursor, DamagedSpan, Fingerprint, Ranges, Span, Tries};
 
 use crate::chapter::{Chapter, ChapterState};
 use crate::replicator::order::{Order, Subject, Wish};
@@ -29,6 +30,10 @@ pub struct Config {
     /// How long a node that gossip holds to be gone may leave a question without a word before its
     /// stream ends. If a host loses its power or its link, the system notices after many minutes.
     pub silence_max: Duration,
+    /// `-scrub-rate`: most bytes a second that the scrub reads; 0: there is no regular scrub.
+    pub scrub_rate: u64,
+    /// `-scrub-interval`: shortest time between the starts of two passes of the scrub.
+    pub scrub_interval: Duration,
 }
 
 impl Default for Config {
@@ -41,6 +46,8 @@ impl Default for Config {
             forget_after: Duration::from_secs(7 * 24 * 3600),
             asking_max: Duration::from_secs(1),
             silence_max: Duration::from_secs(3),
+            scrub_rate: 4 * 1024 * 1024,
+            scrub_interval: Duration::from_secs(10),
         }
     }
 }
@@ -129,6 +136,49 @@ pub enum Input<'a> {
         /// The channels.
         channels: Vec<ChannelName>,
     },
+    /// After [`Input::Found`]: the last record of the copy, to compare it with other replicas.
+    LastRecord {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The record.
+        fingerprint: Fingerprint,
+    },
+    /// The damage in the log of a copy has changed.
+    Damaged {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// All damage that is not repaired.
+        spans: Vec<DamagedSpan>,
+    },
+    /// The answer to [`Output::Fetch`]. There is none after an error.
+    Fetched {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The node that has asked.
+        to: NodeId,
+        /// Where its damage begins.
+        from: Cursor,
+        /// The first good records there, and their bytes; `None` if there are none.
+        records: Option<(Span, &'a [u8])>,
+    },
+    /// The answer to [`Output::Repair`], after any [`Input::Damaged`] that it has caused.
+    Repaired {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// Number of records that are whole again.
+        messages: u64,
+    },
+    /// The answer to [`Output::Verify`], after any [`Input::Damaged`] that it has caused.
+    Verified(&'a Chapter),
+    /// The answer to an [`Output::Compare`] that has found another record.
+    Diverged {
+        /// The chapter.
+        chapter: &'a Chapter,
+        /// The node with the other history.
+        from: NodeId,
+    },
+    /// The answer to [`Output::Suspend`]: no consumer has a message of the chapter.
+    Answered(&'a Chapter),
     /// The answer to [`Output::Salvage`].
     Salvaged {
         /// The chapter.
@@ -158,7 +208,8 @@ pub enum Input<'a> {
         to: NodeId,
         /// Where reading began.
         from: Cursor,
-        /// Records from there on, and their bytes; `None` if there are none, or on an error.
+        /// Records from there on, and their bytes; `None` if there are none, or on an error. A span
+        /// without bytes is damage that no node in reach can repair.
         records: Option<(Span, &'a [u8])>,
     },
     /// The answer to [`Output::Write`].
@@ -221,8 +272,8 @@ pub enum Input<'a> {
         /// The number, with its time and node.
         wish: Wish,
     },
-    /// After [`Input::Found`]: this node must deliver the chapter itself, before the messages that
-    /// it stores from now on. It takes the chapter from another server.
+    /// This node must deliver the chapter itself, before the messages that it stores from now on.
+    /// It asks another server to hand the chapter over.
     WantedBack(&'a Chapter),
     /// An operator has reported that a node never returns. Its chapters are claimed at once.
     Dead(NodeId),
@@ -287,8 +338,53 @@ pub enum Output {
         after: Cursor,
         /// Their place.
         span: Span,
+        /// Their bytes; none if they are damaged at the sender.
+        bytes: Vec<u8>,
+    },
+    /// Read good records for a node that has them damaged. Answer with [`Input::Fetched`].
+    Fetch {
+        /// The chapter.
+        chapter: Chapter,
+        /// The node.
+        to: NodeId,
+        /// The place of its damage.
+        range: Range<Cursor>,
+    },
+    /// Overwrite damage with the records of another node. Answer with [`Input::Repaired`].
+    Repair {
+        /// The chapter.
+        chapter: Chapter,
+        /// Their place.
+        span: Span,
         /// Their bytes.
         bytes: Vec<u8>,
+    },
+    /// Let readers go on behind damage that no node in reach can repair.
+    Skip {
+        /// The chapter.
+        chapter: Chapter,
+        /// The damaged records.
+        span: Span,
+        /// Number of those that a channel needs.
+        needed: u64,
+    },
+    /// Report messages that are damaged in all their replicas. They count as finished from now on.
+    Lost {
+        /// The chapter.
+        chapter: Chapter,
+        /// Their number.
+        messages: u64,
+    },
+    /// Scrub the whole log of a copy soon. Answer with [`Input::Verified`].
+    Verify(Chapter),
+    /// Compare a record of another replica with the own one. See [`Input::Diverged`].
+    Compare {
+        /// The chapter.
+        chapter: Chapter,
+        /// The other node.
+        with: NodeId,
+        /// Its last record.
+        fingerprint: Fingerprint,
     },
     /// Files that have only finished records may go. First sync the last saved state, which shows
     /// these records as finished.
@@ -316,6 +412,11 @@ pub enum Output {
         /// Earlier deliveries of unfinished messages.
         tries: BTreeMap<ChannelName, Tries>,
     },
+    /// Deliver no more of a chapter, before a handover. Answer with [`Input::Answered`] when
+    /// consumers have answered all its messages.
+    Suspend(Chapter),
+    /// Deliver a suspended chapter again, because the handover is off.
+    Resume(Chapter),
     /// Stop delivering a chapter. Consumers may still finish messages in flight.
     Cease(Chapter),
     /// A chapter that this node serves has new channels, or more finished records.

@@ -65,7 +65,30 @@ pub(crate) enum Word<'a> {
     Tried { channel: &'a str, tries: Vec<SentTry> },
     /// An [`Order`](crate::Order) about the topic. Only for members that speak version 3.
     Order { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
+    // All further kinds are only for nodes that have announced [`REVISION`].
+    /// The last record of the sender's copy.
+    LastRecord { at: WireCursor, checksum: u32 },
+    /// The two copies have different records under one number. The sender has given its copy
+    /// another name, and the receiver must do so too.
+    Diverged,
+    /// The sender's records from `first` up to `end` are damaged.
+    Fetch { first: WireCursor, end: WireCursor },
+    /// An answer to `Fetch`, with some of these records. `More` has the bytes that do not fit.
+    Repair { index_base: u64, first: WireCursor, end: WireCursor, bytes: &'a [u8] },
+    /// The other answer: the sender can read none of the records of the range at `first`.
+    Lacks { first: WireCursor },
+    /// In place of `Records` that the sender cannot read, so that the later ones get a replica.
+    Unreadable { index_base: u64, first: WireCursor, end: WireCursor },
+    /// The sender wrote the chapter, and asks the server to hand it back.
+    Want,
 }
+
+/// The revision of the frames that this build knows. Builds that announce none have 0.
+pub(crate) const REVISION: u32 = 1;
+
+/// The topic of the first frame on a stream: a `Nothing` whose chapter number is the sender's
+/// [`REVISION`]. No replica has an ephemeral topic, so older builds ignore that frame.
+pub(crate) const REVISION_TOPIC: &str = "revision#ephemeral";
 
 /// The purpose of a note.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]

@@ -29,6 +29,9 @@
 //! | `tend` | which node serves a chapter |
 //! | `serve` | which nodes have copies of it, and when it is forgotten |
 //! | `salvage`, `repair` | records behind a hole in a log: [`SalvageJob`], and when it runs |
+//! | `damage` | fetching damaged records from other replicas |
+//! | `diverge` | noticing two histories under one chapter's name |
+//! | `handover` | passing chapters to another node, once consumers have answered |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `wish`, `order` | numbers of copies, pauses and deletions, which all nodes know |
 //! | `report` | figures for operators |
@@ -43,7 +46,7 @@ pub use self::replicator::copy::Role;
 pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
 pub use self::replicator::order::{REPLICAS_MAX, WISHES_MAX, Wish};
 pub use self::replicator::publish::{TooFew, Wanted};
-pub use self::replicator::report::{Figures, Holding, Report, Summary};
+pub use self::replicator::report::{DamageSummary, Figures, Holding, Report, Summary};
 pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use self::replicator::wave::WAVE_JOBS_MAX;
 pub use chapter::{Chapter, ChapterState, Claim};

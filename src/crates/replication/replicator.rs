@@ -4,8 +4,11 @@
 mod case_tests;
 pub(crate) mod copies;
 pub(crate) mod copy;
+pub(crate) mod damage;
 #[cfg(test)]
 mod disk_tests;
+pub(crate) mod diverge;
+pub(crate) mod handover;
 pub(crate) mod hear;
 pub(crate) mod idle;
 #[cfg(test)]
@@ -35,6 +38,7 @@ use grapevine_storage::{BACKLOG, Cursor, Ranges};
 
 use self::copies::Copies;
 use self::copy::{Copy, Role};
+use self::diverge::Diverged;
 use self::idle::ActiveSet;
 use self::order::{Orders, Wish};
 use self::report::Figures;
@@ -75,7 +79,11 @@ pub struct Replicator {
     wishes: BTreeMap<TopicName, Wish>,
     /// Chapters with changes that other nodes may not know yet.
     untold: BTreeSet<Chapter>,
+    /// Copies that are being given another name. They take part in nothing else.
+    diverged: BTreeMap<Chapter, Diverged>,
     leaving: Leaving,
+    /// When `leaving` has last changed.
+    leaving_since: Moment,
     chapters_begun: u32,
     outputs: VecDeque<Output>,
     figures: Figures,
@@ -112,7 +120,9 @@ impl Replicator {
             orders: Orders::default(),
             wishes: BTreeMap::new(),
             untold: BTreeSet::new(),
+            diverged: BTreeMap::new(),
             leaving: Leaving::No,
+            leaving_since: Moment::default(),
             chapters_begun: 0,
             outputs: VecDeque::new(),
             figures: Figures::default(),
@@ -132,10 +142,16 @@ impl Replicator {
                 self.found(now, chapter.clone(), state, end);
                 self.copies.get_mut(&chapter).into_iter().for_each(|copy| copy.is_old = is_old);
             }
-            Input::WantedBack(chapter) => {
-                let copy = self.copies.get_mut(chapter).filter(|it| !it.is_old && !it.is_over());
-                copy.into_iter().for_each(|copy| copy.is_wanted_back = true);
+            Input::WantedBack(chapter) => self.want_back(now, chapter),
+            Input::LastRecord { chapter, fingerprint } => self.note_last(chapter, fingerprint),
+            Input::Damaged { chapter, spans } => self.damaged(now, chapter, spans),
+            Input::Fetched { chapter, to, from, records } => {
+                self.fetched(now, chapter, to, from, records)
             }
+            Input::Repaired { chapter, messages } => self.repaired(now, chapter, messages),
+            Input::Verified(chapter) => self.verified(now, chapter),
+            Input::Diverged { chapter, from } => self.diverge(now, chapter, Some(from)),
+            Input::Answered(chapter) => self.answered(now, chapter),
             Input::SetAside { chapter, end } => self.set_aside(now, chapter, end),
             Input::Assumed { chapter, channels } => self.assume(chapter, channels),
             Input::Salvaged { chapter, salvaged } => self.salvaged(now, chapter, salvaged),
@@ -172,7 +188,7 @@ impl Replicator {
                 self.next_tend = now;
             }
             Input::Leaving(leaving) => {
-                self.leaving = leaving;
+                (self.leaving, self.leaving_since) = (leaving, now);
                 self.next_tend = now;
             }
             Input::Wake => self.wake(now),
@@ -193,7 +209,7 @@ impl Replicator {
         if has_repairs || !self.untold.is_empty() || self.unsettled.iter().any(is_waiting) {
             return Some((now + TELL_PERIOD).min(self.next_tend));
         }
-        (!self.copies.is_empty()).then_some(self.next_tend)
+        (!self.copies.is_empty() || !self.diverged.is_empty()).then_some(self.next_tend)
     }
 
     /// Whether `node` seems to run in this epoch. A node with an open stream is alive, even if
@@ -247,6 +263,7 @@ impl Replicator {
         self.gone.remove(&node);
         self.given_up.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
+        self.announce_revision(node);
         self.tell_wishes(node);
         self.tell_orders();
         let concerned = |copy: &Copy| {
@@ -345,6 +362,11 @@ impl Replicator {
         self.tend(now, chapter);
     }
 
+    /// Whether this node stops or drains.
+    pub const fn leaving(&self) -> Leaving {
+        self.leaving
+    }
+
     /// Whether the caller has outputs to carry out.
     pub fn has_work(&self) -> bool {
         !self.outputs.is_empty()
@@ -411,7 +433,8 @@ impl Replicator {
             is_durable |= was_durable;
         }
         let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.saving.begin(copy.version, |freed| match copy.state.may_lack_channels() {
+        let keeps_files = copy.state.may_lack_channels() || copy.doubted_until.is_some();
+        copy.saving.begin(copy.version, |freed| match keeps_files {
             true => freed,
             false => copy.state.first_kept(freed, copy.end.seq),
         });
@@ -488,6 +511,7 @@ impl Replicator {
         }
         self.next_tend = now + TEND_PERIOD;
         self.hang_up_on_silent(now);
+        self.rename_diverged(now);
         let chapters = self.active.begin_round(&self.copies);
         if self.members.is_some() {
             for chapter in &chapters {

@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use grapevine_gossip::mutant;
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Cursor, Disk, Log, Ranges, Salvage, Span, set_aside_behind_hole,
+    Batch, CHAPTER_STATE_FILE, Cursor, Disk, Log, Ranges, Salvage, Span, readable_records,
+    set_aside_behind_hole,
 };
 
 use crate::chapter::{Chapter, ChapterState, Claim};
@@ -26,6 +28,7 @@ impl ChapterState {
     ///
     /// The disk's error.
     pub fn set_aside_behind_hole<D: Disk>(&self, disk: &D) -> io::Result<bool> {
+        mutant!(C24, return Ok(false));
         if self.holders.len() <= 1 && !self.lacks_channels() {
             return Ok(false); // no other node can fill a hole, so readers skip it
         }
@@ -79,6 +82,8 @@ pub struct SalvageJob {
     end: Cursor,
     /// The new chapter for records that do not continue the log. `None`: they wait.
     new: Option<Chapter>,
+    /// Whether the job is for the whole log, because another replica has another history.
+    is_diverged: bool,
 }
 
 /// The result of a [`SalvageJob`].
@@ -88,6 +93,8 @@ pub struct Salvaged {
     pub end: Cursor,
     /// What became of the records that did not continue it.
     pub rest: io::Result<SalvageRest>,
+    /// See [`SalvageJob::is_diverged`].
+    pub was_diverged: bool,
 }
 
 /// What became of the records that were set aside, and did not continue their log.
@@ -115,7 +122,25 @@ impl SalvageJob {
         end: Cursor,
         new: Option<Chapter>,
     ) -> Self {
-        Self { chapter, state, end, new }
+        Self { chapter, state, end, new, is_diverged: false }
+    }
+
+    /// The job that copies all records of a chapter into `new`, for all channels that still exist.
+    pub(crate) fn for_diverged(chapter: Chapter, mut state: ChapterState, new: Chapter) -> Self {
+        state.channels.retain(|name, _| !name.is_ephemeral());
+        let is_deleted = |done: &Ranges| *done == Ranges::all();
+        state
+            .channels
+            .values_mut()
+            .filter(|done| !is_deleted(done))
+            .for_each(|done| *done = Ranges::new());
+        state.is_deleted = false;
+        Self { chapter, state, end: Cursor::default(), new: Some(new), is_diverged: true }
+    }
+
+    /// Whether the job moves the whole log. No topic may write to it meanwhile.
+    pub const fn is_diverged(&self) -> bool {
+        self.is_diverged
     }
 
     /// The chapter whose log has the hole.
@@ -126,8 +151,19 @@ impl SalvageJob {
     /// Does the work. After a crash at any point, each record is in at least one place.
     pub fn run(&self, files: &mut impl SalvageFiles) -> Salvaged {
         let mut end = self.end;
-        let rest = self.salvage(files, &mut end);
-        Salvaged { end, rest }
+        let rest = match self.new.as_ref().filter(|_| self.is_diverged) {
+            Some(new) => self.move_all(files, new),
+            None => self.salvage(files, &mut end),
+        };
+        Salvaged { end, rest, was_diverged: self.is_diverged }
+    }
+
+    fn move_all(&self, files: &mut impl SalvageFiles, new: &Chapter) -> io::Result<SalvageRest> {
+        let Some(all) = Salvage::with_log(files.disk(&self.chapter)?)? else {
+            return Ok(SalvageRest::Nothing);
+        };
+        let moved = files.create(new).and_then(|log| self.copy(&all, &Ranges::new(), new, log));
+        moved.inspect_err(|_| files.discard(new))
     }
 
     /// Moves `end` only over records that are durable.
@@ -142,9 +178,11 @@ impl SalvageJob {
         // This also covers records from other nodes, which replace those that were set aside.
         files.sync(&self.chapter)?;
         *end = restored;
+        // Another node may have sent its damage where good records were set aside here.
+        let in_log = readable_records(&files.disk(&self.chapter)?)?;
         let mut is_needed = false;
         salvage.records(&mut |_, seqs| {
-            is_needed |= self.needs(&seqs, restored);
+            is_needed |= self.needs(&seqs, &in_log);
             Ok(())
         })?;
         let rest = match &self.new {
@@ -152,7 +190,7 @@ impl SalvageJob {
             None => return Ok(SalvageRest::Waiting),
             Some(new) => {
                 let moved =
-                    files.create(new).and_then(|log| self.copy(&salvage, restored, new, log));
+                    files.create(new).and_then(|log| self.copy(&salvage, &in_log, new, log));
                 moved.inspect_err(|_| files.discard(new))?
             }
         };
@@ -161,16 +199,17 @@ impl SalvageJob {
         Ok(rest)
     }
 
-    /// Whether a channel may need the record with one of `seqs`, and a log up to `end` lacks it.
-    fn needs(&self, seqs: &Range<u64>, end: Cursor) -> bool {
-        self.state.first_needed(seqs.start.max(end.seq), seqs.end) < seqs.end
+    /// Whether a channel may need the record with one of `seqs`, and the log lacks it.
+    fn needs(&self, seqs: &Range<u64>, in_log: &Ranges) -> bool {
+        let from = in_log.first_missing(seqs.start);
+        from < seqs.end && self.state.first_needed(from, seqs.end) < seqs.end
     }
 
     /// Writes the needed records into the log of chapter `new`, and then its state.
     fn copy<D: Disk>(
         &self,
         salvage: &Salvage<D>,
-        end: Cursor,
+        in_log: &Ranges,
         new: &Chapter,
         mut log: Log<D>,
     ) -> io::Result<SalvageRest> {
@@ -178,12 +217,12 @@ impl SalvageJob {
         let mut channels = BTreeMap::from_iter(names.map(|name| (name.clone(), Ranges::new())));
         let mut batch = Batch::new();
         salvage.records(&mut |record, seqs| {
-            if !self.needs(&seqs, end) {
+            if !self.needs(&seqs, in_log) {
                 return Ok(());
             }
             let new_seq = log.end().seq + batch.len() as u64;
             for (old, new) in self.state.channels.values().zip(channels.values_mut()) {
-                if old.first_missing(seqs.start.max(end.seq)) >= seqs.end {
+                if old.first_missing(in_log.first_missing(seqs.start)) >= seqs.end {
                     new.insert(new_seq, new_seq + 1);
                 }
             }

@@ -13,11 +13,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::data_path::{DataPath, of_path, remove_dir};
-use crate::disk::{Disk as _, of_file};
+use crate::disk::{Disk, of_file};
 use crate::files::{DirDisk, create_dir, names_in, sync_dir};
 use crate::open_files::OpenFiles;
 use crate::rewrite::EIO;
-use crate::salvage::has_records;
 use crate::topic_folders::topic_of_folder;
 use crate::waiting::Wait;
 
@@ -39,18 +38,9 @@ impl ChapterDir {
         DirDisk::sharing(&*self.dir, Arc::clone(&self.open_files))
     }
 
-    /// What is known of the chapter, encoded; `None` if there is no such file. A file that the
-    /// device cannot read counts as damaged, and is returned empty.
+    /// See [`read_chapter_state`].
     pub fn read_state(&self) -> io::Result<Option<Vec<u8>>> {
-        match self.disk().read(CHAPTER_STATE_FILE) {
-            Err(error) if error.raw_os_error() == Some(EIO) => Ok(Some(Vec::new())),
-            read => read.map_err(|error| of_file(CHAPTER_STATE_FILE, error)),
-        }
-    }
-
-    /// Whether any file may have records.
-    pub fn has_records(&self) -> io::Result<bool> {
-        has_records(&self.disk())
+        read_chapter_state(&self.disk())
     }
 
     /// Creates the directory, and syncs all names above it.
@@ -71,16 +61,6 @@ impl ChapterDir {
         Ok(())
     }
 
-    /// Syncs the state file.
-    pub fn sync_state(&self) -> io::Result<()> {
-        self.disk().sync_replaced(&[CHAPTER_STATE_FILE])
-    }
-
-    /// Removes the state file. The log stays, as a part of this node alone.
-    pub fn remove_state(&self) -> io::Result<()> {
-        self.disk().remove(CHAPTER_STATE_FILE)
-    }
-
     /// Removes the chapter with everything in it. Succeeds if there is none.
     pub fn remove_all(&self) -> io::Result<()> {
         // The state goes last, because a start delivers records that it finds without one. The
@@ -94,6 +74,19 @@ impl ChapterDir {
             drop(Wait::Likely.run(|| fs::remove_dir(topic))); // only if it was the last chapter
         }
         Ok(())
+    }
+}
+
+/// What is known of the chapter on `disk`, encoded; `None` if there is no such file. A file that
+/// the device cannot read counts as damaged, and is returned empty.
+///
+/// # Errors
+///
+/// Any other error of the disk.
+pub fn read_chapter_state<D: Disk>(disk: &D) -> io::Result<Option<Vec<u8>>> {
+    match disk.read(CHAPTER_STATE_FILE) {
+        Err(error) if error.raw_os_error() == Some(EIO) => Ok(Some(Vec::new())),
+        read => read.map_err(|error| of_file(CHAPTER_STATE_FILE, error)),
     }
 }
 
@@ -139,7 +132,6 @@ mod tests {
         for durable in [true, false] {
             chapter.write_state(b"state", durable).unwrap();
         }
-        chapter.sync_state().unwrap();
         data_path.chapter_dir("t", "b-1-2").write_state(b"", false).unwrap();
         assert_eq!(chapter.read_state().unwrap().as_deref(), Some(&b"state"[..]));
         let pair = |topic: &str, folder: &str| (topic.to_owned(), folder.to_owned());

@@ -23,6 +23,10 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Any prefix of `bytes` may have been written; the caller truncates back.
     fn append(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// Writes `bytes` at `at` and keeps the rest of the file. Creates a missing file, and fills a
+    /// short one with zeros up to `at`.
+    fn overwrite(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()>;
+
     /// Makes a file `len` bytes long, with zeros after its data, which appends then overwrite. A
     /// sync is cheaper if it need not store a new length. The zeros may take no disk space.
     fn preallocate(&self, name: &str, len: u64) -> io::Result<()>;

@@ -3,6 +3,7 @@
 use std::io;
 
 use crate::disk::{Disk, SyncHandle};
+use crate::rewrite::read_around_bad_pages;
 
 /// Reads another disk. Writes seem to succeed and change nothing.
 ///
@@ -35,6 +36,10 @@ impl<D: Disk> Disk for DryDisk<D> {
         Ok(())
     }
 
+    fn overwrite(&self, _: &str, _: u64, _: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+
     fn preallocate(&self, _: &str, _: u64) -> io::Result<()> {
         Ok(())
     }
@@ -44,7 +49,7 @@ impl<D: Disk> Disk for DryDisk<D> {
     }
 
     fn read_at(&self, name: &str, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(name, at, buffer)
+        read_around_bad_pages(&self.0, name, at, buffer)
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {

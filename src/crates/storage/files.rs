@@ -202,6 +202,18 @@ impl Disk for DirDisk {
         Wait::Unlikely.run(|| file.write_all_at(bytes, at))
     }
 
+    fn overwrite(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        // A cached handle may belong to a file that someone has removed.
+        self.forget(name);
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(false).mode(FILE_MODE);
+        let write = || Wait::Likely.run(|| options.open(self.path(name))?.write_all_at(bytes, at));
+        self.shared.open_files.with_handles(write)?;
+        self.forget_synced(name);
+        *self.shared.is_unsynced.lock() = true;
+        Ok(())
+    }
+
     fn preallocate(&self, name: &str, len: u64) -> io::Result<()> {
         self.shared.has_preallocated.store(true, Ordering::SeqCst);
         self.truncate(name, len)

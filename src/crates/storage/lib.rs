@@ -14,6 +14,8 @@
 //! | `recovery` | what opening a log finds and repairs |
 //! | `holes`, `salvage` | [`Salvage`]: good records behind a hole in the log of a replica |
 //! | `log` | [`Log`]: append, read, release; `log/sync`: syncs; `log/spans`: copies |
+//! | `log/repair`, `damaged_spans` | [`DamagedSpan`]: damage that another replica can repair |
+//! | `log/scrub` | [`Scrub`]: reading a log only to find damage |
 //! | `rewrite` | [`Rewrite`]: writing again what a failed sync may have lost |
 //! | `run` | records in memory, and reading them |
 //! | `ranges` | [`Ranges`]: sets of records that are finished |
@@ -41,6 +43,7 @@ mod blocks;
 mod budget;
 mod chapter_dir;
 mod codec;
+mod damaged_spans;
 mod data_path;
 mod device;
 mod disk;
@@ -79,8 +82,9 @@ pub use self::saved::{TRIES_MAX, Tries, Try};
 pub use backlog_mark::{read_backlog_mark, write_backlog_mark};
 pub use batch::{Batch, BatchedMessage};
 pub use budget::CacheBudget;
-pub use chapter_dir::{CHAPTER_STATE_FILE, ChapterDir};
+pub use chapter_dir::{CHAPTER_STATE_FILE, ChapterDir, read_chapter_state};
 pub use codec::DecodeError;
+pub use damaged_spans::DamagedSpan;
 pub use data_path::{DataPath, DataPathError, TopicDir};
 pub use device::sync_all;
 pub use disk::{Disk, SyncHandle};
@@ -91,18 +95,18 @@ pub use holes::set_aside_behind_hole;
 pub use id_files::{IdFiles, IdLine};
 pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use lock::{Lock, LockGuard};
-pub use log::{Gap, Log, Synced, Syncing};
+pub use log::{Gap, Log, Scrub, Scrubbed, Synced, Syncing};
 pub use memory_disk::{MemoryDisk, MemoryHandle};
 pub use mend::mend;
 pub use open_files::{OpenFiles, lacks_handles};
 pub use part::{BACKLOG, PartId, PartName};
 pub use ranges::Ranges;
-pub use record::{Cursor, Marks, ORIGIN_BYTES_MAX, Record};
+pub use record::{Cursor, Fingerprint, Marks, ORIGIN_BYTES_MAX, Record};
 pub use recovery::{Damage, Recovery};
 pub use reserve::{Reserve, lacks_room};
 pub use rewrite::{Rewrite, Rewritten};
 pub use run::Span;
-pub use salvage::{Salvage, has_records};
+pub use salvage::{Salvage, has_records, readable_records};
 pub use saved::{
     ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedMessage, SavedPart,
     SavedReading, SavedTopic,

@@ -7,18 +7,23 @@ use std::sync::Arc;
 use crate::batch::Batch;
 use crate::blocks::{Blocks, Extent, Loaded};
 use crate::budget::CacheBudget;
+use crate::damaged_spans::DamagedSpans;
 use crate::disk::{Disk, of_file};
-use crate::record::{Cursor, Record};
+use crate::record::{Cursor, Fingerprint, Record};
 use crate::recovery::{DAMAGE_REPORTS_MAX, Damage, Recovered, Recovery, recover};
 use crate::resync::resync;
+use crate::rewrite::EIO;
 use crate::run::Span;
 use crate::segment::{Segment, SegmentInfo};
 use crate::segment_files::SegmentFiles;
 use crate::tail::Tail;
 
+mod repair;
+mod scrub;
 mod spans;
 mod sync;
 
+pub use self::scrub::{Scrub, Scrubbed};
 pub use self::spans::Gap;
 pub(crate) use sync::Device;
 pub use sync::{Synced, Syncing};
@@ -49,8 +54,23 @@ pub struct Log<D: Disk> {
     skips: Vec<(u64, Cursor)>,
     damage: Vec<Damage>,
     damaged_messages: u64,
+    /// For a log with replicas, in place of `skips`: the damage that another node may repair.
+    unrepaired: Option<DamagedSpans>,
+    /// The last record when the log was opened.
+    last_found: Option<Fingerprint>,
+    /// The highest message id among the newest records that other processes have written.
+    highest_found_id: u64,
     /// Whether the last segment may be removed however small it is.
     gives_up_last: bool,
+}
+
+/// What a reader does at damage.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum AtDamage {
+    Skip,
+    /// It stops while the damage waits for its repair.
+    Wait,
+    Stop,
 }
 
 /// The segment that is being filled.
@@ -71,7 +91,7 @@ impl<D: Disk> Log<D> {
             Mode::MemoryOnly => Recovered::default(),
             Mode::WriteThrough | Mode::WriteBehind { .. } => recover(&disk)?,
         };
-        let Recovered { segments, end, is_torn, is_doubtful, report, .. } = recovered;
+        let Recovered { segments, end, is_torn, is_doubtful, report, last, .. } = recovered;
         let current = segments
             .back()
             .filter(|last| last.end == end)
@@ -89,6 +109,9 @@ impl<D: Disk> Log<D> {
             skips: Vec::new(),
             damage: Vec::new(),
             damaged_messages: 0,
+            unrepaired: None,
+            last_found: last,
+            highest_found_id: report.highest_id,
             gives_up_last: false,
         };
         if is_doubtful {
@@ -174,7 +197,22 @@ impl<D: Disk> Log<D> {
         until_seq: u64,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Cursor> {
-        self.read_by(from, until_seq, Extent::Onwards, visit)
+        self.read_by(from, until_seq, (Extent::Onwards, AtDamage::Skip), visit)
+    }
+
+    /// As [`read`](Self::read), but stops at damage that [waits for its repair](Self::waits_at).
+    /// For readers whose position says that all records before it are dealt with.
+    ///
+    /// # Errors
+    ///
+    /// As [`read`](Self::read).
+    pub fn read_gapless(
+        &mut self,
+        from: Cursor,
+        until_seq: u64,
+        visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
+    ) -> io::Result<Cursor> {
+        self.read_by(from, until_seq, (Extent::Onwards, AtDamage::Wait), visit)
     }
 
     /// Passes the record at `at` to `visit`. Returns `false` if it is damaged or gone.
@@ -184,7 +222,7 @@ impl<D: Disk> Log<D> {
     /// When the disk fails for another reason than damage.
     pub fn read_one(&mut self, at: Cursor, visit: &mut dyn FnMut(Record<'_>)) -> io::Result<bool> {
         let mut is_found = false;
-        self.read_by(at, at.seq.saturating_add(1), Extent::One, &mut |record| {
+        self.read_by(at, at.seq.saturating_add(1), (Extent::One, AtDamage::Skip), &mut |record| {
             is_found = record.cursor == at;
             if is_found {
                 visit(record);
@@ -208,10 +246,11 @@ impl<D: Disk> Log<D> {
         while let Some(segment) = self.files.list().front()
             && !self.files.device.needs_files()
         {
-            let is_finished = segment.end.seq <= self.floor.seq;
+            let (is_finished, end) = (segment.end.seq <= self.floor.seq, segment.end.offset);
             if !is_finished || (self.files.list().len() == 1 && !self.may_drop_last()) {
                 break;
             }
+            self.unrepaired.iter_mut().for_each(|spans| spans.forget_before(end));
             names.extend(self.files.pop_front().map(|segment| segment.name()));
         }
         names
@@ -372,7 +411,7 @@ impl<D: Disk> Log<D> {
         &mut self,
         from: Cursor,
         until_seq: u64,
-        extent: Extent,
+        (extent, at_damage): (Extent, AtDamage),
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
     ) -> io::Result<Cursor> {
         let mut cursor = from;
@@ -390,6 +429,11 @@ impl<D: Disk> Log<D> {
                 if !self.blocks.hold(cursor.offset)
                     && let Some(skip_to) = self.load(&segment, cursor, extent)?
                 {
+                    if at_damage == AtDamage::Stop
+                        || at_damage == AtDamage::Wait && self.waits_at(cursor)
+                    {
+                        return Ok(cursor);
+                    }
                     cursor = skip_to;
                     continue;
                 }
@@ -423,13 +467,20 @@ impl<D: Disk> Log<D> {
         if let Ok(i) = self.skips.binary_search_by_key(&cursor.offset, |(from, _)| *from) {
             return Ok(Some(self.skips[i].1));
         }
+        if let Some(known) = self.damage_at(cursor) {
+            return Ok(Some(known.span.end));
+        }
         let floor = self.floor.offset;
         let reason = match self.blocks.load(&self.files.disk, segment, cursor, extent, floor) {
             Ok(Loaded::Good(_)) => return Ok(None),
             Ok(Loaded::Damaged(reason)) => reason,
             Err(error) if error.kind() == io::ErrorKind::NotFound => "the file is missing",
+            Err(error) if error.raw_os_error() == Some(EIO) && self.is_replicated() => "unreadable",
             Err(error) => return Err(of_file(&segment.name(), error)),
         };
+        if self.is_replicated() {
+            return self.pass_damage(segment, cursor).map(Some);
+        }
         let found = match resync(&self.files.disk, segment, cursor) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             other => other?,

@@ -250,6 +250,20 @@ impl Disk for MemoryDisk {
         error.map_or(Ok(()), Err)
     }
 
+    fn overwrite(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let at = usize::try_from(at).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let len = state.files.get(name).map_or(0, |file| file.bytes.len());
+        let end = at + bytes.len();
+        if let (_, Some(error)) = state.allowance(end.saturating_sub(len)) {
+            return Err(error);
+        }
+        let file = state.files.entry(name.to_owned()).or_default();
+        file.bytes.resize(len.max(end), 0);
+        file.bytes[at..end].copy_from_slice(bytes);
+        Ok(())
+    }
+
     fn preallocate(&self, name: &str, len: u64) -> io::Result<()> {
         let mut state = self.state.lock();
         if let Some(kind) = state.failure {

@@ -49,6 +49,17 @@ pub struct Record<'a> {
     pub origin: &'a [u8],
     /// The key and the publisher's id, as they are stored. See [`marks`](Self::marks).
     pub(crate) prefix: &'a [u8],
+    pub(crate) checksum: u32,
+}
+
+/// The place and the checksum of a record. The checksum covers its id and its time, so two logs
+/// that have the same record in one place have the same history up to there.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Fingerprint {
+    /// Where the record begins.
+    pub at: Cursor,
+    /// Its checksum.
+    pub checksum: u32,
 }
 
 impl Record<'_> {

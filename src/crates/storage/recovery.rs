@@ -9,7 +9,7 @@ use crate::blocks::{Blocks, Extent, Loaded, READ_BLOCK_BYTES};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
 use crate::preallocation::is_preallocated;
-use crate::record::Cursor;
+use crate::record::{Cursor, Fingerprint};
 use crate::resync::resync;
 use crate::rewrite::{COPY_SUFFIX, DOUBT_MARK};
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, seq_in_name};
@@ -74,6 +74,8 @@ pub(crate) struct Recovered {
     /// Whether a sync had failed, and the last process ended before it had written the data again.
     pub(crate) is_doubtful: bool,
     pub(crate) report: Recovery,
+    /// The last good record.
+    pub(crate) last: Option<Fingerprint>,
     /// Bytes of files that could not be used.
     lost_bytes: u64,
 }
@@ -159,6 +161,7 @@ impl Recovered {
         self.report.damaged.extend(read.damaged);
         self.report.last_segment_records = read.records;
         self.report.highest_id = read.highest_id;
+        self.last = read.last;
         if !read.ends_in_preallocation {
             self.report.torn_bytes += file_end - end.offset;
         }
@@ -182,6 +185,7 @@ impl Recovered {
             let read = read_all(disk, segment)?;
             self.report.last_segment_records = read.records;
             self.report.highest_id = read.highest_id;
+            self.last = read.last;
         }
         Ok(())
     }
@@ -194,6 +198,7 @@ pub(crate) struct ReadAll {
     pub(crate) end: Cursor,
     records: u64,
     highest_id: u64,
+    last: Option<Fingerprint>,
     /// Whether only preallocated zeros follow `end`.
     ends_in_preallocation: bool,
     /// Damage between good records.
@@ -226,6 +231,7 @@ fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
             Loaded::Good(found) => {
                 read.records += found.records;
                 read.highest_id = read.highest_id.max(found.highest_id);
+                read.last = found.last;
                 read.end = found.end;
                 cursor = found.end;
             }

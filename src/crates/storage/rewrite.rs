@@ -73,29 +73,13 @@ impl<D: Disk> Rewrite<D> {
             let bytes = (new.end.offset - offset).min(COPY_BYTES);
             buffer.clear();
             buffer.resize(bytes as usize, 0);
-            self.read(&name, old.position(offset), &mut buffer)?;
+            read_around_bad_pages(&self.disk, &name, old.position(offset), &mut buffer)?;
             self.remember(offset, &mut buffer);
             self.disk.append(temporary, new.position(offset), &buffer)?;
             offset += bytes;
         }
         self.disk.sync_handle(&[temporary]).sync()?;
         self.disk.rename(temporary, &new.name())
-    }
-
-    /// Fills `buffer` from the old file. Pages that the device cannot read stay zero.
-    fn read(&self, name: &str, position: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let is_lost = |error: &io::Error| error.raw_os_error() == Some(EIO);
-        match self.disk.read_at(name, position, buffer) {
-            Err(error) if is_lost(&error) => {}
-            other => return other.map(|_| ()),
-        }
-        for (page, at) in buffer.chunks_mut(PAGE_BYTES).zip((position..).step_by(PAGE_BYTES)) {
-            match self.disk.read_at(name, at, page) {
-                Err(error) if is_lost(&error) => page.fill(0),
-                other => drop(other?),
-            }
-        }
-        Ok(())
     }
 
     /// Overwrites `buffer`, which begins at `offset`, with the records still in memory.
@@ -111,6 +95,31 @@ impl<D: Disk> Rewrite<D> {
             }
         }
     }
+}
+
+/// As [`Disk::read_at`], but pages that the device cannot read become zeros, which are damage.
+pub(crate) fn read_around_bad_pages<D: Disk>(
+    disk: &D,
+    name: &str,
+    position: u64,
+    buffer: &mut [u8],
+) -> io::Result<usize> {
+    let is_lost = |error: &io::Error| error.raw_os_error() == Some(EIO);
+    match disk.read_at(name, position, buffer) {
+        Err(error) if is_lost(&error) => {}
+        other => return other,
+    }
+    let mut there = 0;
+    for (page, at) in buffer.chunks_mut(PAGE_BYTES).zip((position..).step_by(PAGE_BYTES)) {
+        there += match disk.read_at(name, at, page) {
+            Err(error) if is_lost(&error) => {
+                page.fill(0);
+                page.len()
+            }
+            other => other?,
+        };
+    }
+    Ok(there)
 }
 
 /// Ends the name of an unfinished copy, which is useless after a crash.

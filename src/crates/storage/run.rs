@@ -2,7 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use crate::record::{Cursor, HEADER_BYTES, Header, Record};
+use crate::record::{Cursor, Fingerprint, HEADER_BYTES, Header, Record};
 
 /// Position of consecutive records of one segment.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -13,6 +13,27 @@ pub struct Span {
     pub first: Cursor,
     /// Just past the last one.
     pub end: Cursor,
+}
+
+impl Span {
+    /// Passes the records in `bytes`, which are those of this span and are checked, to `visit`.
+    pub fn visit(&self, bytes: &[u8], visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>) {
+        let Self { index_base, first, end } = *self;
+        let run = Run { index_base, first, end, buffer: bytes.to_vec() };
+        let _ = run.visit(first, first.seq..end.seq, visit);
+    }
+
+    /// The fingerprint of the last record in `bytes`, which are the records of this span.
+    pub fn fingerprint(&self, bytes: &[u8]) -> Option<Fingerprint> {
+        let (mut at, mut last) = (self.first, None);
+        let mut rest = bytes;
+        while let Some(header) = Header::decode(rest) {
+            last = Some(Fingerprint { at, checksum: header.crc });
+            at = Cursor { seq: at.seq + 1, offset: at.offset + header.record_bytes() };
+            rest = rest.get(header.record_bytes() as usize..)?;
+        }
+        last
+    }
 }
 
 /// Consecutive records of one segment, in memory and checked.
@@ -82,6 +103,7 @@ impl Run {
                 body,
                 origin,
                 prefix,
+                checksum: header.crc,
             };
             let is_wanted = cursor.seq >= seqs.start;
             cursor = next;

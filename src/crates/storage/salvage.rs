@@ -4,12 +4,14 @@
 
 use std::io;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use crate::disk::{Disk, of_file};
 use crate::record::{Cursor, Record};
 use crate::resync::{first_record_in, resync_in};
 use crate::run::{Run, Span};
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, Stop, seq_in_name, walk};
+use crate::{CacheBudget, DryDisk, Log, LogOptions, Mode, Ranges};
 
 const SUFFIX: &str = ".salvage";
 
@@ -40,10 +42,23 @@ impl<D: Disk> Salvage<D> {
     ///
     /// The disk cannot be read.
     pub fn find(disk: D) -> io::Result<Option<Self>> {
+        Self::of_files(disk, seq_in_salvage_name)
+    }
+
+    /// As [`find`](Self::find), with the segments of the log too.
+    ///
+    /// # Errors
+    ///
+    /// The disk cannot be read.
+    pub fn with_log(disk: D) -> io::Result<Option<Self>> {
+        Self::of_files(disk, |name| seq_in_name(name).or_else(|| seq_in_salvage_name(name)))
+    }
+
+    /// `seq_of`: the first seq of a file, if it is wanted.
+    fn of_files(disk: D, seq_of: impl Fn(&str) -> Option<u64>) -> io::Result<Option<Self>> {
         let mut files = Vec::new();
         for name in disk.list()? {
-            let original = name.strip_suffix(SUFFIX).and_then(|name| name.rsplit_once('.'));
-            if let Some(seq) = original.and_then(|(segment, _number)| seq_in_name(segment)) {
+            if let Some(seq) = seq_of(&name) {
                 files.push(File::open(&disk, &name, seq).map_err(|error| of_file(&name, error))?);
             }
         }
@@ -185,6 +200,11 @@ impl File {
     }
 }
 
+fn seq_in_salvage_name(name: &str) -> Option<u64> {
+    let (segment, _number) = name.strip_suffix(SUFFIX)?.rsplit_once('.')?;
+    seq_in_name(segment)
+}
+
 /// Whether a folder has any file that may hold records: a segment, or one that was set aside.
 ///
 /// # Errors
@@ -198,6 +218,23 @@ pub fn has_records<D: Disk>(disk: &D) -> io::Result<bool> {
         }
     }
     Ok(false)
+}
+
+/// The seqs of all good records in the log of a folder. Changes no file.
+///
+/// # Errors
+///
+/// The disk cannot be read.
+pub fn readable_records<D: Disk>(disk: &D) -> io::Result<Ranges> {
+    let cache = Arc::new(CacheBudget::new(READ_BYTES));
+    let options = LogOptions { mode: Mode::WriteThrough, segment_bytes_max: u64::MAX, cache };
+    let (mut log, _) = Log::open(DryDisk(disk.clone()), options)?;
+    let mut seqs = Ranges::new();
+    log.read(Cursor::default(), u64::MAX, &mut |record| {
+        seqs.insert(record.cursor.seq, record.next.seq);
+        ControlFlow::Continue(())
+    })?;
+    Ok(seqs)
 }
 
 /// A name under which a segment can be set aside without replacing any of `names`.

@@ -13,7 +13,7 @@
 
 use crc32c::crc32c;
 
-use crate::record::{Cursor, HEADER_BYTES, Header, is_intact, u32_at, u64_at};
+use crate::record::{Cursor, Fingerprint, HEADER_BYTES, Header, is_intact, u32_at, u64_at};
 
 /// One segment, oldest first in [`Log::segments`](crate::Log::segments).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -109,6 +109,7 @@ pub(crate) struct Walk {
     pub(crate) end: Cursor,
     pub(crate) records: u64,
     pub(crate) highest_id: u64,
+    pub(crate) last: Option<Fingerprint>,
     /// Why the walk ended there.
     pub(crate) stop: Stop,
 }
@@ -126,7 +127,7 @@ pub(crate) enum Stop {
 
 /// Checks the records in `bytes`, which begin at `from` in a segment that ends at `end_offset`.
 pub(crate) fn walk(bytes: &[u8], from: Cursor, index_base: u64, end_offset: u64) -> Walk {
-    let mut walk = Walk { end: from, records: 0, highest_id: 0, stop: Stop::End };
+    let mut walk = Walk { end: from, records: 0, highest_id: 0, last: None, stop: Stop::End };
     let mut rest = bytes;
     walk.stop = loop {
         let room = end_offset.saturating_sub(walk.end.offset);
@@ -152,6 +153,7 @@ pub(crate) fn walk(bytes: &[u8], from: Cursor, index_base: u64, end_offset: u64)
         if !is_intact(record) {
             break Stop::Damaged("checksum does not match");
         }
+        walk.last = Some(Fingerprint { at: walk.end, checksum: header.crc });
         walk.end = Cursor { seq: walk.end.seq + 1, offset: walk.end.offset + record_bytes };
         walk.records += 1;
         walk.highest_id = walk.highest_id.max(header.id);

@@ -23,6 +23,8 @@ pub(crate) struct SegmentFiles<D> {
     /// Number of segments that this process has begun after another one.
     filled: u64,
     preallocation: Preallocation,
+    /// Names of the segments that were repaired since the last sync began.
+    overwritten: Vec<String>,
     pub(crate) device: Device,
 }
 
@@ -45,11 +47,13 @@ impl<D: Disk> SegmentFiles<D> {
             is_closed: is_torn,
             filled: 0,
             preallocation: Preallocation::default(),
+            overwritten: Vec::new(),
             device: Device::new(synced),
         }
     }
 
     /// Appends to the last segment if `span` continues it, else to a new one. All or nothing.
+    /// Without `bytes` the span is filled with zeros.
     pub(crate) fn write(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
         self.device.check()?;
         let continues = |last: &Segment| {
@@ -67,7 +71,11 @@ impl<D: Disk> SegmentFiles<D> {
         }
         let name = self.written.1.as_str();
         let position = segment.position(span.first.offset);
-        if let Err(error) = self.disk.append(name, position, bytes) {
+        let written = match bytes.is_empty() && span.first.offset < span.end.offset {
+            true => self.disk.overwrite(name, segment.position(span.end.offset) - 1, &[0]),
+            false => self.disk.append(name, position, bytes),
+        };
+        if let Err(error) = written {
             self.is_closed = self.disk.truncate(name, position).is_err();
             return Err(error);
         }
@@ -109,10 +117,39 @@ impl<D: Disk> SegmentFiles<D> {
         self.filled
     }
 
-    /// Names of the segments that may have unsynced data.
-    pub(crate) fn unsynced(&self) -> Vec<String> {
+    /// Replaces the bytes from `offset` on, and the header of each file that has some of them.
+    pub(crate) fn overwrite(&mut self, mut offset: u64, mut bytes: &[u8]) -> io::Result<()> {
+        self.device.check()?;
+        while let Some(segment) = self.at(offset).copied().filter(|_| !bytes.is_empty()) {
+            let room = usize::try_from(segment.end.offset - offset).unwrap_or(usize::MAX);
+            let (here, rest) = bytes.split_at(bytes.len().min(room));
+            self.restore_header(&segment)?;
+            self.disk.overwrite(&segment.name(), segment.position(offset), here)?;
+            (offset, bytes) = (segment.end.offset, rest);
+        }
+        Ok(())
+    }
+
+    /// Writes the header of a segment again, and lets the next sync include its file.
+    pub(crate) fn restore_header(&mut self, segment: &Segment) -> io::Result<()> {
+        let name = segment.name();
+        self.disk.overwrite(&name, 0, &segment.encode_header())?;
+        if !self.overwritten.contains(&name) {
+            self.overwritten.push(name);
+        }
+        Ok(())
+    }
+
+    /// Names of the segments that a sync which begins now must include.
+    pub(crate) fn take_unsynced(&mut self) -> Vec<String> {
         let lacking = self.segments.iter().rev().take_while(|segment| self.device.lacks(segment));
-        lacking.map(Segment::name).collect()
+        let mut names = Vec::from_iter(lacking.map(Segment::name));
+        for name in std::mem::take(&mut self.overwritten) {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        names
     }
 
     /// Replaces the last segments by copies. The first copy may begin in the middle of an old

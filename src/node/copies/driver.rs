@@ -3,30 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_executor::{
+    ALIVE_PERIOD, Executor, HAND_OVER_MAX, MEMBERS_PERIOD, NEWS_PERIOD, SCRUB_PERIOD,
+};
 use grapevine_gossip::NodeId;
 use grapevine_net::task;
-use grapevine_replication::{Input, Leaving, Output, WAVE_JOBS_MAX};
+use grapevine_replication::{Input, Output, WAVE_JOBS_MAX};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::outputs::Worker;
 use super::{Replication, members, streams};
 use crate::node::registry::Registry;
-
-/// Time between two reports of finished messages.
-const FINISHED_PERIOD: Duration = Duration::from_millis(100);
 
 /// Drives the core for ever: passes in events, and carries out its outputs.
 pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<TcpStream>) {
     let cluster = registry.cluster.clone();
     let (now, grace) = (Instant::now(), registry.init_grace());
     let (look_at, report_at, note_at) = (now, now, now);
-    let worker = Worker::new(Arc::clone(&registry));
     let mut driver = Driver {
         registry,
-        worker,
         look_at,
         report_at,
         note_at,
@@ -67,36 +64,34 @@ pub(crate) async fn hand_over(registry: &Arc<Registry>, deadline: Instant) {
     if !registry.replication.is_active() {
         return;
     }
-    let replication = &registry.replication;
-    for topic in replication.places.topics() {
-        // The next server must not deliver again what was finished a moment ago.
-        topic.end_parts();
-    }
-    registry.save_orders();
-    replication.set_leaving(registry.clock.moment(), Leaving::Stops);
+    registry.executor().begin_stop();
     let is_given = async {
-        // The messages to other nodes wait behind saves.
-        while replication.serves_for_others() || replication.has_work() {
+        while !registry.executor().is_handed_over() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     // The node stops even after a timeout.
     let _ = tokio::time::timeout_at(deadline.min(Instant::now() + HAND_OVER_MAX), is_given).await;
-    let messages = replication.messages_to_hand_over();
+    let messages = registry.replication.messages_to_hand_over();
     if messages > 0 {
         warn!(messages, "messages could not be handed over to a remaining node; keep this disk");
     }
 }
 
-/// Longest time for handing over. It takes a few syncs of small files if other nodes have all
-/// copies.
-const HAND_OVER_MAX: Duration = Duration::from_secs(2);
-
-/// Time between two notes for the next start that this node runs.
-const ALIVE_PERIOD: Duration = Duration::from_secs(60);
+/// Scrubs the replicas for ever. A slow disk holds up only this task.
+pub(crate) async fn scrub(registry: Arc<Registry>) {
+    loop {
+        tokio::time::sleep(SCRUB_PERIOD).await;
+        if registry.replication.is_active() {
+            let registry = Arc::clone(&registry);
+            if let Err(error) = task::blocking(move || registry.executor().scrub()).await {
+                error!(%error, "cannot scrub the replicas");
+            }
+        }
+    }
+}
 
 struct Driver {
-    worker: Worker,
     registry: Arc<Registry>,
     /// When to read the list of members, and when to report finished messages.
     look_at: Instant,
@@ -130,10 +125,11 @@ impl Driver {
             return;
         }
         let now = Instant::now();
-        self.replication().stalls(self.registry.clock.moment());
+        self.replication().replicas.stalls(self.registry.clock.moment());
         if self.report_at <= now {
-            self.report_at = now + FINISHED_PERIOD;
-            for topic in self.replication().places.take_with_news() {
+            self.report_at = now + NEWS_PERIOD;
+            let with_news = std::mem::take(&mut *self.replication().with_news.lock());
+            for topic in with_news {
                 topic.tell_news();
             }
         }
@@ -141,15 +137,12 @@ impl Driver {
             // Time alone ends the retention of a part, so idle topics get a look now and then.
             self.tends_idle_topics = true;
             self.note_at = now + ALIVE_PERIOD;
-            // The next start must know old copies again.
-            if !self.replication().state.lock().core.has_old_copies() {
-                self.registry.note_alive();
-            }
+            self.registry.executor().note_alive();
         }
         if self.look_at <= now {
             let is_draining = self.registry.drain.is_on();
-            self.look_at = now + if is_draining { members::DRAIN_PERIOD } else { members::PERIOD };
-            self.registry.save_orders();
+            self.look_at = now + if is_draining { members::DRAIN_PERIOD } else { MEMBERS_PERIOD };
+            self.registry.executor().save_orders();
             if self.is_in_cluster {
                 members::look(&self.registry);
             }
@@ -161,13 +154,15 @@ impl Driver {
     /// Adds and closes the parts that no output concerns. No output is carried out meanwhile.
     async fn tend_parts(&mut self) {
         let topics = match std::mem::take(&mut self.tends_idle_topics) {
-            true => self.replication().places.topics(),
+            true => self.replication().replicas.topics(),
             false => self.registry.active.list(),
         };
-        let mut chores = self.worker.chores(&topics).into_iter().peekable();
+        let mut chores = self.registry.executor().chores(&topics).into_iter().peekable();
         while chores.peek().is_some() {
-            self.side_by_side(chores.by_ref().take(WAVE_JOBS_MAX).collect(), Worker::do_chore)
-                .await;
+            self.side_by_side(chores.by_ref().take(WAVE_JOBS_MAX).collect(), |it, chore| {
+                it.do_chore(chore)
+            })
+            .await;
         }
     }
 
@@ -195,10 +190,18 @@ impl Driver {
                 }
             };
             match output {
-                Some(output) if self.worker.waits_for(&output) => self.carry_out_wave(output).await,
-                Some(output) => self.worker.carry_out(output),
+                Some(output) if self.waits_for(&output) => self.carry_out_wave(output).await,
+                Some(output) => self.registry.executor().carry_out(output),
                 None => return,
             }
+        }
+    }
+
+    /// Whether an output waits for the device, and not only for the page cache.
+    fn waits_for(&self, output: &Output) -> bool {
+        match output {
+            Output::Write { .. } => self.registry.is_fsync || crate::node::stalls::is_slow(),
+            other => other.is_file_work(),
         }
     }
 
@@ -206,13 +209,17 @@ impl Driver {
     /// syncs in little more than the time of one.
     async fn carry_out_wave(&self, first: Output) {
         let jobs = self.replication().state.lock().core.wave(first, WAVE_JOBS_MAX);
-        self.side_by_side(jobs, Worker::do_job).await;
+        self.side_by_side(jobs, |it, job| it.do_job(job)).await;
     }
 
-    async fn side_by_side<J: Send + 'static>(&self, jobs: Vec<J>, work: fn(&Worker, J)) {
+    async fn side_by_side<J: Send + 'static>(
+        &self,
+        jobs: Vec<J>,
+        work: fn(Executor<'_, Registry>, J),
+    ) {
         let running = Vec::from_iter(jobs.into_iter().map(|job| {
-            let worker = self.worker.clone();
-            task::blocking(move || work(&worker, job))
+            let registry = Arc::clone(&self.registry);
+            task::blocking(move || work(registry.executor(), job))
         }));
         for job in running {
             if let Err(error) = job.await {

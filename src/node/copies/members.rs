@@ -11,10 +11,8 @@ use grapevine_replication::{Input, Member};
 use super::streams::{self, Ends};
 use crate::node::registry::Registry;
 
-/// Time between two calls of `look`.
-pub(super) const PERIOD: Duration = Duration::from_secs(1);
-
-/// The same during a drain. A node must see that its partner leaves too, before it relies on it.
+/// Time between two calls of `look` during a drain. A node must see that its partner leaves too,
+/// before it relies on it.
 pub(super) const DRAIN_PERIOD: Duration = Duration::from_millis(200);
 
 /// Tells the core which members are alive, and opens missing streams.

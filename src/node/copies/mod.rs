@@ -1,50 +1,36 @@
-//! Copies on other nodes: the shell of [`grapevine_replication`].
+//! Copies on other nodes: the streams, tasks and timers around [`grapevine_executor`].
 //!
-//! ```text
-//! publisher -- Topic::publish --> begin, appended --+        +--> streams ==> other nodes
-//! /replicas, members, clock ------------------------+-> core |
-//! other nodes ==> streams -- frames ----------------+        +--> driver: files, topics
-//! ```
 //! The driver carries out the core's outputs, in order. In a cluster whose nodes all have
 //! `-replicas=1`, there is no stream, no timer and no file for copies.
 
+mod awaited;
 mod driver;
-mod load;
+mod host;
 mod members;
-mod orders;
-mod outputs;
-mod places;
-mod salvage;
-mod serve;
 mod streams;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
-use grapevine_broker::{NewPart, PartNews};
+use grapevine_executor::{Executor, Replicas};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::documents::MemberState;
-use grapevine_protocol::{ChannelName, Moment, TopicName, is_ephemeral};
+use grapevine_protocol::{Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
-    Chapter, Config, Figures, Holding, Input, Leaving, Replicator, Report, Role, Summary, TooFew,
-    Wanted,
+    Config, DamageSummary, Figures, Input, Replicator, Report, Subject, Summary, Wanted,
 };
-use grapevine_storage::Cursor;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::places::Places;
 use self::streams::Streams;
 use super::registry::Registry;
+use super::topic::Topic;
 use crate::config::ReplicasRule;
 
-pub(crate) use self::driver::{hand_over, run};
-pub(crate) use self::places::{Awaited, Place};
-
-/// Gossip declares no node dead that has stood still for a shorter time.
-const STALL_MIN: Duration = Duration::from_secs(2);
+pub(crate) use self::awaited::Awaited;
+pub(crate) use self::driver::{hand_over, run, scrub};
 
 /// `-replicas` and related flags.
 #[derive(Clone, Debug)]
@@ -63,20 +49,14 @@ pub(crate) struct Replication {
     me: NodeId,
     epoch: u64,
     state: Mutex<Locked>,
-    places: Places,
+    replicas: Replicas<Topic>,
+    /// The topics that may have news for their copies, each once.
+    with_news: Mutex<Vec<Arc<Topic>>>,
     /// Wakes the driver.
     has_work: Notify,
     /// Whether there is anything to do: copies are wanted, or are here, or another node may send
     /// some.
     is_active: AtomicBool,
-    /// Whether the file lacks new wishes.
-    has_new_wishes: AtomicBool,
-    /// Whether the file lacks new orders.
-    has_new_orders: AtomicBool,
-    /// Chapters that are not served, because their topic was deleted after their last message.
-    deleted: Mutex<BTreeMap<Chapter, serve::Deleted>>,
-    /// When this process last ran, and how often it has stood still.
-    awake: Mutex<(Option<Moment>, u64)>,
     /// Publishes by what became of them: all copies stored, fewer, or too few.
     outcomes: [AtomicU64; 3],
 }
@@ -92,17 +72,14 @@ impl Replication {
         let core = Replicator::new(me, epoch, options.config);
         let is_on = ReplicasRule::most_replicas(&options.replicas) > 1;
         Self {
+            replicas: Replicas::new(me, options.config),
             options,
             me,
             epoch,
             state: Mutex::new(Locked { core, streams: Streams::default() }),
-            places: Places::default(),
+            with_news: Mutex::default(),
             has_work: Notify::new(),
             is_active: AtomicBool::new(is_on),
-            has_new_wishes: AtomicBool::new(false),
-            has_new_orders: AtomicBool::new(false),
-            deleted: Mutex::default(),
-            awake: Mutex::default(),
             outcomes: Default::default(),
         }
     }
@@ -140,62 +117,19 @@ impl Replication {
         min > 1 && self.state.lock().core.candidates(now).len() + 1 < min
     }
 
-    /// The places of all chapters.
-    pub(crate) const fn places(&self) -> &Places {
-        &self.places
+    /// The state of the executor.
+    pub(crate) const fn replicas(&self) -> &Replicas<Topic> {
+        &self.replicas
+    }
+
+    /// Notes that a topic may have news for its copies.
+    pub(crate) fn note_news(&self, topic: &Arc<Topic>) {
+        self.with_news.lock().push(Arc::clone(topic));
     }
 
     /// Passes an input to the core, and wakes the driver.
     pub(crate) fn tell(&self, now: Moment, input: Input<'_>) {
         self.state.lock().core.handle(now, input);
-        self.has_work.notify_one();
-    }
-
-    /// Begins a chapter.
-    ///
-    /// # Errors
-    ///
-    /// [`TooFew`] if too few nodes are in reach.
-    pub(crate) fn begin(
-        &self,
-        now: Moment,
-        topic: &TopicName,
-        part: &NewPart,
-        wanted: Wanted,
-    ) -> Result<Chapter, TooFew> {
-        let begun = self.state.lock().core.begin(now, topic, (&part.listed, part.is_early), wanted);
-        self.has_work.notify_one();
-        begun
-    }
-
-    /// See [`Replicator::list`].
-    pub(crate) fn list(
-        &self,
-        now: Moment,
-        chapter: &Chapter,
-        channel: &ChannelName,
-        first: u64,
-    ) -> bool {
-        let is_listed = self.state.lock().core.list(now, chapter, channel, first);
-        self.has_work.notify_one();
-        is_listed
-    }
-
-    /// Tells the core what has happened to a chapter in its topic.
-    pub(crate) fn tell_news(&self, now: Moment, chapter: &Chapter, news: PartNews) {
-        let core = &mut self.state.lock().core;
-        if let Some(end) = news.ended {
-            core.handle(now, Input::Ended { chapter, end });
-        }
-        for (channel, done) in &news.finished {
-            core.handle(now, Input::Finished { chapter, channel, done });
-        }
-        for (channel, tries) in news.tried {
-            core.handle(now, Input::Tried { chapter, channel: &channel, tries });
-        }
-        if news.must_save {
-            core.handle(now, Input::Keep(chapter));
-        }
         self.has_work.notify_one();
     }
 
@@ -209,65 +143,9 @@ impl Replication {
         self.state.lock().core.has_older_member()
     }
 
-    /// See [`Replicator::is_durable`].
-    pub(crate) fn is_durable(&self, chapter: &Chapter, seqs: Range<u64>, min: usize) -> bool {
-        self.state.lock().core.is_durable(chapter, seqs, min)
-    }
-
-    /// Notes that this process runs. Returns how often it has stood still for so long that another
-    /// node may have taken its chapters over.
-    pub(crate) fn stalls(&self, now: Moment) -> u64 {
-        let (last, stalls) = &mut *self.awake.lock();
-        *stalls += u64::from(last.is_some_and(|last| now.since(last) >= STALL_MIN));
-        *last = (*last).max(Some(now));
-        *stalls
-    }
-
-    /// Tells the core that a topic was deleted.
-    pub(crate) fn topic_deleted(&self, now: Moment, topic: &TopicName) {
-        if self.is_active() {
-            self.tell(now, Input::Deleted(topic));
-        }
-    }
-
-    /// Claims the chapters of `node`, which never returns. Returns their number.
-    pub(crate) fn serve_chapters_of(&self, now: Moment, node: NodeId) -> usize {
-        let is_served =
-            |report: &&Report| report.claim.node == node || node == self.me && report.is_old;
-        let count = self.report().iter().filter(is_served).count();
-        self.tell(now, Input::Dead(node));
-        count + self.allow_deleted(now, node)
-    }
-
-    /// Forgets a node that never comes back. Returns the known number of chapters that it served.
-    pub(crate) fn forget(&self, now: Moment, node: NodeId) -> usize {
-        let has_claim = |report: &&Report| report.claim.node == node;
-        let count = self.report().iter().filter(has_claim).count();
-        self.tell(now, Input::Forget(node));
-        count
-    }
-
-    /// Tells the core whether this node stops or drains.
-    pub(crate) fn set_leaving(&self, now: Moment, leaving: Leaving) {
-        if self.is_active() {
-            self.tell(now, Input::Leaving(leaving));
-        }
-    }
-
-    /// Whether outputs of the core wait for the driver.
-    fn has_work(&self) -> bool {
-        self.state.lock().core.has_work()
-    }
-
-    /// Whether this node serves unfinished messages that another node could serve.
-    fn serves_for_others(&self) -> bool {
-        self.report().iter().any(|report| {
-            let has_all = |holding: &Holding| {
-                holding.is_in_reach && holding.records.is_some_and(|has| has >= report.records)
-            };
-            let is_open = report.finished < report.records;
-            report.role == Role::Serving && is_open && report.holders.values().any(has_all)
-        })
+    /// See [`Replicator::damage`].
+    pub(crate) fn damage(&self) -> DamageSummary {
+        self.state.lock().core.damage()
     }
 
     /// See [`Replicator::messages_to_hand_over`].
@@ -283,12 +161,6 @@ impl Replication {
     /// A report on each copy of this node.
     pub(crate) fn report(&self) -> Vec<Report> {
         self.state.lock().core.report()
-    }
-
-    /// Number of nodes that have a chapter up to `end`. `None`: the chapter is finished and
-    /// forgotten.
-    pub(crate) fn copies_of(&self, chapter: &Chapter, end: Cursor) -> Option<usize> {
-        self.state.lock().core.copies_of(chapter, end.seq)
     }
 
     /// The copies of all messages that this node serves, by topic.
@@ -314,6 +186,42 @@ impl Replication {
 }
 
 impl Registry {
+    /// Works on the replicas of this node.
+    pub(crate) const fn executor(&self) -> Executor<'_, Self> {
+        Executor::new(self)
+    }
+
+    /// Loads all chapters from the disk, at the start.
+    ///
+    /// # Errors
+    ///
+    /// When a file cannot be read.
+    pub(crate) fn load_chapters(&self) -> io::Result<()> {
+        let in_data_path = |error: io::Error| {
+            io::Error::new(error.kind(), format!("{}: {error}", self.data_path().dir().display()))
+        };
+        let has_chapters = self.executor().load_chapters().map_err(in_data_path)?;
+        let has_wishes = self.replication.state.lock().core.wishes().next().is_some();
+        if has_chapters || has_wishes || self.policies.policies().has_copies() {
+            self.keep_copies();
+        }
+        Ok(())
+    }
+
+    /// Tells all nodes with copies of a pause, of its end, or of a deletion.
+    pub(crate) fn order(&self, subject: &Subject, is_paused: bool) {
+        if self.replication.is_active() {
+            self.executor().order(subject, is_paused);
+        }
+    }
+
+    /// Sets the number of copies of a topic, at every node; 0: as policies and flags say.
+    /// Returns `false` if there are too many such topics.
+    pub(crate) fn wish_for_copies(&self, topic: &TopicName, replicas: u8) -> bool {
+        self.keep_copies(); // so that other nodes hear of the wish
+        self.executor().set_factor(topic, replicas)
+    }
+
     /// Whether a node that leaves has a reason to wait: another node may take messages that only
     /// nodes which leave have. A node that is down, and has not said goodbye, may come back.
     pub(crate) fn is_handing_over(&self) -> bool {
@@ -344,7 +252,7 @@ impl Registry {
             return;
         }
         if self.drain.is_on() {
-            self.replication.set_leaving(self.clock.moment(), Leaving::Drains);
+            self.executor().set_draining(true);
         }
         self.replication.has_work.notify_one();
     }

@@ -27,7 +27,9 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
     json(&ReplicasDocument {
         node: replication.identity().0.to_string(),
         copies_missing: replication.messages_short_of_copies(),
-        chapters: wanted.map(|it| document(replication.is_deleted(&it.chapter), it)).collect(),
+        chapters: wanted
+            .map(|it| document(replication.replicas().is_deleted(&it.chapter), it))
+            .collect(),
     })
 }
 
@@ -36,7 +38,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
 pub(super) async fn serve(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     let registry = &node.registry;
-    let chapters = registry.replication.serve_chapters_of(registry.clock().moment(), id);
+    let chapters = registry.executor().serve_chapters_of(id);
     Ok(json(&serde_json::json!({ "chapters": chapters })))
 }
 
@@ -49,7 +51,7 @@ pub(super) async fn forget(State(node): State<Arc<Node>>, query: Query) -> Outco
         return Err(NODE_IS_ALIVE);
     }
     registry.cluster().handle().forget(id);
-    let chapters = registry.replication.forget(registry.clock().moment(), id);
+    let chapters = registry.executor().forget_node(id);
     Ok(json(&serde_json::json!({ "chapters": chapters })))
 }
 

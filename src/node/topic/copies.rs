@@ -3,15 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-use grapevine_broker::{Copier, NewPart, Now, PublishError, Wakes};
-use grapevine_protocol::ChannelName;
+use grapevine_broker::{Now, PublishError};
+use grapevine_executor::{TopicCopier, TopicFlags};
 use grapevine_protocol::documents::ReplicationStats;
-use grapevine_replication::{Chapter, Input, Summary, TooFew, Wanted};
-use grapevine_storage::{Batch, Cursor, DirDisk, Log, PartId, PartName};
+use grapevine_replication::{Summary, Wanted};
+use grapevine_storage::{Batch, Cursor, PartId};
 use tracing::{info, warn};
 
 use super::{Core, StoreError, Topic, files};
 use crate::node::copies::Awaited;
+use crate::node::registry::Registry;
+
+/// The copier of a topic of this node.
+pub(super) type NodeCopier<'a> = TopicCopier<'a, Registry>;
 
 /// Where a batch was stored, for [`Topic::kept`].
 #[derive(Clone)]
@@ -29,6 +33,11 @@ pub struct Stored {
 impl Stored {
     pub(super) const fn without_copies(part: PartId, end: Cursor) -> Self {
         Self { part, end, awaited: None, firsts: Vec::new(), repeated_ids: Vec::new() }
+    }
+
+    /// What to wait for after the last append of `copier`.
+    pub(super) fn with_copies(stored: grapevine_broker::Stored, copier: &NodeCopier<'_>) -> Self {
+        Self { awaited: copier.waiters(), ..Self::without_copies(stored.part, stored.end) }
     }
 
     /// The same for a batch that had repeats.
@@ -49,12 +58,9 @@ impl Stored {
 pub(super) struct Copies {
     /// Number of nodes that should have each message.
     replicas: AtomicU8,
-    /// Whether the topic ever had a part with copies.
-    pub(super) is_used: AtomicBool,
+    pub(super) flags: TopicFlags,
     /// Whether anything has happened since the last news.
     pub(super) has_news: AtomicBool,
-    /// How often the process had stood still at the last publish.
-    stalls: AtomicU64,
     /// Number of publishes with all copies, with fewer, and with too few.
     outcomes: [AtomicU64; 3],
     /// Whether the last publish had fewer copies than wanted.
@@ -72,82 +78,9 @@ impl Copies {
     }
 }
 
-/// The node as the [`Copier`] of a topic. New records go out when it is dropped, so drop it after
-/// the topic's lock.
-pub(super) struct NodeCopier<'a> {
-    topic: &'a Arc<Topic>,
-    now: Now,
-    appended: Option<(Chapter, Cursor, Option<Arc<Awaited>>)>,
-}
-
-impl Copier<DirDisk> for NodeCopier<'_> {
-    fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<DirDisk>), PublishError> {
-        let (topic, registry, now) = (self.topic, &self.topic.registry, self.now.mono);
-        let begun = registry.replication.begin(now, &topic.name, part, topic.wanted());
-        let chapter = begun.map_err(|TooFew| PublishError::TooFew)?;
-        let options = registry.file_options(&topic.name);
-        let options = if part.is_side { options.side } else { options.log };
-        let ended = Input::Ended { chapter: &chapter, end: Cursor::default() };
-        let (log, _) = Log::open(topic.part_disk(chapter.name()), options)
-            .inspect_err(|_| registry.replication.tell(now, ended))?;
-        topic.copies.is_used.store(true, Ordering::Relaxed);
-        registry.replication.places().begin(&chapter, topic);
-        Ok((chapter.name(), log))
-    }
-
-    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
-        let chapter = Chapter::of(&self.topic.name, part);
-        self.topic.registry.replication.list(self.now.mono, &chapter, channel, first)
-    }
-
-    fn appended(&mut self, part: PartName, end: Cursor) {
-        let chapter = Chapter::of(&self.topic.name, part);
-        let awaited = self.topic.registry.replication.places().awaited(&chapter);
-        self.appended = Some((chapter, end, awaited));
-    }
-
-    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize> {
-        self.topic.registry.replication.copies_of(&Chapter::of(&self.topic.name, part), end)
-    }
-}
-
-impl NodeCopier<'_> {
-    /// Publishes into the open part.
-    pub(super) fn publish(
-        &mut self,
-        core: &mut Core,
-        batch: &mut Batch,
-        wakes: &mut Wakes,
-    ) -> Result<Stored, PublishError> {
-        let (topic, now) = (self.topic, self.now);
-        // Another node may have taken the open part over. Messages added to it would go there.
-        let stalls = topic.registry.replication.stalls(now.mono);
-        if topic.copies.stalls.swap(stalls, Ordering::Relaxed) != stalls {
-            core.end_parts();
-        }
-        let stored = core.publish_with_copies(batch, &topic.registry.ids, now, wakes, self)?;
-        Ok(self.awaited(stored))
-    }
-
-    /// What to wait for after the last append.
-    pub(super) fn awaited(&self, stored: grapevine_broker::Stored) -> Stored {
-        let awaited = self.appended.as_ref().and_then(|(_, _, awaited)| awaited.clone());
-        Stored { awaited, ..Stored::without_copies(stored.part, stored.end) }
-    }
-}
-
-impl Drop for NodeCopier<'_> {
-    fn drop(&mut self) {
-        if let Some((chapter, end, _)) = &self.appended {
-            let appended = Input::Appended { chapter, end: *end };
-            self.topic.registry.replication.tell(self.now.mono, appended);
-        }
-    }
-}
-
 impl Topic {
-    pub(super) const fn copier<'a>(self: &'a Arc<Self>, now: Now) -> NodeCopier<'a> {
-        NodeCopier { topic: self, now, appended: None }
+    pub(super) fn copier<'a>(self: &'a Arc<Self>, now: Now) -> NodeCopier<'a> {
+        self.registry.executor().copier(self, now)
     }
 
     /// The wanted and the smallest number of copies of a publish.
@@ -175,7 +108,7 @@ impl Topic {
         if !self.name.is_ephemeral() && is_new() {
             let topic = &self.name;
             info!(%topic, replicas, "replication factor changed");
-            self.end_parts();
+            self.registry.executor().end_parts(self);
         }
     }
 
@@ -202,7 +135,7 @@ impl Topic {
             if !self.registry.is_fsync || part == PartId::SIDE {
                 return Ok(());
             }
-            let synced = awaited.as_ref().map_or(&self.synced, |awaited| &awaited.synced);
+            let synced = awaited.as_ref().map_or(&self.synced, |awaited| awaited.synced());
             files::sync_through(self, synced, (part, end)).await.map_err(PublishError::Disk)
         };
         let Some(awaited) = &awaited else { return Ok(syncing.await?) };

@@ -131,7 +131,7 @@ impl Topic {
         self.change(|_, _, _| ());
         // Consumers wake after the save, so that each message is stored before it is finished.
         wakes.wake();
-        Ok(given?.map(|stored| copier.awaited(stored)))
+        Ok(given?.map(|stored| super::Stored::with_copies(stored, &copier)))
     }
 
     /// The notes of older builds about letters, by their ids. Damaged lines are left out.

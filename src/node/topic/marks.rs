@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use grapevine_broker::{Marker, Named, OnceFigures, PublishError, Stored};
+use grapevine_executor::Originals;
 use grapevine_net::task;
 use grapevine_replication::Chapter;
-use grapevine_storage::{Batch, Cursor, PartName};
+use grapevine_storage::{Batch, PartName};
 use parking_lot::RwLock;
 use tracing::warn;
 
@@ -107,23 +108,9 @@ impl Topic {
         self.core.recall_ids(self.now())
     }
 
-    /// Whether the topic must know at a start which parts it delivered.
-    pub(crate) fn minds_parts(&self) -> bool {
-        self.core.minds_parts()
-    }
-
     /// Whether any channel has `in_order`.
     pub(crate) fn is_ordered(&self) -> bool {
         self.core.lock().is_ordered()
-    }
-
-    /// Notes such a part.
-    ///
-    /// # Errors
-    ///
-    /// Its log cannot be read.
-    pub(crate) fn found_part(&self, name: PartName) -> io::Result<()> {
-        self.core.found_part(name, self.part_disk(name), self.now())
     }
 
     /// Waits until the first messages with the `ids` of repeats are as safe as an `OK` promises, as
@@ -152,56 +139,28 @@ impl Topic {
         first: Stored,
         ids: &[u128],
     ) -> Result<Stored, StoreError> {
-        let replication = &self.registry.replication;
-        let chapter = Chapter::of(&self.name, name);
-        let min = usize::from(self.wanted().min);
-        let awaited = replication.places().awaited(&chapter);
-        let was_acknowledged = async |end: Cursor| match &awaited {
-            Some(awaited) => awaited.copies(end).await >= min,
-            None => false,
-        };
-        if was_acknowledged(first.end).await {
-            return Ok(first);
+        let waiters = self.registry.replication.replicas().waiters(&Chapter::of(&self.name, name));
+        // The original may be on its way to the replicas right now.
+        if let Some(waiters) = waiters {
+            waiters.copies(first.end).await;
         }
-        for _ in 0..COPIES_LOOKS.0 {
-            let now =
-                self.core.lock().firsts_of_repeats().into_iter().find(|it| it.name == Some(name));
-            // Otherwise the part is finished, or another node has it.
-            let Some(now) = now else { return Ok(Stored { end: Cursor::default(), ..first }) };
-            if now.part.has_copies() {
-                if replication.is_durable(&chapter, 0..first.end.seq, min) {
-                    return Ok(now);
-                }
-                // Other messages of the chapter may never get their replicas.
-                let mut are_durable = true;
-                for seq in self.find_originals(name, now.end, ids).await? {
-                    are_durable = are_durable
-                        && (replication.is_durable(&chapter, seq..seq + 1, min)
-                            || was_acknowledged(Cursor { seq: seq + 1, offset: 0 }).await);
-                }
-                if are_durable {
-                    return Ok(now);
+        let mut looks = 0;
+        while looks < COPIES_LOOKS.0 {
+            match self
+                .registry
+                .executor()
+                .originals(self, first, ids)
+                .map_err(PublishError::Disk)?
+            {
+                Originals::Safe(place) => return Ok(place),
+                Originals::Searching => tokio::task::yield_now().await,
+                Originals::Unsafe => {
+                    looks += 1;
+                    tokio::time::sleep(COPIES_LOOKS.1).await;
                 }
             }
-            tokio::time::sleep(COPIES_LOOKS.1).await;
         }
         Err(StoreError::TooFewCopies)
-    }
-
-    /// The seqs of the unfinished records of a chapter that have one of `ids`.
-    async fn find_originals(
-        &self,
-        name: PartName,
-        end: Cursor,
-        ids: &[u128],
-    ) -> Result<Vec<u64>, PublishError> {
-        loop {
-            let found = self.core.lock().find_originals(name, end, ids)?;
-            match found {
-                Some(seqs) => return Ok(seqs),
-                None => tokio::task::yield_now().await,
-            }
-        }
     }
 
     /// `None` if no policy marks the topic's messages.

@@ -141,7 +141,7 @@ impl Topic {
         wakes: &mut Wakes,
     ) -> Result<Stored, PublishError> {
         let stored = match copier {
-            Some(copier) => copier.publish(core, batch, wakes)?,
+            Some(copier) => Stored::with_copies(copier.publish(core, batch, wakes)?, copier),
             None => {
                 let end = core.publish(batch, &self.registry.ids, now, wakes)?;
                 Stored::without_copies(PartId::OWN, end)

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use grapevine_protocol::ChannelName;
-use grapevine_replication::Leaving;
 use grapevine_storage::{DataPath, Lock};
 use serde::Serialize;
 use tokio::sync::Notify;
@@ -130,11 +129,14 @@ impl Registry {
     }
 
     fn set_drain(&self, is_on: bool, exits_when_empty: bool) {
+        // Publishes are refused for as long as chapters may be handed over.
+        self.drain.is_on.fetch_or(is_on, Ordering::AcqRel);
+        if self.replication.is_active() {
+            self.executor().set_draining(is_on);
+        }
         self.drain.is_on.store(is_on, Ordering::Release);
         self.drain.exits_when_empty.store(exits_when_empty, Ordering::Release);
         self.cluster().handle().write(|own| own.set_draining(is_on));
-        let leaving = if is_on { Leaving::Drains } else { Leaving::No };
-        self.replication.set_leaving(self.clock.moment(), leaving);
         self.drain.changed.notify_one();
     }
 

@@ -271,6 +271,17 @@ impl Registry {
         Backlog { unfinished, only_here: only_here.min(unfinished) }
     }
 
+    /// The sentence about unfinished messages that are damaged in this node's replicas.
+    fn damage_trouble(&self) -> Option<String> {
+        let damage = self.replication.damage();
+        let outlook = match damage.unrepairable {
+            0 => "they are being fetched from another replica",
+            _ => "they wait for an absent node with another replica; check this disk",
+        };
+        let messages = counted(damage.messages, "damaged message");
+        (damage.messages > 0).then(|| format!("its replicas have {messages}; {outlook}"))
+    }
+
     /// What an operator should know about the node itself, one sentence each. `unfinished`: its
     /// messages.
     pub(crate) fn troubles(&self, unfinished: u64) -> Vec<OwnTrouble> {
@@ -297,6 +308,7 @@ impl Registry {
             refused.map(|caller| (Kind::WrongKey, wrong_key(caller))),
             (!is_ok).then(|| (Kind::Storage, storage())),
             self.why_alone().map(|text| (Kind::Alone, text)),
+            self.damage_trouble().map(|text| (Kind::Damaged, text)),
             (missing > 0).then(|| (Kind::Copies, copies())),
             (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
             self.drain.is_on().then(|| {

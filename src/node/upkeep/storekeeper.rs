@@ -105,7 +105,7 @@ fn see_what_is_over(registry: &Registry) {
         let Some(topic) = topic else { continue };
         let can_try = match task {
             Task::Create | Task::Write => true,
-            Task::Copy => !registry.replication.places().has_doubt(&topic),
+            Task::Copy => !registry.replication.replicas().has_doubt(&topic),
             Task::Sync | Task::Checkpoint | Task::Move | Task::Ids => false,
         };
         if can_try {
@@ -129,7 +129,7 @@ pub(crate) async fn run_syncs(registry: Arc<Registry>, sync_timeout: Duration) {
             for_each(&topics, |topic| {
                 topic.sync_now();
             });
-            syncing.sync_copies();
+            syncing.executor().sync_replicas();
         });
         if let Err(error) = synced.await {
             error!(%error, "background sync failed");

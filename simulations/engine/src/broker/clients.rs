@@ -57,11 +57,19 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Ends every connection to a node. Returns the ended connections.
-    pub(crate) fn hang_up(&mut self, node: usize) -> Vec<(u64, Conn)> {
+    /// Ends the connections to a node that `is_meant` selects. Returns them.
+    pub(crate) fn hang_up(
+        &mut self,
+        node: usize,
+        is_meant: impl Fn(&Conn) -> bool,
+    ) -> Vec<(u64, Conn)> {
         let all = (node, 0)..=(node, u64::MAX);
-        let ended: Vec<(u64, Conn)> =
-            self.conns.range(all).map(|(&(_, number), &conn)| (number, conn)).collect();
+        let ended: Vec<(u64, Conn)> = self
+            .conns
+            .range(all)
+            .filter(|(_, conn)| is_meant(conn))
+            .map(|(&(_, number), &conn)| (number, conn))
+            .collect();
         for (number, conn) in &ended {
             self.conns.remove(&(node, *number));
             if let Some(consumer) = self.consumers.get_mut(conn.consumer as usize) {

@@ -1,7 +1,9 @@
-//! The messages of brokers with copies, and checks of the rules R1 to R9.
+//! The messages of brokers with copies, and checks of the rules R1 to R11.
 //!
 //! The rules M1 to M7 check each broker alone. With copies, any node may deliver a message, so
 //! these rules check all brokers together. A message that was moved has several places.
+
+mod order;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +30,12 @@ struct Message {
     promised: usize,
     /// Number of copies that faults have destroyed.
     lost: usize,
+    /// Whether a fault has destroyed the last readable one.
+    was_unreadable: bool,
+    /// The node that got the message from its publisher, and the topic.
+    home: (usize, u32),
+    /// Whether an operator has deleted that topic there since.
+    outlived_its_topic: bool,
     /// Channels that must get the message; empty if the topic had none.
     channels: BTreeSet<u32>,
     got: BTreeSet<u32>,
@@ -42,6 +50,7 @@ pub(crate) struct CopyLedger {
     known: BTreeMap<(usize, Chapter), Done>,
     /// What each process has delivered.
     pub(crate) handed: Handed,
+    order: order::Order,
     /// Messages acknowledged with fewer copies than wanted.
     pub(crate) degraded: u64,
     /// Messages delivered again after a FIN.
@@ -69,7 +78,7 @@ impl CopyLedger {
     pub(crate) fn stored(
         &mut self,
         numbers: &[u64],
-        (chapter, first): (&Chapter, u64),
+        (home, chapter, first): ((usize, u32), &Chapter, u64),
         channels: &[u32],
         due: (i64, u64),
     ) {
@@ -79,10 +88,14 @@ impl CopyLedger {
                 due,
                 promised: 0,
                 lost: 0,
+                was_unreadable: false,
+                outlived_its_topic: false,
+                home,
                 channels: channels.iter().copied().collect(),
                 got: BTreeSet::new(),
                 finished: BTreeSet::new(),
             };
+            self.order.stored(number, &message);
             self.messages.insert(number, message);
         }
     }
@@ -104,9 +117,12 @@ impl CopyLedger {
     }
 
     /// Notes that a node begins or ceases to deliver a chapter.
-    pub(crate) fn server_changed(&mut self, node: usize, chapter: &Chapter) {
+    pub(crate) fn server_changed(&mut self, node: usize, chapter: &Chapter, is_planned: bool) {
         let is_there = |message: &Message| message.places.iter().any(|(of, _)| of == chapter);
         self.handed.forget(node, |number| self.messages.get(&number).is_none_or(is_there));
+        if !is_planned {
+            self.order.forget_turns(|turn| turn.is_at(node));
+        }
     }
 
     /// Notes that publishers got an OK.
@@ -114,7 +130,8 @@ impl CopyLedger {
         self.degraded += if copies < replicas { numbers.len() as u64 } else { 0 };
         for number in numbers {
             if let Some(message) = self.messages.get_mut(number) {
-                message.promised = copies.min(replicas);
+                // What was destroyed before its answer was never promised.
+                message.promised = if message.was_unreadable { 0 } else { copies.min(replicas) };
             }
         }
     }
@@ -127,10 +144,16 @@ impl CopyLedger {
         }
     }
 
+    /// Notes that a node keeps nothing of a chapter. An old disk may bring the chapter back.
+    pub(crate) fn forgotten(&mut self, node: usize, chapter: &Chapter) {
+        self.known.remove(&(node, chapter.clone()));
+    }
+
     /// Forgets the answers to a process that ended. The next process asks again before it serves.
     pub(crate) fn ended(&mut self, node: usize) {
         self.known.retain(|(of, _), _| *of != node);
         self.handed.forget(node, |_| true);
+        self.order.forget_turns(|turn| turn.is_at(node));
     }
 
     /// Checks that a consumer may get a message, and notes it.
@@ -187,22 +210,50 @@ impl CopyLedger {
         }
     }
 
-    /// Counts the copies that a disk had before a fault and lacks afterwards.
-    pub(crate) fn disk_changed(&mut self, before: &Records, after: &Records) {
-        for (_, number) in before.iter().filter(|(place, _)| !after.contains_key(place)) {
-            if let Some(message) = self.messages.get_mut(number) {
-                message.lost += 1;
-                let is_owed = !message.channels.is_subset(&message.finished);
-                let is_gone = message.promised > 0 && message.lost == message.promised && is_owed;
-                self.lost_allowed += u64::from(is_gone);
+    /// Notes that an operator has deleted channels at a node, with their messages in `chapters`.
+    pub(crate) fn deleted(
+        &mut self,
+        node: usize,
+        chapters: &[Chapter],
+        is_deleted: impl Fn(u32) -> bool,
+    ) {
+        for message in self.messages.values_mut() {
+            if message.places.iter().any(|(chapter, _)| chapters.contains(chapter)) {
+                message.channels.retain(|channel| !is_deleted(*channel));
+            }
+        }
+        self.handed.forget(node, |_| true);
+        self.order.forget_turns(|turn| turn.is_at(node));
+    }
+
+    /// Counts the copies that a disk had before a fault and lacks afterwards. `stores`: all disks.
+    pub(crate) fn disk_changed(&mut self, before: &Records, after: &Records, stores: &[&Store]) {
+        let mut readable: BTreeMap<Chapter, BTreeSet<u64>> = BTreeMap::new();
+        for (_, number) in before.iter().filter(|(place, number)| after.get(place) != Some(number))
+        {
+            let Some(message) = self.messages.get_mut(number) else { continue };
+            message.lost += 1;
+            let mut is_readable_in = |chapter: &Chapter| {
+                let read =
+                    || stores.iter().flat_map(|it| records_in(it, [chapter.clone()]).into_values());
+                readable.entry(chapter.clone()).or_insert_with(|| read().collect()).contains(number)
+            };
+            // A message that was moved is finished in some of its places, so each one counts.
+            let is_gone = !message.places.iter().all(|(chapter, _)| is_readable_in(chapter));
+            if is_gone && !std::mem::replace(&mut message.was_unreadable, true) {
+                let is_owed =
+                    message.promised > 0 && !message.channels.is_subset(&message.finished);
+                self.lost_allowed += u64::from(is_owed);
             }
         }
     }
 
-    /// R2: every message that was not lost with its disks has reached all channels.
+    /// R2: every message has reached all channels, unless faults have destroyed as many replicas as
+    /// it was promised, and have left no readable one.
     pub(crate) fn all_delivered(&self) -> Result {
         for (number, message) in &self.messages {
-            let is_owed = message.promised > message.lost;
+            let is_owed =
+                message.promised > message.lost || message.promised > 0 && !message.was_unreadable;
             let missing = message.channels.iter().find(|channel| !message.got.contains(channel));
             if let Some(channel) = missing.filter(|_| is_owed) {
                 let (Message { promised, lost, .. }, (chapter, seq)) =
@@ -253,13 +304,31 @@ pub(crate) fn records_in(store: &Store, chapters: impl IntoIterator<Item = Chapt
     records
 }
 
-/// R1: no two disks have different messages for one record.
-pub(crate) fn is_one_message_each<'a>(stores: impl Iterator<Item = &'a Store>) -> Result {
+/// R10: no replica lacks a record that a channel needs, and that another disk has. `replicas`: for
+/// each node its records, and the places that its replicator takes to be needed and there.
+pub(crate) fn are_whole(replicas: &[(Records, Vec<(Chapter, u64)>)]) -> Result {
+    for (node, (records, needed)) in replicas.iter().enumerate() {
+        let is_elsewhere =
+            |place: &&(Chapter, u64)| replicas.iter().any(|(all, _)| all.contains_key(place));
+        let mut lacking = needed.iter().filter(|place| !records.contains_key(place));
+        if let Some((chapter, seq)) = lacking.find(is_elsewhere) {
+            return Err(violation("R10", "whole", node, format!("chapter={chapter} record={seq}")));
+        }
+    }
+    Ok(())
+}
+
+/// R1: no two disks have different messages for one record. `is_reused`: whether the writer of a
+/// chapter has gone back to a snapshot. R2 covers the messages of such chapters.
+pub(crate) fn is_one_message_each<'a>(
+    stores: impl Iterator<Item = &'a Store>,
+    is_reused: impl Fn(&Chapter) -> bool,
+) -> Result {
     let mut all = Records::new();
     for (node, store) in stores.enumerate() {
         for ((chapter, seq), number) in records(store) {
             let other = *all.entry((chapter.clone(), seq)).or_insert(number);
-            if other != number {
+            if other != number && !is_reused(&chapter) {
                 let what = format!("chapter={chapter} record={seq} messages={number},{other}");
                 return Err(violation("R1", "one-writer", node, what));
             }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{
-    DeadLetter, MessageState, Now, Overflow, Pattern, PeekLimits, Policies, Policy, Rules, Topic,
-    Wakes,
+    DeadLetter, Fields, MessageState, Now, Overflow, Pattern, PeekLimits, Pointer, Policies,
+    Policy, Rules, Topic, Wakes,
 };
 use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 
@@ -41,7 +41,7 @@ pub(crate) fn rules(policy: &str) -> Rules {
 }
 
 /// One policy for all queues.
-pub(crate) fn policies(rules: Rules) -> Arc<Policies> {
+pub(crate) fn policies(rules: Rules, has_json_bodies: bool) -> Arc<Policies> {
     if rules == Rules::default() {
         return Arc::default();
     }
@@ -50,7 +50,10 @@ pub(crate) fn policies(rules: Rules) -> Arc<Policies> {
         topic: any(),
         channel: None,
         rules,
-        fields: Default::default(),
+        fields: match has_json_bodies {
+            true => Fields { key: Pointer::new("/key"), id: Pointer::new("/id") },
+            false => Fields::default(),
+        },
     }]))
 }
 
@@ -150,7 +153,19 @@ fn left(core: &mut Topic<MemoryDisk>, channel: Option<u32>, now: Now) -> io::Res
 
 /// The number of a message, from its body.
 pub(crate) fn number(body: &[u8]) -> Option<u64> {
-    body.first_chunk().map(|number| u64::from_le_bytes(*number))
+    match body.strip_prefix(JSON_BEGINS.as_bytes()) {
+        Some(json) => str::from_utf8(json.split(|byte| *byte == b',').next()?).ok()?.parse().ok(),
+        None => body.first_chunk().map(|number| u64::from_le_bytes(*number)),
+    }
+}
+
+const JSON_BEGINS: &str = r#"{"number":"#;
+
+/// The body of a message whose key and id the broker must find itself.
+pub(crate) fn json_body(number: u64, id: u64, bytes: usize) -> Vec<u8> {
+    let key = super::order::key_of(number);
+    let fields = format!(r#"{JSON_BEGINS}{number},"key":{key},"id":{id}"#);
+    format!("{fields:<width$}}}", width = bytes.saturating_sub(1)).into_bytes()
 }
 
 /// Opens a log for the rules, which only read it.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use grapevine_broker::{
 };
 use grapevine_gossip::mutant;
 use grapevine_protocol::{ChannelName, Moment};
+use grapevine_replication::Chapter;
 use grapevine_storage::{
     Batch, CacheBudget, Cursor, LogOptions, MemoryDisk, Mode, PartId, Syncing,
 };
@@ -19,14 +21,16 @@ use grapevine_storage::{
 use super::names;
 use super::policies::Counted;
 use super::store::Store;
-use chapters::{Copies, CopyOptions};
-use files::NoLog;
-use parts::waking;
+use copies::{Copies, CopyOptions};
 
-pub(crate) mod chapters;
+pub(crate) mod copies;
 mod files;
-mod parts;
-mod salvage;
+mod machine;
+mod topic;
+
+pub(crate) use files::NoLog;
+pub(crate) use machine::Machine;
+pub(crate) use topic::{Polled, SimulatedTopic};
 
 /// Limits of one pull: `PULL_MESSAGES_MAX` and `PULL_BYTES_MAX` of `src/node/tcp/session`.
 const PULL: PullLimits = PullLimits { messages_max: 512, bytes_max: 64 * 1024 };
@@ -90,7 +94,7 @@ type Waiting = (u64, Vec<u64>);
 
 /// A topic and its files.
 pub(super) struct Hosted {
-    pub(super) stored: StoredTopic<MemoryDisk>,
+    pub(super) stored: Arc<SimulatedTopic>,
     /// A sync under way, and the offset up to which it reaches.
     syncing: Option<(io::Result<Option<Syncing<MemoryDisk>>>, u64)>,
     waiting: Vec<Waiting>,
@@ -111,7 +115,7 @@ pub(crate) enum WaitingRequest {
 /// One process.
 pub(crate) struct Shell {
     pub(super) topics: BTreeMap<u32, Hosted>,
-    pub(super) ids: IdSource,
+    pub(super) ids: Arc<IdSource>,
     pub(super) saved_ids: u64,
     pub(super) options: Options,
     settings: Arc<Settings>,
@@ -132,10 +136,12 @@ pub(crate) struct Shell {
     pub(super) dropped: Counted,
     /// Dead letters that are being stored, by topic.
     pub(super) letters: BTreeMap<u32, Vec<DeadLetter>>,
-    /// Channels that were created for parts, with their topics. The cluster does not know them yet.
-    pub(crate) created: Vec<(u32, u32)>,
-    /// The core of copies with its files, if messages have copies.
-    pub(crate) copies: Option<Copies>,
+    /// Topics and channels that the executor has created. The cluster does not know them yet.
+    pub(crate) created: Vec<(u32, Option<u32>)>,
+    /// Chapters that have got the records of others. The ledger does not know them yet.
+    pub(crate) salvaged: Vec<Chapter>,
+    /// `None` if messages have no copies.
+    pub(crate) copies: Option<Rc<Copies>>,
 }
 
 impl std::fmt::Debug for Shell {
@@ -176,7 +182,7 @@ impl Shell {
         Self {
             topics: BTreeMap::new(),
             saved_ids: ids.high_water(),
-            ids,
+            ids: Arc::new(ids),
             options,
             settings: Arc::new(settings),
             cache: Arc::new(CacheBudget::new(CACHE_BYTES_MAX)),
@@ -190,6 +196,7 @@ impl Shell {
             dropped: Counted::new(),
             letters: BTreeMap::new(),
             created: Vec::new(),
+            salvaged: Vec::new(),
             copies: None,
         }
     }
@@ -197,6 +204,32 @@ impl Shell {
     /// Whether the process has the topic.
     pub(crate) fn has_topic(&self, topic: u32) -> bool {
         self.topics.contains_key(&topic)
+    }
+
+    /// The topic, if the process has it.
+    pub(crate) fn topic(&self, topic: u32) -> Option<&Arc<SimulatedTopic>> {
+        self.topics.get(&topic).map(|hosted| &hosted.stored)
+    }
+
+    /// Takes a topic out that is being deleted.
+    pub(crate) fn remove_topic(&mut self, topic: u32) {
+        self.topics.remove(&topic);
+        self.letters.remove(&topic);
+        self.forget_dropped(topic, |_| true);
+    }
+
+    /// Forgets how many messages policies have dropped from queues that are deleted.
+    pub(crate) fn forget_dropped(&mut self, topic: u32, is_deleted: impl Fn(Option<u32>) -> bool) {
+        self.dropped.retain(|(of, channel), _| *of != topic || !is_deleted(*channel));
+    }
+
+    /// Lets this process, which comes from a snapshot, take the place of `later`. Timers and
+    /// connections of the world outlive that.
+    pub(crate) fn replace(&mut self, later: &Self) {
+        self.conns = self.conns.max(later.conns);
+        self.armed_at = u64::MAX;
+        (self.is_synced, self.is_grace_over) = (later.is_synced, later.is_grace_over);
+        self.held.clear();
     }
 
     /// Consumers whose subscription waits for the cluster.
@@ -236,7 +269,7 @@ impl Shell {
         let (options, settings) = (self.file_options(), Arc::clone(&self.settings));
         let stored = StoredTopic::create(names::topic(topic), dir.files(), options, settings)?;
         stored.lock().set_policies(&self.options.policies);
-        let mut hosted = Hosted::new(stored);
+        let mut hosted = Hosted::new(topic, stored);
         hosted.is_saved = hosted.stored.save(now, &NoLog);
         self.topics.insert(topic, hosted);
         Ok(())
@@ -251,7 +284,6 @@ impl Shell {
         if let Some(hosted) = self.topics.get_mut(&topic) {
             hosted.is_saved = hosted.stored.save_channel(channel, now, &NoLog);
         }
-        self.tell_news(now);
         true
     }
 
@@ -397,7 +429,9 @@ impl Shell {
             let due = stored.lock().next_due();
             if due.is_some_and(|at| at <= now.mono) {
                 stored.touch();
-                waking(|wakes| stored.lock().expire(now, wakes));
+                let mut wakes = Wakes::default();
+                stored.lock().expire(now, &mut wakes);
+                wakes.wake();
             }
         }
     }
@@ -413,13 +447,7 @@ impl Shell {
         topic: u32,
         work: impl FnOnce(&mut Topic<MemoryDisk>, &mut Wakes) -> R,
     ) -> Option<R> {
-        let Hosted { stored, .. } = self.topics.get(&topic)?;
-        stored.touch();
-        let mut wakes = Wakes::default();
-        let result = work(&mut stored.lock(), &mut wakes);
-        stored.lock().wake_for_free_keys(&mut wakes);
-        wakes.wake();
-        Some(result)
+        Some(self.topic(topic)?.with(work))
     }
 }
 
@@ -435,11 +463,11 @@ pub(crate) enum Answer {
 }
 
 impl Hosted {
-    fn new(stored: StoredTopic<MemoryDisk>) -> Self {
+    fn new(number: u32, stored: StoredTopic<MemoryDisk>) -> Self {
         // Channels hold little here, but must save their changes like those that hold much.
         stored.lock().set_whole_bytes_max(0);
         Self {
-            stored,
+            stored: Arc::new(SimulatedTopic::new(number, stored)),
             syncing: None,
             waiting: Vec::new(),
             waited: Waited::default(),

@@ -15,6 +15,12 @@ const ROOM_BYTES_MAX: f64 = 300.0;
 /// How likely lost power leaves only a part of the unsynced data, not all or nothing.
 const PART_SHARE: f64 = 0.3;
 
+/// Share of damage that is aimed at the files of messages.
+const SEGMENT_SHARE: f64 = 0.6;
+
+/// Bytes that a disk loses at once. Simulated files are small, and so is this.
+const BLOCK_BYTES: usize = 512;
+
 /// The files of one topic.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicDir {
@@ -87,6 +93,48 @@ impl Store {
     /// A topic's directory, if it is there.
     pub(crate) fn dir(&self, topic: u32) -> Option<TopicDir> {
         self.content.topics.get(&topic).cloned()
+    }
+
+    /// Removes a topic's directory.
+    pub(crate) fn remove_dir(&mut self, topic: u32) {
+        self.content.topics.remove(&topic);
+    }
+
+    pub(crate) const fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Flips a bit in one of the files, or turns a block of it to zeros. Returns the chapter, if
+    /// the file belongs to one.
+    pub(crate) fn rot(&self, draw: Draw) -> Option<Chapter> {
+        let Content { topics, chapters, node } = &self.content;
+        let others =
+            topics.values().flat_map(TopicDir::disks).chain([node]).map(|disk| (None, disk));
+        let disks = chapters.iter().map(|(chapter, dir)| (Some(chapter), &dir.main)).chain(others);
+        let mut files = Vec::new();
+        for (chapter, disk) in disks {
+            files.extend(
+                disk.list().unwrap_or_default().into_iter().map(|name| (chapter, disk, name)),
+            );
+        }
+        // Most bytes of a real disk are messages.
+        if draw.chance(0, SEGMENT_SHARE) {
+            files.retain(|(.., name)| name.ends_with(".seg"));
+        }
+        let (chapter, disk, name) = files.get(draw.pick(1, files.len().max(1)))?;
+        disk.damage(name, |bytes| {
+            let at = draw.pick(2, bytes.len().max(1));
+            if draw.chance(3, 0.5) {
+                bytes.get_mut(at).into_iter().for_each(|byte| *byte ^= 1 << draw.pick(4, 8));
+            } else {
+                bytes
+                    .chunks_mut(BLOCK_BYTES)
+                    .nth(at / BLOCK_BYTES)
+                    .into_iter()
+                    .for_each(|it| it.fill(0));
+            }
+        });
+        chapter.cloned()
     }
 
     /// Makes a topic's directory.

@@ -179,7 +179,7 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
     all
 }
 
-fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 13] {
+fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 16] {
     use Amount::{Count, Rate, Share, Span};
     let BrokerPlan { publish, deferred, requeue, timeout, .. } = *broker;
     [
@@ -195,6 +195,9 @@ fn amounts_of_broker(broker: &BrokerPlan) -> [(&'static str, Amount); 13] {
         ("broker.replicas", Count(broker.replicas, REPLICAS_MAX)),
         ("broker.min_replicas", Count(broker.min_replicas, broker.replicas)),
         ("broker.takeover_after", Span(broker.takeover_after, DEFERRALS)),
+        ("broker.repair_after", Span(broker.repair_after, DEFERRALS)),
+        ("broker.zones", Count(broker.zones, CLIENTS_MAX)),
+        ("broker.operations", Rate(broker.operations)),
         ("broker.drain_on_stop", Span(broker.drain_on_stop, DEFERRALS)),
     ]
 }

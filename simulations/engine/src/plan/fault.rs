@@ -54,6 +54,12 @@ pub enum Fault {
     Pause { node: usize },
     /// The machine gets another address while its node runs. Lasts until the node notices it.
     NewAddress { node: usize },
+    /// A broker goes back to a snapshot of its memory and its disk, as a virtual machine can.
+    Snapshot {
+        node: usize,
+        /// How long ago the snapshot was taken.
+        age: Duration,
+    },
     /// Each input takes this long to process. Lasts.
     SlowCpu { node: usize, per_input: Duration },
     /// The clocks of a node are wrong.
@@ -121,6 +127,7 @@ kinds! {
     Self::Leave { node, .. } => "leave", Move, None, Some(node);
     Self::Pause { node } => "pause", Pause, Heavy, Some(node);
     Self::NewAddress { node } => "new_address", Other, Heavy, Some(node);
+    Self::Snapshot { node, .. } => "snapshot", Machine, None, Some(node);
     Self::SlowCpu { node, .. } => "slow_cpu", Pause, Heavy, Some(node);
     Self::Clock { node, .. } => "clock", Machine, Heavy, Some(node);
     // A disk that refuses writes keeps a node out, since an epoch must be durable.
@@ -265,4 +272,6 @@ pub enum DiskTrouble {
     FsyncLies,
     /// Every second fsync fails. As on Linux, the next one succeeds without the lost data.
     FsyncFails,
+    /// Each second a bit flips, or a block turns to zeros, in one of the broker's files.
+    Rot,
 }

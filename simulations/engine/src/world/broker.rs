@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use grapevine_broker::{Now, PublishError};
+use grapevine_broker::{Named, Now, PublishError};
+use grapevine_executor::{Executor, Host as _};
 use grapevine_gossip::cluster::Cluster;
 use grapevine_gossip::{ProducerId, mutant};
 use grapevine_protocol::Moment;
@@ -13,16 +14,23 @@ use super::queue::{Event, Task};
 use super::{World, nanos};
 use crate::broker::clients::Reply;
 use crate::broker::order::key_of;
+use crate::broker::policies::json_body;
 use crate::broker::shell::WaitingRequest;
 use crate::broker::{Brokers, KNOWN_AFTER, PUBLISH, names};
 use crate::outcome::Violation;
 use crate::trace::What;
 
 mod copies;
+mod copy_checks;
 mod delivery;
+mod disks;
 mod lives;
+mod operators;
 mod order;
 mod policies;
+mod publishers;
+mod stops;
+mod wires;
 
 /// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
 /// After lost power nothing else keeps new ids apart from those in parts that still rest. Without
@@ -66,8 +74,16 @@ pub(super) enum BrokerEvent {
     Frame { from: u32, number: u32 },
     /// The stream to another node has ended.
     Lost { of: u32 },
-    /// The time in which a leaving node hands its chapters over has ended.
-    Leaves,
+    /// A node that stops looks whether its handover is over. That began at `since` (ms of the run).
+    Leaves { since: u32 },
+    /// The drain of a node that stops is over.
+    Drained,
+    /// The disk of a fault damages a file.
+    Rot { fault: u32 },
+    /// An operator asks for something.
+    Operation { number: u32 },
+    /// An operator ends a drain.
+    EndDrain,
     /// The disk has done a wave of work on copies.
     WaveEnded,
 }
@@ -90,8 +106,12 @@ impl BrokerEvent {
             Self::Tend { number } => (75, number),
             Self::Frame { from, .. } => (76, from),
             Self::Lost { of } => (77, of),
-            Self::Leaves => (78, 0),
+            Self::Leaves { .. } => (78, 0),
             Self::WaveEnded => (79, 0),
+            Self::Drained => (80, 0),
+            Self::Rot { fault } => (81, fault),
+            Self::Operation { number } => (82, number),
+            Self::EndDrain => (83, 0),
         }
     }
 }
@@ -102,6 +122,9 @@ impl World<'_> {
     pub(super) fn schedule_broker(&mut self) {
         let Some(brokers) = &self.brokers else { return };
         let consumers = brokers.clients.consumers.len() as u32;
+        if brokers.has_copies() && brokers.plan.operations > 0.0 {
+            self.broker_after(Duration::ZERO, BrokerEvent::Operation { number: 0 });
+        }
         for consumer in 0..consumers {
             self.broker_after(Duration::ZERO, BrokerEvent::Poll { consumer, number: 0 });
         }
@@ -138,7 +161,7 @@ impl World<'_> {
         self.link(kind, index, u64::from(payload));
         self.with_brokers(|world, b| world.handle_broker(b, index, event))?;
         match event {
-            BrokerEvent::Leaves => self.leave(index, self.nodes[index].has_left),
+            BrokerEvent::Leaves { since } => self.end_hand_over(index, since),
             _ => Ok(()),
         }
     }
@@ -167,7 +190,11 @@ impl World<'_> {
             BrokerEvent::Tend { number } => self.tend_copies(b, index, number)?,
             BrokerEvent::Frame { from, number } => self.copy_frame(b, index, from, number)?,
             BrokerEvent::Lost { of } => self.copies_lost(b, index, of as usize)?,
-            BrokerEvent::Leaves => self.is_drained(b, index)?,
+            BrokerEvent::Leaves { .. } => self.keep_copies(b, index)?,
+            BrokerEvent::Drained => self.drained(b, index)?,
+            BrokerEvent::Rot { fault } => self.rot(b, fault),
+            BrokerEvent::Operation { number } => self.operate(b, number)?,
+            BrokerEvent::EndDrain => self.end_drain(b, index)?,
             BrokerEvent::WaveEnded => self.wave_ended(b, index)?,
         }
         Ok(())
@@ -231,7 +258,14 @@ impl World<'_> {
         let numbers: Vec<u64> = (0..count).map(|at| number * BATCH_MAX + at).collect();
         let (mut batch, ids) = (Batch::new(), order::ids(b, (index, topic), &numbers));
         let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
+        let topic_core = b.hosts[index].shell.as_ref().and_then(|shell| shell.topic(topic));
+        let marker = topic_core.and_then(|it| it.lock().marker()).filter(|_| b.has_json_bodies());
         for (at, number) in numbers.iter().enumerate() {
+            if let Some(marker) = &marker {
+                let body = json_body(*number, ids[at], b.plan.body_bytes);
+                batch.push_marked(&body, deliver_at, marker.marks(&body, Named::default()));
+                continue;
+            }
             body[..8].copy_from_slice(&number.to_le_bytes());
             let id = ids.get(at).map(|id| u128::from(*id));
             let marks = Marks { key: id.map(|_| key_of(*number)), id };
@@ -239,7 +273,7 @@ impl World<'_> {
         }
         b.figures.published += count;
         if b.has_copies() {
-            self.publish_with_copies(b, (index, topic), (&mut batch, numbers), deliver_at)?;
+            self.publish_with_copies(b, (index, topic), (&mut batch, &numbers, &ids), deliver_at)?;
             return self.see_dropped(b, index, topic);
         }
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
@@ -340,7 +374,17 @@ impl World<'_> {
     fn create_channel(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
         let now = self.broker_now(index);
         let Some(shell) = &mut b.hosts[index].shell else { return };
+        // As at a real node: the first channel would get the backlog alone.
+        if shell.copies.is_some()
+            && shell.topic(topic).is_some_and(|it| it.takes_lack_of_channels())
+        {
+            self.on_topic(b, index, topic, |machine, topic| machine.create_known_channels(topic));
+        }
+        let Some(shell) = &mut b.hosts[index].shell else { return };
         if shell.create_channel(topic, &names::channel(channel), now) {
+            self.on_topic(b, index, topic, |machine, topic| {
+                Executor::new(machine).change(topic, |_, _, _| ())
+            });
             self.channel_made(b, index, topic, channel);
         }
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::broker::BrokerEvent;
 use super::lives::CLUSTER;
 use super::node::{Arrival, Node};
 use super::outputs::{LEAVE_MAX, Wire};
@@ -29,6 +28,9 @@ impl World<'_> {
         let fault_number = index as u32;
         self.active[index] = true;
         self.tell_fault(index, true);
+        if let Some(brokers) = &mut self.brokers {
+            brokers.is_planned &= matches!(timed.fault, Fault::Leave { .. });
+        }
         if let Some(lasts) = timed.lasts {
             self.after(lasts, Event::End { fault: fault_number });
         }
@@ -57,7 +59,12 @@ impl World<'_> {
                 self.after(ADDRESS_CHECK_PERIOD, Event::End { fault: fault_number });
                 return self.break_streams(node);
             }
+            Fault::Snapshot { node, age } => {
+                self.end_now(index);
+                return self.restore_snapshot(node, age);
+            }
             Fault::SlowCpu { .. } | Fault::Disk { .. } | Fault::Wire { .. } => {
+                self.begin_rot(index);
                 return self.update_nodes();
             }
             Fault::Clock { node, wall_jump_ms, rate } => {
@@ -113,6 +120,7 @@ impl World<'_> {
             | Fault::Start { .. }
             | Fault::Leave { .. }
             | Fault::Junk { .. }
+            | Fault::Snapshot { .. }
             | Fault::Tombstone { .. } => {}
         }
         Ok(())
@@ -183,11 +191,7 @@ impl World<'_> {
             node.life += 1;
             return Ok(());
         }
-        if !node.is_leaving
-            && !node.is_paused()
-            && let Some(pause) = self.hand_over_copies(index)
-        {
-            self.broker_later(pause, index, BrokerEvent::Leaves);
+        if !node.is_leaving && !node.is_paused() && self.hand_over_copies(index)? {
             return Ok(());
         }
         self.later(LEAVE_MAX, index, Task::Gone);
@@ -210,7 +214,7 @@ impl World<'_> {
     }
 
     /// Sets the state of each node that results from all active faults.
-    fn update_nodes(&mut self) -> Result<(), Violation> {
+    pub(super) fn update_nodes(&mut self) -> Result<(), Violation> {
         for index in 0..self.nodes.len() {
             let (mut slow, mut wire, mut troubles) = (None, Wire::OWN, Vec::new());
             for fault in in_force(&self.plan, &self.active) {

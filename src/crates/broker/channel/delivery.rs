@@ -24,6 +24,9 @@ const SET_ASIDE_BYTES: usize = 1024;
 /// Time after which a message tries again whose id another one has in flight.
 const TWIN_DELAY: Duration = Duration::from_secs(1);
 
+/// Time after which a message tries again that is damaged, or is being handed over.
+const STALLED_DELAY: Duration = Duration::from_secs(1);
+
 /// What a pull needs of the topic.
 pub(crate) struct PullSource<'a, D: Disk> {
     pub(crate) parts: &'a mut Parts<D>,
@@ -252,7 +255,7 @@ impl Channel {
         let mut is_over = false;
         while *bytes_left > 0 && !is_over {
             let (until, from) = (reading.take_jumps(), reading.next);
-            let after = log.read(from, until, &mut |record: Record<'_>| {
+            let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
                 cut.pass_lost(reading.first_new(), record.cursor);
                 let is_replayed = record.cursor < first_new;
                 is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
@@ -263,8 +266,18 @@ impl Channel {
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
                 reading.next = record.next;
                 // Deferred messages stay in the channel.
-                if !self.passes((id, reading), &record, cut.now) {
-                    reading.tries.remove(&record.cursor.seq);
+                if self.passes((id, reading), &record, cut.now) {
+                    return ControlFlow::Continue(());
+                }
+                // So do those that a consumer has had.
+                if let Some(tried) = reading.tries.remove(&record.cursor.seq) {
+                    let held = Held {
+                        attempts: tried.attempts,
+                        turn: Turn::Has,
+                        ..Held::new(id, &record)
+                    };
+                    self.defer(held, cut.now.due(tried.due, record.timestamp));
+                } else {
                     self.held.news.finish(id, record.cursor.seq, record.next.seq);
                     if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
                 }
@@ -318,7 +331,10 @@ impl Filling<'_> {
             return Ok(());
         }
         while let Some(side) = channel.unread_side() {
-            if !self.wants_more() || !self.read_part(channel, parts, (side, 0), deliver)? {
+            if !self.wants_more()
+                || !self.read_part(channel, parts, (side, 0), deliver)?
+                || channel.readings.wait_for_repair()
+            {
                 return Ok(());
             }
         }
@@ -331,11 +347,12 @@ impl Filling<'_> {
             (all + u64::from(!channel.is_turn_of_new)) / 2,
             deliver,
         )?;
-        while self.wants_more() && channel.give_turn(&cut) {
+        while self.wants_more() && !channel.lacks_older_messages() && channel.give_turn(&cut) {
             channel.is_dirty = true;
             self.redeliver(channel, parts, deliver)?;
         }
         while self.wants_more()
+            && !channel.readings.wait_for_repair()
             && !channel.reads_no_further()
             && let Some((part, until_id)) = channel.oldest_unread(parts)
         {
@@ -375,13 +392,13 @@ impl Filling<'_> {
         let stop_at = self.left.saturating_sub(count);
         while self.wants_more()
             && self.left > stop_at
-            && let Some(id) = channel.readings.first_unread()
+            && let Some(id) = channel.readings.first_readable()
             && self.read_part(channel, parts, (id, stop_at), deliver)?
         {}
         Ok(())
     }
 
-    /// As [`read`](Self::read). Returns whether the channel has moved.
+    /// As [`read`](Self::read). Returns whether the channel has moved, or waits for a repair.
     fn read_part<D: Disk>(
         &mut self,
         channel: &mut Channel,
@@ -393,7 +410,8 @@ impl Filling<'_> {
         let Some(mut reading) = channel.readings.take(id) else { return Ok(false) };
         let (from, before) = (reading.next, self.count);
         let read = self.read(channel, (id, &mut part.log), &mut reading, stop_at, deliver);
-        let has_moved = reading.next != from;
+        reading.waits_for_repair |= reading.has_unread() && part.log.waits_at(reading.next);
+        let has_moved = reading.next != from || reading.waits_for_repair;
         channel.readings.put(id, reading);
         channel.is_dirty = true;
         self.fresh += self.count - before;
@@ -413,7 +431,7 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
         let (until, from, mut is_early) = (reading.take_jumps(), reading.next, false);
-        let after = log.read(from, until, &mut |record: Record<'_>| {
+        let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
             if channel.is_ordered() && reading.next > from && !id.is_side() {
                 is_early = record.id > self.until_id || channel.reads_no_further();
                 if is_early {
@@ -428,7 +446,7 @@ impl Filling<'_> {
             }
         })?;
         if !is_early {
-            // This passes damaged records too, which will never be readable.
+            // This passes damaged records too, unless they wait for their repair.
             reading.next = reading.next.max(after);
         }
         reading.take_jumps();
@@ -514,9 +532,20 @@ impl Filling<'_> {
         };
         if held.body.is_none() && channel.is_elsewhere(&held) {
             channel.held.take_ready();
-        } else if !parts.body_of(&held, &mut |body| self.take_ready(channel, body, deliver))? {
+            return Ok(());
+        }
+        let is_handed_over = channel.readings.is_handed_over(held.part);
+        if !is_handed_over
+            && parts.body_of(&held, &mut |body| self.take_ready(channel, body, deliver))?
+        {
+            return Ok(());
+        }
+        let Some(held) = channel.held.take_ready() else { return Ok(()) };
+        if is_handed_over || parts.may_repair(&held) {
+            self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
+            channel.defer(held, self.now.after(STALLED_DELAY));
+        } else {
             // The record was damaged after its delivery, so it cannot be delivered again.
-            channel.held.take_ready();
             channel.held.news.finish_one(&held);
         }
         Ok(())

@@ -99,22 +99,34 @@ impl Channel {
     pub(crate) fn reads_no_further(&self) -> bool {
         let lines = self.held.lines().filter(|lines| !lines.wait_for_reading());
         let behind = lines.map_or(0, Lines::passed) as u64;
-        if behind > 0 && lines.is_some_and(Lines::is_merged) {
-            return true;
-        }
-        self.order.as_ref().is_some_and(|order| {
+        let is_merged = behind > 0 && lines.is_some_and(Lines::is_merged);
+        let is_at_bound = self.order.as_ref().is_some_and(|order| {
             let OrderLimits { channel_max, node_max, behind: of_node, .. } = &order.limits;
             let others = of_node.load(Ordering::Relaxed).saturating_sub(order.counted);
             behind >= *channel_max || behind > 0 && behind + others >= *node_max
-        })
+        });
+        (is_merged || is_at_bound) && !self.lacks_older_messages()
+    }
+
+    /// Whether the channel holds messages of a part, and has not read all that their writer has
+    /// published before. That happens after a failover. No line may go on until it has.
+    pub(super) fn lacks_older_messages(&self) -> bool {
+        let is_held = |part: PartId| !part.is_side() && self.held.places().floor(part).is_some();
+        self.readings.has_unread_before(is_held)
+    }
+
+    /// Whether messages that the channel cannot read now may be older than those that it can.
+    fn waits_for_part(&self) -> bool {
+        self.readings.wait_for_repair() || self.readings.would_pass_handed_over()
     }
 
     pub(super) fn waiting_in_order(&self) -> u64 {
         let Some((order, lines)) = self.order.as_ref().zip(self.held.lines()) else { return 0 };
-        let may_read = self.readings.first_unread().is_some() && !self.reads_no_further();
-        let unread = if may_read { self.readings.depth().max(1) } else { 0 };
+        let may_read = self.readings.first_readable().is_some() && !self.reads_no_further();
+        let readable = self.readings.depth() - self.readings.stalled_depth();
+        let unread = if may_read { readable.max(1) } else { 0 };
         let has_chores = lines.is_busy(UNKNOWN_KEY) || self.unread_side().is_some();
-        match order.is_held_up {
+        match order.is_held_up || self.waits_for_part() {
             true => 0,
             false => {
                 unread + (self.held.ready_len() + lines.free_len()) as u64 + u64::from(has_chores)
@@ -153,22 +165,21 @@ impl Channel {
 
     /// A part with moved messages that is not read yet. These are old, and in no order.
     pub(super) fn unread_side(&self) -> Option<PartId> {
-        self.readings.with_unread().find(|part| part.is_side())
+        self.readings.readable().find(|part| part.is_side())
     }
 
     /// The part with the oldest unread message, and the id at which another part is older.
     pub(super) fn oldest_unread<D: Disk>(&mut self, parts: &mut Parts<D>) -> Option<(PartId, u64)> {
-        if self.readings.with_unread().nth(1).is_none() {
-            return Some((self.readings.first_unread()?, u64::MAX));
+        if self.readings.readable().nth(1).is_none() {
+            return Some((self.readings.first_readable()?, u64::MAX));
         }
-        let mut firsts = Vec::from_iter(
-            Vec::from_iter(self.readings.with_unread()).into_iter().filter_map(|id| {
+        let mut firsts =
+            Vec::from_iter(Vec::from_iter(self.readings.readable()).into_iter().filter_map(|id| {
                 let log = &mut parts.get_mut(id)?.log;
                 let first =
                     self.readings.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
                 Some((first.map_or(0, |(message, _)| message), id))
-            }),
-        );
+            }));
         firsts.sort_unstable();
         Some((firsts.first()?.1, firsts.get(1).map_or(u64::MAX, |(message, _)| *message)))
     }
@@ -180,7 +191,10 @@ impl Channel {
         keys: &KeyCheck,
     ) -> io::Result<bool> {
         for _ in 0..LEARNED_MAX {
-            let Some(order) = self.order.as_mut().filter(|it| !it.is_held_up) else { break };
+            let may_go_on = !self.waits_for_part();
+            let Some(order) = self.order.as_mut().filter(|it| !it.is_held_up && may_go_on) else {
+                break;
+            };
             let Some(lines) = self.held.lines().filter(|it| it.is_busy(UNKNOWN_KEY)) else {
                 return Ok(true);
             };
@@ -202,7 +216,7 @@ impl Channel {
         Ok(false)
     }
 
-    /// A message with what its record adds. A damaged one is dropped at its turn.
+    /// A message with what its record adds. A damaged one waits for its repair, or has no key.
     fn with_key<D: Disk>(
         &mut self,
         parts: &mut Parts<D>,
@@ -211,7 +225,7 @@ impl Channel {
     ) -> io::Result<Held> {
         held.key = NO_KEY;
         let Some(part) = parts.get_mut(held.part) else { return Ok(held) };
-        part.log.read_one(held.cursor, &mut |record: Record<'_>| {
+        let is_read = part.log.read_one(held.cursor, &mut |record: Record<'_>| {
             let Held { key, bytes, .. } = Held::new(held.part, &record);
             (held.key, held.bytes) = (key, bytes);
             if held.attempts == 0 && record.deliver_at == 0 {
@@ -222,6 +236,9 @@ impl Channel {
                 self.held.merge_lines_until(held.id);
             }
         })?;
+        if !is_read && part.log.waits_at(held.cursor) && self.wait_for_repair(held.part) {
+            held.key = UNKNOWN_KEY;
+        }
         Ok(held)
     }
 

@@ -90,6 +90,29 @@ impl Channel {
         self.held.news.finish(part, from, until);
     }
 
+    /// Stops or resumes the deliveries from a part that another node is to take.
+    pub(crate) fn set_handed_over(
+        &mut self,
+        part: PartId,
+        is_handed_over: bool,
+        wakes: &mut Wakes,
+    ) {
+        self.readings.change(part, |reading| reading.is_handed_over = is_handed_over);
+        if !is_handed_over {
+            return self.wake_for(self.waiting(), wakes);
+        }
+        // A first attempt is not told otherwise, and a node that stops cannot wait for long.
+        let in_flight = self.held.in_flight().sorted().into_iter().map(|entry| entry.held.clone());
+        for held in Vec::from_iter(in_flight.filter(|held| held.part == part)) {
+            self.held.news.tried(&held, 0);
+        }
+    }
+
+    /// Whether a consumer has a message of a part.
+    pub(crate) fn has_in_flight(&self, part: PartId) -> bool {
+        self.held.in_flight().sorted().into_iter().any(|entry| entry.held.part == part)
+    }
+
     /// Stops reading a part that another node delivers. Its messages in flight stay.
     pub(crate) fn cease(&mut self, part: PartId) {
         self.readings.take(part);
@@ -142,9 +165,13 @@ impl Channel {
     }
 
     /// Takes the finished records and the tries that the copies do not know, by part.
-    pub(crate) fn take_news(&mut self) -> BTreeMap<PartId, (Ranges, Tries)> {
+    /// `skipped`: the damaged records of a part that readers skip.
+    pub(crate) fn take_news(
+        &mut self,
+        skipped: impl Fn(PartId) -> Ranges,
+    ) -> BTreeMap<PartId, (Ranges, Tries)> {
         let News { mut finished, tried } = std::mem::take(&mut self.held.news);
-        // All before the first unfinished message is finished. That covers damaged records too.
+        // All before the first unfinished message is finished, except for what nobody could read.
         let behind = self.readings.iter().filter(|(part, it)| {
             part.has_copies() && it.told < it.end.seq && it.told < self.floor(*part, it.next).seq
         });
@@ -152,7 +179,8 @@ impl Channel {
             let held = self.held.places().floor(part);
             self.readings.change(part, |reading| {
                 reading.told = held.map_or(reading.next, |held| held.min(reading.next)).seq;
-                finished.push((part, 0, reading.told));
+                let passed = Ranges::below(reading.told).without(&skipped(part));
+                finished.extend(passed.iter().map(|(from, until)| (part, from, until)));
             });
         }
         finished.sort_unstable();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_storage::{ChannelEntry, Disk, Log, PartId, SavedChannel, SavedMessage};
+use grapevine_storage::{ChannelEntry, Disk, Log, PartId, SavedChannel, SavedMessage, Try};
 
 use super::Channel;
 use crate::checkpoint::remembered;
@@ -19,11 +19,28 @@ const CHECKED_MAX: usize = 1_000;
 
 impl Channel {
     /// The entry for the next checkpoint, if the channel has changed.
-    pub(crate) fn checkpoint(&mut self, now: Now, whole_bytes_max: u64) -> Option<ChannelEntry> {
+    ///
+    /// It leaves out the parts in `with_skips`, in which readers skip damage. A position behind
+    /// that would say that the damaged messages are finished. A start goes by the part's state.
+    pub(crate) fn checkpoint(
+        &mut self,
+        now: Now,
+        whole_bytes_max: u64,
+        with_skips: &[PartId],
+    ) -> Option<ChannelEntry> {
         if cfg!(debug_assertions) && self.is_dirty && self.held.len() <= CHECKED_MAX {
             self.assert_one_place();
         }
-        std::mem::take(&mut self.is_dirty).then(|| self.save(now, whole_bytes_max))
+        if !std::mem::take(&mut self.is_dirty) {
+            return None;
+        }
+        let mut entry =
+            self.save(now, if with_skips.is_empty() { whole_bytes_max } else { u64::MAX });
+        if !with_skips.is_empty() {
+            entry.state.readings.retain(|part, _| !with_skips.contains(part));
+            entry.state.held.retain(|held| !with_skips.contains(&held.part));
+        }
+        Some(entry)
     }
 
     /// Has the next checkpoint write the channel, if it has got messages.
@@ -164,19 +181,17 @@ impl Channel {
         self.resting.clear();
     }
 
-    /// Goes on with a part that the topic delivers from now on: where the saved state says, or at
-    /// `fresh`.
+    /// Goes on with a part that the topic delivers from now on, where `saved` says. As after a
+    /// restart, its messages do not count as new ones.
     pub(crate) fn add_part<D: Disk>(
         &mut self,
         (id, log): (PartId, &Log<D>),
-        (reading, fresh): (Reading, Resting),
+        (reading, saved): (Reading, Resting),
         deferred: &[DeferredPublish],
         (now, wakes): (Now, &mut Wakes),
     ) {
-        let (saved, before) = (self.resting.remove(&id), self.unfinished());
-        let is_new = saved.is_none();
-        self.restore((id, log), reading, saved.unwrap_or(fresh), deferred, now);
-        self.counters.messages += if is_new { self.unfinished() - before } else { 0 };
+        self.resting.remove(&id);
+        self.restore((id, log), reading, saved, deferred, now);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
     }
@@ -210,7 +225,11 @@ impl Channel {
             // `elsewhere` counts the deferred publishes that are finished.
             reading.deferred_ahead += u64::from(!finished.is_empty() && seq >= reading.next.seq);
             let tried = reading.tries.remove(&seq).unwrap_or_default();
-            held.attempts = held.attempts.max(tried.attempts);
+            if tried.is_after(Some(&Try { attempts: held.attempts, due: held.deliver_at })) {
+                // Other nodes are not told when a delay is over.
+                let deliver_at = if tried.due > now.wall { tried.due } else { 0 };
+                (held.attempts, held.deliver_at) = (tried.attempts, deliver_at);
+            }
             self.take_in(&held, now);
         }
         let from = saved.known_end.max(reading.deferred_from);

@@ -33,7 +33,10 @@ fn send(from: &Twin, to: &Twin) {
     let (id, _) = to.server.lock().part(name).expect("it has the part");
     loop {
         let (end, mut bytes): (Cursor, _) = (to.server.lock().end_of(id), Vec::new());
-        let span = from.server.lock().read_span(name, end, 60, &mut bytes).expect("reads");
+        let mut core = from.server.lock();
+        let span = core.log_of(name).and_then(|log| log.read_span(end, 60, &mut bytes));
+        drop(core);
+        let span = span.expect("reads");
         let Some(span) = span else { return };
         let wakes = &mut Wakes::default();
         to.server.lock().append_span(name, (end, span, &bytes), to.now, wakes).expect("writes");
@@ -70,7 +73,9 @@ fn another_node_goes_on_counting_and_waiting() {
         before.take(Step::Requeue { channel: "c", pick: 0, delay_ms });
     }
     let mut heir = heir_of(&mut before);
-    assert_eq!(heir.pull("c", 100), [(0, 2), (2, 1)], "a first delivery is not told");
+    let mut got = heir.pull("c", 100);
+    got.sort_unstable();
+    assert_eq!(got, [(0, 2), (2, 1)], "a first delivery is not told");
     heir.take(Step::Pass { ms: 31_000 });
     assert_eq!(heir.pull("c", 100), [(1, 2)]);
 }

@@ -44,6 +44,10 @@ pub(super) struct Copies {
 }
 
 impl Copier<MemoryDisk> for Copies {
+    fn is_own(&self, _: PartName) -> bool {
+        true
+    }
+
     fn begin(&mut self, new: &NewPart) -> Result<(PartName, Log<MemoryDisk>), PublishError> {
         self.last.number += 1;
         let channels = new.listed.iter().map(|name| (name.clone(), Ranges::new())).collect();
@@ -132,7 +136,7 @@ impl Server {
             let finished = part.known.channels.values().map(|done| done.first_missing(0)).min();
             let is_over = part.is_ended && finished.unwrap_or(0) >= part.end.seq;
             if is_over {
-                self.topic.lock().forget_part(name);
+                self.topic.lock().forget_part(name, &mut Wakes::default());
                 alone.insert(name, part.disk.clone());
             } else if !part.known.is_early {
                 self.topic.lock().free_part(name, finished.unwrap_or(0));
@@ -187,8 +191,9 @@ impl Server {
     }
 
     pub(super) fn add(&self, name: PartName, disk: &MemoryDisk, known: KnownPart, now: Now) {
-        let (part, wakes) = ((name, disk.clone()), &mut Wakes::default());
-        self.topic.add_part(part, known, now, wakes, &Owner).expect("opens");
+        let (mut log, _) = Log::open(disk.clone(), options().log).expect("opens");
+        log.set_replicated(true);
+        self.topic.add_part((name, log), known, now, &mut Wakes::default()).expect("adds");
     }
 
     /// Another node that has nothing but the copies, and takes them over.

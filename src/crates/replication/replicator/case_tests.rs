@@ -28,6 +28,12 @@ fn member(node: NodeId) -> Member {
     Member { node, epoch: 1, takes_copies: true, is_suspect: false, is_near: false, wire: 3 }
 }
 
+/// The first output but the frame with which each stream begins.
+fn first_after_hello(core: &mut Replicator) -> Option<Output> {
+    assert!(matches!(core.poll(), Some(Output::Send { .. })));
+    core.poll()
+}
+
 /// Two nodes with a stream. One writes a chapter, the other keeps a copy.
 struct Pair {
     writer: Replicator,
@@ -144,7 +150,7 @@ fn a_write_that_fails_is_no_reason_to_leave_a_hole() {
 fn no_record_counts_while_the_state_of_its_copy_cannot_be_saved() {
     let mut pair = Pair::new();
     pair.append(3);
-    let Some(Output::Save { chapter, version, .. }) = pair.keeper.poll() else {
+    let Some(Output::Save { chapter, version, .. }) = first_after_hello(&mut pair.keeper) else {
         panic!("a copy begins with its state");
     };
     pair.keeper.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
@@ -159,7 +165,7 @@ fn no_record_counts_while_the_state_of_its_copy_cannot_be_saved() {
 #[test]
 fn a_publisher_without_any_copy_is_refused() {
     let mut pair = Pair::new();
-    let Some(Output::Save { chapter, version, .. }) = pair.writer.poll() else {
+    let Some(Output::Save { chapter, version, .. }) = first_after_hello(&mut pair.writer) else {
         panic!("a chapter begins with its state");
     };
     pair.writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(1) });

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Cursor, Ranges, Tries};
+use grapevine_storage::{Cursor, Fingerprint, Ranges, Tries};
 
+use super::damage::Damage;
+use super::handover::Handover;
 use super::repair::Repair;
 use super::saving::Saving;
 use crate::chapter::{ChapterState, Claim};
@@ -40,6 +42,14 @@ pub(super) struct Copy {
     pub(super) assumed: Vec<ChannelName>,
     /// Set while records wait behind a hole in the log.
     pub(super) repair: Option<Repair>,
+    pub(super) damage: Damage,
+    /// The last record that this node has received or sent.
+    pub(super) last_record: Option<Fingerprint>,
+    /// Until then another node may report that it has another history.
+    pub(super) doubted_until: Option<Moment>,
+    /// If this process has written the chapter: the end of all records that it has sent.
+    pub(super) shipped: Option<u64>,
+    pub(super) handover: Handover,
     /// The end of the log, and its end after the writes in progress.
     pub(super) end: Cursor,
     pub(super) next: Cursor,
@@ -54,8 +64,8 @@ pub(super) struct Copy {
     /// Whether other nodes may have finished and forgotten the chapter. This node does not claim
     /// such a copy.
     pub(super) is_old: bool,
-    /// Whether this node claims the chapter although its server is alive, until it serves it.
-    pub(super) is_wanted_back: bool,
+    /// Since when this node wants to serve the chapter although its server is alive.
+    pub(super) wanted_since: Option<Moment>,
     /// Whether the caller was asked to write no more.
     pub(super) is_ending: bool,
     /// `-min-replicas`: with fewer copies a publish fails.
@@ -109,6 +119,8 @@ pub(super) struct Peer {
     pub(super) has_refused: bool,
     /// Whether the node knows earlier deliveries. Then it gets only new ones.
     pub(super) knows_tries: bool,
+    /// Whether the node was sent this copy's last record, or need not get it.
+    pub(super) is_compared: bool,
 }
 
 impl Copy {
@@ -122,6 +134,11 @@ impl Copy {
             progress_saved: now,
             assumed: Vec::new(),
             repair: None,
+            damage: Damage::default(),
+            last_record: None,
+            doubted_until: None,
+            shipped: None,
+            handover: Handover::default(),
             end,
             next: end,
             heard_end: 0,
@@ -130,7 +147,7 @@ impl Copy {
             is_given: false,
             give_at: now,
             is_old: false,
-            is_wanted_back: false,
+            wanted_since: None,
             is_ending: false,
             min: 1,
             began: now,
@@ -261,6 +278,8 @@ impl Copy {
         debug_assert!(self.end <= self.next, "writes only add records");
         debug_assert!(self.settled <= self.end.seq, "no publisher hears of records to come");
         debug_assert!(is_mine || !self.is_written, "a chapter has one writer");
+        debug_assert!(is_mine || self.shipped.is_none(), "only the writer has the original");
+        debug_assert!(self.role == Role::Serving || self.handover == Handover::default());
         debug_assert!(self.keepers.iter().all(|node| self.state.holders.contains(node)));
     }
 
@@ -273,6 +292,7 @@ impl Copy {
     pub(super) fn claimed(&mut self, role: Role, now: Moment) {
         (self.role, self.claimed) = (role, now);
         self.answered.clear();
+        self.handover = Handover::default();
         self.gone_since = None;
         self.hurry(now);
     }
@@ -284,6 +304,7 @@ impl Copy {
 
     /// Forgets what `node` has reported, because the stream to it has ended.
     pub(super) fn hang_up(&mut self, node: NodeId, now: Moment) {
+        self.damage.hang_up(node);
         if self.peers.remove(&node).is_some() {
             self.hurry(now);
         }
@@ -295,7 +316,7 @@ impl Peer {
     pub(super) fn has_nothing(&mut self, seen: u64, now: Moment) {
         self.heard(seen, u64::MAX);
         self.ends_at(Cursor::default(), now);
-        (self.is_leaving, self.told) = (false, 0);
+        (self.is_leaving, self.is_compared, self.told) = (false, false, 0);
     }
 
     /// Notes the end of the node's copy. Records that were sent but not stored are sent again.

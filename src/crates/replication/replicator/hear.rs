@@ -2,7 +2,7 @@
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Span};
+use grapevine_storage::{Cursor, Fingerprint, Span};
 
 use super::Replicator;
 use super::copy::{Copy, Role};
@@ -11,7 +11,9 @@ use super::ship::SPAN_BYTES_MAX;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
-use crate::frame::{Frame, FrameError, Kind, News, WireCursor, Word, cursor, place};
+use crate::frame::{
+    Frame, FrameError, Kind, News, REVISION_TOPIC, WireCursor, Word, cursor, place,
+};
 
 /// Bytes of a record besides its body.
 const RECORD_HEAD_BYTES: u64 = 40;
@@ -19,6 +21,9 @@ const RECORD_HEAD_BYTES: u64 = 40;
 /// Most bytes of a record: its head, and what the length in it can say. `-max-msg-size` is no limit
 /// here, because it may be higher at the writer, or have been higher when the record was stored.
 const RECORD_BYTES_MAX: u64 = RECORD_HEAD_BYTES + u32::MAX as u64;
+
+/// No file system has a longer file.
+const OFFSET_MAX: u64 = i64::MAX as u64 / 2;
 
 /// The sender of a frame, and how far the sender has read.
 #[derive(Clone, Copy, Debug)]
@@ -56,17 +61,51 @@ impl Replicator {
             Some(_) => return Err(FrameError::Turn),
             None => None,
         };
-        let heard = FrameSender { from, seen };
+        if *chapter.topic == *REVISION_TOPIC {
+            stream.revision = chapter.number;
+            return Ok(());
+        }
+        self.note_name(&chapter);
+        if news.is_some() {
+            self.doubt(now, from, &chapter);
+        }
+        self.take_word(now, FrameSender { from, seen }, (chapter, news), word)?;
+        self.pump(now, from);
+        Ok(())
+    }
+
+    /// `news`: the state that earlier frames have brought for this one.
+    fn take_word(
+        &mut self,
+        now: Moment,
+        heard: FrameSender,
+        (chapter, news): (Chapter, Option<News>),
+        word: Word<'_>,
+    ) -> Result<(), FrameError> {
+        let from = heard.from;
+        let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
+        let is_repair = matches!(word, Word::Repair { .. });
         match word {
             Word::State(part) => {
                 let mut news = news.unwrap_or_default();
                 part.join_to(&mut news)?;
                 stream.news = Some((chapter, news));
             }
-            Word::Records { index_base, first, end, bytes } => {
+            Word::Records { index_base, first, end, bytes }
+            | Word::Repair { index_base, first, end, bytes } => {
                 let span = Span { index_base, first: cursor(first), end: cursor(end) };
                 Self::check(&span)?;
-                self.take_piece(now, heard, Run { chapter, news, span, bytes: Vec::new() }, bytes)?;
+                let run = Run { chapter, news, span, bytes: Vec::new(), is_repair };
+                self.take_piece(now, heard, run, bytes)?;
+            }
+            Word::Unreadable { index_base, first, end } => {
+                let span = Span { index_base, first: cursor(first), end: cursor(end) };
+                Self::check_unreadable(&span)?;
+                self.take_records(
+                    now,
+                    heard,
+                    Run { chapter, news, span, bytes: Vec::new(), is_repair },
+                );
             }
             Word::More { bytes } => {
                 let run = stream.run.take().filter(|run| run.chapter == chapter);
@@ -95,9 +134,24 @@ impl Replicator {
             Word::Wish { at, node, replicas } => {
                 self.take_wish(now, &chapter.topic, Wish { at, node, replicas }, Some(from));
             }
+            Word::LastRecord { at, checksum } => {
+                self.compare(now, from, &chapter, Fingerprint { at: cursor(at), checksum });
+            }
+            Word::Diverged => self.diverge(now, &chapter, None),
+            Word::Fetch { first, end } => self.fetch_for(from, chapter, cursor(first)..cursor(end)),
+            Word::Lacks { first } => self.lacks_too(now, from, &chapter, cursor(first)),
+            Word::Want => self.hear_want(now, from, &chapter),
         }
-        self.pump(now, from);
         Ok(())
+    }
+
+    /// Refuses damage whose numbers contradict each other. It takes no memory, so it may be long.
+    const fn check_unreadable(span: &Span) -> Result<(), FrameError> {
+        let Span { index_base, first, end } = *span;
+        if index_base > first.seq || first.seq >= end.seq || first.offset >= end.offset {
+            return Err(FrameError::Turn);
+        }
+        if end.offset > OFFSET_MAX { Err(FrameError::TooLong) } else { Ok(()) }
     }
 
     /// Refuses records that are too long, or whose numbers contradict each other.
@@ -126,7 +180,9 @@ impl Replicator {
             return Err(FrameError::TooLong);
         }
         run.bytes.extend_from_slice(bytes);
-        if run.bytes.len() == whole {
+        if run.bytes.len() == whole && run.is_repair {
+            self.take_repair(heard.from, run);
+        } else if run.bytes.len() == whole {
             self.take_records(now, heard, run);
         } else if let Some(stream) = self.streams.get_mut(&heard.from) {
             stream.run = Some(run);
@@ -135,7 +191,10 @@ impl Replicator {
     }
 
     fn take_records(&mut self, now: Moment, heard: FrameSender, run: Run) {
-        let Run { chapter, news, span, bytes } = run;
+        let Run { chapter, news, span, bytes, .. } = run;
+        if self.has_diverged(now, heard.from, &chapter, span.end) {
+            return self.send(heard.from, &chapter, Word::Full { end: place(Cursor::default()) });
+        }
         if let Some(copy) = self.copies.get(&chapter) {
             // Most records come without news, from a node that is known.
             let is_known = [heard.from, self.me].iter().all(|it| copy.state.holders.contains(it));
@@ -149,7 +208,9 @@ impl Replicator {
             };
             state.holders.extend([heard.from, self.me]);
             mutant!(C19, state.channels.pop_first());
-            self.copies.insert(chapter.clone(), Copy::new(state, Cursor::default(), now));
+            let mut copy = Copy::new(state, Cursor::default(), now);
+            copy.peer(heard.from).is_compared = true;
+            self.copies.insert(chapter.clone(), copy);
             // Saved before the records, so that a start knows which channels they are for.
             self.save(&chapter, true);
         }
@@ -166,8 +227,10 @@ impl Replicator {
         let is_left_out = || copy.state.first_kept(next.seq, span.first.seq) == span.first.seq;
         if span.first != next && !(is_gap && is_left_out()) {
             let end = place(copy.end);
+            self.send_last_record(heard.from, &chapter);
             return self.send(heard.from, &chapter, Word::Stored { end });
         }
+        copy.last_record = span.fingerprint(&bytes).or(copy.last_record);
         let after = std::mem::replace(&mut copy.next, span.end);
         if is_gap && !mutant!(C11) {
             // After a crash the state file must show the skipped records as finished.
@@ -213,7 +276,8 @@ impl Replicator {
         (kind, end, clear): (Kind, WireCursor, u64),
     ) {
         let FrameSender { from, seen } = heard;
-        if !self.copies.contains_key(chapter) {
+        if self.has_diverged(now, from, chapter, cursor(end)) || !self.copies.contains_key(chapter)
+        {
             if kind != Kind::Drop {
                 self.send(from, chapter, Word::Nothing);
             }
@@ -265,6 +329,9 @@ impl Replicator {
         if claim > before && !(mutant!(C12) && copy.role != Role::Holder) {
             let is_mine = (claim.node, claim.epoch) == (self.me, self.epoch);
             self.figures.handed_over += u64::from(is_mine);
+            if is_mine {
+                self.save(chapter, false); // see `pass_on`
+            }
             self.yield_to(now, chapter, if is_mine { Role::Asking } else { Role::Holder });
         }
     }
@@ -277,6 +344,7 @@ impl Replicator {
         let is_listed = copy.assumed.iter().all(|name| news.channels.contains_key(name));
         let is_known = news.covers(&copy.state) && is_listed && !has_more;
         let is_at_rest = copy.role == Role::Holder && !copy.is_written && copy.next == copy.end;
+        let is_at_rest = is_at_rest && copy.wanted_since.is_none();
         is_order && is_at_rest && self.is_quiet(copy) && (is_known || mutant!(C09))
     }
 
@@ -295,6 +363,9 @@ impl Replicator {
     }
 
     fn has_stored(&mut self, now: Moment, heard: FrameSender, chapter: &Chapter, end: WireCursor) {
+        if self.has_diverged(now, heard.from, chapter, cursor(end)) {
+            return;
+        }
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         let own_end = copy.end.seq;
         let peer = copy.peer(heard.from);

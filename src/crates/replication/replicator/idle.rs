@@ -13,6 +13,7 @@ use grapevine_protocol::Moment;
 use super::Replicator;
 use super::copies::Copies;
 use super::copy::{Copy, Role};
+use super::handover::Handover;
 use crate::chapter::Chapter;
 use crate::events::{Input, Leaving};
 
@@ -70,6 +71,10 @@ impl Replicator {
         match input {
             Input::SetAside { chapter, .. }
             | Input::Assumed { chapter, .. }
+            | Input::Damaged { chapter, .. }
+            | Input::Repaired { chapter, .. }
+            | Input::Verified(chapter)
+            | Input::Answered(chapter)
             | Input::Salvaged { chapter, .. }
             | Input::Appended { chapter, .. }
             | Input::Ended { chapter, .. }
@@ -91,6 +96,9 @@ impl Replicator {
             | Input::Lost(_)
             | Input::Frame { .. }
             | Input::Found { .. }
+            | Input::LastRecord { .. }
+            | Input::Fetched { .. }
+            | Input::Diverged { .. }
             | Input::Deleted(_)
             | Input::Order(..)
             | Input::Wish { .. }
@@ -126,8 +134,11 @@ impl Replicator {
         let is_stored = copy.saving.has(copy.version)
             && copy.saving.is_on_disk()
             && copy.next == copy.end
-            && copy.repair.is_none();
-        let is_due = copy.ask_at <= now || copy.is_old || copy.is_wanted_back || copy.is_over();
+            && copy.repair.is_none()
+            && copy.damage.is_settled(&copy.state)
+            && copy.handover == Handover::default();
+        let is_due =
+            copy.ask_at <= now || copy.is_old || copy.wanted_since.is_some() || copy.is_over();
         if !is_stored || is_due || self.members.is_none() || self.leaving != Leaving::No {
             return false;
         }

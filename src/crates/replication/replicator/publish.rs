@@ -58,9 +58,7 @@ impl Replicator {
         if keepers.len() + 1 < usize::from(wanted.min) {
             return Err(TooFew);
         }
-        self.chapters_begun += 1;
-        let (writer, epoch, number) = (self.me, self.epoch, self.chapters_begun);
-        let chapter = Chapter { topic: topic.clone(), writer, epoch, number };
+        let (chapter, epoch) = (self.next_chapter(topic), self.epoch);
         let state = ChapterState {
             channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
             is_early,
@@ -71,9 +69,10 @@ impl Replicator {
         };
         let mut copy = Copy::new(state, Cursor::default(), now);
         (copy.role, copy.is_written, copy.is_given) = (Role::Serving, true, true);
-        copy.min = wanted.min;
+        (copy.min, copy.shipped) = (wanted.min, Some(0));
         for &node in &keepers {
-            copy.peer(node).has = Some(Cursor::default()); // the chapter is new
+            let peer = copy.peer(node);
+            (peer.has, peer.is_compared) = (Some(Cursor::default()), true); // the chapter is new
         }
         copy.keepers = keepers;
         self.copies.insert(chapter.clone(), copy);
@@ -81,6 +80,13 @@ impl Replicator {
         self.active.insert(&chapter);
         self.save(&chapter, true);
         Ok(chapter)
+    }
+
+    /// The name for a new chapter of this process.
+    pub(super) fn next_chapter(&mut self, topic: &TopicName) -> Chapter {
+        self.chapters_begun = self.chapters_begun.wrapping_add(1);
+        let (writer, epoch, number) = (self.me, self.epoch, self.chapters_begun);
+        Chapter { topic: topic.clone(), writer, epoch, number }
     }
 
     /// Adds a channel to a chapter that this node writes, for the records from `first` on. Returns

@@ -13,7 +13,7 @@ use crate::events::{Leaving, Output};
 use crate::salvage::{SalvageJob, SalvageRest, Salvaged};
 
 /// Time between two attempts while the disk fails.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Shortest wait for the records of a hole. Streams to other nodes open within a second.
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
@@ -102,13 +102,18 @@ impl Replicator {
         }
     }
 
+    /// How long good messages wait for a node that may have the damaged ones before them.
+    pub(super) fn repair_patience(&self) -> Duration {
+        match self.leaving {
+            Leaving::No => self.config.takeover_after.max(PATIENCE_MIN),
+            Leaving::Stops | Leaving::Drains => PATIENCE_MIN,
+        }
+    }
+
     /// Starts a job when the log has stopped growing. If that leaves records behind the hole, they
     /// wait for a missing node as long as a failover would, and then get a chapter of their own.
     pub(super) fn repair(&mut self, now: Moment, chapter: &Chapter) {
-        let patience = match self.leaving {
-            Leaving::No => self.config.takeover_after.max(PATIENCE_MIN),
-            Leaving::Stops | Leaving::Drains => PATIENCE_MIN,
-        };
+        let patience = self.repair_patience();
         let Some(copy) = self.copies.get_mut(chapter).filter(|copy| copy.repair.is_some()) else {
             return;
         };
@@ -121,21 +126,21 @@ impl Replicator {
             repair.stalled = (copy.end.seq, now);
         }
         let patience = if has_offer { patience + OFFER_WAIT } else { patience };
-        let new = if now.since(repair.stalled.1) >= patience {
-            self.chapters_begun += 1;
-            let topic = chapter.topic.clone();
-            Some(Chapter { topic, writer: self.me, epoch: self.epoch, number: self.chapters_begun })
-        } else if knows_offers && !has_offer && repair.tried_at != Some(copy.end.seq) {
-            None
-        } else {
+        let is_overdue = now.since(repair.stalled.1) >= patience;
+        let has_stopped_growing =
+            knows_offers && !has_offer && repair.tried_at != Some(copy.end.seq);
+        if !is_overdue && !has_stopped_growing {
             return;
-        };
+        }
         repair.next_at = Moment::MAX;
-        let job = SalvageJob::new(chapter.clone(), copy.state.clone(), copy.end, new);
+        let (state, end) = (copy.state.clone(), copy.end);
+        let new = is_overdue.then(|| self.next_chapter(&chapter.topic));
+        let job = SalvageJob::new(chapter.clone(), state, end, new);
         self.outputs.push_back(Output::Salvage(job));
     }
 
     pub(super) fn salvaged(&mut self, now: Moment, chapter: &Chapter, salvaged: Salvaged) {
+        self.renamed(now, chapter, &salvaged);
         if let Some(copy) = self.copies.get_mut(chapter) {
             copy.end = copy.end.max(salvaged.end);
             copy.next = copy.next.max(copy.end);

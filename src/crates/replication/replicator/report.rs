@@ -1,6 +1,7 @@
 //! Figures about this node's copies, for operators.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
@@ -24,12 +25,16 @@ pub struct Report {
     /// Whether this node was away for so long that other nodes may have forgotten the chapter. Then
     /// an operator must ask for its delivery.
     pub is_old: bool,
+    /// Whether this node serves it, and delivers nothing of it because of a handover.
+    pub is_suspended: bool,
     /// Number of records, finished ones included.
     pub records: u64,
     /// Records before this one are finished for all channels.
     pub finished: u64,
     /// Number of messages that lack copies, if this node serves them.
     pub short: u64,
+    /// Number of unfinished messages that are damaged in this copy.
+    pub damaged: u64,
     /// The wanted number of copies.
     pub replicas: usize,
     /// The other nodes that may have copies.
@@ -65,6 +70,21 @@ pub struct Figures {
     pub handed_over: u64,
     /// Bytes of records sent to make new copies.
     pub repair_bytes: u64,
+    /// Damaged messages that were fetched from another replica.
+    pub repaired_messages: u64,
+    /// Unfinished messages that were damaged in all their replicas.
+    pub lost_messages: u64,
+    /// Copies that got another name, because another node had other records under theirs.
+    pub diverged: u64,
+}
+
+/// The unfinished messages that are damaged in this node's copies.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct DamageSummary {
+    /// Their number.
+    pub messages: u64,
+    /// Those of them that no node in reach could repair.
+    pub unrepairable: u64,
 }
 
 impl Replicator {
@@ -102,6 +122,23 @@ impl Replicator {
         behind
     }
 
+    /// The damage in all copies.
+    pub fn damage(&self) -> DamageSummary {
+        let mut all = DamageSummary::default();
+        for (_, copy) in self.active_copies() {
+            let DamageSummary { messages, unrepairable } = copy.damage.summary(&copy.state);
+            all.messages += messages;
+            all.unrepairable += unrepairable;
+        }
+        all
+    }
+
+    /// The first chapter with a copy after `chapter`, or the first of all.
+    pub fn chapter_after(&self, chapter: Option<&Chapter>) -> Option<Chapter> {
+        let after = chapter.map_or(Bound::Unbounded, Bound::Excluded);
+        self.copies.range((after, Bound::Unbounded)).next().map(|(chapter, _)| chapter.clone())
+    }
+
     /// Whether any copy is [old](Report::is_old).
     pub fn has_old_copies(&self) -> bool {
         self.active_copies().any(|(_, copy)| copy.is_old)
@@ -122,12 +159,14 @@ impl Replicator {
                 claim: copy.state.claim,
                 is_written: copy.is_written,
                 is_old: copy.is_old,
+                is_suspended: copy.handover.is_suspended(),
                 records: copy.end.seq,
                 finished: copy.state.first_needed(0, copy.end.seq),
                 short: match copy.role {
                     Role::Serving => self.short_of_copies(chapter, copy),
                     Role::Holder | Role::Asking => 0,
                 },
+                damaged: copy.damage.summary(&copy.state).messages,
                 replicas: self.replicas_of(chapter, copy),
                 holders: holders.collect(),
             }
@@ -146,13 +185,6 @@ impl Replicator {
     /// The state of a chapter, and what this node does with it; `None` without a copy.
     pub fn state(&self, chapter: &Chapter) -> Option<(&ChapterState, Role)> {
         self.copies.get(chapter).map(|copy| (&copy.state, copy.role))
-    }
-
-    /// Whether this node serves a chapter, or is about to.
-    pub fn is_own(&self, chapter: &Chapter) -> bool {
-        self.copies
-            .get(chapter)
-            .is_some_and(|it| it.state.claim.node == self.me || it.is_wanted_back)
     }
 
     /// Whether no channel needs a record of this node's copy.

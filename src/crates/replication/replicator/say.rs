@@ -1,13 +1,13 @@
 //! Sends frames to other nodes.
 
 use grapevine_gossip::{NodeId, mutant};
-use grapevine_protocol::Moment;
+use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
 use super::copy::{Copy, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{Frame, Kind, Word, place};
+use crate::frame::{Frame, Kind, REVISION, REVISION_TOPIC, Word, place};
 
 impl Replicator {
     /// Sends one frame, if there is a stream.
@@ -16,6 +16,19 @@ impl Replicator {
         stream.sent += 1;
         let frame = Frame::new(stream.settled, chapter, word).encode();
         self.outputs.push_back(Output::Send { to, frame });
+    }
+
+    /// Tells a node which kinds of frames this build knows.
+    pub(super) fn announce_revision(&mut self, to: NodeId) {
+        if let Ok(topic) = TopicName::new(REVISION_TOPIC) {
+            let revision = Chapter { topic, writer: self.me, epoch: 0, number: REVISION };
+            self.send(to, &revision, Word::Nothing);
+        }
+    }
+
+    /// Whether there is a stream to `node`, and it knows the frames for repairs and handovers.
+    pub(super) fn is_up_to_date(&self, node: NodeId) -> bool {
+        self.streams.get(&node).is_some_and(|stream| stream.revision >= REVISION)
     }
 
     /// Sends the part of the state that `to` lacks, or all of it with `is_whole`.
@@ -36,6 +49,7 @@ impl Replicator {
         if !self.copies.contains_key(chapter) {
             return self.send(to, chapter, Word::Nothing);
         }
+        self.send_last_record(to, chapter);
         // A holder drops its copy only if it sees that the server's state has all of its own.
         self.send_news(to, chapter, kind == Kind::Drop);
         let Some(copy) = self.copies.get(chapter) else { return };

@@ -7,8 +7,8 @@ use grapevine_protocol::Moment;
 
 use super::Replicator;
 use super::copy::{Copy, Role};
-use super::tend::{chapter_seed, rank};
-use crate::chapter::{Chapter, ChapterState, Claim};
+use super::tend::{rank, writer_seed};
+use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
 use crate::frame::Kind;
 
@@ -18,7 +18,7 @@ const OPEN_RANGES_MAX: usize = 1 << 18;
 
 impl Copy {
     /// Whether `node` has all records that a copy must have.
-    fn is_whole_at(&self, node: NodeId) -> bool {
+    pub(super) fn is_whole_at(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
         let has = peer.and_then(|peer| peer.has).unwrap_or_default().seq;
         let has_peer = peer.is_some_and(|peer| peer.has.is_some());
@@ -139,7 +139,7 @@ impl Replicator {
             copy.end.offset.saturating_sub(has.offset)
         };
         all.sort_by_key(|&node| {
-            let place = rank(chapter_seed(chapter), node);
+            let place = rank(writer_seed(chapter), node);
             (missing(node), !holders.contains(&node), self.is_near(node), place)
         });
         // A holder that was lost a short time ago may return, so it is not replaced yet.
@@ -161,30 +161,10 @@ impl Replicator {
     }
 
     /// Whether there are enough copies, and all of them are complete.
-    fn is_whole(&self, chapter: &Chapter, copy: &Copy) -> bool {
+    pub(super) fn is_whole(&self, chapter: &Chapter, copy: &Copy) -> bool {
         let own = usize::from(self.leaving != Leaving::Drains);
         copy.keepers.len() + own >= self.replicas_of(chapter, copy)
             && copy.keepers.iter().all(|&node| copy.is_whole_at(node))
-    }
-
-    /// If this node is leaving, makes a node with a complete copy the new server.
-    pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get(chapter).filter(|copy| !copy.is_written) else { return };
-        if copy.role != Role::Serving || copy.is_over() {
-            return;
-        }
-        let next = match self.leaving {
-            Leaving::No => return,
-            Leaving::Stops => copy.keepers.iter().find(|&&node| copy.is_whole_at(node)),
-            Leaving::Drains => copy.keepers.first().filter(|_| self.is_whole(chapter, copy)),
-        };
-        let Some((&node, stream)) = next.and_then(|node| self.streams.get_key_value(node)) else {
-            return;
-        };
-        let claim = Claim { term: copy.state.claim.term + 1, node, epoch: stream.epoch };
-        self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
-        self.yield_to(now, chapter, Role::Holder);
-        self.say(now, node, chapter, Kind::Tell);
     }
 
     /// Tells all other holders to drop their copies, once the keepers have complete ones.
@@ -199,7 +179,12 @@ impl Replicator {
             let has_some = peer.and_then(|peer| peer.has).is_some_and(|end| end.seq > 0);
             has_some && !copy.keepers.contains(node)
         };
-        for node in Vec::from_iter(copy.state.holders.iter().filter(is_needless).copied()) {
+        let needless = Vec::from_iter(copy.state.holders.iter().filter(is_needless).copied());
+        // One of them may have the last good bytes of a record.
+        if needless.is_empty() || !self.is_verified(now, chapter) {
+            return;
+        }
+        for node in needless {
             self.say(now, node, chapter, Kind::Drop);
             if let Some(copy) = self.copies.get_mut(chapter) {
                 copy.peer(node).is_leaving = true; // its copy does not count any more

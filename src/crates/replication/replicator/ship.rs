@@ -54,7 +54,7 @@ impl Copy {
         let has_publishers = self.state.claim.term == 0 && self.settled < self.end.seq;
         let is_at_rest = !self.is_written && !has_publishers;
         let is_awaited = to == self.state.claim.node || self.successor == Some(to);
-        self.role == Role::Serving && is_at_rest && !is_awaited
+        self.role == Role::Serving && is_at_rest && !is_awaited && !self.handover.is_wanted_by(to)
     }
 
     /// Whether `to` has no records, as far as this node knows.
@@ -62,9 +62,10 @@ impl Copy {
         self.peers.get(&to).and_then(|peer| peer.has).is_none_or(|end| end.seq == 0)
     }
 
-    /// Whether `to` should have all records: it is the server, or a keeper of this server.
+    /// Whether `to` should have all records: it is the server, a keeper, or wants the chapter back.
     fn is_wanted_at(&self, to: NodeId) -> bool {
-        to == self.state.claim.node || self.role == Role::Serving && self.keepers.contains(&to)
+        let is_taker = self.keepers.contains(&to) || self.handover.is_wanted_by(to);
+        to == self.state.claim.node || self.role == Role::Serving && is_taker
     }
 
     /// Where to start reading for `to`; `None` if that node needs no records now.
@@ -150,36 +151,69 @@ impl Replicator {
         });
         let records = records.filter(|_| is_expected);
         let bytes = records.map_or(0, |(_, bytes)| bytes.len());
-        if let Some((span, bytes)) = records {
-            // A node without a copy needs the whole state.
-            let has_none = self.copies.get(chapter).is_some_and(|copy| copy.has_none(to));
-            self.send_news(to, chapter, has_none);
-            let (first, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES_MAX));
-            let Span { index_base, first: begin, end } = span;
-            let (begin, end) = (place(begin), place(end));
-            let word = Word::Records { index_base, first: begin, end, bytes: first };
-            self.send(to, chapter, word);
-            for bytes in rest.chunks(PIECE_BYTES_MAX) {
-                self.send(to, chapter, Word::More { bytes });
-            }
-            let sent = self.streams.get(&to).map_or(0, |stream| stream.sent);
-            if let Some(copy) = self.copies.get_mut(chapter) {
-                let peer = copy.peer(to);
-                (peer.sent, peer.given, peer.clear) = (span.end, sent, 0);
-                mutant!(C01, peer.has = Some(span.end));
-                let (is_repair, has_more) = (copy.is_repair_at(to), copy.lacks(to).is_some());
-                if is_repair {
-                    self.repairs.spend(bytes.len());
-                    self.figures.repair_bytes += bytes.len() as u64;
-                }
-                if has_more {
-                    self.line_up(chapter, to);
-                }
-            }
+        match records {
+            Some((span, [])) => self.send_unreadable(chapter, to, span),
+            Some((span, bytes)) => self.send_records(chapter, to, span, bytes),
+            None => {}
         }
         if let Some(stream) = self.streams.get_mut(&to) {
             stream.sent_in_group(bytes);
         }
         self.pump(now, to);
+    }
+
+    /// Lets the records behind damage go to `to`, although the damage is not repaired.
+    fn send_unreadable(&mut self, chapter: &Chapter, to: NodeId, span: Span) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        if !copy.state.needs_any(span.first.seq, span.end.seq) {
+            copy.peer(to).sent = span.end;
+            self.line_up(chapter, to);
+        } else if self.is_up_to_date(to) {
+            self.send_records(chapter, to, span, &[]);
+        }
+    }
+
+    fn send_records(&mut self, chapter: &Chapter, to: NodeId, span: Span, bytes: &[u8]) {
+        // A node without a copy needs the whole state.
+        let has_none = self.copies.get(chapter).is_some_and(|copy| copy.has_none(to));
+        self.send_news(to, chapter, has_none);
+        let Span { index_base, first, end } = span;
+        let (first, end) = (place(first), place(end));
+        self.send_in_pieces(to, chapter, bytes, |bytes| match bytes {
+            [] => Word::Unreadable { index_base, first, end },
+            bytes => Word::Records { index_base, first, end, bytes },
+        });
+        let sent = self.streams.get(&to).map_or(0, |stream| stream.sent);
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        if let Some(shipped) = copy.shipped.as_mut().filter(|shipped| **shipped < span.end.seq) {
+            *shipped = span.end.seq;
+            copy.last_record = span.fingerprint(bytes).or(copy.last_record);
+        }
+        let peer = copy.peer(to);
+        (peer.sent, peer.given, peer.clear) = (span.end, sent, 0);
+        mutant!(C01, peer.has = Some(span.end));
+        let (is_repair, has_more) = (copy.is_repair_at(to), copy.lacks(to).is_some());
+        if is_repair {
+            self.repairs.spend(bytes.len());
+            self.figures.repair_bytes += bytes.len() as u64;
+        }
+        if has_more {
+            self.line_up(chapter, to);
+        }
+    }
+
+    /// Sends `bytes` in as many frames as they need. `head` makes the first one.
+    pub(super) fn send_in_pieces<'a>(
+        &mut self,
+        to: NodeId,
+        chapter: &Chapter,
+        bytes: &'a [u8],
+        head: impl FnOnce(&'a [u8]) -> Word<'a>,
+    ) {
+        let (first, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES_MAX));
+        self.send(to, chapter, head(first));
+        for bytes in rest.chunks(PIECE_BYTES_MAX) {
+            self.send(to, chapter, Word::More { bytes });
+        }
     }
 }

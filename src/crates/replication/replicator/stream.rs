@@ -19,6 +19,8 @@ pub(super) struct Stream {
     pub(super) is_silent: bool,
     /// Whether the node was sent all orders.
     pub(super) knows_orders: bool,
+    /// The [revision](crate::frame::REVISION) of frames that the node has announced.
+    pub(super) revision: u32,
     /// The other node's epoch.
     pub(super) epoch: u64,
     /// Number of frames sent, and of frames read.
@@ -53,6 +55,8 @@ pub(super) struct Run {
     pub(super) news: Option<News>,
     pub(super) span: Span,
     pub(super) bytes: Vec<u8>,
+    /// Whether they replace damaged ones.
+    pub(super) is_repair: bool,
 }
 
 /// Records of several chapters that were sent together.
@@ -76,6 +80,7 @@ impl Stream {
     pub(super) fn new(epoch: u64) -> Self {
         Self {
             epoch,
+            revision: 0,
             sent: 0,
             read: 0,
             asked_since: None,

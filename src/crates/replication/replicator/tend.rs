@@ -35,10 +35,12 @@ impl Replicator {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         copy.peers.values_mut().for_each(|peer| peer.has_refused = false);
         let (role, was_refused) = (copy.role, copy.saving.is_refused());
-        if was_refused {
-            self.save(chapter, true);
+        let is_doubt_over = copy.doubted_until.take_if(|until| *until <= now).is_some();
+        if was_refused || is_doubt_over {
+            self.save(chapter, was_refused);
         }
         self.repair(now, chapter);
+        self.fetch_damaged(now, chapter);
         match role {
             Role::Holder => self.hold(now, chapter),
             Role::Asking => self.decide(now, chapter),
@@ -57,6 +59,12 @@ impl Replicator {
         }
     }
 
+    /// Whether another node seems to serve the chapter of a copy.
+    pub(super) fn has_other_server(&self, copy: &Copy) -> bool {
+        let claim = copy.state.claim;
+        copy.void != Some(claim) && claim.node != self.me && self.is_alive(claim.node, claim.epoch)
+    }
+
     fn hold(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get(chapter) else { return };
         if copy.is_written {
@@ -66,11 +74,12 @@ impl Replicator {
             let others = self.streams.keys().copied().collect();
             return self.ask(now, chapter, &others);
         }
-        if copy.is_wanted_back {
+        if self.takes_back(now, chapter) {
             return self.claim(now, chapter);
         }
+        let Some(copy) = self.copies.get(chapter) else { return };
         let (claim, is_void) = (copy.state.claim, copy.void == Some(copy.state.claim));
-        if !is_void && claim.node != self.me && self.is_alive(claim.node, claim.epoch) {
+        if self.has_other_server(copy) {
             let mut asked = BTreeSet::from([claim.node]);
             // The server may leave too. Then this node must hear that another one has it all.
             let is_needed = self.leaving != Leaving::No && self.to_hand_over(chapter, copy) > 0;
@@ -85,7 +94,7 @@ impl Replicator {
         }
         // The last server claims first, if it is back. The other holders follow in order.
         let in_reach = copy.state.holders.iter().filter(|node| self.streams.contains_key(node));
-        let rank = |node: NodeId| (rank(chapter_seed(chapter), node), node);
+        let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
         let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
         let patience = match claim.node == self.me {
             true if !is_void => Duration::ZERO,
@@ -107,8 +116,12 @@ impl Replicator {
     /// Claims a chapter, and asks all known nodes about it.
     pub(super) fn claim(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get(chapter) else { return };
-        let term = copy.state.claim.term + 1;
-        let claim = Claim { term, node: self.me, epoch: self.epoch };
+        // A claim for this process may be an outdated one. A higher term would then take the
+        // chapter from its server, without a handover.
+        let known = copy.state.claim;
+        let is_own = (known.node, known.epoch) == (self.me, self.epoch) && copy.void != Some(known);
+        let claim =
+            Claim { term: known.term + u32::from(!is_own), node: self.me, epoch: self.epoch };
         if let Some(copy) = self.copies.get_mut(chapter) {
             copy.is_old = false;
         }
@@ -168,8 +181,9 @@ impl Replicator {
         if is_written_to || !(is_late || asked.is_subset(&copy.answered) || mutant!(C02)) {
             return;
         }
-        (copy.role, copy.is_wanted_back) = (Role::Serving, false);
+        (copy.role, copy.wanted_since) = (Role::Serving, None);
         copy.hurry(now);
+        self.forget_wants(chapter);
         self.give(now, chapter);
         self.tend(now, chapter);
     }
@@ -179,7 +193,9 @@ impl Replicator {
         let copy = self.copies.get_mut(chapter);
         let is_due =
             |copy: &&mut Copy| copy.role == Role::Serving && !copy.is_given && copy.give_at <= now;
-        if let Some(copy) = copy.filter(is_due).filter(|copy| !copy.is_over()) {
+        if let Some(copy) =
+            copy.filter(is_due).filter(|copy| !copy.is_over() && !copy.handover.is_suspended())
+        {
             copy.is_given = true;
             let (channels, is_early) = (copy.state.channels.clone(), copy.state.is_early);
             let (chapter, tries) = (chapter.clone(), copy.tries.clone());
@@ -216,8 +232,7 @@ impl Replicator {
     /// The rank of `node` as a keeper for `topic`. Topics share a few sets of keepers. So streams
     /// are few, and two nodes that fail together seldom have both copies.
     pub(super) fn rank_of_topic(&self, topic: &TopicName, node: NodeId) -> u64 {
-        let topic = topic.bytes().fold(0, |sum: u64, byte| mix(sum ^ u64::from(byte)));
-        rank(mix(self.me.0) ^ (topic % KEEPER_SETS), node)
+        rank(mix(self.me.0) ^ (hash_of(topic) % KEEPER_SETS), node)
     }
 }
 
@@ -229,8 +244,13 @@ pub(super) const fn rank(seed: u64, node: NodeId) -> u64 {
     mix(mix(seed) ^ node.0)
 }
 
-pub(super) fn chapter_seed(chapter: &Chapter) -> u64 {
-    mix(chapter.writer.0 ^ chapter.epoch.rotate_left(20)) ^ u64::from(chapter.number)
+/// The same for all chapters of one topic and writer, so that one node delivers them, in order.
+pub(super) fn writer_seed(chapter: &Chapter) -> u64 {
+    mix(chapter.writer.0) ^ hash_of(&chapter.topic)
+}
+
+fn hash_of(topic: &TopicName) -> u64 {
+    topic.bytes().fold(0, |sum: u64, byte| mix(sum ^ u64::from(byte)))
 }
 
 /// Mixes all bits of `x` (the last step of splitmix64).

@@ -19,6 +19,9 @@ impl Output {
             Self::Save { .. }
                 | Self::Write { .. }
                 | Self::Free { .. }
+                | Self::Fetch { .. }
+                | Self::Repair { .. }
+                | Self::Compare { .. }
                 | Self::Serve { .. }
                 | Self::Salvage(_)
                 | Self::Remove(_)
@@ -36,6 +39,14 @@ impl Output {
             | Self::Serve { chapter, .. }
             | Self::Learned { chapter, .. }
             | Self::Acknowledge { chapter, .. }
+            | Self::Fetch { chapter, .. }
+            | Self::Repair { chapter, .. }
+            | Self::Skip { chapter, .. }
+            | Self::Lost { chapter, .. }
+            | Self::Compare { chapter, .. }
+            | Self::Verify(chapter)
+            | Self::Suspend(chapter)
+            | Self::Resume(chapter)
             | Self::Remove(chapter)
             | Self::Forget(chapter)
             | Self::Cease(chapter)

@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use super::{Log, Mode};
+use super::{AtDamage, Log, Mode};
 use crate::blocks::Extent;
 use crate::disk::Disk;
 use crate::record::Cursor;
@@ -16,6 +16,7 @@ impl<D: Disk> Log<D> {
     /// Segments begin where the other node's do.
     ///
     /// `span` may begin past the end of this log. The records in between must be finished.
+    /// Without `bytes`, the records are damaged at the other node, and count as damaged here too.
     ///
     /// # Errors
     ///
@@ -23,6 +24,9 @@ impl<D: Disk> Log<D> {
     /// do not follow those here. Or the disk's error. The log is unchanged then.
     pub fn append_span(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
         let Span { index_base, first, end } = span;
+        if bytes.is_empty() && first < end {
+            return self.append_damage(span);
+        }
         let walked = walk(bytes, first, index_base, end.offset);
         if walked.end != end || walked.stop != Stop::End {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "damaged in transit"));
@@ -41,13 +45,15 @@ impl<D: Disk> Log<D> {
         self.flush()?;
         self.files.write(span, bytes)?;
         (self.end, self.written) = (end, end);
+        self.highest_found_id = self.highest_found_id.max(walked.highest_id);
         self.roll();
         self.gives_up_last = false;
         Ok(())
     }
 
     /// Appends encoded records from `from` on to `bytes`: at most `bytes_max`, but at least one.
-    /// All lie in one segment, without a gap. Returns their place; `None` if there are none.
+    /// All lie in one segment, without a gap. Returns their place; `None` if there are none, or if
+    /// they wait for their repair. Damage that readers skip is returned as a span without bytes.
     ///
     /// # Errors
     ///
@@ -59,12 +65,16 @@ impl<D: Disk> Log<D> {
         bytes: &mut Vec<u8>,
     ) -> io::Result<Option<Span>> {
         let mut first = None;
-        // This loads the record into memory, and skips removed and damaged ones.
-        self.read_by(from, u64::MAX, Extent::Onwards, &mut |record| {
+        let at_damage = if self.is_replicated() { AtDamage::Stop } else { AtDamage::Skip };
+        // This loads the record into memory, and skips removed ones.
+        let stop = self.read_by(from, u64::MAX, (Extent::Onwards, at_damage), &mut |record| {
             first = Some(record.cursor);
             ControlFlow::Break(())
         })?;
-        let Some(first) = first else { return Ok(None) };
+        let Some(first) = first else {
+            let skipped = self.damage_at(stop).filter(|damaged| damaged.is_skipped);
+            return Ok(skipped.map(|damaged| Span { first: stop, ..damaged.span }));
+        };
         let run = match self.tail.at(first.offset) {
             Some(run) => Some(run),
             None => self.blocks.at(first.offset),

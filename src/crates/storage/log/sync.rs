@@ -60,7 +60,7 @@ impl<D: Disk> Log<D> {
     /// The error of an earlier sync, until its range has been written again.
     pub fn begin_sync(&mut self) -> io::Result<Option<Syncing<D>>> {
         self.files.device.check()?;
-        let names = self.files.unsynced();
+        let names = self.files.take_unsynced();
         if names.is_empty() {
             return Ok(None);
         }

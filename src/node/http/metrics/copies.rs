@@ -25,6 +25,20 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     }
     let help = "Bytes sent to restore missing replicas.";
     page.metric("grapevine_replica_repair_bytes_total", help).add(&[], figures.repair_bytes);
+    let help = "Unfinished messages that are damaged in this node's replicas.";
+    page.metric("grapevine_replica_damaged_messages", help).add(&[], replication.damage().messages);
+    let help = "Damaged messages that were repaired from another replica.";
+    page.metric("grapevine_replica_repaired_messages_total", help)
+        .add(&[], figures.repaired_messages);
+    let help = "Unfinished messages that were damaged in all their replicas.";
+    page.metric("grapevine_replica_lost_messages_total", help).add(&[], figures.lost_messages);
+    let help = "Replicas that differed from another one, as after the restore of a snapshot.";
+    page.metric("grapevine_replica_diverged_total", help).add(&[], figures.diverged);
+    let scrub = replication.replicas().scrub_figures();
+    let help = "Bytes of replicas that the scrub has checked.";
+    page.metric("grapevine_replica_scrubbed_bytes_total", help).add(&[], scrub.bytes);
+    let help = "Complete passes of the scrub over all replicas of this node.";
+    page.metric("grapevine_replica_scrubs_total", help).add(&[], scrub.passes);
     let help = "Failovers and handovers of chapters to this node, by reason.";
     let reasons = [
         ("gone", figures.claimed_from_gone),

@@ -10,7 +10,7 @@ use crate::broker::names;
 use crate::broker::store::Store;
 
 /// Ignores all events: a simulated node has no log.
-pub(super) struct NoLog;
+pub(crate) struct NoLog;
 
 impl TopicOwner for NoLog {
     fn tell(&self, _: Notice<'_>) {}
@@ -31,7 +31,7 @@ impl Shell {
             shell.ids.raise(highest_id);
             stored.lock().set_policies(&shell.options.policies);
             stored.recall_ids(now)?;
-            shell.topics.insert(topic, Hosted::new(stored));
+            shell.topics.insert(topic, Hosted::new(topic, stored));
         }
         // On a full disk ids still follow the clock.
         drop(shell.save_ids(store));
@@ -86,7 +86,6 @@ impl Shell {
                 kept.push((topic, is_saved && is_synced));
             }
         }
-        self.sync_copies();
         drop(self.save_ids(store));
         kept
     }

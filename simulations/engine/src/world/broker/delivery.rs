@@ -236,6 +236,9 @@ impl World<'_> {
             Answer::Touch => "touch",
         };
         self.record_broker(index, op, number);
+        if is_taken {
+            b.copies.ends_turn((index, channel), number, answer);
+        }
         let whose = (index, topic, channel, conn);
         let time = (now, b.plan.msg_timeout);
         b.ledger.answered(whose, number, answer, is_taken, time)?;

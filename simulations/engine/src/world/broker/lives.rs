@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_broker::Now;
+use grapevine_executor::Executor;
 use grapevine_gossip::ProducerId;
 use grapevine_protocol::Moment;
 
 use super::{BrokerEvent, Result, unreadable};
+use crate::broker::clients::Conn;
 use crate::broker::copies::{records, records_in};
 use crate::broker::ledger::{Left, Survival};
-use crate::broker::shell::{Answer, Shell};
+use crate::broker::shell::{Answer, NoLog, Shell};
 use crate::broker::{Brokers, POWER, ROOM, names};
 use crate::luck::Domain;
 use crate::oracle::violation;
@@ -25,10 +27,6 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `--init-grace`: the default.
 const INIT_GRACE: Duration = Duration::from_secs(5);
-
-/// Time after the healing for consumers to find every node and take all messages. Deferrals and
-/// timeouts come on top.
-const CATCH_UP: Duration = Duration::from_secs(15);
 
 /// A day, in ns. After it every deferred message is due.
 const DAY_NS: u64 = 86_400_000_000_000;
@@ -94,8 +92,12 @@ impl World<'_> {
             let host = &mut b.hosts[index];
             let Some(shell) = &mut host.shell else { return Ok(()) };
             let is_saved = shell.round(topic, now) == Some(true);
-            let moved_to = shell.move_copied(&mut host.store, topic, now);
-            b.copies.moved(records_in(&host.store, moved_to));
+            let moved_to = self.on_topic(b, index, topic, |machine, topic| {
+                let mut copier = Executor::new(machine).copier(topic, now);
+                topic.move_copied(&mut copier, &NoLog);
+                copier.chapter().cloned()
+            });
+            b.copies.moved(records_in(&b.hosts[index].store, moved_to.flatten()));
             self.see_dropped(b, index, topic)?;
             if is_saved {
                 b.ledger.saved(index, topic, now);
@@ -134,9 +136,9 @@ impl World<'_> {
     /// Runs the background sync.
     pub(super) fn broker_sync(&mut self, b: &mut Brokers, index: usize) {
         self.broker_later(SYNC_TIMEOUT, index, BrokerEvent::Sync);
+        self.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
         let host = &mut b.hosts[index];
         let Some(shell) = &mut host.shell else { return };
-        shell.sync_copies();
         for topic in shell.topics() {
             if shell.sync_now(topic) && !host.has_lied {
                 b.ledger.synced(index, topic);
@@ -149,7 +151,7 @@ impl World<'_> {
         let now = self.broker_now(index);
         let Some(mut brokers) = self.brokers.take() else { return };
         let b = &mut *brokers;
-        self.hang_up_all(b, index);
+        self.disconnect(b, index, |_| true);
         let host = &mut b.hosts[index];
         if let Some(shell) = &mut host.shell {
             for (topic, is_saved) in shell.stop(&host.store, now) {
@@ -162,14 +164,19 @@ impl World<'_> {
         self.brokers = Some(brokers);
     }
 
-    /// Disconnects every client of a node. Messages in flight are ready again.
-    fn hang_up_all(&mut self, b: &mut Brokers, index: usize) {
-        for (conn, state) in b.clients.hang_up(index) {
+    /// Disconnects the clients of a node that `is_meant` selects. Their messages are ready again.
+    pub(super) fn disconnect(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        is_meant: impl Fn(&Conn) -> bool,
+    ) {
+        for (conn, state) in b.clients.hang_up(index, is_meant) {
             if let Some(shell) = &mut b.hosts[index].shell {
                 shell.unsubscribe(state.topic, state.channel, conn);
             }
             b.ledger.hung_up((index, state.topic, state.channel, conn));
-            b.copies.handed.hung_up(index, conn);
+            b.copies.hung_up(index, conn);
             self.connect_after(Duration::from_millis(500), state.consumer, index);
         }
     }
@@ -183,11 +190,15 @@ impl World<'_> {
                 b.clients.consumers[consumer as usize].links.remove(&index);
             }
             drop(shell);
-            self.hang_up_all(b, index);
+            self.disconnect(b, index, |_| true);
             self.end_copies(b, index);
             b.ledger.crashed(index, Survival::Written);
             if b.hosts[index].was_full {
                 b.ledger.may_forget_ids(index);
+            }
+            // A start finds no ids behind a gap in a log.
+            if b.hosts[index].was_full || b.hosts[index].has_lost_data {
+                b.copies.may_forget_ids(index, None);
             }
         }
         self.brokers = Some(brokers);
@@ -201,8 +212,11 @@ impl World<'_> {
         let host = &mut b.hosts[index];
         let before = records(&host.store);
         host.store.lose_power(b.luck.draw(&[POWER, index as u64, starts]), torn);
-        b.copies.disk_changed(&before, &records(&host.store));
-        let survival = match (is_fsync, host.has_lied) {
+        let (after, has_lied) = (records(&host.store), host.has_lied);
+        if !is_fsync || has_lied || after != before {
+            b.disk_changed(index, &before, &after);
+        }
+        let survival = match (is_fsync, has_lied) {
             (_, true) => Survival::Unknown,
             (true, false) => Survival::Synced,
             (false, false) => Survival::Power,
@@ -212,12 +226,15 @@ impl World<'_> {
 
     /// Applies the planned fate to the disk of a node that starts.
     pub(in crate::world) fn befall_broker(&mut self, index: usize, fate: DiskFate) {
-        let now = self.now;
+        let (now, id) = (self.now, self.nodes[index].id);
         let Some(b) = self.brokers.as_deref_mut() else { return };
         let before = records(&b.hosts[index].store);
         match fate {
             DiskFate::Keep | DiskFate::PowerLoss => return,
-            DiskFate::Lose => b.hosts[index].store.lose(),
+            DiskFate::Lose => {
+                b.hosts[index].store.lose();
+                b.dead_ids.push(id);
+            }
             DiskFate::Old(age) => {
                 b.hosts[index].store.go_back(now.saturating_sub(nanos(age)));
             }
@@ -228,7 +245,8 @@ impl World<'_> {
                 b.hosts[of].store = other;
             }
         }
-        b.copies.disk_changed(&before, &records(&b.hosts[index].store));
+        let after = records(&b.hosts[index].store);
+        b.disk_changed(index, &before, &after);
         b.ledger.crashed(index, Survival::Unknown);
     }
 
@@ -246,18 +264,18 @@ impl World<'_> {
     pub(in crate::world) fn finish_broker(&mut self) -> Result {
         let healed = self.plan.heal_at.filter(|_| self.plan.core.is_none());
         self.with_brokers(|world, b| {
-            let patience = CATCH_UP + b.plan.defer_max + 4 * b.plan.msg_timeout;
-            let is_over = healed.is_some_and(|heal| nanos(heal + patience) <= world.now);
             if b.has_copies() {
-                return world.finish_copies(b, patience);
+                return world.finish_copies(b);
             }
+            let is_over =
+                healed.is_some_and(|heal| nanos(heal + b.plan.settle_time()) <= world.now);
             let has_consumers = b.plan.consumers > 0 && b.plan.requeue < 0.9;
             for index in 0..world.nodes.len() {
                 let node = &world.nodes[index];
                 let is_found = node.is_up() && !node.is_stranger && !node.is_leaving;
                 let is_due = is_over && has_consumers && is_found && !b.hosts[index].has_jumps;
                 let now = world.broker_now(index);
-                world.hang_up_all(b, index);
+                world.disconnect(b, index, |_| true);
                 let later = Now { mono: Moment(now.mono.as_nanos() + DAY_NS), ..now };
                 world.end_policies(b, index, later)?;
                 let Some(shell) = &mut b.hosts[index].shell else { continue };

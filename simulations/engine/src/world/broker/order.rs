@@ -12,17 +12,12 @@ use crate::world::World;
 /// A node and a topic.
 type Home = (usize, u32);
 
-/// The ids for these messages; none without the policy. With copies no id is repeated.
+/// The ids for these messages; none without the policy.
 pub(super) fn ids(b: &mut Brokers, home: Home, numbers: &[u64]) -> Vec<u64> {
-    let (numbers, has_repeats) =
-        (numbers.iter().filter(|_| b.rules.once.is_some()), b.plan.replicas <= 1);
+    let numbers = numbers.iter().filter(|_| b.rules.once.is_some());
     let id = |&number| {
         let draw = b.luck.draw(&[REPEAT, number]);
-        b.ledger.id_for(
-            home,
-            number,
-            (has_repeats && draw.chance(0, REPEAT_SHARE)).then(|| draw.unit(1)),
-        )
+        b.ledger.id_for(home, number, draw.chance(0, REPEAT_SHARE).then(|| draw.unit(1)))
     };
     numbers.map(id).collect()
 }
@@ -81,7 +76,7 @@ impl World<'_> {
 
     /// Q7: checks the channels of a node in which a consumer has room, and no turn to come.
     pub(super) fn see_free_keys(&self, b: &Brokers, index: usize) -> Result {
-        let is_checked = b.rules.in_order.is_some() && !b.has_copies();
+        let is_checked = b.rules.in_order.is_some();
         let Some(shell) = b.hosts[index].shell.as_ref().filter(|_| is_checked) else {
             return Ok(());
         };
@@ -96,8 +91,12 @@ impl World<'_> {
                 let mut conns = b.clients.conns.range((index, 0)..=(index, u64::MAX));
                 let has_turn =
                     conns.any(|(_, it)| (it.topic, it.channel) == (topic, channel) && it.has_turn);
-                if has_room && !has_turn && !gauge.reads_no_further {
-                    b.ledger.has_no_free_key((index, topic), channel)?;
+                if !has_room || has_turn || gauge.reads_no_further || stats.is_paused {
+                    continue;
+                }
+                match b.has_copies() {
+                    true => self.has_no_free_key(b, shell, (index, topic, channel))?,
+                    false => b.ledger.has_no_free_key((index, topic), channel)?,
                 }
             }
         }

@@ -205,7 +205,16 @@ impl World {
                 self.answer(x, &chapter, through, copies);
                 Ok(())
             }
+            Output::Suspend(chapter) => self.tell(x, Input::Answered(&chapter)),
+            Output::Verify(chapter) => self.tell(x, Input::Verified(&chapter)),
+            // The disks of this model do not rot. Those of the simulator do.
+            Output::Fetch { .. }
+            | Output::Repair { .. }
+            | Output::Skip { .. }
+            | Output::Lost { .. } => Err(format!("{x} has no damage, but asks for {output:?}")),
             Output::Close { .. }
+            | Output::Compare { .. }
+            | Output::Resume(_)
             | Output::HangUp(_)
             | Output::Wished { .. }
             | Output::Ordered
@@ -222,7 +231,8 @@ impl World {
             let records = log[first..].iter().map_while(|&message| message).take(most);
             let mut bytes = Vec::new();
             for message in records {
-                bytes.extend_from_slice(&(message as u64).to_le_bytes());
+                // A record without a body, whose checksum is the number of the message.
+                bytes.extend_from_slice(&((message as u64) << 32).to_le_bytes());
                 bytes.resize(bytes.len() + RECORD_BYTES as usize - 8, 0);
             }
             let end = cursor(first as u64 + bytes.len() as u64 / RECORD_BYTES);
@@ -234,7 +244,7 @@ impl World {
 
     fn write(&mut self, x: usize, chapter: &Chapter, span: Span, bytes: &[u8]) -> Checked {
         let messages = bytes.chunks(RECORD_BYTES as usize).map(|record| {
-            u64::from_le_bytes(*record.first_chunk().expect("a whole record")) as usize
+            (u64::from_le_bytes(*record.first_chunk().expect("a whole record")) >> 32) as usize
         });
         let file = self.machines[x].disk.entry(chapter.clone()).or_default();
         if file.log.len() as u64 > span.first.seq {

@@ -1,0 +1,238 @@
+//! The rules Q5 to Q8 for messages with replicas.
+//!
+//! Order is promised among the messages that one node has got from publishers, and an id is stored
+//! once at the node that gets it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use grapevine_replication::Chapter;
+
+use super::{CopyLedger, Message, Result};
+use crate::broker::order::{WINDOW, key_of};
+use crate::broker::shell::Answer;
+use crate::oracle::violation;
+
+/// A node and a topic.
+type Home = (usize, u32);
+
+/// What the rules remember beside the messages.
+#[derive(Debug, Default)]
+pub(super) struct Order {
+    /// The messages of each key that are not deferred, as they were stored.
+    lines: BTreeMap<(Home, u32), Vec<u64>>,
+    /// The message in flight of each key and channel.
+    turns: BTreeMap<(Home, u32, u32), Turn>,
+    /// The last message that was stored with each id.
+    firsts: BTreeMap<(Home, u64), First>,
+}
+
+/// A message that a consumer has.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn {
+    node: usize,
+    conn: u64,
+    number: u64,
+    /// It surely has not timed out before this (ns of the run).
+    until: u64,
+}
+
+#[derive(Debug)]
+struct First {
+    number: u64,
+    wall: i64,
+    may_be_forgotten: bool,
+}
+
+impl Turn {
+    pub(super) const fn is_at(&self, node: usize) -> bool {
+        self.node == node
+    }
+}
+
+impl Order {
+    pub(super) fn stored(&mut self, number: u64, message: &Message) {
+        if message.due == (0, 0) {
+            self.lines.entry((message.home, key_of(number))).or_default().push(number);
+        }
+    }
+
+    pub(super) fn forget_turns(&mut self, is_over: impl Fn(&Turn) -> bool) {
+        self.turns.retain(|_, turn| !is_over(turn));
+    }
+}
+
+/// The least time that a message stays in flight. Clocks drift by up to a tenth.
+fn sure(timeout: Duration) -> u64 {
+    crate::world::nanos(timeout) / 10 * 9
+}
+
+impl CopyLedger {
+    /// Q5: checks that no other message of the key is in flight, and notes this one. `counts`:
+    /// whether one that is in flight at another node counts.
+    pub(crate) fn takes_turn(
+        &mut self,
+        (node, channel, conn): (usize, u32, u64),
+        number: u64,
+        (now, timeout): (u64, Duration),
+        counts: impl Fn(usize) -> bool,
+    ) -> Result {
+        let Some(message) = self.messages.get(&number).filter(|it| !it.outlived_its_topic) else {
+            return Ok(());
+        };
+        let turn = Turn { node, conn, number, until: now + sure(timeout) };
+        let before = self.order.turns.insert((message.home, channel, key_of(number)), turn);
+        // A move gives a message another writer. And chapters of one writer that have no replica
+        // in common go to different nodes when it leaves.
+        let stays = |other: &Turn| match self.messages.get(&other.number).map(|it| &it.places[..]) {
+            Some([(chapter, _)]) if message.places.len() == 1 => {
+                *chapter == message.places[0].0 || [node, other.node].contains(&message.home.0)
+            }
+            _ => false,
+        };
+        match before
+            .filter(|it| it.until > now && (it.node == node || counts(it.node) && stays(it)))
+        {
+            Some(Turn { node: at, number: other, .. }) => {
+                let what = format!("channel=c{channel} message={number} other={other} at={at}");
+                Err(violation("Q5", "one-at-a-time", node, what))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Notes an answer that a broker has accepted.
+    pub(crate) fn ends_turn(&mut self, (node, channel): (usize, u32), number: u64, answer: Answer) {
+        let Some(message) = self.messages.get(&number) else { return };
+        let line = (message.home, channel, key_of(number));
+        let is_this = |turn: &Turn| (turn.node, turn.number) == (node, number);
+        if !matches!(answer, Answer::Touch) && self.order.turns.get(&line).is_some_and(is_this) {
+            self.order.turns.remove(&line);
+        }
+    }
+
+    /// Notes the end of a connection.
+    pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
+        self.handed.hung_up(node, conn);
+        self.order.forget_turns(|turn| (turn.node, turn.conn) == (node, conn));
+    }
+
+    /// Q6: checks that a first delivery passes no unfinished message of its key. `must_wait_for`:
+    /// whether the node must know of a record, given the node that wrote it.
+    pub(crate) fn passes_none(
+        &self,
+        (node, channel): (usize, u32),
+        number: u64,
+        must_wait_for: impl Fn(&(Chapter, u64), usize) -> bool,
+    ) -> Result {
+        let message = self.messages.get(&number).filter(|it| !it.got.contains(&channel));
+        let Some(message) = message.filter(|it| it.places.len() == 1) else { return Ok(()) };
+        let line = self.order.lines.get(&(message.home, key_of(number)));
+        let Some(line) = line.filter(|line| line.contains(&number)) else { return Ok(()) };
+        for earlier in line.iter().take_while(|it| **it != number) {
+            let Some(Message { places, lost: 0, channels, finished, .. }) =
+                self.messages.get(earlier)
+            else {
+                continue;
+            };
+            if let [place] = &places[..]
+                && channels.contains(&channel)
+                && !finished.contains(&channel)
+                && place.0.writer == message.places[0].0.writer
+                && must_wait_for(place, message.home.0)
+            {
+                let (chapter, seq) = place;
+                let what = format!(
+                    "channel=c{channel} message={number} other={earlier} chapter={chapter} \
+                     record={seq}"
+                );
+                return Err(violation("Q6", "in-order", node, what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Q7: checks that a channel has no message with a free key. A consumer with room waits there.
+    /// `is_open`: whether the node delivers a record, and does not know it as finished.
+    pub(crate) fn has_no_free_key(
+        &self,
+        (node, channel): (usize, u32),
+        is_open: impl Fn(&(Chapter, u64)) -> bool,
+    ) -> Result {
+        let is_new = |it: &Message| !it.got.contains(&channel) && it.places.len() == 1;
+        let is_here = |it: &Message| it.places.iter().any(&is_open);
+        let waits = |it: &Message| {
+            is_new(it) && it.due == (0, 0) && it.channels.contains(&channel) && is_here(it)
+        };
+        let is_busy = |key: u32| {
+            let mut of_key =
+                self.messages.iter().rev().filter(|(number, _)| key_of(**number) == key);
+            of_key.any(|(_, it)| !is_new(it) && is_here(it))
+        };
+        let mut keys = BTreeSet::new();
+        let waiting = self.messages.iter().filter(|(_, it)| waits(it)).map(|(number, _)| *number);
+        match waiting.filter(|number| keys.insert(key_of(*number))).find(|it| !is_busy(key_of(*it)))
+        {
+            Some(number) => Err(violation(
+                "Q7",
+                "others-go-on",
+                node,
+                format!("channel=c{channel} message={number}"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Q8: checks that a message that was stored has an id that the node need not know.
+    pub(crate) fn stored_once(
+        &mut self,
+        home: Home,
+        (number, id): (u64, u64),
+        wall: i64,
+        has_jumps: bool,
+    ) -> Result {
+        let first =
+            self.order.firsts.insert((home, id), First { number, wall, may_be_forgotten: false });
+        // Clocks drift by up to a tenth.
+        let is_young = |first: &First| wall - first.wall < WINDOW.as_nanos() as i64 / 10 * 8;
+        match first.filter(|first| is_young(first) && !first.may_be_forgotten && !has_jumps) {
+            Some(First { number: first, .. }) => Err(violation(
+                "Q8",
+                "stored-once",
+                home.0,
+                format!("message={number} again-after={first}"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Q8: checks that a repeat that gets its OK has an original, which is as safe from now on as
+    /// the OK promises.
+    pub(crate) fn repeat_acknowledged(&mut self, home: Home, id: u64, copies_min: usize) -> Result {
+        let Some(first) = self.order.firsts.get(&(home, id)) else {
+            return Err(violation("Q8", "stored-once", home.0, format!("id={id} has-no-message")));
+        };
+        if let Some(message) = self.messages.get_mut(&first.number).filter(|it| it.lost == 0) {
+            message.promised = message.promised.max(copies_min);
+        }
+        Ok(())
+    }
+
+    /// Notes that an operator has deleted a topic at a node. Later messages belong to a new topic,
+    /// so they need not wait for those that other nodes still deliver.
+    pub(crate) fn topic_deleted(&mut self, home: Home) {
+        self.order.lines.retain(|(of, _), _| *of != home);
+        self.order.turns.retain(|(of, ..), _| *of != home);
+        self.may_forget_ids(home.0, Some(home.1));
+        for message in self.messages.values_mut().filter(|it| it.home == home) {
+            message.outlived_its_topic = true;
+        }
+    }
+
+    /// Notes that a fault may have taken the ids of a node, or an operator those of one topic.
+    pub(crate) fn may_forget_ids(&mut self, node: usize, topic: Option<u32>) {
+        for (((at, of), _), first) in &mut self.order.firsts {
+            first.may_be_forgotten |= *at == node && topic.is_none_or(|topic| topic == *of);
+        }
+    }
+}

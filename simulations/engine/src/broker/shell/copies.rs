@@ -1,0 +1,91 @@
+//! The replicator and the executor's state of a simulated process, and views for the rules.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use grapevine_broker::Role;
+use grapevine_executor::Replicas;
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::{Chapter, Config, Replicator, Wanted};
+use grapevine_storage::Ranges;
+
+use super::{Shell, SimulatedTopic};
+use crate::broker::names;
+
+/// `--replicas` and the flags beside it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CopyOptions {
+    /// Copies of each message, and the fewest with which a publish is acknowledged.
+    pub(crate) wanted: Wanted,
+    pub(crate) config: Config,
+}
+
+/// What a process has for its replicas.
+pub(crate) struct Copies {
+    replicator: RefCell<Replicator>,
+    replicas: Replicas<SimulatedTopic>,
+    wanted: Wanted,
+}
+
+impl Copies {
+    pub(crate) fn replicator(&self) -> RefMut<'_, Replicator> {
+        self.replicator.borrow_mut()
+    }
+
+    pub(crate) const fn replicas(&self) -> &Replicas<SimulatedTopic> {
+        &self.replicas
+    }
+
+    /// The replication factor of a topic: as an operator has asked, or as the flags say.
+    pub(crate) fn wanted(&self, topic: &TopicName) -> Wanted {
+        let wish = self.replicator().wish(topic).filter(|wish| wish.replicas > 0);
+        let replicas = wish.map_or(self.wanted.replicas, |wish| wish.replicas);
+        Wanted { replicas, min: self.wanted.min.min(replicas) }
+    }
+}
+
+impl Shell {
+    /// Gives the process a replicator, if messages have copies.
+    pub(crate) fn begin_copies(&mut self, me: NodeId, epoch: u64) {
+        self.copies = self.options.copies.map(|CopyOptions { wanted, config }| {
+            let replicator = RefCell::new(Replicator::new(me, epoch, config));
+            Rc::new(Copies { replicator, replicas: Replicas::new(me, config), wanted })
+        });
+    }
+
+    pub(crate) fn replicator(&self) -> Option<RefMut<'_, Replicator>> {
+        self.copies.as_deref().map(Copies::replicator)
+    }
+
+    /// What a topic does with a chapter, if that is one of its parts.
+    pub(crate) fn role_of(&self, chapter: &Chapter) -> Option<Role> {
+        let topic = self.topic(names::topic_number(&chapter.topic)?)?;
+        topic.lock().part(chapter.name()).map(|(_, role)| role)
+    }
+
+    /// The parts with copies that a topic delivers, and the number of records in each.
+    pub(crate) fn given(&self, topic: u32) -> BTreeMap<Chapter, u64> {
+        let Some(core) = self.topic(topic).map(|topic| topic.lock()) else {
+            return BTreeMap::new();
+        };
+        let given = core.part_names().into_iter().filter_map(|name| {
+            let (id, _) = core.part(name).filter(|(_, role)| *role == Role::Given)?;
+            Some((Chapter::of(&names::topic(topic), name), core.end_of(id).seq))
+        });
+        given.collect()
+    }
+
+    /// The chapters that a topic waits for.
+    pub(crate) fn resting(&self, topic: u32) -> Vec<Chapter> {
+        let resting =
+            self.topic(topic).map(|topic| topic.lock().resting_parts()).unwrap_or_default();
+        resting.into_iter().map(|(name, _)| Chapter::of(&names::topic(topic), name)).collect()
+    }
+
+    /// The finished messages of a chapter, as the replicator knows them.
+    pub(crate) fn finished(&self, chapter: &Chapter) -> Option<BTreeMap<ChannelName, Ranges>> {
+        self.replicator()?.finished(chapter).cloned()
+    }
+}

@@ -1,0 +1,196 @@
+//! A simulated process as the host of the executor, which real nodes run too.
+
+use std::cell::RefCell;
+use std::io;
+use std::ops::DerefMut;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use grapevine_broker::{FileOptions, IdSource, Now, Topic, TopicOwner, Wakes};
+use grapevine_executor::{Host, Replicas};
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::{Chapter, Replicator, Wanted};
+use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk};
+
+use super::copies::Copies;
+use super::files::NoLog;
+use super::{Shell, SimulatedTopic};
+use crate::broker::names;
+use crate::broker::store::Store;
+
+/// A process with its disk and its view of the cluster, at one moment.
+pub(crate) struct Machine<'a> {
+    shell: RefCell<&'a mut Shell>,
+    store: RefCell<&'a mut Store>,
+    copies: Rc<Copies>,
+    ids: Arc<IdSource>,
+    now: Now,
+    /// The channels that the cluster knows for a topic.
+    known_channels: &'a dyn Fn(u32) -> Vec<u32>,
+}
+
+impl<'a> Machine<'a> {
+    /// `None` if messages have no replicas.
+    pub(crate) fn new(
+        shell: &'a mut Shell,
+        store: &'a mut Store,
+        now: Now,
+        known_channels: &'a dyn Fn(u32) -> Vec<u32>,
+    ) -> Option<Self> {
+        let (copies, ids) = (Rc::clone(shell.copies.as_ref()?), Arc::clone(&shell.ids));
+        let (shell, store) = (RefCell::new(shell), RefCell::new(store));
+        Some(Self { shell, store, copies, ids, now, known_channels })
+    }
+}
+
+impl Host for Machine<'_> {
+    type Topic = SimulatedTopic;
+
+    fn replicas(&self) -> &Replicas<SimulatedTopic> {
+        self.copies.replicas()
+    }
+
+    fn replicator(&self) -> impl DerefMut<Target = Replicator> {
+        self.copies.replicator()
+    }
+
+    /// The world carries out all outputs after each event.
+    fn wake_driver(&self) {}
+
+    fn now(&self) -> Now {
+        self.now
+    }
+
+    fn ids(&self) -> &IdSource {
+        &self.ids
+    }
+
+    fn file_options(&self, _: &TopicName) -> FileOptions {
+        self.shell.borrow().file_options()
+    }
+
+    fn replica_options(&self) -> LogOptions {
+        self.shell.borrow().file_options().side
+    }
+
+    fn is_fsync(&self) -> bool {
+        self.shell.borrow().options.is_fsync
+    }
+
+    fn wanted(&self, topic: &TopicName) -> Wanted {
+        self.copies.wanted(topic)
+    }
+
+    fn factor_changed(&self, topic: &TopicName) {
+        if let Some(topic) = self.topic(topic) {
+            grapevine_executor::Executor::new(self).end_parts(&topic);
+        }
+    }
+
+    fn keeps_history(&self, topic: &TopicName) -> bool {
+        let has_retention =
+            self.shell.borrow().options.policies.rules(topic, None).retention.is_some();
+        has_retention && !self.store.borrow().is_full()
+    }
+
+    fn chapters(&self) -> io::Result<Vec<Chapter>> {
+        Ok(self.store.borrow().chapters())
+    }
+
+    fn has_chapter(&self, chapter: &Chapter) -> bool {
+        self.store.borrow().chapter_dir(chapter).is_some()
+    }
+
+    fn chapter_disk(&self, chapter: &Chapter) -> io::Result<MemoryDisk> {
+        Ok(self.store.borrow_mut().create_chapter_dir(chapter)?.main)
+    }
+
+    fn create_chapter(&self, chapter: &Chapter) -> io::Result<()> {
+        self.shell.borrow_mut().salvaged.push(chapter.clone());
+        self.chapter_disk(chapter).map(drop)
+    }
+
+    fn write_state(&self, chapter: &Chapter, state: &[u8], is_durable: bool) -> io::Result<()> {
+        self.chapter_disk(chapter)?.replace(CHAPTER_STATE_FILE, state, is_durable)
+    }
+
+    fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()> {
+        self.store.borrow_mut().remove_chapter(chapter);
+        Ok(())
+    }
+
+    fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        self.store.borrow().node().read(name)
+    }
+
+    fn replace_file(&self, name: &str, bytes: &[u8], is_durable: bool) -> io::Result<()> {
+        self.store.borrow().node().replace(name, bytes, is_durable)
+    }
+
+    /// A simulated disk has no reserve: it takes what fits.
+    fn check_room(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn report_write(&self, _: &TopicName, _: Option<&io::Error>) {}
+
+    fn topic(&self, name: &TopicName) -> Option<Arc<SimulatedTopic>> {
+        self.shell.borrow().topic(names::topic_number(name)?).cloned()
+    }
+
+    fn topics(&self) -> Vec<Arc<SimulatedTopic>> {
+        self.shell.borrow().topics.values().map(|hosted| Arc::clone(&hosted.stored)).collect()
+    }
+
+    fn create_topic(
+        &self,
+        name: &TopicName,
+        prepare: impl FnOnce(&Arc<SimulatedTopic>),
+    ) -> io::Result<Arc<SimulatedTopic>> {
+        if let Some(topic) = self.topic(name) {
+            return Ok(topic);
+        }
+        let number = names::topic_number(name).ok_or(io::ErrorKind::InvalidInput)?;
+        self.shell.borrow_mut().create_topic(&mut self.store.borrow_mut(), number, self.now)?;
+        self.shell.borrow_mut().created.push((number, None));
+        let topic = self.topic(name).ok_or(io::ErrorKind::NotFound)?;
+        self.create_known_channels(&topic);
+        prepare(&topic);
+        Ok(topic)
+    }
+
+    fn create_known_channels(&self, topic: &Arc<SimulatedTopic>) {
+        let known =
+            Vec::from_iter((self.known_channels)(topic.number()).into_iter().map(names::channel));
+        let executor = grapevine_executor::Executor::new(self);
+        let created =
+            executor.change(topic, |core, now, wakes| core.create_channels(&known, now, wakes));
+        self.channels_created(topic, &created);
+    }
+
+    fn channels_created(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
+        let mut shell = self.shell.borrow_mut();
+        if let Some(hosted) = shell.topics.get_mut(&topic.number()).filter(|_| !channels.is_empty())
+        {
+            hosted.is_saved = hosted.stored.save(self.now, &NoLog);
+        }
+        let numbers = channels.iter().filter_map(|name| names::channel_number(name));
+        shell.created.extend(numbers.map(|channel| (topic.number(), Some(channel))));
+    }
+
+    fn with_topic<R>(
+        &self,
+        topic: &Arc<SimulatedTopic>,
+        work: impl FnOnce(&mut Topic<MemoryDisk>, Now, &mut Wakes) -> R,
+    ) -> R {
+        topic.with(|core, wakes| work(core, self.now, wakes))
+    }
+
+    fn try_lock<'t>(&self, topic: &'t SimulatedTopic) -> Option<LockGuard<'t, Topic<MemoryDisk>>> {
+        Some(topic.lock())
+    }
+
+    fn owner<'t>(&'t self, _: &'t SimulatedTopic) -> impl TopicOwner {
+        NoLog
+    }
+}

@@ -1,0 +1,190 @@
+//! Checks of the rules for brokers with copies, as far as they must look into the brokers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use grapevine_replication::{Chapter, Leaving, Output};
+
+use super::Result;
+use crate::broker::copies::{self, Delivery};
+use crate::broker::shell::{Delivered, Shell};
+use crate::broker::{Brokers, names};
+use crate::oracle::violation;
+use crate::world::{World, nanos};
+
+/// Further time after the healing until finished chapters must be forgotten. It is long, because
+/// nodes ask each other ever less often, in the end every 64 s.
+const FORGET: Duration = Duration::from_secs(110);
+
+impl World<'_> {
+    /// Checks a delivery from any part of a topic.
+    pub(super) fn delivered_copy(
+        &self,
+        b: &mut Brokers,
+        whose @ (index, _, channel, _): (usize, u32, u32, u64),
+        message: Delivered,
+    ) -> Result {
+        let (now, is_calm) =
+            (self.broker_now(index), self.quiet_since == 0 && b.plan.operations == 0.0);
+        if is_calm || !b.copies.was_moved(message.number) {
+            b.copies.handed.delivered(whose, message, (now, b.plan.msg_timeout))?;
+        } else {
+            b.copies.handed.forget(index, |number| number == message.number);
+        }
+        if b.rules.in_order.is_some() {
+            self.has_turn(b, whose, message.number)?;
+        }
+        if b.rules.max_attempts.is_some_and(|max| message.attempts > max) {
+            let what = format!(
+                "channel=c{channel} message={} attempts={}",
+                message.number, message.attempts
+            );
+            return Err(violation("Q4", "dead-letters", index, what));
+        }
+        // Outputs keep their order, so the topic hears the core's news after a wave of disk work.
+        let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].wave.is_empty());
+        let told = |chapter: &Chapter| shell?.finished(chapter);
+        b.copies.delivered(Delivery {
+            node: index,
+            channel,
+            number: message.number,
+            told: &told,
+            is_calm,
+            now: (now.wall, self.now),
+        })
+    }
+
+    /// Q5 and Q6: checks that it is the turn of a message.
+    fn has_turn(
+        &self,
+        b: &mut Brokers,
+        (index, topic, channel, conn): (usize, u32, u32, u64),
+        number: u64,
+    ) -> Result {
+        // A node that stops waits only a moment for its consumers.
+        let stays = |node: usize| b.hosts[node].leaving != Leaving::Stops;
+        let counts = |other: usize| b.is_planned && stays(other) && stays(index);
+        b.copies.takes_turn(
+            (index, channel, conn),
+            number,
+            (self.now, b.plan.msg_timeout),
+            counts,
+        )?;
+        let host = &b.hosts[index];
+        let Some(shell) = &host.shell else { return Ok(()) };
+        let given = shell.given(topic);
+        b.copies.passes_none((index, channel), number, |(chapter, seq), writer| {
+            if let Some(end) = given.get(chapter) {
+                // A restored node may hold a backlog back that it had released before.
+                let state = shell.replicator().and_then(|it| Some(it.state(chapter)?.0.is_early));
+                return seq < end && !(host.has_lost_data && state == Some(true));
+            }
+            let Some(replicator) = shell.replicator() else { return false };
+            let is_here =
+                replicator.copies_of(chapter, 0).is_some() && !replicator.is_over(chapter);
+            let is_own = writer == index && host.leaving == Leaving::No && !host.has_lost_data;
+            is_here && (is_own || b.is_planned && replicator.is_expected(chapter))
+        })
+    }
+
+    /// Q7: checks a channel in which a consumer has room, and no turn to come.
+    pub(super) fn has_no_free_key(
+        &self,
+        b: &Brokers,
+        shell: &Shell,
+        (index, topic, channel): (usize, u32, u32),
+    ) -> Result {
+        let host = &b.hosts[index];
+        let reports = shell.replicator().map(|replicator| replicator.report()).unwrap_or_default();
+        let is_held_back = shell.topic(topic).is_none_or(|topic| topic.lock().is_paused());
+        let is_held_up = !shell.resting(topic).is_empty()
+            || !host.wave.is_empty()
+            || reports.iter().any(|report| report.is_suspended || report.damaged > 0)
+            || self.now < host.keys_busy_until
+            // The rule cannot tell which damage the broker has met so far.
+            || host.has_lost_data;
+        if is_held_back || is_held_up {
+            return Ok(());
+        }
+        let (given, name) = (shell.given(topic), names::channel(channel));
+        let Some(replicator) = shell.replicator() else { return Ok(()) };
+        b.copies.has_no_free_key((index, channel), |(chapter, seq)| {
+            let finished = replicator.finished(chapter).and_then(|all| all.get(&name));
+            given.get(chapter).is_some_and(|end| seq < end)
+                && finished.is_some_and(|it| !it.contains(*seq))
+        })
+    }
+
+    /// R11: after a failover, messages that were requeued with a delay count as deferred.
+    pub(super) fn is_as_after_a_restart(
+        &self,
+        b: &Brokers,
+        index: usize,
+        served: &Output,
+    ) -> Result {
+        let (Output::Serve { chapter, tries, is_early: false, .. }, Some(shell)) =
+            (served, &b.hosts[index].shell)
+        else {
+            return Ok(());
+        };
+        let (now, topic) =
+            (self.broker_now(index), names::topic_number(&chapter.topic).unwrap_or(0));
+        let Some(end) = shell.given(topic).get(chapter).copied().filter(|_| b.is_planned) else {
+            return Ok(());
+        };
+        let finished = shell.finished(chapter).unwrap_or_default();
+        for stats in shell.counts(topic, now) {
+            let Some((tries, done)) = tries.get(&stats.name).zip(finished.get(&stats.name)) else {
+                continue;
+            };
+            let delayed =
+                tries.range(..end).filter(|(seq, it)| it.due > now.wall && !done.contains(**seq));
+            let delayed = delayed.count() as u64;
+            if stats.deferred_count < delayed {
+                let (name, deferred) = (stats.name, stats.deferred_count);
+                let what =
+                    format!("chapter={chapter} channel={name} deferred={deferred} of={delayed}");
+                return Err(violation("R11", "as-after-a-restart", index, what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the rules for all brokers with copies, at the end of the run.
+    pub(super) fn finish_copies(&self, b: &Brokers) -> Result {
+        let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
+        copies::is_one_message_each(b.hosts.iter().map(|host| &host.store), is_reused)?;
+        let heal = self.plan.heal_at.filter(|_| self.plan.core.is_none());
+        let is_over =
+            |time| heal.is_some_and(|heal| nanos(heal + b.plan.settle_time() + time) <= self.now);
+        let there = |index: &usize| self.nodes[*index].is_up() && !self.nodes[*index].is_stranger;
+        if !is_over(Duration::ZERO) || !(0..self.nodes.len()).all(|index| there(&index)) {
+            return Ok(());
+        }
+        if b.plan.consumers > 0 && b.plan.requeue < 0.9 {
+            b.copies.all_delivered()?;
+        }
+        let (mut reports, mut replicas) = (Vec::new(), Vec::new());
+        for (index, host) in b.hosts.iter().enumerate() {
+            let Some(replicator) = host.shell.as_ref().and_then(Shell::replicator) else {
+                continue;
+            };
+            let missing = replicator.messages_short_of_copies();
+            if missing > 0 && self.nodes.len() >= b.plan.replicas {
+                return Err(violation("R7", "repaired", index, format!("messages={missing}")));
+            }
+            let mut needed = Vec::new();
+            for report in replicator.report().into_iter().filter(|it| !is_reused(&it.chapter)) {
+                let Some((state, _)) = replicator.state(&report.chapter) else { continue };
+                let seqs = (report.finished..report.records)
+                    .filter(|&seq| state.count_needed(seq, seq + 1) > 0);
+                needed.extend(seqs.map(|seq| (report.chapter.clone(), seq)));
+            }
+            replicas.push((copies::records(&host.store), needed));
+            reports.push((index, replicator.report()));
+        }
+        copies::are_whole(&replicas)?;
+        let ids = BTreeSet::from_iter(self.nodes.iter().map(|node| node.id));
+        copies::are_in_order(&reports, &ids, is_over(FORGET))
+    }
+}

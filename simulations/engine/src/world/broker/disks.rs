@@ -1,0 +1,117 @@
+//! Disks of brokers with replicas that rot, and machines that go back to a snapshot.
+
+use std::time::Duration;
+
+use super::{BrokerEvent, Result};
+use crate::broker::copies::{Records, records, records_in};
+use crate::broker::ledger::Survival;
+use crate::broker::{Brokers, ROT};
+use crate::plan::{DiskTrouble, Fault};
+use crate::world::{World, nanos};
+
+/// Time between two damaged files on a disk that rots.
+const ROT_PERIOD: Duration = Duration::from_secs(1);
+
+/// Time until a restored machine notices that its connections are gone.
+const RESET_AFTER: Duration = Duration::from_millis(300);
+
+/// Most snapshots that are restored in one run. Each doubles the time that it takes.
+const SNAPSHOTS_MAX: usize = 4;
+
+impl Brokers {
+    /// Tells the ledgers that a fault has changed the disk of a node, which had the records
+    /// `before`.
+    pub(super) fn disk_changed(&mut self, index: usize, before: &Records, after: &Records) {
+        self.hosts[index].has_lost_data = true;
+        let stores = Vec::from_iter(self.hosts.iter().map(|host| &host.store));
+        self.copies.disk_changed(before, after, &stores);
+        self.copies.may_forget_ids(index, None);
+    }
+}
+
+impl World<'_> {
+    /// Lets a disk begin to rot, if the fault says so.
+    pub(in crate::world) fn begin_rot(&mut self, fault: usize) {
+        let rots =
+            matches!(self.plan.faults[fault].fault, Fault::Disk { trouble: DiskTrouble::Rot, .. });
+        if rots && self.plan.has_copies() {
+            self.broker_after(Duration::ZERO, BrokerEvent::Rot { fault: fault as u32 });
+        }
+    }
+
+    /// Damages a file, whether its node runs or not.
+    pub(super) fn rot(&mut self, b: &mut Brokers, fault: u32) {
+        let timed = &self.plan.faults[fault as usize];
+        let Some(index) = timed.fault.node().filter(|_| self.active[fault as usize]) else {
+            return;
+        };
+        let draw = b.luck.draw(&[ROT, u64::from(timed.group), index as u64, self.now]);
+        self.broker_after(ROT_PERIOD, BrokerEvent::Rot { fault });
+        let store = &b.hosts[index].store;
+        let mut before = records(store);
+        let chapter = store.rot(draw);
+        before.retain(|(of, _), _| Some(of) == chapter.as_ref());
+        let after = records_in(store, chapter);
+        b.disk_changed(index, &before, &after);
+        b.ledger.crashed(index, Survival::Unknown);
+    }
+
+    /// Gives a broker the memory and the disk that it had `age` ago. Its gossip goes on.
+    pub(in crate::world) fn restore_snapshot(&mut self, index: usize, age: Duration) -> Result {
+        let is_restored = |timed: &&crate::plan::TimedFault| {
+            matches!(timed.fault, Fault::Snapshot { .. }) && nanos(timed.at) < self.now
+        };
+        let then = self.now.saturating_sub(nanos(age).max(1));
+        let is_running = |world: &World<'_>| {
+            let host = world.brokers.as_ref().map(|b| &b.hosts[index]);
+            let is_staying = |host: &crate::broker::Host| {
+                host.leaving == Default::default() && host.up_since <= then
+            };
+            world.nodes[index].is_up()
+                && host.is_some_and(|it| it.shell.is_some() && is_staying(it))
+        };
+        let is_too_many = self.plan.faults.iter().filter(is_restored).count() >= SNAPSHOTS_MAX;
+        if !self.plan.has_copies() || !is_running(self) || is_too_many {
+            return Ok(());
+        }
+        let earlier = self.as_it_was(Duration::from_nanos(then))?;
+        let Some(mut earlier) = is_running(&earlier).then_some(earlier.brokers).flatten() else {
+            return Ok(());
+        };
+        self.with_brokers(|world, b| {
+            world.swap_broker(b, &mut earlier, index);
+            Ok(())
+        })?;
+        self.update_nodes()
+    }
+
+    fn swap_broker(&mut self, b: &mut Brokers, earlier: &mut Brokers, index: usize) {
+        self.disconnect(b, index, |_| true);
+        self.end_copies(b, index);
+        let before = records(&b.hosts[index].store);
+        let (host, snapshot) = (&mut b.hosts[index], &mut earlier.hosts[index]);
+        if let Some((restored, later)) = snapshot.shell.as_mut().zip(host.shell.as_ref()) {
+            restored.replace(later);
+            for (conn, state) in earlier.clients.hang_up(index, |_| true) {
+                restored.unsubscribe(state.topic, state.channel, conn);
+            }
+            for consumer in later.held_consumers() {
+                b.clients.consumers[consumer as usize].links.remove(&index);
+            }
+        }
+        host.shell = snapshot.shell.take();
+        host.store = std::mem::take(&mut snapshot.store);
+        host.wave = std::mem::take(&mut snapshot.wave);
+        host.answers.clear();
+        host.answers_received.clear();
+        host.publishers.clear();
+        let after = records(&host.store);
+        b.disk_changed(index, &before, &after);
+        b.ledger.crashed(index, Survival::Unknown);
+        b.reused_ids.push(self.nodes[index].id);
+        self.broker_later(Duration::ZERO, index, BrokerEvent::WaveEnded);
+        for other in (0..self.nodes.len()).filter(|other| *other != index) {
+            self.broker_later(RESET_AFTER, index, BrokerEvent::Lost { of: other as u32 });
+        }
+    }
+}

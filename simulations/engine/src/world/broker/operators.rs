@@ -1,0 +1,137 @@
+//! Requests of operators to brokers with replicas.
+
+use std::time::Duration;
+
+use grapevine_executor::{Executor, Host as _};
+use grapevine_protocol::ChannelName;
+use grapevine_replication::{Leaving, Role, Subject};
+
+use super::{BrokerEvent, Result};
+use crate::broker::ledger::Survival;
+use crate::broker::shell::{Machine, NoLog};
+use crate::broker::{Brokers, OPERATION, names};
+use crate::world::World;
+
+/// Longest drain that an operator ends again, in seconds.
+const DRAIN_SECONDS_MAX: f64 = 8.0;
+
+impl World<'_> {
+    /// Sends one request to a node.
+    pub(super) fn operate(&mut self, b: &mut Brokers, number: u32) -> Result {
+        if self.is_healed {
+            return Ok(());
+        }
+        let draw = b.luck.draw(&[OPERATION, u64::from(number)]);
+        let pause = crate::world::pause(draw.exponential(0, 1.0 / b.plan.operations));
+        self.broker_after(pause, BrokerEvent::Operation { number: number + 1 });
+        let (index, topic) =
+            (draw.pick(1, self.nodes.len()), draw.pick(2, b.topics as usize) as u32);
+        let channel = draw.pick(3, b.plan.channels.max(1)) as u32;
+        let host = &b.hosts[index];
+        let is_there = host.shell.as_ref().is_some_and(|it| it.may_create() && !it.is_exiting);
+        if !is_there || !self.nodes[index].is_up() || host.leaving != Leaving::No {
+            return Ok(());
+        }
+        match draw.pick(4, 10) {
+            kind @ 0..=3 => {
+                let (channel, is_paused) =
+                    ((kind % 2 == 0).then(|| names::channel(channel)), kind < 2);
+                self.on_machine(b, index, |machine| set_paused(machine, topic, channel, is_paused));
+            }
+            4 => self.delete_channel(b, index, topic, channel),
+            5 => self.delete_topic(b, index, topic),
+            6 => {
+                let replicas = [0, 2, 3][draw.pick(5, 3)].min(self.nodes.len() as u8);
+                self.on_machine(b, index, |it| {
+                    Executor::new(it).set_factor(&names::topic(topic), replicas)
+                });
+            }
+            7 => {
+                if let Some(&node) = b.dead_ids.get(draw.pick(5, b.dead_ids.len().max(1))) {
+                    self.on_machine(b, index, |machine| Executor::new(machine).forget_node(node));
+                }
+            }
+            _ => {
+                let lasts = Duration::from_secs_f64(draw.unit(5) * DRAIN_SECONDS_MAX);
+                self.broker_later(lasts, index, BrokerEvent::EndDrain);
+                self.set_draining(b, index, true)?;
+            }
+        }
+        self.keep_copies(b, index)
+    }
+
+    /// After the healing, ends all pauses and asks for the messages that wait for an operator.
+    pub(super) fn tidy_up(&self, b: &mut Brokers, index: usize) {
+        if !self.is_healed {
+            return;
+        }
+        let (me, now) = (self.nodes[index].id, self.broker_now(index));
+        self.on_machine(b, index, |machine| {
+            for topic in machine.topics() {
+                let stats = topic.lock().stats(now, &|_| true);
+                let paused =
+                    stats.channels.into_iter().filter(|it| it.is_paused).map(|it| Some(it.name));
+                for channel in paused.chain(stats.is_paused.then_some(None)) {
+                    set_paused(machine, topic.number(), channel, false);
+                }
+            }
+            let reports = machine.replicator().report();
+            if reports.iter().any(|it| it.is_old || machine.replicas().is_deleted(&it.chapter)) {
+                Executor::new(machine).serve_chapters_of(me);
+            }
+        });
+    }
+
+    fn delete_channel(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
+        let Some(shell) =
+            b.hosts[index].shell.as_mut().filter(|it| it.channels(topic).contains(&channel))
+        else {
+            return;
+        };
+        let chapters = Vec::from_iter(shell.given(topic).into_keys().chain(shell.resting(topic)));
+        shell.forget_dropped(topic, |it| it == Some(channel));
+        self.disconnect(b, index, |conn| (conn.topic, conn.channel) == (topic, channel));
+        self.on_topic(b, index, topic, |machine, topic| {
+            let (executor, name) = (Executor::new(machine), names::channel(channel));
+            executor.change(topic, |core, _, _| core.delete_channel(&name));
+            topic.save_channel(&name, machine.now(), &NoLog);
+            executor.order(&Subject::Channel(names::topic(topic.number()), name), false);
+        });
+        b.copies.deleted(index, &chapters, |it| it == channel);
+        b.ledger.crashed(index, Survival::Unknown);
+    }
+
+    fn delete_topic(&mut self, b: &mut Brokers, index: usize, topic: u32) {
+        self.disconnect(b, index, |conn| conn.topic == topic);
+        let served = self.on_topic(b, index, topic, |machine, topic| {
+            let (executor, name) = (Executor::new(machine), names::topic(topic.number()));
+            let mut reports = machine.replicator().report();
+            reports.retain(|it| it.chapter.topic == name && it.role == Role::Serving);
+            executor.change(topic, |core, _, _| drop(core.exit()));
+            topic.delete(|| ());
+            executor.delete_parts(topic);
+            Vec::from_iter(reports.into_iter().map(|report| report.chapter))
+        });
+        let Some(served) = served else { return };
+        let host = &mut b.hosts[index];
+        host.shell.iter_mut().for_each(|shell| shell.remove_topic(topic));
+        host.store.remove_dir(topic);
+        host.publishers.retain(|publish| publish.topic != topic);
+        b.copies.deleted(index, &served, |_| true);
+        b.copies.topic_deleted((index, topic));
+        b.ledger.crashed(index, Survival::Unknown);
+    }
+}
+
+/// Pauses or resumes a channel, or without one the topic.
+fn set_paused(machine: &Machine<'_>, topic: u32, channel: Option<ChannelName>, is_paused: bool) {
+    let (executor, name) = (Executor::new(machine), names::topic(topic));
+    let Some(topic) = machine.topic(&name) else { return };
+    executor.change(&topic, |core, now, wakes| match &channel {
+        Some(channel) => drop(core.set_channel_paused(channel, is_paused, wakes)),
+        None => core.set_paused(is_paused, now, wakes),
+    });
+    let subject = channel.map_or(Subject::Topic(name.clone()), |it| Subject::Channel(name, it));
+    executor.order(&subject, is_paused);
+    topic.save(machine.now(), &NoLog);
+}

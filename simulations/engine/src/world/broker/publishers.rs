@@ -1,0 +1,133 @@
+//! Publishes with replicas, and their answers.
+
+use std::time::Duration;
+
+use grapevine_executor::{Executor, Host as _, Originals};
+use grapevine_replication::Leaving;
+use grapevine_storage::Batch;
+
+use super::Result;
+use crate::broker::publishers::Publish;
+use crate::broker::shell::NoLog;
+use crate::broker::{Brokers, names};
+use crate::world::{World, nanos};
+
+/// Longest wait of a publisher; see `src/node/copies/awaited.rs`.
+const ANSWER_WAIT: Duration = Duration::from_secs(10);
+
+impl World<'_> {
+    /// Stores a batch in a chapter. The publishers then wait for copies. `ids`: those of `once`.
+    pub(super) fn publish_with_copies(
+        &mut self,
+        b: &mut Brokers,
+        home @ (index, topic): (usize, u32),
+        (batch, numbers, ids): (&mut Batch, &[u64], &[u64]),
+        deliver_at: i64,
+    ) -> Result {
+        let (now, is_refused) = (self.broker_now(index), b.hosts[index].leaving != Leaving::No);
+        let published = self.on_topic(b, index, topic, |machine, topic| {
+            let mut copier = Executor::new(machine).copier(topic, now);
+            let stored =
+                topic.with(|core, wakes| (!is_refused).then(|| copier.publish(core, batch, wakes)));
+            let stored = stored?.ok()?;
+            topic.appended(batch.len() as u64);
+            let is_synced = !machine.is_fsync() || topic.sync(stored.part, &NoLog).is_ok();
+            Some((stored, copier.chapter().cloned(), copier.waiters(), is_synced))
+        });
+        let Some((at, chapter, waiters, is_synced)) = published.flatten() else {
+            b.figures.refused += numbers.len() as u64;
+            self.record_broker(index, "refused", numbers[0]);
+            return self.keep_copies(b, index);
+        };
+        let (mut stored, mut repeats) = (Vec::new(), Vec::new());
+        for (place, &number) in numbers.iter().enumerate() {
+            if batch.repeats().contains(&place) {
+                repeats.push(ids[place]);
+                continue;
+            }
+            stored.push(number);
+            if let Some(&id) = ids.get(place) {
+                b.copies.stored_once(home, (number, id), now.wall, b.hosts[index].has_jumps)?;
+            }
+        }
+        let Some(shell) = &b.hosts[index].shell else { return Ok(()) };
+        if let Some(chapter) = chapter {
+            // A node counts a delay on its monotonic clock, which may run a little fast.
+            let delay = (deliver_at - now.wall).max(0) / 10 * 9;
+            let due = if delay > 0 {
+                (now.wall + delay, self.now + delay.unsigned_abs())
+            } else {
+                (0, 0)
+            };
+            let place = (home, &chapter, at.end.seq - stored.len() as u64);
+            b.copies.stored(&stored, place, &shell.channels(topic), due);
+            self.record_broker(index, "publish", numbers[0]);
+        }
+        b.figures.repeats += repeats.len() as u64;
+        let originals = shell.topic(topic).filter(|_| !repeats.is_empty());
+        let publish = Publish {
+            topic,
+            stored,
+            replicas: waiters.map(|waiters| (waiters, at.end.seq)),
+            repeats,
+            repeated_ids: batch.repeated_ids().to_vec(),
+            originals: originals.map(|it| it.lock().firsts_of_repeats()).unwrap_or_default(),
+            deadline: self.now + nanos(ANSWER_WAIT),
+        };
+        match is_synced {
+            true => b.hosts[index].publishers.push(publish),
+            false => b.figures.refused += numbers.len() as u64,
+        }
+        self.keep_copies(b, index)
+    }
+
+    /// Answers the publishers of a node that need not wait any longer.
+    pub(super) fn answer_publishers(&self, b: &mut Brokers, index: usize) -> Result {
+        for mut publish in std::mem::take(&mut b.hosts[index].publishers) {
+            let (name, count) =
+                (names::topic(publish.topic), publish.stored.len() + publish.repeats.len());
+            if !publish.originals.is_empty() {
+                self.look_at_originals(b, index, &mut publish);
+            }
+            let Some(copies) = publish.copies().filter(|_| publish.originals.is_empty()) else {
+                match self.now < publish.deadline {
+                    true => b.hosts[index].publishers.push(publish),
+                    false => b.figures.refused += count as u64,
+                }
+                continue;
+            };
+            let Some(wanted) = self.on_machine(b, index, |machine| machine.wanted(&name)) else {
+                continue;
+            };
+            let min = usize::from(wanted.min).max(1);
+            if copies < min {
+                b.figures.refused += count as u64;
+                continue;
+            }
+            b.figures.acknowledged += count as u64;
+            // An operator may lower the replication factor to 2 later.
+            let replicas = if b.plan.operations > 0.0 { 2 } else { b.plan.replicas };
+            b.copies.acknowledged(&publish.stored, copies, replicas);
+            for id in publish.repeats {
+                b.copies.repeat_acknowledged((index, publish.topic), id, min.min(replicas))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the logs out of a publish whose originals are safe.
+    fn look_at_originals(&self, b: &mut Brokers, index: usize, publish: &mut Publish) {
+        self.on_topic(b, index, publish.topic, |machine, topic| {
+            publish.originals.retain(|first| {
+                match Executor::new(machine).originals(topic, *first, &publish.repeated_ids) {
+                    Ok(Originals::Safe(place)) => {
+                        let is_synced =
+                            !machine.is_fsync() || topic.lock().is_synced(place.part, place.end);
+                        !is_synced && topic.sync(place.part, &NoLog).is_err()
+                    }
+                    Ok(Originals::Searching | Originals::Unsafe) | Err(_) => true,
+                }
+            });
+        });
+    }
+}

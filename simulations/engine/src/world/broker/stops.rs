@@ -1,0 +1,107 @@
+//! Brokers with replicas that drain, and hand their chapters over before they stop.
+
+use std::time::Duration;
+
+use grapevine_executor::{Executor, HAND_OVER_MAX, Host as _};
+use grapevine_replication::{Leaving, Report, Role};
+
+use super::{BrokerEvent, Result};
+use crate::broker::Brokers;
+use crate::oracle::violation;
+use crate::world::{World, nanos};
+
+/// Time between two looks at a handover; see `src/node/copies/driver.rs`.
+const HAND_OVER_LOOK: Duration = Duration::from_millis(10);
+
+const NS_PER_MS: u64 = 1_000_000;
+
+impl World<'_> {
+    /// Lets a leaving node hand its chapters over first. Returns `false` if there is nothing to
+    /// hand over, or if that was done.
+    pub(in crate::world) fn hand_over_copies(&mut self, index: usize) -> Result<bool> {
+        let mut has_begun = false;
+        self.with_brokers(|world, b| {
+            let host = &mut b.hosts[index];
+            let has_copies = host.shell.as_ref().is_some_and(|shell| shell.copies.is_some());
+            has_begun = has_copies && !std::mem::replace(&mut host.is_stopping, true);
+            match b.plan.drain_on_stop {
+                _ if !has_begun => Ok(()),
+                Duration::ZERO => world.begin_stop(b, index),
+                drain => {
+                    world.broker_later(drain, index, BrokerEvent::Drained);
+                    world.set_draining(b, index, true)
+                }
+            }
+        })?;
+        Ok(has_begun)
+    }
+
+    pub(super) fn set_draining(&mut self, b: &mut Brokers, index: usize, is_on: bool) -> Result {
+        b.hosts[index].leaving = if is_on { Leaving::Drains } else { Leaving::No };
+        self.on_machine(b, index, |machine| Executor::new(machine).set_draining(is_on));
+        self.keep_copies(b, index)
+    }
+
+    /// Ends the drain of a node that stays.
+    pub(super) fn end_drain(&mut self, b: &mut Brokers, index: usize) -> Result {
+        if b.hosts[index].is_stopping { Ok(()) } else { self.set_draining(b, index, false) }
+    }
+
+    /// Ends the drain of a node that stops.
+    pub(super) fn drained(&mut self, b: &mut Brokers, index: usize) -> Result {
+        self.is_drained(b, index)?;
+        self.begin_stop(b, index)
+    }
+
+    fn begin_stop(&mut self, b: &mut Brokers, index: usize) -> Result {
+        b.hosts[index].leaving = Leaving::Stops;
+        self.on_machine(b, index, |machine| Executor::new(machine).begin_stop());
+        let since = (self.now / NS_PER_MS) as u32;
+        self.broker_later(HAND_OVER_LOOK, index, BrokerEvent::Leaves { since });
+        self.tell_copies(b, index, grapevine_replication::Input::Wake);
+        self.keep_copies(b, index)
+    }
+
+    /// Lets a node leave if its handover, which began at `since` (ms), is over.
+    pub(super) fn end_hand_over(&mut self, index: usize, since: u32) -> Result {
+        let mut is_over = self.now >= u64::from(since) * NS_PER_MS + nanos(HAND_OVER_MAX);
+        self.with_brokers(|world, b| {
+            let is_done = world.on_machine(b, index, |it| Executor::new(it).is_handed_over());
+            is_over |= is_done != Some(false) && b.hosts[index].wave.is_empty();
+            if is_over {
+                world.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
+                // What the node could not hand over fails over, as after a crash.
+                let reports = world.on_machine(b, index, |it| it.replicator().report());
+                let is_left = |it: &Report| it.role == Role::Serving && it.finished < it.records;
+                let has_replica = |it: &Report| !it.holders.is_empty();
+                b.is_planned &= !reports.iter().flatten().any(|it| is_left(it) && has_replica(it));
+            }
+            Ok(())
+        })?;
+        if is_over {
+            return self.leave(index, self.nodes[index].has_left);
+        }
+        self.broker_later(HAND_OVER_LOOK, index, BrokerEvent::Leaves { since });
+        Ok(())
+    }
+
+    /// R9: a node that has drained serves nothing that others could, unless it waits for consumers.
+    fn is_drained(&self, b: &mut Brokers, index: usize) -> Result {
+        let others = (0..self.nodes.len()).filter(|&other| {
+            let is_there = self.nodes[other].is_up() && b.hosts[other].leaving == Leaving::No;
+            other != index && is_there && self.network.connects(index, other)
+        });
+        // Recent faults, and the drains of operators, may have left the node too little time.
+        let is_calm = self.quiet_since.saturating_add(nanos(b.plan.drain_on_stop)) <= self.now;
+        if !is_calm || others.count() < b.plan.replicas || b.plan.operations > 0.0 {
+            return Ok(());
+        }
+        let reports = self.on_machine(b, index, |it| it.replicator().report()).unwrap_or_default();
+        let is_left =
+            |it: &&Report| it.role == Role::Serving && it.finished < it.records && !it.is_suspended;
+        reports.iter().find(is_left).map_or(Ok(()), |report| {
+            let what = format!("chapter={} finished={}", report.chapter, report.finished);
+            Err(violation("R9", "drained", index, what))
+        })
+    }
+}

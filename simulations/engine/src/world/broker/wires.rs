@@ -1,0 +1,139 @@
+//! The streams for copies between brokers: they open, carry frames, stall and end.
+
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_gossip::envelope::WIRE_VERSION;
+use grapevine_gossip::message::Liveness;
+use grapevine_replication::{Input, Leaving, Member, answered_chapter};
+
+use super::{BrokerEvent, Result};
+use crate::broker::Brokers;
+use crate::broker::wires::SentFrame;
+use crate::network::RETRY_NS;
+use crate::world::World;
+
+/// Longest time that a stream may make no progress, in ns; see `src/node/copies/streams.rs`.
+const STALL_NS_MAX: u64 = 10_000_000_000;
+
+impl World<'_> {
+    /// Tells a broker which members are alive, and opens missing streams to them.
+    pub(super) fn look_at_members(&mut self, b: &mut Brokers, index: usize) -> Result {
+        let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(()) };
+        let (mut members, mut reached) = (Vec::new(), Vec::new());
+        let (states, zones) = (cluster.membership().states(), b.plan.zones);
+        for (&node, identity) in cluster.membership().active() {
+            let Some(other) = self.copies_at(node) else { continue };
+            let takes_copies = b.hosts[other].leaving == Leaving::No;
+            members.push(Member {
+                node,
+                epoch: identity.epoch,
+                takes_copies,
+                is_suspect: states
+                    .iter()
+                    .any(|it| it.identity == *identity && it.liveness == Liveness::Suspect),
+                is_near: zones > 0 && index % zones == other % zones,
+                wire: WIRE_VERSION,
+            });
+            let is_up = self.nodes[other].is_up() && b.hosts[other].shell.is_some();
+            if is_up && self.network.connects(index, other) && !b.wires.is_open(index, other) {
+                reached.push(other);
+            }
+        }
+        self.tell_copies(b, index, Input::Members(members));
+        for other in reached {
+            b.wires.open(index, other);
+            for (at, to) in [(index, other), (other, index)] {
+                let (node, epoch) = (self.nodes[to].id, self.nodes[to].epoch);
+                self.tell_copies(b, at, Input::Opened { node, epoch });
+                self.keep_copies(b, at)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The index of the node with this id. A node that lost its disk has a new id.
+    pub(super) fn copies_at(&self, id: NodeId) -> Option<usize> {
+        self.oracle.views.node_of(id).filter(|&index| self.nodes[index].id == id)
+    }
+
+    pub(super) fn send_copy_frame(
+        &mut self,
+        b: &mut Brokers,
+        from: usize,
+        to: NodeId,
+        bytes: Vec<u8>,
+    ) {
+        let Some(to) = self.copies_at(to) else { return };
+        let known = answered_chapter(&bytes).and_then(|chapter| {
+            let host = &b.hosts[from];
+            let present = || host.shell.as_ref()?.finished(&chapter);
+            let done = host.answers.get(&chapter).cloned().or_else(present)?;
+            Some((chapter, done))
+        });
+        let delay = self.network.stream_delay(from, to);
+        let letter = SentFrame { bytes, known };
+        let Some((number, at)) = b.wires.send((from, to), letter, self.now, delay) else { return };
+        let event = BrokerEvent::Frame { from: from as u32, number };
+        self.broker_later(Duration::from_nanos(at - self.now), to, event);
+    }
+
+    /// Delivers the next frame of a stream, unless a cut delays it.
+    pub(super) fn copy_frame(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        from: u32,
+        number: u32,
+    ) -> Result {
+        let (now, other) = (self.now, from as usize);
+        let is_cut = !self.network.connects(other, index);
+        let Some(way) = b.wires.way(other, index, number) else { return Ok(()) };
+        if is_cut {
+            let since = *way.stalled_since.get_or_insert(now);
+            if now - since < STALL_NS_MAX {
+                let event = BrokerEvent::Frame { from, number };
+                self.broker_later(Duration::from_nanos(RETRY_NS), index, event);
+                return Ok(());
+            }
+            b.wires.close(other, index);
+            for (at, to) in [(index, other), (other, index)] {
+                self.copies_lost(b, at, to)?;
+            }
+            return Ok(());
+        }
+        let Some(SentFrame { bytes, known }) = way.take() else { return Ok(()) };
+        b.hosts[index].answers_received.extend(known);
+        self.tell_copies(b, index, Input::Frame { from: self.nodes[other].id, bytes: &bytes });
+        self.keep_copies(b, index)
+    }
+
+    /// Tells the other end that a stream has ended, if the network connects them.
+    pub(super) fn tell_of_end(&mut self, from: usize, to: usize) {
+        if self.network.connects(from, to) {
+            let delay = Duration::from_nanos(self.network.stream_delay(from, to));
+            self.broker_later(delay, to, BrokerEvent::Lost { of: from as u32 });
+        }
+    }
+
+    /// Reports the end of the stream to `other`, unless a new one is open.
+    pub(super) fn copies_lost(&mut self, b: &mut Brokers, index: usize, other: usize) -> Result {
+        if b.wires.is_open(index, other) {
+            return Ok(());
+        }
+        self.tell_copies(b, index, Input::Lost(self.nodes[other].id));
+        self.keep_copies(b, index)
+    }
+
+    /// Ends the streams of a process that ended. If the machine lost its power, the other ends are
+    /// not told.
+    pub(super) fn end_copies(&mut self, b: &mut Brokers, index: usize) {
+        b.copies.ended(index);
+        for other in b.wires.of(index) {
+            b.wires.close(index, other);
+            if !self.nodes[index].is_dark {
+                self.tell_of_end(index, other);
+            }
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Brings a channel to where the last server of a part had got, so that a failover is a restart.
+//!
+//! A journal has a channel's position, and the unfinished messages before it. Other nodes know only
+//! which messages are finished or were tried. The position is behind the last of these, and all
+//! unfinished messages before it are held. So depth, delays and policies treat them as a restart
+//! does.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{Cursor, Disk, Log, PartId, Ranges, Record, SavedMessage};
+use grapevine_storage::{TRIES_MAX, Tries};
+
+use crate::KnownPart;
+use crate::take_over::Resting;
+
+/// Most messages that a channel holds this way: those with tries, and as many behind busy keys.
+/// Later ones stay unread, and get their tries when they are read.
+const HELD_MAX: usize = 2 * TRIES_MAX;
+
+/// How far each channel had got in one part.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    positions: BTreeMap<ChannelName, Cursor>,
+    /// The records that any channel may have to hold, in order.
+    unfinished: Vec<SavedMessage>,
+}
+
+/// The search for the position of one channel.
+struct Search<'a> {
+    name: &'a ChannelName,
+    finished: &'a Ranges,
+    tries: Option<&'a Tries>,
+    /// The records from `from` up to `until` may move the position.
+    from: u64,
+    until: u64,
+    /// The first unfinished record that the search has not passed.
+    next_unfinished: u64,
+    unfinished: usize,
+    position: Option<Cursor>,
+}
+
+impl Search<'_> {
+    /// Returns whether the channel has not finished the record.
+    fn visit(&mut self, record: &Record<'_>) -> bool {
+        let seq = record.cursor.seq;
+        if seq < self.from || seq >= self.until {
+            return false;
+        }
+        if seq > self.next_unfinished {
+            self.next_unfinished = self.finished.first_missing(seq);
+        }
+        let is_unfinished = seq == self.next_unfinished;
+        if !is_unfinished || self.tries.is_some_and(|tries| tries.contains_key(&seq)) {
+            self.position = Some(record.next);
+        }
+        self.unfinished += usize::from(is_unfinished);
+        if self.unfinished >= HELD_MAX {
+            self.until = seq;
+        }
+        is_unfinished
+    }
+}
+
+impl Progress {
+    /// Reads the part of `log` in which channels have gone on. `start_of`: where a channel would
+    /// begin without that.
+    pub(crate) fn find<D: Disk>(
+        log: &mut Log<D>,
+        known: &KnownPart,
+        start_of: impl Fn(&ChannelName, &Ranges) -> Cursor,
+    ) -> io::Result<Self> {
+        mutant!(K10, return Ok(Self::default()));
+        let (mut searches, mut first) = (Vec::new(), log.end());
+        for (name, finished) in known.channels.iter().filter(|(name, _)| !name.is_ephemeral()) {
+            let (tries, start) = (known.tries.get(name), start_of(name, finished));
+            let last_try = tries.and_then(|tries| tries.keys().next_back()).map(|seq| seq + 1);
+            let last_finished = finished.iter().last().map(|(_, until)| until);
+            let until = last_try.max(last_finished).unwrap_or(0).min(log.end().seq);
+            let (from, next_unfinished) = (start.seq, finished.first_missing(start.seq));
+            if from < until && next_unfinished < log.end().seq {
+                first = first.min(start);
+                let (unfinished, position) = (0, None);
+                searches.push(Search {
+                    name,
+                    finished,
+                    tries,
+                    from,
+                    until,
+                    next_unfinished,
+                    unfinished,
+                    position,
+                });
+            }
+        }
+        let mut unfinished = Vec::new();
+        let end = searches.iter().map(|search| search.until).max().unwrap_or(0);
+        // A position must not pass a damaged message, even if readers skip that for now.
+        let end = log.skipped().iter().map(|(from, _)| from).fold(end, u64::min);
+        log.read_gapless(first, end, &mut |record| {
+            // A deferred publish is delivered at its time, wherever the position is.
+            if record.deliver_at == 0
+                && searches.iter_mut().fold(false, |is, it| it.visit(&record) | is)
+            {
+                let Record { cursor, id, timestamp, .. } = record;
+                let (part, attempts, deliver_at) = (PartId::OWN, 0, 0);
+                unfinished.push(SavedMessage { part, cursor, id, attempts, timestamp, deliver_at });
+            }
+            match searches.iter().any(|search| record.next.seq < search.until) {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+        let positions = searches.iter().filter_map(|it| Some((it.name.clone(), it.position?)));
+        Ok(Self { positions: positions.collect(), unfinished })
+    }
+
+    /// Moves the saved state of a channel in part `id` on, but not beyond `end`. Finished messages
+    /// are among those that it holds then. Returns whether it has moved.
+    pub(crate) fn advance(
+        &self,
+        (channel, id): (&ChannelName, PartId),
+        saved: &mut Resting,
+        end: Cursor,
+    ) -> bool {
+        let from = saved.reading.next;
+        let position = self.positions.get(channel).filter(|to| from < **to && **to <= end);
+        // Jumps belong to a replay or an emptied channel, which the journal knows better.
+        let Some(&to) = position.filter(|_| saved.reading.jumps.is_empty()) else { return false };
+        let first = self.unfinished.partition_point(|it| it.cursor < from);
+        let passed = self.unfinished[first..].iter().take_while(|it| it.cursor < to);
+        saved.held.extend(passed.map(|message| SavedMessage { part: id, ..*message }));
+        saved.reading.next = to;
+        true
+    }
+}

@@ -1,0 +1,56 @@
+//! What a channel does while records of a part with replicas are damaged, and after their repair.
+
+use std::collections::BTreeSet;
+
+use grapevine_storage::{PartId, Ranges};
+
+use super::Channel;
+use crate::part::DeferredPublish;
+use crate::{Now, Wakes};
+
+impl Channel {
+    /// Stops reading a part until its damage is repaired or skipped. Returns `false` if the channel
+    /// does not read the part.
+    pub(super) fn wait_for_repair(&mut self, part: PartId) -> bool {
+        self.readings.change(part, |reading| reading.waits_for_repair = true).is_some()
+    }
+
+    /// Lets the channel try a damaged part again.
+    pub(crate) fn end_wait_for_repair(&mut self, part: PartId, wakes: &mut Wakes) {
+        let end =
+            |reading: &mut crate::reading::Reading| std::mem::take(&mut reading.waits_for_repair);
+        if self.readings.change(part, end) == Some(true) {
+            self.wake_for(self.waiting(), wakes);
+        }
+    }
+
+    /// Holds those of the `repaired` messages that the channel would not meet by reading on: it has
+    /// skipped them, or they are deferred publishes. The flag marks the latter.
+    pub(crate) fn take_repaired(
+        &mut self,
+        part: PartId,
+        repaired: &[(DeferredPublish, bool)],
+        finished: &Ranges,
+        (now, wakes): (Now, &mut Wakes),
+    ) {
+        let Some(mut reading) = self.readings.take(part) else { return };
+        let held = self.held.iter().filter(|(_, held)| held.part == part);
+        let held = BTreeSet::from_iter(held.map(|(_, held)| held.cursor.seq));
+        for (message, is_deferred) in repaired {
+            let cursor = message.held.cursor;
+            if cursor >= reading.end || finished.contains(cursor.seq) || held.contains(&cursor.seq)
+            {
+                continue;
+            }
+            let is_passed = cursor < reading.next;
+            if *is_deferred && (is_passed || cursor >= reading.deferred_from) {
+                self.defer_publish(&mut reading, message, now);
+            } else if is_passed {
+                self.held.add_ready(message.held.clone());
+            }
+        }
+        self.readings.put(part, reading);
+        self.write_whole();
+        self.wake_for(self.waiting(), wakes);
+    }
+}

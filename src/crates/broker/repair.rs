@@ -1,0 +1,88 @@
+//! Repairs in the parts of a topic that have replicas.
+//!
+//! A channel waits at a damaged record. If no node in reach has it, the channel skips it, but does
+//! not call it finished. A later repair then gives it to the channel after all.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::ControlFlow;
+
+use grapevine_protocol::ChannelName;
+use grapevine_storage::{Disk, Log, PartId, PartName, Ranges, Span};
+
+use crate::in_flight::Held;
+use crate::part::DeferredPublish;
+use crate::{Now, Topic, Wakes};
+
+impl<D: Disk> Topic<D> {
+    /// The log of a part with copies, for work that changes none of its records.
+    ///
+    /// # Errors
+    ///
+    /// `NotFound` without such a part.
+    pub fn log_of(&mut self, name: PartName) -> io::Result<&mut Log<D>> {
+        let part = self.parts.id_of(name).and_then(|id| self.parts.get_mut(id));
+        Ok(&mut part.ok_or(io::ErrorKind::NotFound)?.log)
+    }
+
+    /// See [`Log::repair`]. `finished`: what the listed channels have finished, with all
+    /// [news](Self::news) so far.
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::repair`], or the part is gone.
+    pub fn repair_part(
+        &mut self,
+        name: PartName,
+        (span, bytes): (Span, &[u8]),
+        finished: &BTreeMap<ChannelName, Ranges>,
+        (now, wakes): (Now, &mut Wakes),
+    ) -> io::Result<Vec<Span>> {
+        let id = self.parts.id_of(name).ok_or(io::ErrorKind::NotFound)?;
+        let part = self.parts.get_mut(id).ok_or(io::ErrorKind::NotFound)?;
+        let repaired = part.log.repair(span, bytes)?;
+        // From `bytes` and not from the disk: an error now would leave skipped messages behind.
+        let mut messages = Vec::new();
+        span.visit(bytes, &mut |record| {
+            if repaired.iter().any(|it| (it.first..it.end).contains(&record.cursor)) {
+                let due = now.due(record.deliver_at, record.timestamp);
+                let held = Held::new(id, &record);
+                messages.push((DeferredPublish { held, due }, record.deliver_at != 0));
+            }
+            ControlFlow::Continue(())
+        });
+        let unreleased = messages.iter().filter(|(it, _)| it.held.cursor >= part.released);
+        for (publish, _) in unreleased.filter(|(_, is_deferred)| *is_deferred) {
+            let found =
+                part.deferred.binary_search_by_key(&publish.held.cursor, |it| it.held.cursor);
+            if let Err(at) = found {
+                part.deferred.insert(at, publish.clone());
+            }
+        }
+        for (name, channel) in &mut self.channels {
+            if let Some(finished) = finished.get(name) {
+                channel.take_repaired(id, &messages, finished, (now, wakes));
+                self.next_due = self.next_due.min(channel.next_due());
+            }
+        }
+        self.end_wait_for_repair(id, wakes);
+        Ok(repaired)
+    }
+
+    /// Lets the channels go on behind damage. `may_return`: an absent node may repair messages in
+    /// it that are not finished.
+    pub fn skip_damage(&mut self, name: PartName, span: Span, may_return: bool, wakes: &mut Wakes) {
+        let Some(id) = self.parts.id_of(name) else { return };
+        if let Some(part) = self.parts.get_mut(id) {
+            part.log.skip_damage(span.first);
+            if let Some(copied) = part.copies.as_mut().filter(|_| !may_return) {
+                copied.given_up.insert(span.first.seq, span.end.seq);
+            }
+        }
+        self.end_wait_for_repair(id, wakes);
+    }
+
+    pub(crate) fn end_wait_for_repair(&mut self, id: PartId, wakes: &mut Wakes) {
+        self.channels.values_mut().for_each(|channel| channel.end_wait_for_repair(id, wakes));
+    }
+}

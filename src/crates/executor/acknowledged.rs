@@ -1,0 +1,39 @@
+//! How many nodes had the records of a chapter when their publishers were answered.
+
+/// Most runs that are remembered. Older ones are kept for publishers that look late.
+const RUNS_MAX: usize = 32;
+
+/// Runs of records with the same number of replicas: the end of each run, and that number.
+#[derive(Debug, Default)]
+pub struct Acknowledged {
+    runs: Vec<(u64, usize)>,
+}
+
+impl Acknowledged {
+    /// Notes that the records below `through` are on `copies` nodes.
+    pub(crate) fn note(&mut self, through: u64, copies: usize) {
+        match self.runs.last_mut() {
+            Some(last) if last.1 == copies => last.0 = through,
+            Some(_) | None => {
+                if self.runs.len() == RUNS_MAX {
+                    self.runs.remove(0);
+                }
+                self.runs.push((through, copies));
+            }
+        }
+    }
+
+    /// Number of nodes that had all records below `end`. `None`: their publishers still wait.
+    pub fn copies(&self, end: u64) -> Option<usize> {
+        self.runs.iter().find(|(through, _)| *through >= end).map(|(_, copies)| *copies)
+    }
+}
+
+/// What the publishers of one chapter wait on.
+pub trait Waiters: Default {
+    /// Changes what is acknowledged, and wakes the publishers.
+    fn update(&self, change: impl FnOnce(&mut Acknowledged));
+
+    /// See [`Acknowledged::copies`].
+    fn acknowledged(&self, end: u64) -> Option<usize>;
+}

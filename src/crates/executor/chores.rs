@@ -1,0 +1,100 @@
+//! Regular work on the parts of topics that no output asks for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_broker::Role as PartRole;
+use grapevine_gossip::mutant;
+use grapevine_replication::{Chapter, Role};
+
+use crate::{Executor, Host, HostedTopic as _};
+
+/// Longest time until the replicator hears what consumers have finished.
+pub const NEWS_PERIOD: Duration = Duration::from_millis(100);
+
+/// Time between two lists of members for the replicator, and between two searches for chores.
+pub const MEMBERS_PERIOD: Duration = Duration::from_secs(1);
+
+/// Work on one part. No output for its chapter may be carried out meanwhile.
+#[derive(Debug)]
+pub struct Chore(Work);
+
+#[derive(Debug)]
+enum Work {
+    /// Add a finished part of the last process, which may be history.
+    Wake(Chapter),
+    /// Take a part out that its topic does not need.
+    Close(Chapter),
+    /// The same with its files, because the other nodes have forgotten it.
+    Remove(Chapter),
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Finds the parts to add, and those of `topics` to close. Ends the wait for parts that this
+    /// node is not going to deliver, and asks for those that it must.
+    pub fn chores(self, topics: &[Arc<H::Topic>]) -> Vec<Chore> {
+        let mut chores = Vec::new();
+        for topic in self.replicas().take_expecting() {
+            self.review_expected(&topic, &mut chores);
+        }
+        for topic in topics {
+            if !mutant!(K12) {
+                self.take_back(topic);
+            }
+            let core = topic.flags().is_replicated().then(|| self.host().try_lock(topic));
+            let unneeded = core.flatten().map(|mut core| core.unneeded_parts(self.host().now()));
+            for (name, role) in unneeded.into_iter().flatten() {
+                let work = if role == PartRole::Alone { Work::Remove } else { Work::Close };
+                chores.push(Chore(work(Chapter::of(topic.name(), name))));
+            }
+        }
+        // Chores run side by side, so a chapter gets one at a time.
+        chores.sort_by(|a, b| a.chapter().cmp(b.chapter()));
+        chores.dedup_by(|a, b| a.chapter() == b.chapter());
+        chores
+    }
+
+    fn review_expected(self, topic: &Arc<H::Topic>, chores: &mut Vec<Chore>) {
+        let Some(core) = self.host().try_lock(topic) else {
+            return self.replicas().note_expecting(topic);
+        };
+        let resting = if core.is_exiting() { Vec::new() } else { core.resting_parts() };
+        drop(core);
+        for &(name, _) in &resting {
+            let chapter = Chapter::of(topic.name(), name);
+            let replicator = self.host().replicator();
+            let is_served = replicator.state(&chapter).is_some_and(|(_, it)| it == Role::Serving);
+            let (is_expected, is_over) =
+                (replicator.is_expected(&chapter), replicator.is_over(&chapter));
+            drop(replicator);
+            if !is_expected {
+                self.host().with_topic(topic, |core, _, _| core.drop_resting(name));
+            } else if is_served && is_over {
+                chores.push(Chore(Work::Wake(chapter)));
+            }
+        }
+        if !resting.is_empty() {
+            self.replicas().note_expecting(topic);
+        }
+    }
+
+    /// Does a chore.
+    pub fn do_chore(self, Chore(work): Chore) {
+        match work {
+            Work::Wake(chapter) => self.wake(&chapter),
+            Work::Remove(chapter) => self.remove(&chapter),
+            Work::Close(chapter) => {
+                if let Err(error) = self.close(&chapter) {
+                    self.host().report_write(&chapter.topic, Some(&error));
+                }
+            }
+        }
+    }
+}
+
+impl Chore {
+    const fn chapter(&self) -> &Chapter {
+        let (Work::Wake(chapter) | Work::Close(chapter) | Work::Remove(chapter)) = &self.0;
+        chapter
+    }
+}

@@ -1,0 +1,110 @@
+//! Publishing into chapters.
+
+use std::sync::Arc;
+
+use grapevine_broker::{Copier, NewPart, Now, PublishError, Stored, Topic, Wakes};
+use grapevine_protocol::ChannelName;
+use grapevine_replication::{Chapter, Input, TooFew};
+use grapevine_storage::{Batch, Cursor, Log, PartName};
+
+use crate::host::DiskOf;
+use crate::{Executor, Host, HostedTopic};
+
+type WaitersOf<H> = <<H as Host>::Topic as HostedTopic>::Waiters;
+
+/// The [`Copier`] of one topic. New records go out when it is dropped, so drop it after the topic's
+/// lock.
+pub struct TopicCopier<'a, H: Host> {
+    executor: Executor<'a, H>,
+    topic: &'a Arc<H::Topic>,
+    now: Now,
+    appended: Option<(Chapter, Cursor)>,
+    waiters: Option<Arc<WaitersOf<H>>>,
+}
+
+impl<'a, H: Host> Executor<'a, H> {
+    /// The copier for one publish to `topic`, or for one move of its messages.
+    pub const fn copier(self, topic: &'a Arc<H::Topic>, now: Now) -> TopicCopier<'a, H> {
+        TopicCopier { executor: self, topic, now, appended: None, waiters: None }
+    }
+}
+
+impl<H: Host> TopicCopier<'_, H> {
+    /// Publishes into the open chapter of the topic, whose lock is `core`.
+    ///
+    /// # Errors
+    ///
+    /// [`PublishError`]; nothing of the batch is stored then.
+    pub fn publish(
+        &mut self,
+        core: &mut Topic<DiskOf<H>>,
+        batch: &mut Batch,
+        wakes: &mut Wakes,
+    ) -> Result<Stored, PublishError> {
+        // Another node may have taken the open chapter over. Messages added to it would go there.
+        if self.topic.flags().note_stalls(self.executor.replicas().stalls(self.now.mono)) {
+            core.end_parts();
+        }
+        core.publish_with_copies(batch, self.executor.host().ids(), self.now, wakes, self)
+    }
+
+    /// The chapter that has got records last.
+    pub fn chapter(&self) -> Option<&Chapter> {
+        self.appended.as_ref().map(|(chapter, _)| chapter)
+    }
+
+    /// What the publisher of those records waits on.
+    pub fn waiters(&self) -> Option<Arc<WaitersOf<H>>> {
+        self.waiters.clone()
+    }
+}
+
+impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
+    fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<DiskOf<H>>), PublishError> {
+        let (host, name) = (self.executor.host(), self.topic.name());
+        let wanted = host.wanted(name);
+        let begun =
+            host.replicator().begin(self.now.mono, name, (&part.listed, part.is_early), wanted);
+        host.wake_driver();
+        let chapter = begun.map_err(|TooFew| PublishError::TooFew)?;
+        let options = host.file_options(name);
+        let options = if part.is_side { options.side } else { options.log };
+        let opened = host.chapter_disk(&chapter).and_then(|disk| Log::open(disk, options));
+        let ended = Input::Ended { chapter: &chapter, end: Cursor::default() };
+        let (log, _) = opened.inspect_err(|_| self.executor.tell(ended))?;
+        self.topic.flags().set_replicated();
+        self.executor.places().begin(&chapter, self.topic);
+        Ok((chapter.name(), log))
+    }
+
+    fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
+        let (host, chapter) = (self.executor.host(), Chapter::of(self.topic.name(), part));
+        let is_listed = host.replicator().list(self.now.mono, &chapter, channel, first);
+        host.wake_driver();
+        is_listed
+    }
+
+    fn appended(&mut self, part: PartName, end: Cursor) {
+        let chapter = Chapter::of(self.topic.name(), part);
+        self.waiters = self.executor.places().waiters(&chapter);
+        self.appended = Some((chapter, end));
+    }
+
+    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize> {
+        self.executor.host().replicator().copies_of(&Chapter::of(self.topic.name(), part), end.seq)
+    }
+
+    fn is_own(&self, part: PartName) -> bool {
+        Chapter::of(self.topic.name(), part).writer == self.executor.replicas().me()
+    }
+}
+
+impl<H: Host> Drop for TopicCopier<'_, H> {
+    fn drop(&mut self) {
+        if let Some((chapter, end)) = &self.appended {
+            let host = self.executor.host();
+            host.replicator().handle(self.now.mono, Input::Appended { chapter, end: *end });
+            host.wake_driver();
+        }
+    }
+}

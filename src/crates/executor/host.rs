@@ -1,0 +1,160 @@
+//! What the executor needs of the node around it.
+
+use std::io;
+use std::ops::DerefMut;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use grapevine_broker::{FileOptions, IdSource, Now, StoredTopic, Topic, TopicOwner, Wakes};
+use grapevine_protocol::{ChannelName, TopicName};
+use grapevine_replication::{Chapter, Replicator, Wanted};
+use grapevine_storage::{Disk, LockGuard, LogOptions};
+
+use crate::{Replicas, Waiters};
+
+/// The disk of a host.
+pub(crate) type DiskOf<H> = <<H as Host>::Topic as HostedTopic>::Disk;
+
+/// A topic as its host keeps it.
+pub trait HostedTopic {
+    /// The kind of disk.
+    type Disk: Disk;
+    /// What the publishers of one chapter wait on.
+    type Waiters: Waiters;
+
+    /// Its name.
+    fn name(&self) -> &TopicName;
+
+    /// The broker's topic.
+    fn stored(&self) -> &StoredTopic<Self::Disk>;
+
+    /// What the executor remembers of it.
+    fn flags(&self) -> &TopicFlags;
+}
+
+/// What the executor remembers of one topic.
+#[derive(Debug, Default)]
+pub struct TopicFlags {
+    is_replicated: AtomicBool,
+    /// How often the process had stood still at the last publish.
+    stalls: AtomicU64,
+}
+
+impl TopicFlags {
+    /// Whether the topic has ever had a part with replicas.
+    pub fn is_replicated(&self) -> bool {
+        self.is_replicated.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_replicated(&self) {
+        self.is_replicated.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes the number of `stalls`. Returns whether it has changed.
+    pub(crate) fn note_stalls(&self, stalls: u64) -> bool {
+        self.stalls.swap(stalls, Ordering::Relaxed) != stalls
+    }
+}
+
+/// A node, real or simulated. Methods that return an [`io::Result`] fail with the disk's error.
+#[allow(clippy::missing_errors_doc, reason = "it is the same for all")]
+pub trait Host {
+    /// Its topics.
+    type Topic: HostedTopic;
+
+    /// The state of the executor.
+    fn replicas(&self) -> &Replicas<Self::Topic>;
+
+    /// Locks the replicator. A topic's lock may be held meanwhile, but is never taken.
+    fn replicator(&self) -> impl DerefMut<Target = Replicator>;
+
+    /// Has the outputs of the replicator carried out soon.
+    fn wake_driver(&self);
+
+    /// The present time.
+    fn now(&self) -> Now;
+
+    /// The source of message ids.
+    fn ids(&self) -> &IdSource;
+
+    /// The options of a topic's files.
+    fn file_options(&self, topic: &TopicName) -> FileOptions;
+
+    /// The options of a log that is kept for another node.
+    fn replica_options(&self) -> LogOptions;
+
+    /// Whether the durability is `fsync`.
+    fn is_fsync(&self) -> bool;
+
+    /// The replication factor that flags, policies and requests give to a topic now.
+    fn wanted(&self, topic: &TopicName) -> Wanted;
+
+    /// Lets a topic follow a request that has changed its replication factor.
+    fn factor_changed(&self, topic: &TopicName);
+
+    /// Whether a replica of this topic keeps finished messages, for replays after a failover.
+    fn keeps_history(&self, topic: &TopicName) -> bool;
+
+    /// All chapters that have a folder.
+    fn chapters(&self) -> io::Result<Vec<Chapter>>;
+
+    /// Whether a chapter has a folder.
+    fn has_chapter(&self, chapter: &Chapter) -> bool;
+
+    /// The folder of a chapter. Its first file creates it, at the latest.
+    fn chapter_disk(&self, chapter: &Chapter) -> io::Result<DiskOf<Self>>;
+
+    /// Creates the durable folder of a chapter that gets the records of another one.
+    fn create_chapter(&self, chapter: &Chapter) -> io::Result<()>;
+
+    /// Replaces the state file of a chapter. `is_durable`: it and its folder are synced.
+    fn write_state(&self, chapter: &Chapter, state: &[u8], is_durable: bool) -> io::Result<()>;
+
+    /// Removes the folder of a chapter.
+    fn remove_chapter(&self, chapter: &Chapter) -> io::Result<()>;
+
+    /// Reads a small file of the node itself.
+    fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
+
+    /// Replaces such a file.
+    fn replace_file(&self, name: &str, bytes: &[u8], is_durable: bool) -> io::Result<()>;
+
+    /// Fails while the disk is too full for the records of other nodes.
+    fn check_room(&self) -> io::Result<()>;
+
+    /// Reports the result of a write to a replica of `topic`, for the node's health.
+    fn report_write(&self, topic: &TopicName, error: Option<&io::Error>);
+
+    /// The topic, if the node has it.
+    fn topic(&self, name: &TopicName) -> Option<Arc<Self::Topic>>;
+
+    /// All topics of the node.
+    fn topics(&self) -> Vec<Arc<Self::Topic>>;
+
+    /// The topic, created with the cluster's channels if need be. `prepare` gets a new one before
+    /// any client does.
+    fn create_topic(
+        &self,
+        name: &TopicName,
+        prepare: impl FnOnce(&Arc<Self::Topic>),
+    ) -> io::Result<Arc<Self::Topic>>;
+
+    /// Creates the channels that the cluster knows for a topic, if it lacks any.
+    fn create_known_channels(&self, topic: &Arc<Self::Topic>);
+
+    /// Saves channels that a topic has created for a chapter, and tells the cluster.
+    fn channels_created(&self, topic: &Arc<Self::Topic>, channels: &[ChannelName]);
+
+    /// Changes a topic under its lock. Then wakes its consumers and sets its timer.
+    fn with_topic<R>(
+        &self,
+        topic: &Arc<Self::Topic>,
+        work: impl FnOnce(&mut Topic<DiskOf<Self>>, Now, &mut Wakes) -> R,
+    ) -> R;
+
+    /// Locks a topic for work that can be done later, unless it waits for its disk.
+    fn try_lock<'t>(&self, topic: &'t Self::Topic) -> Option<LockGuard<'t, Topic<DiskOf<Self>>>>;
+
+    /// What receives the events of a topic's files.
+    fn owner<'t>(&'t self, topic: &'t Self::Topic) -> impl TopicOwner;
+}

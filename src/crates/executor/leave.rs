@@ -1,0 +1,47 @@
+//! Stops and drains.
+
+use std::time::Duration;
+
+use grapevine_gossip::mutant;
+use grapevine_replication::{Holding, Input, Leaving, Role};
+
+use crate::{Executor, Host};
+
+/// Longest time that a stop takes for its handover. That needs the answers of consumers, and a few
+/// syncs of small files if other nodes have all replicas.
+pub const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+
+impl<H: Host> Executor<'_, H> {
+    /// Begins or ends a drain. End it before publishers are let in again: their messages must wait
+    /// for those that were handed over.
+    pub fn set_draining(self, is_draining: bool) {
+        self.tell(Input::Leaving(if is_draining { Leaving::Drains } else { Leaving::No }));
+        if !is_draining && !mutant!(K12) {
+            self.host().topics().iter().for_each(|topic| self.take_back(topic));
+        }
+    }
+
+    /// Begins to hand all chapters over, because the node stops.
+    pub fn begin_stop(self) {
+        for topic in self.places().topics() {
+            // The next server must not deliver again what was finished a moment ago.
+            self.end_parts(&topic);
+        }
+        self.save_orders();
+        self.tell(Input::Leaving(Leaving::Stops));
+    }
+
+    /// Whether this node serves no unfinished message that another node could serve, and has said
+    /// so. Frames wait behind saves.
+    pub fn is_handed_over(self) -> bool {
+        let replicator = self.host().replicator();
+        let serves_for_others = replicator.report().iter().any(|report| {
+            let has_all = |holding: &Holding| {
+                holding.is_in_reach && holding.records.is_some_and(|has| has >= report.records)
+            };
+            let is_open = report.finished < report.records;
+            report.role == Role::Serving && is_open && report.holders.values().any(has_all)
+        });
+        !serves_for_others && !replicator.has_work()
+    }
+}

@@ -1,0 +1,54 @@
+//! Carries out what the [`Replicator`] decides, on the topics and the disk of one node.
+//!
+//! A node and the simulator run this same code. Each is a [`Host`]: it has the sockets, the clock,
+//! the folders and the timers, and calls an [`Executor`].
+//!
+//! ```text
+//! publisher -- Copier --+                    +--> frames: the host's streams
+//! frames, members ------+--> Replicator -----+
+//! news of topics -------+                    +--> Executor::carry_out: files, topics
+//! ```
+//!
+//! | file | holds |
+//! |---|---|
+//! | `host` | [`Host`]: all that a node and the simulator do differently |
+//! | `executor`, `replicas`, `places` | [`Executor`], and what it remembers |
+//! | `load` | opening the chapters at a start |
+//! | `outputs` | reading, writing, saving and removing replicas |
+//! | `serve`, `parts` | giving chapters to their topics, and taking them out again |
+//! | `chores` | regular work that no output asks for |
+//! | `copier`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
+//! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
+//! | `orders` | pauses, deletions and replication factors, which all nodes know |
+//! | `leave` | stops and drains |
+//!
+//! [`Replicator`]: grapevine_replication::Replicator
+
+mod acknowledged;
+mod chores;
+mod copier;
+mod executor;
+mod host;
+mod leave;
+mod load;
+mod orders;
+mod outputs;
+mod parts;
+mod places;
+mod repair;
+mod repeats;
+mod replicas;
+mod salvage;
+mod scrub;
+mod serve;
+
+pub use acknowledged::{Acknowledged, Waiters};
+pub use chores::{Chore, MEMBERS_PERIOD, NEWS_PERIOD};
+pub use copier::TopicCopier;
+pub use executor::Executor;
+pub use host::{Host, HostedTopic, TopicFlags};
+pub use leave::HAND_OVER_MAX;
+pub use load::ALIVE_PERIOD;
+pub use repeats::Originals;
+pub use replicas::Replicas;
+pub use scrub::{SCRUB_PERIOD, ScrubFigures};

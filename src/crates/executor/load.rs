@@ -1,0 +1,214 @@
+//! Opens the files of chapters: all at the start, and one when it is needed.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_broker::{KeptCopy, KnownPart};
+use grapevine_gossip::mutant;
+use grapevine_replication::{Chapter, ChapterState, Input};
+use grapevine_storage::{
+    Disk as _, Salvage, format_1, has_records, lacks_room, read_chapter_state,
+};
+use tracing::{debug, error, warn};
+
+use crate::host::DiskOf;
+use crate::places::Place;
+use crate::{Executor, Host, HostedTopic as _};
+
+/// Time between two calls of [`Executor::note_alive`].
+pub const ALIVE_PERIOD: Duration = Duration::from_secs(60);
+
+/// When this node ran last, in Unix seconds.
+const ALIVE_FILE: &str = "last-alive";
+const NS_PER_SECOND: i64 = 1_000_000_000;
+
+impl<H: Host> Executor<'_, H> {
+    /// Where a chapter is. Opens its log if that is not open. The first record makes one.
+    pub(crate) fn place(self, chapter: &Chapter) -> io::Result<Place<H::Topic>> {
+        if let Some(place) = self.places().get(chapter) {
+            return Ok(place);
+        }
+        let place = Place::Kept(self.open_replica(chapter)?);
+        self.places().set(chapter, place.clone());
+        Ok(place)
+    }
+
+    fn open_replica(self, chapter: &Chapter) -> io::Result<Arc<KeptCopy<DiskOf<H>>>> {
+        let host = self.host();
+        KeptCopy::open(host.chapter_disk(chapter)?, host.replica_options()).map(Arc::new)
+    }
+
+    /// Loads all chapters from the disk, after the topics. Returns whether there are any.
+    ///
+    /// # Errors
+    ///
+    /// When a file cannot be read. The error names the chapter.
+    pub fn load_chapters(self) -> io::Result<bool> {
+        let host = self.host();
+        let is_old = self.time_away()? >= self.replicas().config().forget_after;
+        let (chapters, mut has_chapters) = (host.chapters()?, false);
+        let in_chapter = |chapter: &Chapter, error: io::Error| {
+            io::Error::new(error.kind(), format!("chapter {chapter}: {error}"))
+        };
+        for chapter in chapters.iter().filter(|_| !is_old) {
+            self.find_own_chapter(chapter).map_err(|error| in_chapter(chapter, error))?;
+        }
+        for chapter in &chapters {
+            has_chapters |=
+                self.load_chapter(chapter, is_old).map_err(|it| in_chapter(chapter, it))?;
+        }
+        for topic in host.topics() {
+            self.take_back(&topic);
+            if !topic.stored().lock().resting_parts().is_empty() {
+                self.replicas().note_expecting(&topic);
+            }
+        }
+        if host.replicator().has_old_copies() {
+            warn!(
+                "this node was offline for longer than -forget-after; its replicas wait for a node \
+                 that knows their state, or for an operator (GET /replicas)"
+            );
+        }
+        Ok(has_chapters)
+    }
+
+    /// Loads one chapter. Returns `false` if it was only an empty folder.
+    fn load_chapter(self, chapter: &Chapter, is_old: bool) -> io::Result<bool> {
+        let (host, me) = (self.host(), self.replicas().me());
+        let disk = host.chapter_disk(chapter)?;
+        let file = read_chapter_state(&disk)?;
+        if file.is_none() {
+            if self.load_alone(chapter)? {
+                return Ok(true);
+            }
+            if !has_records(&disk)? {
+                return host.remove_chapter(chapter).map(|()| false);
+            }
+        }
+        let mut state = file.and_then(|bytes| ChapterState::decode(&bytes)).unwrap_or_else(|| {
+            warn!(%chapter, "the state of a replica is lost; its messages may be redelivered");
+            ChapterState::assumed(chapter, me, host.wanted(&chapter.topic).replicas)
+        });
+        self.convert(chapter, &disk, &mut state)?;
+        match state.set_aside_behind_hole(&disk) {
+            Ok(true) => {
+                warn!(%chapter, "a replica has a gap; other nodes are asked for its messages")
+            }
+            Ok(false) => {}
+            // The node must start, because only consumers can empty a full disk.
+            Err(error) if lacks_room(&error) => {
+                error!(%chapter, %error, "no disk space to repair a replica; its gap is skipped");
+            }
+            Err(error) => return Err(error),
+        }
+        mutant!(C29, Salvage::find(disk.clone())?.map(Salvage::remove).transpose()?);
+        let set_aside = Salvage::find(disk)?.map(|salvage| salvage.end()).transpose()?;
+        let kept = self.open_replica(chapter)?;
+        let (end, last) = kept.with_log(|log| Ok((log.end(), log.last_found())))?;
+        if chapter.writer == me {
+            // A power cut may have taken the mark of the ids, and `in_order` sorts by id.
+            host.ids().raise(kept.with_log(|log| Ok(log.highest_found_id()))?);
+        }
+        self.places().set(chapter, Place::Kept(kept));
+        // What only this node has, no other can have finished.
+        let is_old = is_old && state.holders.iter().any(|&node| node != me);
+        let must_assume = state.lacks_channels() && chapter.writer == me;
+        self.tell(Input::Found { chapter: chapter.clone(), state, end, is_old });
+        if let Some(fingerprint) = last {
+            self.tell(Input::LastRecord { chapter, fingerprint });
+        }
+        if must_assume && let Some(topic) = host.topic(&chapter.topic) {
+            let mut channels = Vec::from_iter(topic.stored().lock().channel_names().cloned());
+            channels.retain(|name| !name.is_ephemeral());
+            self.tell(Input::Assumed { chapter, channels });
+        }
+        if let Some(end) = set_aside {
+            self.tell(Input::SetAside { chapter, end });
+        }
+        Ok(true)
+    }
+
+    /// Tells a topic with `in_order` or `once` of a chapter that this node wrote or delivered. Its
+    /// journal may lack the last one, and its files of ids the last messages.
+    fn find_own_chapter(self, chapter: &Chapter) -> io::Result<()> {
+        mutant!(C26, return Ok(()));
+        let (host, me) = (self.host(), self.replicas().me());
+        let Some(topic) = host.topic(&chapter.topic).filter(|it| it.stored().minds_parts()) else {
+            return Ok(());
+        };
+        if topic.stored().lock().resting_parts().contains(&(chapter.name(), true)) {
+            return Ok(()); // only history
+        }
+        let disk = host.chapter_disk(chapter)?;
+        let state = read_chapter_state(&disk)?.and_then(|bytes| ChapterState::decode(&bytes));
+        let server = state.map_or(chapter.writer, |state| state.claim.node);
+        if server == me || chapter.writer == me {
+            topic.stored().found_part(chapter.name(), disk, host.now())?;
+        }
+        Ok(())
+    }
+
+    /// Loads a chapter that the other nodes have forgotten. Returns `false` unless its topic keeps
+    /// it as such.
+    fn load_alone(self, chapter: &Chapter) -> io::Result<bool> {
+        let topic = self.host().topic(&chapter.topic);
+        let is_alone = |topic: &Arc<H::Topic>| {
+            topic.stored().lock().resting_parts().contains(&(chapter.name(), true))
+        };
+        let Some(topic) = topic.filter(is_alone) else { return Ok(false) };
+        self.add_part(chapter, &topic, KnownPart::default())?;
+        self.places().set(chapter, Place::Alone(topic));
+        Ok(true)
+    }
+
+    /// Takes over the files of format 1 in a chapter's folder. They go once the chapter's state and
+    /// the topic's journal have all that they say.
+    fn convert(
+        self,
+        chapter: &Chapter,
+        disk: &DiskOf<H>,
+        state: &mut ChapterState,
+    ) -> io::Result<()> {
+        let host = self.host();
+        let found = format_1::read(disk, &disk.list()?)?;
+        if found.topic.is_none() && found.channels.is_empty() {
+            return Ok(());
+        }
+        let channels = found.channels.iter();
+        let finished = channels.filter_map(|(name, it)| Some((name.clone(), it.state.as_ref()?)));
+        state.join_finished(finished.map(|(name, saved)| (name, format_1::finished(saved))));
+        let is_saved = host.topic(&chapter.topic).is_none_or(|topic| {
+            let (stored, owner) = (topic.stored(), host.owner(&topic));
+            stored.lock().adopt_part(chapter.name(), found);
+            stored.save(host.now(), &owner) && stored.sync_all(&owner).is_ok()
+        });
+        // On a full disk the next start tries again.
+        let saved = host.write_state(chapter, &state.encode(), true);
+        if is_saved && saved.is_ok() { format_1::remove(disk) } else { Ok(()) }
+    }
+
+    /// How long this node was stopped before this start, to a minute.
+    fn time_away(self) -> io::Result<Duration> {
+        let last = self.host().read_file(ALIVE_FILE)?;
+        let last = last.and_then(|file| String::from_utf8(file).ok()?.trim().parse::<i64>().ok());
+        let away = last.map_or(0, |last| self.host().now().wall / NS_PER_SECOND - last);
+        Ok(Duration::from_secs(u64::try_from(away).unwrap_or(0)))
+    }
+
+    /// Writes the present time to a file, for the next start.
+    pub fn note_alive(self) {
+        // The next start must know old replicas again.
+        if self.host().replicator().has_old_copies() {
+            return;
+        }
+        let now = (self.host().now().wall / NS_PER_SECOND).to_string();
+        if let Err(error) = self.host().replace_file(ALIVE_FILE, now.as_bytes(), false) {
+            debug!(
+                %error,
+                "cannot record the time; after a restart this node will not know how long it was \
+                 offline"
+            );
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! What operators have ordered for the whole cluster: pauses, deletions and replication factors.
+//!
+//! The replicator passes them on to all nodes. Two files keep them over restarts.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::TopicName;
+use grapevine_replication::{Input, Order, REPLICAS_MAX, Subject, Wish};
+use tracing::{debug, error, warn};
+
+use crate::{Executor, Host};
+
+/// File with one line for each order: topic, subject, time, node, whether it pauses.
+const ORDERS_FILE: &str = "pauses-and-deletions";
+
+/// File with one line for each wish: topic, time, node, number of copies.
+const WISHES_FILE: &str = "replicas-of-topics";
+
+const NS_PER_MS: i64 = 1_000_000;
+
+/// Which of the two files lack something.
+#[derive(Debug, Default)]
+pub(crate) struct UnsavedOrders {
+    has_orders: AtomicBool,
+    has_wishes: AtomicBool,
+}
+
+impl UnsavedOrders {
+    pub(crate) fn note_order(&self) {
+        self.has_orders.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_wish(&self) {
+        self.has_wishes.store(true, Ordering::Relaxed);
+    }
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Whether the last word in the cluster about a topic or channel is a pause.
+    pub(crate) fn is_paused(self, subject: &Subject) -> bool {
+        self.host().replicator().orders().is_paused(subject)
+    }
+
+    /// Tells all nodes of a pause, of its end, or of a deletion.
+    pub fn order(self, subject: &Subject, is_paused: bool) {
+        let (now, node) = (self.host().now(), self.replicas().me());
+        let mut replicator = self.host().replicator();
+        let before = replicator.orders().get(subject);
+        let deleted_at = replicator.orders().deleted_at(subject.topic());
+        // Most channels are deleted without ever having been paused.
+        if is_paused || before.is_some() || matches!(subject, Subject::Deletion(_)) {
+            let earliest = before.map_or(0, |order| order.at).max(deleted_at).saturating_add(1);
+            let at = u64::try_from(now.wall / NS_PER_MS).unwrap_or(0).max(earliest);
+            replicator.handle(now.mono, Input::Order(subject, Order { at, node, is_paused }));
+            self.host().wake_driver();
+        }
+    }
+
+    /// Sets the replication factor of a topic, at every node; 0: as policies and flags say. Returns
+    /// `false` if there are too many such topics.
+    pub fn set_factor(self, topic: &TopicName, replicas: u8) -> bool {
+        let (now, node) = (self.host().now(), self.replicas().me());
+        let mut replicator = self.host().replicator();
+        let before = replicator.wish(topic).map_or(0, |wish| wish.at);
+        let at = u64::try_from(now.wall / NS_PER_MS).unwrap_or(0).max(before.saturating_add(1));
+        let wish = Wish { at, node, replicas };
+        replicator.handle(now.mono, Input::Wish { topic, wish });
+        self.host().wake_driver();
+        replicator.wish(topic) == Some(wish)
+    }
+
+    /// Writes the files that lack new orders or wishes.
+    pub fn save_orders(self) {
+        let (host, unsaved) = (self.host(), self.replicas().unsaved_orders());
+        if unsaved.has_orders.swap(false, Ordering::Relaxed) {
+            let text = String::from_iter(host.replicator().orders().iter().map(|(of, order)| {
+                let Order { at, node, is_paused } = order;
+                format!("{} {} {at} {node} {is_paused}\n", of.topic(), of.word())
+            }));
+            if let Err(error) = host.replace_file(ORDERS_FILE, text.as_bytes(), false) {
+                unsaved.note_order();
+                debug!(%error, "cannot store the latest pauses and deletions on this node");
+            }
+        }
+        if unsaved.has_wishes.swap(false, Ordering::Relaxed) {
+            let text = String::from_iter(host.replicator().wishes().map(|(topic, wish)| {
+                format!("{topic} {} {} {}\n", wish.at, wish.node, wish.replicas)
+            }));
+            if let Err(error) = host.replace_file(WISHES_FILE, text.as_bytes(), host.is_fsync()) {
+                unsaved.note_wish();
+                error!(%error, "cannot save the replication factors of topics; trying again");
+            }
+        }
+    }
+
+    /// Reads the orders and wishes from before this start.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read.
+    pub fn load_orders(self) -> io::Result<()> {
+        let read = |file| self.host().read_file(file).map(Option::unwrap_or_default);
+        for line in String::from_utf8_lossy(&read(WISHES_FILE)?).lines() {
+            match parse_wish(line) {
+                Some((topic, wish)) => self.tell(Input::Wish { topic: &topic, wish }),
+                None => warn!(
+                    file = WISHES_FILE,
+                    line, "invalid replication factor of a topic; line skipped"
+                ),
+            }
+        }
+        for line in String::from_utf8_lossy(&read(ORDERS_FILE)?).lines() {
+            match parse(line) {
+                Some((subject, order)) => self.tell(Input::Order(&subject, order)),
+                None => warn!(file = ORDERS_FILE, line, "not a pause or a deletion; line skipped"),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn parse_wish(line: &str) -> Option<(TopicName, Wish)> {
+    let [topic, at, node, replicas] = *line.split(' ').collect::<Vec<_>>() else { return None };
+    let node = NodeId(u64::from_str_radix(node, 16).ok()?);
+    let replicas = replicas.parse().ok().filter(|&number| number <= REPLICAS_MAX)?;
+    Some((TopicName::new(topic).ok()?, Wish { at: at.parse().ok()?, node, replicas }))
+}
+
+fn parse(line: &str) -> Option<(Subject, Order)> {
+    let [topic, word, at, node, is_paused] = *line.split(' ').collect::<Vec<_>>() else {
+        return None;
+    };
+    let node = NodeId(u64::from_str_radix(node, 16).ok()?);
+    let order = Order { at: at.parse().ok()?, node, is_paused: is_paused.parse().ok()? };
+    Some((Subject::of(TopicName::new(topic).ok()?, word)?, order))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_that_was_not_written_by_a_node_is_skipped() {
+        let (subject, order) = parse("orders +pause 17 00000000000000a1 true").unwrap();
+        assert_eq!(subject, Subject::Topic(TopicName::new("orders").unwrap()));
+        assert_eq!(order, Order { at: 17, node: NodeId(0xa1), is_paused: true });
+        for line in ["", "orders c 17 a1", "orders +other 17 a1 true", "orders c 17 a1 true 1"] {
+            assert_eq!(parse(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_line_that_is_no_wish_is_skipped() {
+        let (topic, wish) = parse_wish("orders 17 00000000000000a1 3").unwrap();
+        assert_eq!((&*topic, wish), ("orders", Wish { at: 17, node: NodeId(0xa1), replicas: 3 }));
+        let lines =
+            ["", "orders", "orders 17 a1", "orders 17 a1 8", "no/name 17 a1 3", "orders 17 a1 3 4"];
+        for line in lines {
+            assert_eq!(parse_wish(line), None, "{line}");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Carries out the outputs of the replicator.
+
+use std::io;
+
+use grapevine_broker::KnownPart;
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
+use grapevine_storage::{CHAPTER_STATE_FILE, Cursor, Disk as _, Span};
+use tracing::{error, warn};
+
+use crate::places::Place;
+use crate::{Executor, Host, HostedTopic as _, Waiters as _};
+
+impl<H: Host> Executor<'_, H> {
+    /// Does a job of [`Replicator::wave`](grapevine_replication::Replicator::wave).
+    pub fn do_job(self, job: Vec<Output>) {
+        match job.first() {
+            Some(Output::Write { .. }) => self.write_all(&job),
+            Some(_) | None => job.into_iter().for_each(|output| self.carry_out(output)),
+        }
+    }
+
+    /// Carries out an output. Those for streams are left to the host.
+    pub fn carry_out(self, output: Output) {
+        match output {
+            Output::Send { .. } | Output::Close { .. } | Output::HangUp(_) => {}
+            Output::Read { chapter, to, from } => self.read(&chapter, to, from),
+            Output::Save { chapter, state, version, is_durable } => {
+                self.save(&chapter, &state, version, is_durable);
+            }
+            Output::Write { .. } => self.write_all(&[output]),
+            Output::Free { chapter, below } => self.free(&chapter, below),
+            Output::Fetch { chapter, to, range } => self.fetch(&chapter, to, range),
+            Output::Repair { chapter, span, bytes } => self.repair(&chapter, span, &bytes),
+            Output::Skip { chapter, span, needed } => self.skip(&chapter, span, needed),
+            Output::Lost { chapter, messages } => {
+                error!(%chapter, messages, "messages are lost: they are damaged in all replicas");
+            }
+            Output::Verify(chapter) => self.replicas().scrubber().verify(chapter),
+            Output::Compare { chapter, with, fingerprint } => {
+                self.compare(&chapter, with, fingerprint)
+            }
+            Output::Salvage(job) => self.salvage(&job),
+            Output::Remove(chapter) => self.remove(&chapter),
+            Output::Forget(chapter) => self.forget(&chapter),
+            Output::Serve { chapter, channels, is_early, tries } => {
+                self.serve(&chapter, KnownPart { channels, is_early, tries });
+            }
+            Output::Suspend(chapter) => self.set_suspended(&chapter, true),
+            Output::Resume(chapter) => self.set_suspended(&chapter, false),
+            Output::Cease(chapter) => self.cease(&chapter),
+            Output::Learned { chapter, channels } => self.hear(&chapter, &channels),
+            Output::End(chapter) => self.end(&chapter),
+            Output::Wished { topic, replicas: _ } => {
+                self.replicas().unsaved_orders().note_wish();
+                self.host().factor_changed(&topic);
+            }
+            Output::Ordered => self.replicas().unsaved_orders().note_order(),
+            Output::Acknowledge { chapter, through, copies } => {
+                if let Some(waiters) = self.places().waiters(&chapter) {
+                    waiters.update(|acknowledged| acknowledged.note(through, copies));
+                }
+            }
+        }
+    }
+
+    fn read(self, chapter: &Chapter, to: NodeId, from: Cursor) {
+        let mut bytes = Vec::new();
+        let read = self.place(chapter).and_then(|place| {
+            self.with_log(chapter, &place, |log| log.read_span(from, SPAN_BYTES_MAX, &mut bytes))
+        });
+        let span = read.unwrap_or_else(|error| {
+            error!(%chapter, %error, "cannot read messages to replicate them");
+            None
+        });
+        self.answer(Input::Read {
+            chapter,
+            to,
+            from,
+            records: span.map(|span| (span, &bytes[..])),
+        });
+    }
+
+    pub(crate) fn sync(self, chapter: &Chapter, place: &Place<H::Topic>) -> io::Result<()> {
+        match place {
+            Place::Kept(kept) => kept.sync(),
+            Place::Served(topic) | Place::Alone(topic) => {
+                let part = topic.stored().lock().part(chapter.name());
+                part.map_or(Ok(()), |(id, _)| topic.stored().sync(id, &self.host().owner(topic)))
+            }
+        }
+    }
+
+    /// The background sync of the replicas for other nodes. Topics sync their own parts.
+    pub fn sync_replicas(self) {
+        for chapter in self.places().take_unsynced() {
+            let Some(Place::Kept(kept)) = self.places().get(&chapter) else { continue };
+            if !kept.must_sync() {
+                continue;
+            }
+            match kept.sync() {
+                Ok(()) => self.host().report_write(&chapter.topic, None),
+                // Removed during its sync.
+                Err(_) if self.places().get(&chapter).is_none() => {}
+                Err(error) => {
+                    self.host().report_write(&chapter.topic, Some(&error));
+                    self.places().note_unsynced(&chapter);
+                }
+            }
+        }
+    }
+
+    /// Carries out writes to one replica. With `-durability=fsync` one sync follows them all.
+    fn write_all(self, writes: &[Output]) {
+        let Some(chapter) = writes.first().and_then(Output::chapter) else { return };
+        let written = Vec::from_iter(writes.iter().filter_map(|output| {
+            let Output::Write { from, after, span, bytes, .. } = output else { return None };
+            Some((*from, self.write(chapter, *after, *span, bytes)))
+        }));
+        let must_sync = self.host().is_fsync() && written.iter().any(|(_, end)| end.is_ok());
+        let synced = match must_sync {
+            true => self.place(chapter).and_then(|place| self.sync(chapter, &place)),
+            false => Ok(()),
+        };
+        for (from, end) in written {
+            let end = synced.as_ref().and(end.as_ref().copied());
+            self.host().report_write(&chapter.topic, end.err());
+            let (is_written, end) = (end.is_ok(), end.unwrap_or_default());
+            self.answer(Input::Written { chapter, from, end, is_written });
+        }
+    }
+
+    /// Writes records into a replica. Returns its end.
+    pub(crate) fn write(
+        self,
+        chapter: &Chapter,
+        after: Cursor,
+        span: Span,
+        bytes: &[u8],
+    ) -> io::Result<Cursor> {
+        self.host().check_room()?;
+        let place = self.place(chapter)?;
+        let end = match &place {
+            Place::Kept(kept) => {
+                let repaired = if kept.is_doubtful() { kept.sync() } else { Ok(()) };
+                let end = repaired.and_then(|()| kept.write(after, span, bytes));
+                self.places().note_unsynced(chapter);
+                end?
+            }
+            Place::Served(topic) | Place::Alone(topic) => {
+                self.append_span(chapter, topic, (after, span, bytes))?
+            }
+        };
+        if bytes.is_empty() {
+            // The records are damaged at their sender, and so here. The replicator must hear that.
+            self.with_log(chapter, &place, |_| Ok(()))?;
+        }
+        Ok(end)
+    }
+
+    fn save(self, chapter: &Chapter, state: &[u8], version: u64, is_durable: bool) {
+        if let Some(Place::Alone(_)) = self.places().get(chapter) {
+            self.remove(chapter); // another node has brought it back, so its folder begins anew
+        }
+        let host = self.host();
+        // Without the state, the next start does not know which channels the records are for.
+        let is_durable = is_durable || host.is_fsync() && !host.has_chapter(chapter);
+        let saved = match mutant!(C28) && !is_durable {
+            true => host.chapter_disk(chapter).and_then(|disk| {
+                disk.append("planted", 0, state)?;
+                disk.rename("planted", CHAPTER_STATE_FILE)
+            }),
+            false => host.write_state(chapter, state, is_durable),
+        };
+        host.report_write(&chapter.topic, saved.as_ref().err());
+        self.answer(Input::Saved { chapter, version, is_saved: saved.is_ok() });
+    }
+
+    fn free(self, chapter: &Chapter, below: u64) {
+        let freed = self.place(chapter).and_then(|place| match place {
+            // This node may deliver the chapter later, and then replays it.
+            Place::Kept(_) if self.host().keeps_history(&chapter.topic) => Ok(()),
+            Place::Kept(kept) => kept.free(below, || {
+                self.host().chapter_disk(chapter)?.sync_replaced(&[CHAPTER_STATE_FILE])
+            }),
+            Place::Served(topic) | Place::Alone(topic) => {
+                topic.stored().lock().free_part(chapter.name(), below);
+                topic.stored().touch();
+                Ok(())
+            }
+        });
+        if let Err(error) = freed {
+            warn!(%chapter, %error, "cannot free the disk space of finished messages in a replica");
+        }
+    }
+
+    /// Removes a chapter with all its files.
+    pub(crate) fn remove(self, chapter: &Chapter) {
+        // First end all writes to the folder.
+        match self.places().get(chapter) {
+            Some(Place::Served(topic) | Place::Alone(topic)) => {
+                drop(self.close_part(chapter, &topic, false))
+            }
+            Some(Place::Kept(kept)) => kept.close(),
+            None => {}
+        }
+        self.places().remove(chapter);
+        self.places().end_waiting(chapter);
+        self.replicas().deleted().lock().remove(chapter);
+        if let Err(error) = self.host().remove_chapter(chapter) {
+            error!(%chapter, %error, "cannot remove a replica");
+        }
+    }
+}

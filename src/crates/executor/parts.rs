@@ -1,0 +1,229 @@
+//! The changes to a topic that its chapters cause.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use grapevine_broker::{Handover, KnownPart, Now, PartNews, Topic, Wakes};
+use grapevine_gossip::mutant;
+use grapevine_protocol::ChannelName;
+use grapevine_replication::{Chapter, Input, Leaving, Subject};
+use grapevine_storage::{Cursor, Log, Ranges, Span};
+use tracing::error;
+
+use crate::host::DiskOf;
+use crate::places::Place;
+use crate::{Executor, Host, HostedTopic as _};
+
+impl<H: Host> Executor<'_, H> {
+    /// Changes a topic, and tells the replicator at once what that means for its chapters.
+    pub fn change<R>(
+        self,
+        topic: &Arc<H::Topic>,
+        work: impl FnOnce(&mut Topic<DiskOf<H>>, Now, &mut Wakes) -> R,
+    ) -> R {
+        self.host().with_topic(topic, |core, now, wakes| {
+            let result = work(core, now, wakes);
+            self.pass_on_news(topic, core);
+            result
+        })
+    }
+
+    /// Tells the replicator what has happened in a topic, whose lock is `core`.
+    pub fn pass_on_news(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>) {
+        for (name, news) in core.news() {
+            let PartNews { ended, finished, tried, must_save, damage, is_answered } = news;
+            let (chapter, now) = (&Chapter::of(topic.name(), name), self.host().now().mono);
+            let mut replicator = self.host().replicator();
+            if let Some(end) = ended {
+                replicator.handle(now, Input::Ended { chapter, end });
+            }
+            for (channel, done) in &finished {
+                replicator.handle(now, Input::Finished { chapter, channel, done });
+            }
+            for (channel, tries) in tried {
+                replicator.handle(now, Input::Tried { chapter, channel: &channel, tries });
+            }
+            if must_save {
+                replicator.handle(now, Input::Keep(chapter));
+            }
+            if let Some(spans) = damage {
+                replicator.handle(now, Input::Damaged { chapter, spans });
+            }
+            if is_answered {
+                replicator.handle(now, Input::Answered(chapter));
+            }
+            drop(replicator);
+            self.host().wake_driver();
+        }
+    }
+
+    /// Ends the open chapters of a topic. The next message begins another one.
+    pub fn end_parts(self, topic: &Arc<H::Topic>) {
+        self.change(topic, |core, _, _| core.end_parts());
+    }
+
+    pub(crate) fn end(self, chapter: &Chapter) {
+        let topic = self.places().topic_of(chapter);
+        let end = topic.and_then(|it| self.change(&it, |core, _, _| core.end_part(chapter.name())));
+        // The replicator needs an answer even if the part is gone, or never began.
+        self.answer(Input::Ended { chapter, end: end.unwrap_or_default() });
+    }
+
+    /// Gives a chapter that is no part of a topic to the channels. Returns its unfinished messages.
+    pub(crate) fn add_part(
+        self,
+        chapter: &Chapter,
+        topic: &Arc<H::Topic>,
+        known: KnownPart,
+    ) -> io::Result<u64> {
+        let Place::Kept(kept) = self.place(chapter)? else {
+            return Err(io::Error::other("a topic has the chapter already"));
+        };
+        let log = kept.take_log()?;
+        self.host().ids().raise(log.highest_found_id());
+        // First, so that a deletion of the topic finds the place of each part.
+        self.places().set(chapter, Place::Served(Arc::clone(topic)));
+        topic.flags().set_replicated();
+        let mut wakes = Wakes::default();
+        let added =
+            topic.stored().add_part((chapter.name(), log), known, self.host().now(), &mut wakes);
+        let created = added.inspect_err(|_| drop(self.places().remove(chapter)))?;
+        let unfinished = self.change(topic, |core, _, wakes| {
+            self.pause_as_ordered(topic, core, &created, wakes);
+            core.unfinished_in(chapter.name())
+        });
+        wakes.wake();
+        self.host().channels_created(topic, &created);
+        Ok(unfinished)
+    }
+
+    /// Takes a part out of its topic. `is_kept`: its files stay, as a replica for another node.
+    /// Only then this can fail, and the part is still in the topic.
+    pub(crate) fn close_part(
+        self,
+        chapter: &Chapter,
+        topic: &H::Topic,
+        is_kept: bool,
+    ) -> io::Result<Option<Log<DiskOf<H>>>> {
+        self.pass_on_news(topic, &mut topic.stored().lock());
+        let mut wakes = Wakes::default();
+        let closed = topic.stored().close_part(
+            chapter.name(),
+            is_kept,
+            &mut wakes,
+            &self.host().owner(topic),
+        );
+        wakes.wake();
+        // The ids of its messages must be in the topic's own files before the log goes.
+        if topic.stored().lock().has_once() {
+            topic.stored().save(self.host().now(), &self.host().owner(topic));
+        }
+        closed
+    }
+
+    /// Pauses a topic that was created for the messages of another node, and its channels, as the
+    /// last requests in the cluster say.
+    pub(crate) fn follow_orders(self, topic: &Arc<H::Topic>) {
+        let is_paused = self.is_paused(&Subject::Topic(topic.name().clone()));
+        self.host().with_topic(topic, |core, now, wakes| {
+            core.set_paused(is_paused, now, wakes);
+            let channels = Vec::from_iter(core.channel_names().cloned());
+            self.pause_as_ordered(topic, core, &channels, wakes);
+        });
+    }
+
+    fn pause_as_ordered(
+        self,
+        topic: &H::Topic,
+        core: &mut Topic<DiskOf<H>>,
+        created: &[ChannelName],
+        wakes: &mut Wakes,
+    ) {
+        for channel in created {
+            if self.is_paused(&Subject::Channel(topic.name().clone(), channel.clone())) {
+                core.set_channel_paused(channel, true, wakes);
+            }
+        }
+    }
+
+    /// Takes channels that are new to a chapter, and records that were finished at other nodes.
+    pub(crate) fn hear(self, chapter: &Chapter, done: &BTreeMap<ChannelName, Ranges>) {
+        let Some(topic) = self.places().topic_of(chapter) else { return };
+        let created = self.change(&topic, |core, now, wakes| {
+            let created = core.hear(chapter.name(), done, now, wakes);
+            self.pause_as_ordered(&topic, core, &created, wakes);
+            created
+        });
+        self.host().channels_created(&topic, &created);
+    }
+
+    /// Adds records of another replica to a part. Returns where its log ends then.
+    pub(crate) fn append_span(
+        self,
+        chapter: &Chapter,
+        topic: &Arc<H::Topic>,
+        records: (Cursor, Span, &[u8]),
+    ) -> io::Result<Cursor> {
+        let (end, created) = self.change(topic, |core, now, wakes| {
+            let appended = core.append_span(chapter.name(), records, now, wakes);
+            appended.inspect(|(_, created)| self.pause_as_ordered(topic, core, created, wakes))
+        })?;
+        topic.stored().appended(records.1.end.seq - records.1.first.seq);
+        self.host().channels_created(topic, &created);
+        Ok(end)
+    }
+
+    /// Stops or resumes the deliveries of a chapter that is being handed over.
+    pub(crate) fn set_suspended(self, chapter: &Chapter, is_suspended: bool) {
+        let handover = is_suspended.then(|| match self.host().replicator().leaving() {
+            Leaving::No => Handover::Return,
+            Leaving::Drains | Leaving::Stops => Handover::Leave,
+        });
+        let is_delivered = self.places().topic_of(chapter).is_some_and(|topic| {
+            self.change(&topic, |core, _, wakes| {
+                core.set_handed_over(chapter.name(), handover, wakes)
+            })
+        });
+        if is_suspended && !is_delivered {
+            self.answer(Input::Answered(chapter));
+        }
+    }
+
+    /// Stops delivering a chapter, because another node does.
+    pub(crate) fn cease(self, chapter: &Chapter) {
+        self.replicas().deleted().lock().remove(chapter);
+        let Some(topic) = self.places().topic_of(chapter) else { return };
+        let is_wanted = !mutant!(K12) && self.wants_back(chapter, &topic);
+        self.change(&topic, |core, _, wakes| {
+            self.pass_on_news(&topic, core);
+            core.set_handed_over(chapter.name(), None, wakes); // for channels that waited for it
+            core.cease_part(chapter.name());
+            // Under the same lock, so that no newer message passes those of the chapter.
+            if is_wanted {
+                core.await_part(chapter.name());
+            }
+        });
+        if is_wanted {
+            self.replicas().note_expecting(&topic);
+        }
+    }
+
+    /// Gives up the chapters of a topic that is deleted, here and on other nodes.
+    pub fn delete_parts(self, topic: &H::Topic) {
+        let names = topic.stored().lock().part_names();
+        for chapter in names.into_iter().map(|name| Chapter::of(topic.name(), name)) {
+            drop(self.close_part(&chapter, topic, false));
+            // The replicator removes those that it knows, once all nodes know of the deletion.
+            if let Some(Place::Alone(_)) = self.places().remove(&chapter)
+                && let Err(error) = self.host().remove_chapter(&chapter)
+            {
+                error!(%chapter, %error, "cannot remove a replica");
+            }
+        }
+        if !topic.name().is_ephemeral() {
+            self.order(&Subject::Deletion(topic.name().clone()), false);
+            self.tell(Input::Deleted(topic.name()));
+        }
+    }
+}

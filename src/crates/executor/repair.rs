@@ -1,0 +1,131 @@
+//! The file work of repairs: reading records for another node, and overwriting damage.
+
+use std::io;
+use std::ops::{ControlFlow, Range};
+
+use grapevine_gossip::NodeId;
+use grapevine_replication::{Chapter, Input, SPAN_BYTES_MAX};
+use grapevine_storage::{Cursor, Fingerprint, Log, Span};
+use tracing::{error, warn};
+
+use crate::host::DiskOf;
+use crate::places::Place;
+use crate::{Executor, Host, HostedTopic as _};
+
+impl<H: Host> Executor<'_, H> {
+    /// Runs `work` on the log of a chapter, and reports the damage that it has met.
+    pub(crate) fn with_log<R>(
+        self,
+        chapter: &Chapter,
+        place: &Place<H::Topic>,
+        work: impl FnOnce(&mut Log<DiskOf<H>>) -> io::Result<R>,
+    ) -> io::Result<R> {
+        let work = |log: &mut Log<DiskOf<H>>| {
+            let result = work(log);
+            // Under the log's lock, so that an older list never follows a newer one.
+            if let Some(spans) = log.take_unrepaired() {
+                self.tell(Input::Damaged { chapter, spans });
+            }
+            result
+        };
+        match place {
+            Place::Kept(kept) => kept.with_log(work),
+            Place::Served(topic) | Place::Alone(topic) => {
+                topic.stored().lock().log_of(chapter.name()).and_then(work)
+            }
+        }
+    }
+
+    /// Reads the first good records within `range`, for a node that has them damaged.
+    pub(crate) fn fetch(self, chapter: &Chapter, to: NodeId, range: Range<Cursor>) {
+        let mut bytes = Vec::new();
+        let read = |log: &mut Log<DiskOf<H>>| {
+            let mut first = None;
+            log.read(range.start, range.end.seq, &mut |record| {
+                first = Some(record.cursor);
+                ControlFlow::Break(())
+            })?;
+            let Some(first) = first.filter(|it| it.offset < range.end.offset) else {
+                return Ok(None);
+            };
+            let wanted = usize::try_from(range.end.offset - first.offset).unwrap_or(usize::MAX);
+            log.read_span(first, wanted.min(SPAN_BYTES_MAX), &mut bytes)
+        };
+        match self.place(chapter).and_then(|place| self.with_log(chapter, &place, read)) {
+            Ok(span) => {
+                let records = span.map(|span| (span, &bytes[..]));
+                self.answer(Input::Fetched { chapter, to, from: range.start, records });
+            }
+            Err(error) => error!(%chapter, %error, "cannot read messages for another replica"),
+        }
+    }
+
+    /// Overwrites damage with the records of another node.
+    pub(crate) fn repair(self, chapter: &Chapter, span: Span, bytes: &[u8]) {
+        let mut messages = 0;
+        let result = self.place(chapter).and_then(|place| {
+            let repaired = match &place {
+                Place::Kept(_) => self.with_log(chapter, &place, |log| log.repair(span, bytes))?,
+                Place::Served(topic) | Place::Alone(topic) => {
+                    self.change(topic, |core, now, wakes| {
+                        self.pass_on_news(topic, core);
+                        let finished = self.host().replicator().finished(chapter).cloned();
+                        core.repair_part(
+                            chapter.name(),
+                            (span, bytes),
+                            &finished.unwrap_or_default(),
+                            (now, wakes),
+                        )
+                    })?
+                }
+            };
+            messages = repaired.iter().map(|span| span.end.seq - span.first.seq).sum();
+            self.sync(chapter, &place)
+        });
+        match result {
+            Ok(()) if messages == 0 => {}
+            Ok(()) => warn!(
+                %chapter, first = span.first.seq, messages,
+                "damaged messages were repaired from another replica; check this disk"
+            ),
+            Err(error) => error!(%chapter, %error, "cannot repair a replica; trying again later"),
+        }
+        self.answer(Input::Repaired { chapter, messages });
+    }
+
+    /// Lets readers go on behind damage. `needed`: its unfinished messages.
+    pub(crate) fn skip(self, chapter: &Chapter, span: Span, needed: u64) {
+        match self.places().get(chapter) {
+            Some(Place::Served(topic) | Place::Alone(topic)) => {
+                self.change(&topic, |core, _, wakes| {
+                    core.skip_damage(chapter.name(), span, needed > 0, wakes)
+                });
+            }
+            Some(place @ Place::Kept(_)) => drop(self.with_log(chapter, &place, |log| {
+                log.skip_damage(span.first);
+                Ok(())
+            })),
+            None => {}
+        }
+        if needed > 0 {
+            warn!(
+                %chapter, first = span.first.seq, messages = needed,
+                "no reachable node can repair damaged messages; they come when one that has them \
+                 returns"
+            );
+        }
+    }
+
+    /// Compares the last record of another replica with the own one.
+    pub(crate) fn compare(self, chapter: &Chapter, with: NodeId, fingerprint: Fingerprint) {
+        if self.host().replicator().state(chapter).is_none() {
+            return;
+        }
+        let compare = |place| self.with_log(chapter, &place, |log| log.contradicts(fingerprint));
+        match self.place(chapter).and_then(compare) {
+            Ok(true) => self.answer(Input::Diverged { chapter, from: with }),
+            Ok(false) => {}
+            Err(error) => error!(%chapter, %error, "cannot compare a replica with another one"),
+        }
+    }
+}

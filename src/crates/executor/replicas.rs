@@ -1,0 +1,117 @@
+//! All that the executor remembers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{Moment, TopicName};
+use grapevine_replication::{Chapter, Config};
+use parking_lot::Mutex;
+
+use crate::orders::UnsavedOrders;
+use crate::places::Places;
+use crate::scrub::Scrubber;
+use crate::serve::Deleted;
+use crate::{HostedTopic, ScrubFigures};
+
+/// Gossip declares no node dead that has stood still for a shorter time.
+const STALL_MIN: Duration = Duration::from_secs(2);
+
+/// The replicas of one process, apart from what its replicator knows.
+pub struct Replicas<T: HostedTopic> {
+    me: NodeId,
+    config: Config,
+    places: Places<T>,
+    /// Chapters that are not served, because their topic was deleted after their last message.
+    deleted: Mutex<BTreeMap<Chapter, Deleted>>,
+    /// Topics that wait for parts which they do not deliver yet.
+    expecting: Mutex<BTreeMap<TopicName, Arc<T>>>,
+    unsaved_orders: UnsavedOrders,
+    scrubber: Scrubber,
+    /// When this process last ran, and how often it has stood still.
+    awake: Mutex<(Option<Moment>, u64)>,
+}
+
+impl<T: HostedTopic> Replicas<T> {
+    /// The state of node `me` before it has loaded anything.
+    pub fn new(me: NodeId, config: Config) -> Self {
+        Self {
+            me,
+            config,
+            places: Places::default(),
+            deleted: Mutex::default(),
+            expecting: Mutex::default(),
+            unsaved_orders: UnsavedOrders::default(),
+            scrubber: Scrubber::default(),
+            awake: Mutex::default(),
+        }
+    }
+
+    pub(crate) const fn me(&self) -> NodeId {
+        self.me
+    }
+
+    pub(crate) const fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) const fn places(&self) -> &Places<T> {
+        &self.places
+    }
+
+    pub(crate) const fn deleted(&self) -> &Mutex<BTreeMap<Chapter, Deleted>> {
+        &self.deleted
+    }
+
+    pub(crate) const fn unsaved_orders(&self) -> &UnsavedOrders {
+        &self.unsaved_orders
+    }
+
+    pub(crate) const fn scrubber(&self) -> &Scrubber {
+        &self.scrubber
+    }
+
+    /// Notes that a topic waits for parts.
+    pub(crate) fn note_expecting(&self, topic: &Arc<T>) {
+        self.expecting.lock().insert(topic.name().clone(), Arc::clone(topic));
+    }
+
+    pub(crate) fn take_expecting(&self) -> Vec<Arc<T>> {
+        std::mem::take(&mut *self.expecting.lock()).into_values().collect()
+    }
+
+    /// Notes that this process runs. Returns how often it has stood still for so long that another
+    /// node may have taken its chapters over.
+    pub fn stalls(&self, now: Moment) -> u64 {
+        let (last, stalls) = &mut *self.awake.lock();
+        *stalls += u64::from(last.is_some_and(|last| now.since(last) >= STALL_MIN));
+        *last = (*last).max(Some(now));
+        *stalls
+    }
+
+    /// Whether a chapter is not served, because its topic was deleted.
+    pub fn is_deleted(&self, chapter: &Chapter) -> bool {
+        matches!(self.deleted.lock().get(chapter), Some(Deleted::Withheld(_)))
+    }
+
+    /// What the publishers of a chapter of this process wait on.
+    pub fn waiters(&self, chapter: &Chapter) -> Option<Arc<T::Waiters>> {
+        self.places.waiters(chapter)
+    }
+
+    /// The topics that have parts with replicas.
+    pub fn topics(&self) -> Vec<Arc<T>> {
+        self.places.topics()
+    }
+
+    /// Whether a replica of this topic has data that a failed sync may have lost.
+    pub fn has_doubt(&self, topic: &str) -> bool {
+        self.places.has_doubt(topic)
+    }
+
+    /// What the scrub has done since the start.
+    pub fn scrub_figures(&self) -> ScrubFigures {
+        self.scrubber.figures()
+    }
+}

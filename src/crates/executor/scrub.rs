@@ -1,0 +1,165 @@
+//! The scrub: reads all replicas in the background, so that damage is repaired before the other
+//! replica fails too.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use grapevine_gossip::mutant;
+use grapevine_protocol::Moment;
+use grapevine_replication::{Chapter, ChapterState, Input};
+use grapevine_storage::{Cursor, Disk as _, read_chapter_state};
+use parking_lot::Mutex;
+use tracing::{debug, warn};
+
+use crate::places::Place;
+use crate::{Executor, Host};
+
+/// Time between two calls of [`Executor::scrub`].
+pub const SCRUB_PERIOD: Duration = Duration::from_secs(1);
+
+/// Most bytes that are read between two looks at the log.
+const STEP_BYTES_MAX: u64 = 1 << 20;
+
+/// What a step and a chapter cost at least, in bytes. Opening many small files is work too.
+const STEP_COST_MIN: u64 = 32 * 1024;
+const CHAPTER_COST: u64 = 256 * 1024;
+
+/// What the scrub has done since the start of the process.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct ScrubFigures {
+    /// Bytes that were checked.
+    pub bytes: u64,
+    /// Complete passes over all replicas.
+    pub passes: u64,
+}
+
+/// Where the scrub goes on.
+#[derive(Debug, Default)]
+pub(crate) struct Scrubber {
+    /// Locked during a call of [`Executor::scrub`].
+    progress: Mutex<Progress>,
+    /// The chapters that the replicator waits for.
+    wanted: Mutex<VecDeque<Chapter>>,
+    figures: Mutex<ScrubFigures>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The place of the regular pass; `None` between two passes.
+    regular: Option<(Chapter, Cursor)>,
+    pass_began: Option<Moment>,
+    /// The place in a chapter that the replicator waits for.
+    urgent: Option<(Chapter, Cursor)>,
+    /// Bytes that the last call has read beyond its share.
+    debt: u64,
+}
+
+impl Scrubber {
+    pub(crate) fn verify(&self, chapter: Chapter) {
+        self.wanted.lock().push_back(chapter);
+    }
+
+    pub(crate) fn figures(&self) -> ScrubFigures {
+        *self.figures.lock()
+    }
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Does one second's work of the scrub. It may run beside any output.
+    pub fn scrub(self) {
+        let (scrubber, config) = (self.replicas().scrubber(), self.replicas().config());
+        let progress = &mut *scrubber.progress.lock();
+        // That is part of a repair, which ends when the surplus replica is dropped.
+        let mut spent = 0;
+        while spent < config.repair_rate {
+            let next = || Some((scrubber.wanted.lock().pop_front()?, Cursor::default()));
+            let Some((chapter, from)) = progress.urgent.take().or_else(next) else { break };
+            match self.scrub_step(&chapter, from, &mut spent) {
+                Some(next) => progress.urgent = Some((chapter, next)),
+                None => self.tell(Input::Verified(&chapter)),
+            }
+        }
+        mutant!(C27, return);
+        let now = self.host().now().mono;
+        if progress.regular.is_none()
+            && progress.pass_began.is_none_or(|it| now.since(it) >= config.scrub_interval)
+        {
+            progress.regular =
+                self.host().replicator().chapter_after(None).map(|it| (it, Cursor::default()));
+            progress.pass_began = Some(now);
+        }
+        let mut spent = progress.debt;
+        while spent < config.scrub_rate
+            && let Some((chapter, from)) = progress.regular.take()
+        {
+            if from == Cursor::default() {
+                spent += CHAPTER_COST;
+                self.scrub_state(&chapter);
+            }
+            progress.regular = match self.scrub_step(&chapter, from, &mut spent) {
+                Some(next) => Some((chapter, next)),
+                None => self
+                    .host()
+                    .replicator()
+                    .chapter_after(Some(&chapter))
+                    .map(|it| (it, Cursor::default())),
+            };
+            scrubber.figures.lock().passes += u64::from(progress.regular.is_none());
+        }
+        progress.debt = spent.saturating_sub(config.scrub_rate);
+    }
+
+    /// Has the state file of a chapter written again if it is damaged.
+    fn scrub_state(self, chapter: &Chapter) {
+        if !self.host().has_chapter(chapter) {
+            return;
+        }
+        match self.host().chapter_disk(chapter).and_then(|disk| read_chapter_state(&disk)) {
+            Ok(Some(bytes)) if ChapterState::decode(&bytes).is_some() => {}
+            Ok(Some(_)) => {
+                warn!(%chapter, "the state of a replica is damaged; it is written again");
+                self.tell(Input::Keep(chapter));
+            }
+            // It may be about to be written for the first time.
+            Ok(None) => self.tell(Input::Keep(chapter)),
+            Err(error) => debug!(%chapter, %error, "cannot scrub the state of a replica"),
+        }
+    }
+
+    /// Checks some records from `from` on. Returns where to go on; `None` at the end of the log.
+    fn scrub_step(self, chapter: &Chapter, from: Cursor, spent: &mut u64) -> Option<Cursor> {
+        *spent += STEP_COST_MIN;
+        // A log that is not open has no records, or is being removed.
+        let place = self.places().get(chapter)?;
+        self.scrub_log(chapter, &place, from, spent).unwrap_or_else(|error| {
+            // The log may just have been given to a topic, or taken from it. The next pass has it.
+            debug!(%chapter, %error, "cannot scrub a replica");
+            None
+        })
+    }
+
+    fn scrub_log(
+        self,
+        chapter: &Chapter,
+        place: &Place<H::Topic>,
+        from: Cursor,
+        spent: &mut u64,
+    ) -> io::Result<Option<Cursor>> {
+        let (step, disk) =
+            self.with_log(chapter, place, |log| Ok((log.begin_scrub(from), log.disk().clone())))?;
+        let Some(step) = step else {
+            disk.close_idle(); // idle replicas take no file handles
+            return Ok(None);
+        };
+        let found = step.run(STEP_BYTES_MAX)?;
+        *spent += found.bytes();
+        self.replicas().scrubber().figures.lock().bytes += found.bytes();
+        let next = self.with_log(chapter, place, |log| log.end_scrub(found))?;
+        if found.has_bad_header() {
+            warn!(%chapter, "a damaged file header of a replica was repaired; check this disk");
+            self.sync(chapter, place)?;
+        }
+        Ok(Some(next).filter(|next| *next > from))
+    }
+}

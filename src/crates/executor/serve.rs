@@ -1,0 +1,202 @@
+//! Makes chapters parts of their topics, and takes them out again.
+
+use std::io;
+use std::sync::Arc;
+
+use grapevine_broker::{KeptCopy, KnownPart, Role};
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_replication::{Chapter, Input, Report};
+use grapevine_storage::{CHAPTER_STATE_FILE, Cursor, Disk as _, Ranges};
+use tracing::{error, info, warn};
+
+use crate::places::Place;
+use crate::{Executor, Host, HostedTopic as _};
+
+const NS_PER_MS: i64 = 1_000_000;
+
+/// A chapter whose topic was deleted after its last message.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Deleted {
+    /// It is not served. Its log ends here.
+    Withheld(Cursor),
+    /// An operator has asked for it.
+    Wanted,
+}
+
+impl<H: Host> Executor<'_, H> {
+    /// Claims the chapters of `node`, which never returns. Serves those of a deleted topic after
+    /// all: those that `node` wrote, or all if it is this node. Returns the number of both.
+    pub fn serve_chapters_of(self, node: NodeId) -> usize {
+        let me = self.replicas().me();
+        let is_served = |report: &&Report| report.claim.node == node || node == me && report.is_old;
+        let count = self.host().replicator().report().iter().filter(is_served).count();
+        self.tell(Input::Dead(node));
+        let mut wanted = Vec::new();
+        for (chapter, deleted) in self.replicas().deleted().lock().iter_mut() {
+            if node == me || node == chapter.writer {
+                *deleted = Deleted::Wanted;
+                wanted.push(chapter.clone());
+            }
+        }
+        wanted.iter().for_each(|chapter| self.tell(Input::ServeAgain(chapter)));
+        count + wanted.len()
+    }
+
+    /// Forgets a node that never comes back. Returns the known number of chapters that it served.
+    pub fn forget_node(self, node: NodeId) -> usize {
+        let reports = self.host().replicator().report();
+        self.tell(Input::Forget(node));
+        reports.iter().filter(|report| report.claim.node == node).count()
+    }
+
+    /// Gives a chapter to consumers.
+    pub(crate) fn serve(self, chapter: &Chapter, known: KnownPart) {
+        let served = self.is_withheld(chapter).and_then(|is_withheld| {
+            if is_withheld { Ok(false) } else { self.give(chapter, known).map(|()| true) }
+        });
+        match &served {
+            Ok(true) => drop(self.replicas().deleted().lock().remove(chapter)),
+            Ok(false) => {}
+            Err(error) => {
+                error!(%chapter, %error, "cannot fail over to a replica; trying again later")
+            }
+        }
+        if !matches!(served, Ok(true)) {
+            self.answer(Input::NotServed(chapter));
+        }
+    }
+
+    /// Whether this node lacks the topic, and it was deleted after the chapter's last message.
+    /// Nothing is removed for that: a deletion is about one node.
+    fn is_withheld(self, chapter: &Chapter) -> io::Result<bool> {
+        let (deleted, topic) = (self.replicas().deleted(), &chapter.topic);
+        let deleted_at = self.host().replicator().orders().deleted_at(topic);
+        if deleted_at == 0 || self.host().topic(topic).is_some() {
+            return Ok(false);
+        }
+        let Place::Kept(kept) = self.place(chapter)? else { return Ok(false) };
+        match deleted.lock().get(chapter) {
+            Some(Deleted::Wanted) => return Ok(false),
+            Some(Deleted::Withheld(end)) if *end == kept.end() => return Ok(true),
+            Some(Deleted::Withheld(_)) | None => {}
+        }
+        if u64::try_from(kept.last_published()? / NS_PER_MS).is_ok_and(|last| last >= deleted_at) {
+            return Ok(false);
+        }
+        deleted.lock().insert(chapter.clone(), Deleted::Withheld(kept.end()));
+        let writer = chapter.writer;
+        warn!(%topic, %writer, "messages of a deleted topic are held back (GET /replicas)");
+        Ok(true)
+    }
+
+    fn give(self, chapter: &Chapter, mut known: KnownPart) -> io::Result<()> {
+        let topic = self.host().create_topic(&chapter.topic, |new| self.follow_orders(new))?;
+        let mut awaited = self.host().replicator().expected_before(chapter);
+        mutant!(K11, awaited.clear());
+        self.await_parts(&topic, &awaited);
+        // This node may have served the chapter before, and have finished more since the output.
+        self.close(chapter)?;
+        if let Some(finished) = self.host().replicator().finished(chapter) {
+            known.channels.clone_from(finished);
+        }
+        if topic.stored().takes_lack_of_channels() || known.lacks_channels() {
+            // New messages must not get only those channels that this chapter happens to create.
+            self.host().create_known_channels(&topic);
+        }
+        let messages = self.add_part(chapter, &topic, known)?;
+        if chapter.writer != self.replicas().me() && messages > 0 {
+            let (topic, writer) = (&chapter.topic, chapter.writer);
+            info!(%topic, %writer, messages, "failover: serving the messages of another node");
+        }
+        Ok(())
+    }
+
+    /// Holds up the channels with `in_order` until the topic delivers these chapters, or another
+    /// node is going to.
+    fn await_parts(self, topic: &Arc<H::Topic>, chapters: &[Chapter]) {
+        if chapters.is_empty() {
+            return;
+        }
+        self.host().with_topic(topic, |core, _, _| {
+            for name in chapters.iter().map(Chapter::name) {
+                if !matches!(core.part(name), Some((_, Role::Given))) {
+                    core.await_part(name);
+                }
+            }
+        });
+        self.replicas().note_expecting(topic);
+    }
+
+    /// Asks for the chapters that this node has written for a topic with `in_order`. If another
+    /// node went on delivering them, the new messages of this node would pass the old ones.
+    pub(crate) fn take_back(self, topic: &Arc<H::Topic>) {
+        let mut chapters = self.host().replicator().own_chapters_elsewhere(topic.name());
+        chapters.retain(|chapter| self.wants_back(chapter, topic));
+        self.await_parts(topic, &chapters);
+    }
+
+    /// Asks for one such chapter. Returns whether the topic must wait for it.
+    pub(crate) fn wants_back(self, chapter: &Chapter, topic: &H::Topic) -> bool {
+        if chapter.writer != self.replicas().me() || !topic.stored().lock().may_be_ordered() {
+            return false;
+        }
+        self.tell(Input::WantedBack(chapter));
+        let replicator = self.host().replicator();
+        replicator.needs_back(chapter) && replicator.is_expected(chapter)
+    }
+
+    /// Takes a chapter out of its topic, if it is in one. All its records are synced then.
+    pub(crate) fn close(self, chapter: &Chapter) -> io::Result<()> {
+        let Some(topic) = self.places().topic_of(chapter) else { return Ok(()) };
+        match self.close_part(chapter, &topic, true)? {
+            Some(log) => self.places().set(chapter, Place::Kept(Arc::new(KeptCopy::new(log)))),
+            None => drop(self.places().remove(chapter)),
+        }
+        Ok(())
+    }
+
+    /// Forgets a finished chapter. Its log stays if its topic needs it (rule K7).
+    pub(crate) fn forget(self, chapter: &Chapter) {
+        self.wake(chapter);
+        let (host, name) = (self.host(), chapter.name());
+        let is_needed = |topic: &Arc<H::Topic>| {
+            host.with_topic(topic, |core, now, wakes| {
+                core.forget_part(name, wakes);
+                !core.unneeded_parts(now).contains(&(name, Role::Alone))
+            })
+        };
+        let Some(topic) = self.places().topic_of(chapter).filter(is_needed) else {
+            return self.remove(chapter);
+        };
+        // A start delivers a folder without a state again, unless the journal names it.
+        topic.stored().save(host.now(), &host.owner(&topic));
+        self.places().end_waiting(chapter);
+        self.places().set(chapter, Place::Alone(topic));
+        if let Err(error) = host.chapter_disk(chapter).and_then(|it| it.remove(CHAPTER_STATE_FILE))
+        {
+            error!(%chapter, %error, "cannot remove a replica");
+        }
+    }
+
+    /// Adds a finished chapter to its topic, if it rests there. The replicator does not ask for
+    /// that, but retention may keep its messages.
+    pub(crate) fn wake(self, chapter: &Chapter) {
+        let Some(topic) = self.host().topic(&chapter.topic) else { return };
+        let channels = {
+            let core = topic.stored().lock();
+            if !core.resting_parts().iter().any(|(name, _)| *name == chapter.name()) {
+                return;
+            }
+            core.channel_names().map(|name| (name.clone(), Ranges::all())).collect()
+        };
+        self.tell(Input::Served(chapter));
+        let finished = self.host().replicator().finished(chapter).cloned();
+        let known = KnownPart::finished(finished.unwrap_or(channels));
+        if let Err(error) = self.close(chapter).and_then(|()| self.add_part(chapter, &topic, known))
+        {
+            warn!(%chapter, %error, "finished messages cannot be replayed");
+            self.host().with_topic(&topic, |core, _, _| core.drop_resting(chapter.name()));
+            self.tell(Input::NotServed(chapter));
+        }
+    }
+}

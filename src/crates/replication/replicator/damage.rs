@@ -1,0 +1,319 @@
+//! Repairs damaged records in place, with the bytes of another replica.
+//!
+//! A node asks the holders of the chapter one after the other. Readers wait meanwhile. If no node
+//! in reach has the records, readers skip them, but they stay unfinished: an absent node may have
+//! them. They are lost only when every holder has said that it lacks them, or is forgotten.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::Moment;
+use grapevine_storage::{Cursor, DamagedSpan, Ranges, Span};
+
+use super::Replicator;
+use super::copy::Role;
+use super::report::DamageSummary;
+use super::stream::Run;
+use crate::chapter::{Chapter, ChapterState};
+use crate::events::Output;
+use crate::frame::{Kind, Word, place};
+
+/// Longest wait for the answer of one node, before the next one is asked.
+const ANSWER_WAIT: Duration = Duration::from_secs(2);
+
+/// Time after which all nodes are asked again. They may have repaired their own copies by then.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// How long a scrub of a copy allows other copies to be dropped.
+const VERIFIED_FOR: Duration = Duration::from_secs(60);
+
+/// The damage in one copy.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Damage {
+    /// By the place where the damage begins.
+    spans: BTreeMap<Cursor, Search>,
+    /// The question that waits for its answer: the node, the span, and since when.
+    question: Option<(NodeId, Cursor, Moment)>,
+    verification: Verification,
+}
+
+/// The search for the records of one damaged span.
+#[derive(Clone, Debug)]
+struct Search {
+    span: Span,
+    waits_since: Moment,
+    is_skipped: bool,
+    is_reported_lost: bool,
+    /// The nodes that were asked since `round_at`, and those of them that lack the records too.
+    asked: BTreeSet<NodeId>,
+    lacking: BTreeSet<NodeId>,
+    round_at: Moment,
+}
+
+/// The scrub of a copy before other copies are dropped.
+#[derive(Clone, Copy, Debug, Default)]
+enum Verification {
+    #[default]
+    None,
+    Running,
+    EndedAt(Moment),
+}
+
+impl Search {
+    fn needed(&self, state: &ChapterState) -> u64 {
+        state.count_needed(self.span.first.seq, self.span.end.seq)
+    }
+}
+
+impl Damage {
+    pub(super) fn summary(&self, state: &ChapterState) -> DamageSummary {
+        let mut summary = DamageSummary::default();
+        for search in self.spans.values() {
+            let needed = search.needed(state);
+            summary.messages += needed;
+            summary.unrepairable += if search.is_skipped { needed } else { 0 };
+        }
+        summary
+    }
+
+    /// Whether no reader waits, and no damaged message is needed.
+    pub(super) fn is_settled(&self, state: &ChapterState) -> bool {
+        self.spans.values().all(|search| search.is_skipped && search.needed(state) == 0)
+    }
+
+    /// Forgets what `node` has said, because the stream to it has ended.
+    pub(super) fn hang_up(&mut self, node: NodeId) {
+        self.question.take_if(|(asked, ..)| *asked == node);
+        for search in self.spans.values_mut() {
+            search.asked.remove(&node);
+            search.lacking.remove(&node);
+        }
+    }
+}
+
+impl Replicator {
+    pub(super) fn damaged(&mut self, now: Moment, chapter: &Chapter, spans: Vec<DamagedSpan>) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let mut known = std::mem::take(&mut copy.damage.spans);
+        for DamagedSpan { span, is_skipped } in spans {
+            let same = known.remove(&span.first).filter(|search| search.span == span);
+            let search = same.unwrap_or_else(|| Search {
+                span,
+                waits_since: now,
+                is_skipped,
+                is_reported_lost: false,
+                asked: BTreeSet::new(),
+                lacking: BTreeSet::new(),
+                round_at: now,
+            });
+            copy.damage.spans.insert(span.first, search);
+        }
+        self.fetch_damaged(now, chapter);
+    }
+
+    /// Asks the next node for damaged records, unless a question waits for its answer. Lets readers
+    /// skip those that no node in reach has.
+    pub(super) fn fetch_damaged(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get_mut(chapter).filter(|it| !it.damage.spans.is_empty())
+        else {
+            return;
+        };
+        copy.damage.question.take_if(|(.., since)| now.since(*since) >= ANSWER_WAIT);
+        let others = Vec::from_iter(copy.state.holders.iter().copied().filter(|it| *it != self.me));
+        // Those that readers wait for come first.
+        let mut firsts =
+            Vec::from_iter(copy.damage.spans.iter().map(|(at, it)| (it.is_skipped, *at)));
+        firsts.sort_unstable();
+        for (_, first) in firsts {
+            self.ask_for_records(now, chapter, first, &others);
+            self.give_up_records(now, chapter, first, &others);
+        }
+    }
+
+    fn ask_for_records(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        first: Cursor,
+        others: &[NodeId],
+    ) {
+        mutant!(C21, return);
+        let in_reach = Vec::from_iter(others.iter().copied().filter(|it| self.is_up_to_date(*it)));
+        let Some(copy) = self.copies.get_mut(chapter).filter(|it| it.damage.question.is_none())
+        else {
+            return;
+        };
+        let Some(search) = copy.damage.spans.get_mut(&first) else { return };
+        let is_round_over = in_reach.iter().all(|node| search.asked.contains(node));
+        if is_round_over
+            && now.since(search.round_at) >= ASK_AGAIN_AFTER
+            && search.needed(&copy.state) > 0
+        {
+            (search.asked, search.lacking, search.round_at) =
+                (BTreeSet::new(), BTreeSet::new(), now);
+        }
+        let Some(node) = in_reach.into_iter().find(|node| search.asked.insert(*node)) else {
+            return;
+        };
+        copy.damage.question = Some((node, first, now));
+        let word = Word::Fetch { first: place(first), end: place(search.span.end) };
+        self.send(node, chapter, word);
+    }
+
+    /// Lets readers skip a span that is not going to be repaired soon, and finishes its messages
+    /// if it never will.
+    fn give_up_records(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        first: Cursor,
+        others: &[NodeId],
+    ) {
+        let patience = self.repair_patience();
+        let Some(copy) = self.copies.get(chapter).filter(|_| self.members.is_some()) else {
+            return;
+        };
+        let Some(search) = copy.damage.spans.get(&first) else { return };
+        let mut unknown = others.iter().filter(|node| !search.lacking.contains(node));
+        let is_gone_for_long = |node: &NodeId| {
+            let since = self.gone.get(node).copied().or(self.since);
+            !self.streams.contains_key(node) && since.is_some_and(|it| now.since(it) >= patience)
+        };
+        let is_out_of_reach = unknown.clone().all(is_gone_for_long);
+        let is_lost =
+            unknown.all(|node| self.is_given_up(now, *node)) || mutant!(C22) && is_out_of_reach;
+        let is_lost = is_lost || mutant!(C21);
+        let (span, needed) = (search.span, search.needed(&copy.state));
+        let is_overdue = now.since(search.waits_since) >= patience;
+        let must_skip =
+            !search.is_skipped && (is_lost || is_out_of_reach || is_overdue || needed == 0);
+        let must_finish = is_lost && needed > 0 && copy.role == Role::Serving;
+        let copy = self.copies.get_mut(chapter);
+        let Some(search) = copy.and_then(|copy| copy.damage.spans.get_mut(&first)) else { return };
+        if must_skip || must_finish && !search.is_reported_lost {
+            search.is_skipped = true;
+            let needed = if must_finish { 0 } else { needed };
+            self.outputs.push_back(Output::Skip { chapter: chapter.clone(), span, needed });
+        }
+        if must_finish {
+            if !std::mem::replace(&mut search.is_reported_lost, true) {
+                self.figures.lost_messages += needed;
+                self.outputs.push_back(Output::Lost { chapter: chapter.clone(), messages: needed });
+            }
+            self.finish_lost(now, chapter, span);
+        }
+    }
+
+    fn finish_lost(&mut self, now: Moment, chapter: &Chapter, span: Span) {
+        let Some(copy) = self.copies.get(chapter).filter(|it| !it.state.channels.is_empty()) else {
+            return;
+        };
+        let lost = Ranges::from_iter([(span.first.seq, span.end.seq)]);
+        let names = copy.state.channels.keys();
+        let channels = BTreeMap::from_iter(names.map(|name| (name.clone(), lost.clone())));
+        let news = ChapterState { channels: channels.clone(), ..ChapterState::default() };
+        self.learn(now, chapter, &news, None);
+        self.outputs.push_back(Output::Learned { chapter: chapter.clone(), channels });
+    }
+
+    /// Handles the question of another node for records that it has damaged.
+    pub(super) fn fetch_for(&mut self, to: NodeId, chapter: Chapter, range: Range<Cursor>) {
+        match self.copies.get(&chapter) {
+            None if self.diverged.contains_key(&chapter) => {}
+            None => self.send(to, &chapter, Word::Lacks { first: place(range.start) }),
+            Some(_) => self.outputs.push_back(Output::Fetch { chapter, to, range }),
+        }
+    }
+
+    pub(super) fn fetched(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        to: NodeId,
+        from: Cursor,
+        records: Option<(Span, &[u8])>,
+    ) {
+        // The stream may be another one by now.
+        if !self.is_up_to_date(to) {
+            return;
+        }
+        if let Some((Span { index_base, first, end }, bytes)) = records {
+            let (first, end) = (place(first), place(end));
+            self.send_in_pieces(to, chapter, bytes, |bytes| Word::Repair {
+                index_base,
+                first,
+                end,
+                bytes,
+            });
+            return;
+        }
+        // Otherwise they may be among the records that are set aside.
+        if self.copies.get(chapter).is_none_or(|copy| copy.repair.is_none()) {
+            // The asking node must know all holders before it calls the records lost.
+            self.say(now, to, chapter, Kind::Tell);
+            self.send(to, chapter, Word::Lacks { first: place(from) });
+        }
+    }
+
+    pub(super) fn lacks_too(
+        &mut self,
+        now: Moment,
+        node: NodeId,
+        chapter: &Chapter,
+        first: Cursor,
+    ) {
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        copy.damage.question.take_if(|(asked, at, _)| (*asked, *at) == (node, first));
+        if let Some(search) =
+            copy.damage.spans.get_mut(&first).filter(|it| it.asked.contains(&node))
+        {
+            search.lacking.insert(node);
+        }
+        self.fetch_damaged(now, chapter);
+    }
+
+    pub(super) fn take_repair(&mut self, from: NodeId, run: Run) {
+        let Run { chapter, span, bytes, .. } = run;
+        let Some(copy) = self.copies.get(&chapter) else { return };
+        if copy.damage.spans.values().any(|search| search.asked.contains(&from)) {
+            self.outputs.push_back(Output::Repair { chapter, span, bytes });
+        }
+    }
+
+    pub(super) fn repaired(&mut self, now: Moment, chapter: &Chapter, messages: u64) {
+        self.figures.repaired_messages += messages;
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.damage.question = None;
+            // Readers wait for the other spans as long as the repair makes progress.
+            let waiting = copy.damage.spans.values_mut().filter(|_| messages > 0);
+            waiting.for_each(|search| search.waits_since = now);
+        }
+        self.fetch_damaged(now, chapter);
+        self.ship_to_all(now, chapter);
+    }
+
+    /// Whether a scrub has just found all needed records of a copy whole. If not, asks for one.
+    pub(super) fn is_verified(&mut self, now: Moment, chapter: &Chapter) -> bool {
+        let Some(copy) = self.copies.get_mut(chapter) else { return false };
+        if copy.damage.summary(&copy.state).messages > 0 {
+            return false;
+        }
+        match copy.damage.verification {
+            Verification::EndedAt(then) if now.since(then) < VERIFIED_FOR => return true,
+            Verification::Running => {}
+            Verification::None | Verification::EndedAt(_) => {
+                copy.damage.verification = Verification::Running;
+                self.outputs.push_back(Output::Verify(chapter.clone()));
+            }
+        }
+        false
+    }
+
+    pub(super) fn verified(&mut self, now: Moment, chapter: &Chapter) {
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.damage.verification = Verification::EndedAt(now);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Notices two histories under the name of one chapter, and separates them.
+//!
+//! A process that goes back to a snapshot, with its memory, writes other records under numbers that
+//! it has used before. So two nodes compare the checksum of a record when they first speak of a
+//! chapter on a stream. If these differ, each moves all its records into a new chapter. Nothing
+//! counts as finished there, because the two may have mixed their states already.
+
+use std::time::Duration;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::Moment;
+use grapevine_storage::{Cursor, Fingerprint};
+
+use super::Replicator;
+use super::repair::RETRY_AFTER;
+use crate::chapter::{Chapter, ChapterState};
+use crate::events::Output;
+use crate::frame::{Word, place};
+use crate::salvage::{SalvageJob, Salvaged};
+
+/// How long no file is freed while another node compares the last record of this one.
+const COMPARISON_WAIT: Duration = Duration::from_secs(2);
+
+/// More chapters than a process begins between a snapshot and its restore.
+const NUMBERS_SKIPPED: u32 = 1 << 20;
+
+/// A copy whose records are being moved into a new chapter.
+#[derive(Debug)]
+pub(super) struct Diverged {
+    state: ChapterState,
+    /// The earliest time for the next attempt. `Moment::MAX` while one runs.
+    next_at: Moment,
+}
+
+impl Replicator {
+    /// Keeps this process from using the number of a chapter that it has forgotten to have begun.
+    pub(super) fn note_name(&mut self, chapter: &Chapter) {
+        if (chapter.writer, chapter.epoch) == (self.me, self.epoch) {
+            self.chapters_begun = self.chapters_begun.max(chapter.number);
+        }
+    }
+
+    pub(super) fn note_last(&mut self, chapter: &Chapter, fingerprint: Fingerprint) {
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.last_record = Some(fingerprint);
+        }
+    }
+
+    /// Sends the last record of a copy, once on each stream.
+    pub(super) fn send_last_record(&mut self, to: NodeId, chapter: &Chapter) {
+        let is_up_to_date = self.is_up_to_date(to);
+        let Some(copy) = self.copies.get_mut(chapter).filter(|_| is_up_to_date) else { return };
+        if let Some(Fingerprint { at, checksum }) = copy.last_record
+            && !std::mem::replace(&mut copy.peer(to).is_compared, true)
+        {
+            self.send(to, chapter, Word::LastRecord { at: place(at), checksum });
+        }
+    }
+
+    /// Keeps the files of a copy for a while, if `node` has not compared it yet. What that node
+    /// calls finished may be other messages.
+    pub(super) fn doubt(&mut self, now: Moment, node: NodeId, chapter: &Chapter) {
+        if let Some(copy) = self.copies.get_mut(chapter).filter(|it| it.last_record.is_some())
+            && !copy.peers.get(&node).is_some_and(|peer| peer.is_compared)
+        {
+            copy.doubted_until = Some(now + COMPARISON_WAIT);
+        }
+    }
+
+    /// Handles the last record of another replica. Of two nodes, that with the longer log compares.
+    pub(super) fn compare(
+        &mut self,
+        now: Moment,
+        with: NodeId,
+        chapter: &Chapter,
+        other: Fingerprint,
+    ) {
+        mutant!(C23, return);
+        self.send_last_record(with, chapter);
+        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        match copy.last_record {
+            Some(own) if own == other => {}
+            Some(own) if own.at.seq == other.at.seq => self.diverge(now, chapter, Some(with)),
+            _ if copy.shipped.is_some_and(|shipped| other.at.seq >= shipped) => {
+                self.diverge(now, chapter, Some(with));
+            }
+            _ if other.at.seq < copy.next.seq => {
+                let chapter = chapter.clone();
+                self.outputs.push_back(Output::Compare { chapter, with, fingerprint: other });
+            }
+            Some(_) => copy.doubted_until = Some(now + COMPARISON_WAIT),
+            None => {}
+        }
+    }
+
+    /// Whether a frame must be ignored that says that `node` has a chapter up to `end`. No node can
+    /// have more than the writer has sent.
+    pub(super) fn has_diverged(
+        &mut self,
+        now: Moment,
+        node: NodeId,
+        chapter: &Chapter,
+        end: Cursor,
+    ) -> bool {
+        let shipped = self.copies.get(chapter).and_then(|copy| copy.shipped);
+        if shipped.is_some_and(|shipped| end.seq > shipped) && !mutant!(C23) {
+            self.diverge(now, chapter, Some(node));
+        }
+        self.diverged.contains_key(chapter)
+    }
+
+    /// Takes a copy out of its chapter. `other`: a node with another history, to be told.
+    pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
+        let Some(copy) = self.copies.remove(chapter) else { return };
+        if let Some(other) = other.filter(|other| self.is_up_to_date(*other)) {
+            self.send(other, chapter, Word::Diverged);
+        }
+        // If this process was restored, other nodes have chapters with its next numbers too.
+        if (chapter.writer, chapter.epoch) == (self.me, self.epoch)
+            && self.chapters_begun.saturating_sub(chapter.number) < NUMBERS_SKIPPED
+        {
+            self.chapters_begun = self.chapters_begun.saturating_add(NUMBERS_SKIPPED);
+        }
+        self.open.remove(chapter);
+        self.untold.remove(chapter);
+        // What other nodes have stored under this name may be other messages.
+        for output in &mut self.outputs {
+            if let Output::Acknowledge { chapter: of, copies, .. } = output
+                && of == chapter
+            {
+                *copies = 1;
+            }
+        }
+        if copy.shipped.is_some() {
+            let (chapter, through) = (chapter.clone(), copy.end.seq.max(copy.settled));
+            self.outputs.push_back(Output::Acknowledge { chapter, through, copies: 1 });
+        }
+        self.figures.diverged += 1;
+        self.diverged.insert(chapter.clone(), Diverged { state: copy.state, next_at: now });
+        self.rename_diverged(now);
+    }
+
+    /// Starts the jobs that are due.
+    pub(super) fn rename_diverged(&mut self, now: Moment) {
+        let mut due = Vec::new();
+        for (chapter, diverged) in self.diverged.iter_mut().filter(|(_, it)| it.next_at <= now) {
+            diverged.next_at = Moment::MAX;
+            due.push((chapter.clone(), diverged.state.clone()));
+        }
+        for (chapter, state) in due {
+            let new = self.next_chapter(&chapter.topic);
+            self.outputs.push_back(Output::Salvage(SalvageJob::for_diverged(chapter, state, new)));
+        }
+    }
+
+    /// Handles the result of a salvage job, if that was for a diverged copy.
+    pub(super) fn renamed(&mut self, now: Moment, chapter: &Chapter, salvaged: &Salvaged) {
+        // An earlier job for a hole in the same log may end first.
+        let Some(diverged) = self.diverged.get_mut(chapter).filter(|_| salvaged.was_diverged)
+        else {
+            return;
+        };
+        if salvaged.rest.is_err() {
+            diverged.next_at = now + RETRY_AFTER;
+        } else {
+            self.diverged.remove(chapter);
+            self.outputs.push_back(Output::Remove(chapter.clone()));
+        }
+    }
+}

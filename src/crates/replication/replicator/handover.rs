@@ -1,0 +1,274 @@
+//! Passes chapters to another node: because their server leaves, or their writer wants them back.
+//!
+//! The server first suspends their deliveries, and waits until consumers have answered. All
+//! chapters of one topic and writer go together and in order, to one node if that has them all.
+
+use std::time::Duration;
+
+use grapevine_gossip::{NodeId, mutant};
+use grapevine_protocol::{Moment, TopicName};
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use crate::chapter::{Chapter, ChapterState, Claim};
+use crate::events::{Leaving, Output};
+use crate::frame::{Kind, Word};
+
+/// How long a node that stops waits for consumers, and for replicas that are not complete.
+const STOP_PATIENCE: Duration = Duration::from_millis(500);
+
+/// How long a writer's request counts. The writer repeats it in each round.
+const WANT_LASTS: Duration = Duration::from_secs(3);
+
+/// How long a writer waits before it claims a chapter from a server that it cannot ask.
+const ASKING_WAIT: Duration = Duration::from_secs(2);
+
+/// How far the handover of one served chapter has got.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Handover {
+    step: Step,
+    want: Option<Want>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Step {
+    #[default]
+    Delivering,
+    Suspended,
+    Answered,
+}
+
+/// The request of a chapter's writer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Want {
+    writer: NodeId,
+    first_at: Moment,
+    last_at: Moment,
+}
+
+impl Handover {
+    pub(super) fn is_suspended(&self) -> bool {
+        self.step != Step::Delivering
+    }
+
+    pub(super) fn is_wanted_by(&self, node: NodeId) -> bool {
+        self.want.is_some_and(|want| want.writer == node)
+    }
+}
+
+impl Replicator {
+    /// The copies of the chapters that one node has written for a topic, oldest first.
+    fn written_by(
+        &self,
+        topic: &TopicName,
+        writer: NodeId,
+    ) -> impl Iterator<Item = (&Chapter, &Copy)> {
+        let first = Chapter { topic: topic.clone(), writer, epoch: 0, number: 0 };
+        let last = Chapter { epoch: u64::MAX, number: u32::MAX, ..first.clone() };
+        self.copies.range(first..=last)
+    }
+
+    /// The unfinished chapters that this node has written for a topic, and does not serve.
+    pub fn own_chapters_elsewhere(&self, topic: &TopicName) -> Vec<Chapter> {
+        let all = self.written_by(topic, self.me);
+        let all = all.filter(|(_, it)| it.role != Role::Serving && !it.is_old && !it.is_over());
+        all.map(|(chapter, _)| chapter.clone()).collect()
+    }
+
+    /// The unfinished chapters that the writer of `chapter` has written before it, and that this
+    /// node [is going to serve](Self::is_expected).
+    pub fn expected_before(&self, chapter: &Chapter) -> Vec<Chapter> {
+        let older =
+            self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
+        let expected = older.filter(|(it, copy)| !copy.is_over() && self.is_expected(it));
+        expected.map(|(chapter, _)| chapter.clone()).collect()
+    }
+
+    /// Whether this node serves a chapter, or may be about to.
+    pub fn is_expected(&self, chapter: &Chapter) -> bool {
+        let Some(copy) = self.copies.get(chapter) else { return false };
+        let is_wanted = copy.wanted_since.is_some() && self.needs_back(chapter);
+        let lacks_server = self.members.is_some() && !self.has_other_server(copy);
+        copy.state.claim.node == self.me
+            || (is_wanted || lacks_server) && !copy.is_old && !copy.is_over()
+    }
+
+    /// Whether later messages here would pass those of an own chapter that another node serves. A
+    /// node that leaves gets no new ones, but it may still serve some.
+    pub fn needs_back(&self, chapter: &Chapter) -> bool {
+        let mut later =
+            self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
+        self.leaving == Leaving::No || later.any(|(_, it)| it.role != Role::Holder && !it.is_over())
+    }
+
+    pub(super) fn want_back(&mut self, now: Moment, chapter: &Chapter) {
+        let copy = self.copies.get_mut(chapter);
+        if let Some(copy) =
+            copy.filter(|it| it.role != Role::Serving && !it.is_old && !it.is_over())
+            && copy.wanted_since.is_none()
+        {
+            copy.wanted_since = Some(now);
+            self.next_tend = now;
+        }
+    }
+
+    /// Asks the server for a chapter that this node wants back. Returns `true` if there is no
+    /// server to ask, so that this node must claim it.
+    pub(super) fn takes_back(&mut self, now: Moment, chapter: &Chapter) -> bool {
+        let is_leaving = self.leaving == Leaving::Stops || !self.needs_back(chapter);
+        let Some(copy) = self.copies.get_mut(chapter) else { return false };
+        if copy.is_over() {
+            copy.wanted_since = None;
+        }
+        // A node that drains keeps its copy for the end of the drain.
+        let Some(since) = copy.wanted_since.filter(|_| !is_leaving) else { return false };
+        copy.hurry(now); // the server may be another node by now
+        let server = copy.state.claim.node;
+        if self.copies.get(chapter).is_none_or(|copy| !self.has_other_server(copy)) {
+            return true;
+        }
+        if !self.is_up_to_date(server) {
+            return now.since(since) >= ASKING_WAIT;
+        }
+        self.send(server, chapter, Word::Want);
+        false
+    }
+
+    /// Notes the request of a writer. The next round acts on it, when those for its other chapters
+    /// have arrived too.
+    pub(super) fn hear_want(&mut self, now: Moment, writer: NodeId, chapter: &Chapter) {
+        let copy = self.copies.get_mut(chapter).filter(|_| chapter.writer == writer);
+        let Some(copy) = copy.filter(|copy| copy.role == Role::Serving) else { return };
+        if copy.handover.want.is_none() {
+            self.next_tend = self.next_tend.min(now + super::TELL_PERIOD);
+        }
+        let first_at = copy.handover.want.map_or(now, |want| want.first_at);
+        copy.handover.want = Some(Want { writer, first_at, last_at: now });
+    }
+
+    /// Forgets the requests of a writer, because this node has got another of its chapters. A
+    /// writer that has not left asks again, for all of them.
+    pub(super) fn forget_wants(&mut self, chapter: &Chapter) {
+        let all = self
+            .written_by(&chapter.topic, chapter.writer)
+            .filter(|(_, it)| it.handover.want.is_some());
+        for chapter in Vec::from_iter(all.map(|(chapter, _)| chapter.clone())) {
+            self.copies.entry(chapter).and_modify(|copy| copy.handover.want = None);
+        }
+    }
+
+    pub(super) fn answered(&mut self, now: Moment, chapter: &Chapter) {
+        let copy = self.copies.get_mut(chapter);
+        if let Some(copy) = copy.filter(|copy| copy.handover.step == Step::Suspended) {
+            copy.handover.step = Step::Answered;
+            self.hand_over(now, chapter);
+        }
+    }
+
+    /// Takes the next step of the handover of `chapter` and the others of its writer, if any.
+    pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
+        let Some(copy) = self.copies.get_mut(chapter).filter(|it| it.role == Role::Serving) else {
+            return;
+        };
+        if self.leaving == Leaving::No && copy.handover == Handover::default() {
+            return;
+        }
+        let has_stream = self.streams.contains_key(&chapter.writer);
+        copy.handover.want.take_if(|want| !has_stream || now.since(want.last_at) >= WANT_LASTS);
+        let is_new_want = |want: Want| now.since(want.first_at) < super::TELL_PERIOD;
+        if self.leaving == Leaving::No && copy.handover.want.is_some_and(is_new_want) {
+            return;
+        }
+        let served = self
+            .written_by(&chapter.topic, chapter.writer)
+            .filter(|(_, it)| it.role == Role::Serving);
+        let all =
+            Vec::from_iter(served.map(|(it, copy)| (it.clone(), self.successors(now, it, copy))));
+        let moving = || all.iter().filter_map(|(chapter, nodes)| Some((chapter, nodes.as_ref()?)));
+        let is_ready = match self.leaving {
+            Leaving::Stops => moving().any(|(_, nodes)| !nodes.is_empty()),
+            Leaving::No | Leaving::Drains => moving().all(|(_, nodes)| !nodes.is_empty()),
+        };
+        for (chapter, nodes) in &all {
+            self.set_suspended(chapter, is_ready && nodes.is_some());
+        }
+        let is_answered =
+            |chapter| self.copies.get(chapter).is_some_and(|it| it.handover.step == Step::Answered);
+        let is_done = moving()
+            .all(|(chapter, nodes)| !nodes.is_empty() && (is_answered(chapter) || mutant!(C25)));
+        let deadline = (self.leaving == Leaving::Stops).then(|| self.leaving_since + STOP_PATIENCE);
+        if !is_done && deadline.is_none_or(|deadline| now < deadline) {
+            self.next_tend = deadline.map_or(self.next_tend, |it| it.min(self.next_tend));
+            return;
+        }
+        let has_all =
+            |node: &&NodeId| moving().all(|(_, nodes)| nodes.is_empty() || nodes.contains(node));
+        // The node that has earlier chapters of the writer can keep the order.
+        let elsewhere =
+            self.written_by(&chapter.topic, chapter.writer).filter(|(_, it)| !it.is_over());
+        let servers = Vec::from_iter(elsewhere.map(|(_, copy)| copy.state.claim.node));
+        let candidates = || moving().flat_map(|(_, nodes)| nodes).filter(has_all);
+        let common =
+            candidates().find(|node| servers.contains(node)).or_else(|| candidates().next());
+        for (chapter, nodes) in moving() {
+            if let Some(&node) = nodes.first().map(|first| common.unwrap_or(first)) {
+                self.pass_on(now, chapter, node);
+            }
+        }
+    }
+
+    /// The nodes that can take a served chapter now. `None`: it stays here.
+    fn successors(&self, now: Moment, chapter: &Chapter, copy: &Copy) -> Option<Vec<NodeId>> {
+        if copy.is_over() {
+            return None;
+        }
+        let mut nodes = match self.leaving {
+            Leaving::No => {
+                let want = copy.handover.want?;
+                // Its disk may refuse the records that it lacks.
+                let is_overdue = now.since(want.first_at) >= self.repair_patience();
+                Vec::from_iter((copy.is_whole_at(want.writer) || is_overdue).then_some(want.writer))
+            }
+            Leaving::Stops => {
+                copy.keepers.iter().copied().filter(|it| copy.is_whole_at(*it)).collect()
+            }
+            // Earlier chapters that are on their way back must go together with this one.
+            Leaving::Drains if self.is_whole(chapter, copy) && !self.wants_earlier(chapter) => {
+                copy.keepers.clone()
+            }
+            Leaving::Drains => Vec::new(),
+        };
+        nodes.retain(|node| !copy.is_written && self.streams.contains_key(node));
+        Some(nodes)
+    }
+
+    fn wants_earlier(&self, chapter: &Chapter) -> bool {
+        let mut earlier =
+            self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
+        earlier.any(|(_, copy)| copy.wanted_since.is_some() && !copy.is_over())
+    }
+
+    fn set_suspended(&mut self, chapter: &Chapter, is_suspended: bool) {
+        let copy = self.copies.get_mut(chapter);
+        let Some(copy) = copy.filter(|copy| copy.handover.is_suspended() != is_suspended) else {
+            return;
+        };
+        copy.handover.step = if is_suspended { Step::Suspended } else { Step::Delivering };
+        let output = if is_suspended { Output::Suspend } else { Output::Resume };
+        self.outputs.push_back(output(chapter.clone()));
+    }
+
+    /// Makes `node` the server of a chapter.
+    fn pass_on(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
+        let Some((copy, stream)) = self.copies.get(chapter).zip(self.streams.get(&node)) else {
+            return;
+        };
+        let claim = Claim { term: copy.state.claim.term + 1, node, epoch: stream.epoch };
+        self.tell_tries(chapter);
+        self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
+        self.yield_to(now, chapter, Role::Holder);
+        self.say(now, node, chapter, Kind::Tell);
+        // If both nodes stop now, the new server must go on: only its journal has the attempts.
+        self.save(chapter, false);
+    }
+}

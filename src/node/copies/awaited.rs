@@ -1,0 +1,47 @@
+//! What the publishers of one chapter wait for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_broker::Waited;
+use grapevine_executor::{Acknowledged, Waiters};
+use grapevine_storage::Cursor;
+use tokio::sync::watch;
+
+/// Longest wait of a publisher for the number of copies. The core reports it earlier, unless the
+/// node stops.
+const SETTLED_MAX: Duration = Duration::from_secs(10);
+
+/// The syncs and the replicas of one chapter.
+#[derive(Default)]
+pub struct Awaited {
+    synced: Arc<tokio::sync::Mutex<Waited>>,
+    acknowledged: watch::Sender<Acknowledged>,
+}
+
+impl Awaited {
+    /// The results of the latest syncs of the chapter.
+    pub(crate) const fn synced(&self) -> &Arc<tokio::sync::Mutex<Waited>> {
+        &self.synced
+    }
+
+    /// Waits for the number of nodes that have all records below `end`.
+    pub(crate) async fn copies(&self, end: Cursor) -> usize {
+        let mut acknowledged = self.acknowledged.subscribe();
+        let known = acknowledged.wait_for(|it| it.copies(end.seq).is_some());
+        match tokio::time::timeout(SETTLED_MAX, known).await {
+            Ok(Ok(acknowledged)) => acknowledged.copies(end.seq).unwrap_or(1),
+            Ok(Err(_)) | Err(_) => 1,
+        }
+    }
+}
+
+impl Waiters for Awaited {
+    fn update(&self, change: impl FnOnce(&mut Acknowledged)) {
+        self.acknowledged.send_modify(change);
+    }
+
+    fn acknowledged(&self, end: u64) -> Option<usize> {
+        self.acknowledged.borrow().copies(end)
+    }
+}
