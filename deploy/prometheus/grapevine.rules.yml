@@ -102,6 +102,15 @@ groups:
           summary: "{{ $labels.instance }} has under-replicated messages"
           description: Too few nodes are reachable, or their disks are full. GET /replicas on the node has the details.
 
+      - alert: GrapevineReplicaDamaged
+        expr: grapevine_troubles{kind="damaged"}
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has damaged messages that it cannot repair yet"
+          description: Start the nodes with the other replicas, and check the disk of this one.
+
       - alert: GrapevineNotReady
         expr: grapevine_ready == 0 and grapevine_draining == 0 and grapevine_storage_ok == 1
         for: 5m

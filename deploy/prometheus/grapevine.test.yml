@@ -127,6 +127,8 @@ tests:
         values: 1x20
       - series: grapevine_troubles{instance="a", kind="copies"}
         values: 1x20
+      - series: grapevine_troubles{instance="a", kind="damaged"}
+        values: 1x20
       - series: grapevine_ready{instance="a"}
         values: 0x20
       - series: grapevine_draining{instance="a"}
@@ -155,6 +157,13 @@ tests:
             exp_annotations:
               summary: a has under-replicated messages
               description: Too few nodes are reachable, or their disks are full. GET /replicas on the node has the details.
+      - eval_time: 15m
+        alertname: GrapevineReplicaDamaged
+        exp_alerts:
+          - exp_labels: { instance: a, kind: damaged, severity: warning }
+            exp_annotations:
+              summary: a has damaged messages that it cannot repair yet
+              description: Start the nodes with the other replicas, and check the disk of this one.
       - eval_time: 15m
         alertname: GrapevineNotReady
         exp_alerts:
