@@ -16,7 +16,7 @@
 //! | `load` | opening the chapters at a start |
 //! | `outputs` | reading, writing, saving and removing replicas |
 //! | `serve`, `parts` | giving chapters to their topics, and taking them out again |
-//! | `chores` | regular work that no output asks for |
+//! | `background` | regular work that no output asks for |
 //! | `copier`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
 //! | `orders` | pauses, deletions and replication factors, which all nodes know |
@@ -25,7 +25,7 @@
 //! [`Replicator`]: grapevine_replication::Replicator
 
 mod acknowledged;
-mod chores;
+mod background;
 mod copier;
 mod executor;
 mod host;
@@ -43,7 +43,7 @@ mod scrub;
 mod serve;
 
 pub use acknowledged::{Acknowledged, Waiters};
-pub use chores::{Chore, MEMBERS_PERIOD, NEWS_PERIOD};
+pub use background::{BackgroundJob, MEMBERS_PERIOD, NEWS_PERIOD};
 pub use copier::TopicCopier;
 pub use executor::Executor;
 pub use host::{Host, HostedTopic, TopicFlags};

@@ -157,10 +157,10 @@ impl Driver {
             true => self.replication().replicas.topics(),
             false => self.registry.active.list(),
         };
-        let mut chores = self.registry.executor().chores(&topics).into_iter().peekable();
-        while chores.peek().is_some() {
-            self.side_by_side(chores.by_ref().take(WAVE_JOBS_MAX).collect(), |it, chore| {
-                it.do_chore(chore)
+        let mut jobs = self.registry.executor().background_jobs(&topics).into_iter().peekable();
+        while jobs.peek().is_some() {
+            self.side_by_side(jobs.by_ref().take(WAVE_JOBS_MAX).collect(), |it, job| {
+                it.run_background_job(job)
             })
             .await;
         }

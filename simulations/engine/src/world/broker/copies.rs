@@ -81,7 +81,7 @@ impl World<'_> {
         let is_due = |period: std::time::Duration| {
             u128::from(number).is_multiple_of(period.as_millis() / NEWS_PERIOD.as_millis())
         };
-        // As at a real node, no output is under way during chores.
+        // As at a real node, no output is under way during background jobs.
         let has_wave = !b.hosts[index].wave.is_empty();
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
@@ -106,9 +106,9 @@ impl World<'_> {
                 executor.save_orders();
                 if !has_wave && !machine.replicator().has_work() {
                     executor
-                        .chores(&machine.topics())
+                        .background_jobs(&machine.topics())
                         .into_iter()
-                        .for_each(|it| executor.do_chore(it));
+                        .for_each(|it| executor.run_background_job(it));
                 }
             });
         }

@@ -87,7 +87,7 @@ impl World<'_> {
         })
     }
 
-    /// Q7: checks a channel in which a consumer has room, and no turn to come.
+    /// Q7: checks a channel in which a consumer has room, and no pull is scheduled.
     pub(super) fn has_no_free_key(
         &self,
         b: &Brokers,

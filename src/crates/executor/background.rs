@@ -12,12 +12,12 @@ use crate::{Executor, Host, HostedTopic as _};
 /// Longest time until the replicator hears what consumers have finished.
 pub const NEWS_PERIOD: Duration = Duration::from_millis(100);
 
-/// Time between two lists of members for the replicator, and between two searches for chores.
+/// Time between two lists of members for the replicator, and between two searches for jobs.
 pub const MEMBERS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Work on one part. No output for its chapter may be carried out meanwhile.
 #[derive(Debug)]
-pub struct Chore(Work);
+pub struct BackgroundJob(Work);
 
 #[derive(Debug)]
 enum Work {
@@ -32,10 +32,10 @@ enum Work {
 impl<H: Host> Executor<'_, H> {
     /// Finds the parts to add, and those of `topics` to close. Ends the wait for parts that this
     /// node is not going to deliver, and asks for those that it must.
-    pub fn chores(self, topics: &[Arc<H::Topic>]) -> Vec<Chore> {
-        let mut chores = Vec::new();
+    pub fn background_jobs(self, topics: &[Arc<H::Topic>]) -> Vec<BackgroundJob> {
+        let mut jobs = Vec::new();
         for topic in self.replicas().take_expecting() {
-            self.review_expected(&topic, &mut chores);
+            self.review_expected(&topic, &mut jobs);
         }
         for topic in topics {
             if !mutant!(K12) {
@@ -45,16 +45,16 @@ impl<H: Host> Executor<'_, H> {
             let unneeded = core.flatten().map(|mut core| core.unneeded_parts(self.host().now()));
             for (name, role) in unneeded.into_iter().flatten() {
                 let work = if role == PartRole::Alone { Work::Remove } else { Work::Close };
-                chores.push(Chore(work(Chapter::of(topic.name(), name))));
+                jobs.push(BackgroundJob(work(Chapter::of(topic.name(), name))));
             }
         }
-        // Chores run side by side, so a chapter gets one at a time.
-        chores.sort_by(|a, b| a.chapter().cmp(b.chapter()));
-        chores.dedup_by(|a, b| a.chapter() == b.chapter());
-        chores
+        // Jobs run side by side, so a chapter gets one at a time.
+        jobs.sort_by(|a, b| a.chapter().cmp(b.chapter()));
+        jobs.dedup_by(|a, b| a.chapter() == b.chapter());
+        jobs
     }
 
-    fn review_expected(self, topic: &Arc<H::Topic>, chores: &mut Vec<Chore>) {
+    fn review_expected(self, topic: &Arc<H::Topic>, jobs: &mut Vec<BackgroundJob>) {
         let Some(core) = self.host().try_lock(topic) else {
             return self.replicas().note_expecting(topic);
         };
@@ -70,7 +70,7 @@ impl<H: Host> Executor<'_, H> {
             if !is_expected {
                 self.host().with_topic(topic, |core, _, _| core.drop_resting(name));
             } else if is_served && is_over {
-                chores.push(Chore(Work::Wake(chapter)));
+                jobs.push(BackgroundJob(Work::Wake(chapter)));
             }
         }
         if !resting.is_empty() {
@@ -78,8 +78,8 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Does a chore.
-    pub fn do_chore(self, Chore(work): Chore) {
+    /// Runs a background job.
+    pub fn run_background_job(self, BackgroundJob(work): BackgroundJob) {
         match work {
             Work::Wake(chapter) => self.wake(&chapter),
             Work::Remove(chapter) => self.remove(&chapter),
@@ -92,7 +92,7 @@ impl<H: Host> Executor<'_, H> {
     }
 }
 
-impl Chore {
+impl BackgroundJob {
     const fn chapter(&self) -> &Chapter {
         let (Work::Wake(chapter) | Work::Close(chapter) | Work::Remove(chapter)) = &self.0;
         chapter
