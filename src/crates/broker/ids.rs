@@ -1,7 +1,7 @@
 //! Message ids: unique across the cluster and across restarts, increasing within a topic.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_storage::Disk;
 
@@ -33,6 +33,7 @@ const NODE_BITS: u32 = 16;
 pub struct IdSource {
     next: AtomicU64,
     node: u64,
+    has_durable_mark: AtomicBool,
 }
 
 impl IdSource {
@@ -41,7 +42,11 @@ impl IdSource {
 
     /// Creates the source for `node`. All ids are above `floor`: an id, or an earlier mark.
     pub const fn new(node: u16, floor: u64) -> Self {
-        Self { next: AtomicU64::new((floor >> NODE_BITS) + 1), node: node as u64 }
+        Self {
+            next: AtomicU64::new((floor >> NODE_BITS) + 1),
+            node: node as u64,
+            has_durable_mark: AtomicBool::new(false),
+        }
     }
 
     /// Reserves `count` ids; the first is returned, the others follow in steps of [`Self::STEP`].
@@ -75,18 +80,22 @@ impl IdSource {
         self.high_water().saturating_add(MARK_AHEAD * Self::STEP)
     }
 
-    /// Saves the [`mark`](Self::mark) for the next start.
+    /// Saves the [`mark`](Self::mark) for the next start. The first one is always durable: a start
+    /// puts the counter ahead of the clock, so ids would go back if a power cut took that mark.
     ///
     /// # Errors
     ///
     /// The disk's error. If only a sync has failed, the mark still survives the end of the process.
     pub fn save_mark<D: Disk>(&self, disk: &D, is_durable: bool) -> io::Result<()> {
         let mark = self.mark().to_string();
+        let is_durable = is_durable || !self.has_durable_mark.load(Ordering::Relaxed);
         disk.replace(IDS_FILE, mark.as_bytes(), is_durable).inspect_err(|_| {
             // A file that replaces no other needs no sync.
             let removed = disk.remove(UNSYNCED_IDS_FILE);
             drop(removed.and_then(|()| disk.replace(UNSYNCED_IDS_FILE, mark.as_bytes(), false)));
-        })
+        })?;
+        self.has_durable_mark.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// The highest mark that was saved; `None` if there is no good one.
@@ -147,6 +156,20 @@ mod tests {
         // The clock shows an earlier time than the epoch of ids, as one without a battery does.
         assert!(IdSource::new(0x2a, mark).reserve(1, 0) > last);
         assert_eq!(mark & 0x3f, 0x2a, "the random bits of a node are kept in its mark");
+    }
+
+    #[test]
+    fn ids_do_not_go_back_after_a_restart_and_a_power_cut() {
+        let disk = grapevine_storage::MemoryDisk::default();
+        let start = || {
+            let ids = IdSource::new(1, IdSource::load_mark(&disk).unwrap().unwrap_or(0));
+            ids.save_mark(&disk, false).unwrap();
+            ids
+        };
+        start();
+        let before_the_cut = start().reserve(1, EPOCH_UNIX_NS);
+        disk.crash(&mut |_| 0);
+        assert!(start().reserve(1, EPOCH_UNIX_NS + 1_000_000_000) > before_the_cut);
     }
 
     #[test]
