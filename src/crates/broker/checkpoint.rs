@@ -9,7 +9,7 @@ use grapevine_storage::{Cursor, Disk, Frame, PartId, SavedMessage, SavedPart, Sa
 use crate::Channel;
 use crate::clock::{Due, Now};
 use crate::copied::Role;
-use crate::in_flight::Held;
+use crate::in_flight::{Held, Turn};
 use crate::part::Part;
 use crate::topic::Topic;
 
@@ -171,6 +171,9 @@ impl<D: Disk> Part<D> {
 }
 
 pub(crate) fn remembered(due: Option<Due>, held: &Held, now: Now) -> SavedMessage {
+    // Such a message has its key's turn and only waits for its part. Saved with a delay, it would
+    // come back as a deferred publish, which later messages pass.
+    let due = due.filter(|_| held.turn != Turn::Has || held.attempts > 0);
     let (timestamp, deliver_at) =
         due.map_or((held.timestamp, 0), |due| due.stored(held.timestamp, now));
     let Held { part, cursor, id, attempts, .. } = *held;
