@@ -21,6 +21,10 @@ pub(crate) const UNKNOWN_KEY: u32 = 0;
 /// The one key of all messages that have none.
 pub(crate) const NO_KEY: u32 = 1;
 
+/// Stands for the key of a message whose record was damaged when it was read. A repair may bring
+/// the record back, so it is read again before the message is delivered.
+pub(crate) const UNREADABLE_KEY: u32 = u32::MAX;
+
 /// The keys that have a message with the turn, or in their line.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {

@@ -180,6 +180,11 @@ impl<D: Disk> Parts<D> {
         self.get(held.part).is_some_and(|part| part.log.awaits_repair(held.cursor))
     }
 
+    /// Whether readers wait for the repair of a message's record.
+    pub(crate) fn waits_at(&self, held: &Held) -> bool {
+        self.get(held.part).is_some_and(|part| part.log.waits_at(held.cursor))
+    }
+
     /// Passes the body of a held message to `visit`. Returns `false` if its record is damaged.
     pub(crate) fn body_of(
         &mut self,

@@ -178,12 +178,16 @@ impl Channel {
         self.dying.iter().filter_map(|&id| Some(&self.held.in_flight().get(id)?.held))
     }
 
+    fn has_no_attempt_left(&self, held: &Held) -> bool {
+        let is_used_up = self.rules.max_attempts.is_some_and(|max| held.attempts >= max);
+        is_used_up && !self.is_in_flight(held.id)
+    }
+
     /// Sets the first ready message aside if it has had all its deliveries. Returns whether it did.
     fn sets_aside(&mut self) -> bool {
         mutant!(P05, return false);
-        let Some(attempts_max) = self.rules.max_attempts else { return false };
-        let is_due = |held: &&Held| held.attempts >= attempts_max && !self.is_in_flight(held.id);
-        if self.held.first_ready().filter(is_due).is_none_or(|held| self.is_elsewhere(held)) {
+        let first = self.held.first_ready().filter(|held| self.has_no_attempt_left(held));
+        if first.is_none_or(|held| self.is_elsewhere(held)) {
             return false;
         }
         self.held.take_ready().map(|held| self.set_aside(held)).is_some()
@@ -487,6 +491,11 @@ impl Filling<'_> {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
             return channel.defer(held, self.now.due(tried.due, record.timestamp));
         }
+        if has_tries && channel.has_no_attempt_left(&held) {
+            // Its attempts were made at another node.
+            self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
+            return channel.set_aside(held);
+        }
         self.take(channel, held, record.body, deliver);
     }
 
@@ -522,7 +531,7 @@ impl Filling<'_> {
         parts: &mut Parts<D>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        if channel.sets_aside() {
+        if channel.learn_repaired_key(parts, self.keys)? || channel.sets_aside() {
             // This counts, so that a pull that sets many aside ends.
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
             return Ok(());
@@ -542,8 +551,11 @@ impl Filling<'_> {
         }
         let Some(held) = channel.held.take_ready() else { return Ok(()) };
         if is_handed_over || parts.may_repair(&held) {
+            // Readers skip damage that no node in reach can repair, so its key goes on too.
+            let keeps_key = is_handed_over || parts.waits_at(&held);
+            let turn = if keeps_key { held.turn } else { Turn::Waits };
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
-            channel.defer(held, self.now.after(STALLED_DELAY));
+            channel.defer(Held { turn, ..held }, self.now.after(STALLED_DELAY));
         } else {
             // The record was damaged after its delivery, so it cannot be delivered again.
             channel.held.news.finish_one(&held);

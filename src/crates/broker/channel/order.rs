@@ -11,7 +11,7 @@ use crate::checkpoint::Slot;
 use crate::clock::Now;
 use crate::gauge::first_at;
 use crate::in_flight::{Held, Turn};
-use crate::lines::{Lines, NO_KEY, UNKNOWN_KEY};
+use crate::lines::{Lines, UNKNOWN_KEY, UNREADABLE_KEY};
 use crate::order::KeyCheck;
 use crate::part::Parts;
 use crate::{OrderLimits, Rules, Settings, Wakes};
@@ -216,14 +216,15 @@ impl Channel {
         Ok(false)
     }
 
-    /// A message with what its record adds. A damaged one waits for its repair, or has no key.
+    /// A message with what its record adds. A damaged one waits for its repair, unless readers
+    /// skip the damage.
     fn with_key<D: Disk>(
         &mut self,
         parts: &mut Parts<D>,
         keys: &KeyCheck,
         mut held: Held,
     ) -> io::Result<Held> {
-        held.key = NO_KEY;
+        held.key = UNREADABLE_KEY;
         let Some(part) = parts.get_mut(held.part) else { return Ok(held) };
         let is_read = part.log.read_one(held.cursor, &mut |record: Record<'_>| {
             let Held { key, bytes, .. } = Held::new(held.part, &record);
@@ -240,6 +241,24 @@ impl Channel {
             held.key = UNKNOWN_KEY;
         }
         Ok(held)
+    }
+
+    /// Puts the first ready message into the line of its real key, if its record has been repaired
+    /// since the key was read. Returns whether it did.
+    pub(super) fn learn_repaired_key<D: Disk>(
+        &mut self,
+        parts: &mut Parts<D>,
+        keys: &KeyCheck,
+    ) -> io::Result<bool> {
+        let first = self.held.first_ready().filter(|held| held.key == UNREADABLE_KEY);
+        let Some(held) = first.filter(|_| self.is_ordered()).cloned() else { return Ok(false) };
+        let held = self.with_key(parts, keys, held)?;
+        if held.key == UNREADABLE_KEY {
+            return Ok(false);
+        }
+        self.held.take_ready();
+        self.held.add_behind(held);
+        Ok(true)
     }
 
     /// Makes the first message of a free key ready. Returns whether there was one. Messages that
