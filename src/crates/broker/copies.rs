@@ -258,13 +258,18 @@ impl<D: Disk> Topic<D> {
         let Some((id, Role::Given)) = self.part(name).filter(|_| !self.is_exiting) else {
             return Vec::new();
         };
+        // If this process has gone back to a snapshot, others may know the end of its own move. The
+        // old places are finished then, but the messages are not.
+        let moving = self.moving.as_ref().map(|moving| moving.seqs_in(id)).unwrap_or_default();
         for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
             let Some(copied) = self.parts.get_mut(id).and_then(|it| it.copies.as_mut()) else {
                 break;
             };
             let channel = self.channels.get_mut(name).filter(|it| it.readings().get(id).is_some());
             match channel {
-                Some(channel) if copied.is_listed(name) => channel.finish_elsewhere(id, done),
+                Some(channel) if copied.is_listed(name) => {
+                    channel.finish_elsewhere(id, &done.without(&moving));
+                }
                 // It had only gone back to the part, and begins again as a listed channel.
                 Some(channel) => {
                     channel.leave_part(id, wakes);

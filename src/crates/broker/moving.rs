@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Batch, Cursor, Disk, Log, PartId, Record, SegmentInfo};
+use grapevine_storage::{Batch, Cursor, Disk, Log, PartId, Ranges, Record, SegmentInfo};
 
 use crate::copied::Role;
 use crate::copies::{Copier, Stored};
@@ -57,6 +57,14 @@ struct Cargo {
 pub(crate) struct Move {
     to: Stored,
     places: BTreeMap<Spot, Cursor>,
+}
+
+impl Move {
+    /// The records of a part that are being moved.
+    pub(crate) fn seqs_in(&self, part: PartId) -> Ranges {
+        let of_part = self.places.keys().filter(|(id, _)| *id == part);
+        of_part.map(|(_, cursor)| (cursor.seq, cursor.seq + 1)).collect()
+    }
 }
 
 /// The segment of a log whose messages were moved last.

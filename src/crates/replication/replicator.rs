@@ -434,9 +434,10 @@ impl Replicator {
         }
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         let keeps_files = copy.state.may_lack_channels() || copy.doubted_until.is_some();
+        let free_max = copy.unacknowledged.values().copied().fold(copy.end.seq, u64::min);
         copy.saving.begin(copy.version, |freed| match keeps_files {
             true => freed,
-            false => copy.state.first_kept(freed, copy.end.seq),
+            false => copy.state.first_kept(freed, free_max.max(freed)),
         });
         let mut state = copy.state.encode();
         let version = copy.version;

@@ -49,6 +49,9 @@ pub(super) struct Copy {
     pub(super) doubted_until: Option<Moment>,
     /// If this process has written the chapter: the end of all records that it has sent.
     pub(super) shipped: Option<u64>,
+    /// For each in-sync replica that was lost: the first record that it was sent, and has not
+    /// acknowledged. The files stay from there on, so that the two logs can be compared.
+    pub(super) unacknowledged: BTreeMap<NodeId, u64>,
     pub(super) handover: Handover,
     /// The end of the log, and its end after the writes in progress.
     pub(super) end: Cursor,
@@ -121,6 +124,8 @@ pub(super) struct Peer {
     pub(super) knows_tries: bool,
     /// Whether the node was sent this copy's last record, or need not get it.
     pub(super) is_compared: bool,
+    /// Whether the node has got the records on this stream as this process wrote them.
+    pub(super) is_from_start: bool,
 }
 
 impl Copy {
@@ -138,6 +143,7 @@ impl Copy {
             last_record: None,
             doubted_until: None,
             shipped: None,
+            unacknowledged: BTreeMap::new(),
             handover: Handover::default(),
             end,
             next: end,
@@ -305,8 +311,10 @@ impl Copy {
     /// Forgets what `node` has reported, because the stream to it has ended.
     pub(super) fn hang_up(&mut self, node: NodeId, now: Moment) {
         self.damage.hang_up(node);
-        if self.peers.remove(&node).is_some() {
-            self.hurry(now);
+        let Some(peer) = self.peers.remove(&node) else { return };
+        self.hurry(now);
+        if let Some(has) = peer.has.filter(|has| peer.is_from_start && has.seq < peer.sent.seq) {
+            self.unacknowledged.insert(node, has.seq);
         }
     }
 }

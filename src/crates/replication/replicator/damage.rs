@@ -184,7 +184,8 @@ impl Replicator {
         let is_out_of_reach = unknown.clone().all(is_gone_for_long);
         let is_lost =
             unknown.all(|node| self.is_given_up(now, *node)) || mutant!(C22) && is_out_of_reach;
-        let is_lost = is_lost || mutant!(C21);
+        // The records that this node has set aside may have them.
+        let is_lost = is_lost && copy.repair.is_none() || mutant!(C21);
         let (span, needed) = (search.span, search.needed(&copy.state));
         let is_overdue = now.since(search.waits_since) >= patience;
         let must_skip =

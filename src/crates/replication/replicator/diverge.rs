@@ -78,6 +78,7 @@ impl Replicator {
         mutant!(C23, return);
         self.send_last_record(with, chapter);
         let Some(copy) = self.copies.get_mut(chapter) else { return };
+        copy.unacknowledged.remove(&with);
         match copy.last_record {
             Some(own) if own == other => {}
             Some(own) if own.at.seq == other.at.seq => self.diverge(now, chapter, Some(with)),
@@ -114,6 +115,10 @@ impl Replicator {
         let Some(copy) = self.copies.remove(chapter) else { return };
         if let Some(other) = other.filter(|other| self.is_up_to_date(*other)) {
             self.send(other, chapter, Word::Diverged);
+        }
+        // Idle holders would take minutes to notice that their server has given the chapter up.
+        for &holder in copy.state.holders.iter().filter(|holder| Some(**holder) != other) {
+            self.send(holder, chapter, Word::Nothing);
         }
         // If this process was restored, other nodes have chapters with its next numbers too.
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch)

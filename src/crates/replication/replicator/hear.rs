@@ -352,6 +352,7 @@ impl Replicator {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         copy.peer(heard.from).has_nothing(heard.seen, now);
         copy.answered.insert(heard.from);
+        copy.unacknowledged.remove(&heard.from);
         if copy.state.claim.node == heard.from && copy.role == Role::Holder {
             copy.void = Some(copy.state.claim);
             if copy.is_needless() || mutant!(C07) {

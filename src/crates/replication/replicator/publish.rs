@@ -73,6 +73,7 @@ impl Replicator {
         for &node in &keepers {
             let peer = copy.peer(node);
             (peer.has, peer.is_compared) = (Some(Cursor::default()), true); // the chapter is new
+            peer.is_from_start = true;
         }
         copy.keepers = keepers;
         self.copies.insert(chapter.clone(), copy);
