@@ -152,6 +152,11 @@ impl Catalogue {
         self.names.stored = stored;
     }
 
+    /// Whether names of the last run are shown that the cluster has not confirmed yet.
+    pub fn has_stored_names(&self) -> bool {
+        !self.names.stored.is_empty()
+    }
+
     /// The witnesses of the stored names; `None` if no stored name waits.
     pub(crate) fn stored_witnesses(&self) -> Option<&[Witness]> {
         (!self.names.stored.is_empty()).then_some(&self.names.stored.witnesses)

@@ -4,15 +4,15 @@
 //! these rules check all brokers together. A message that was moved has several places.
 
 mod order;
+mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_replication::{Chapter, Report, Role};
-use grapevine_storage::Salvage;
 
+pub(crate) use self::records::{Readable, Records, readable, readable_in, records, records_in};
 use super::ledger::Handed;
 use super::names;
-use super::policies::{number, open_to_read};
 use super::store::Store;
 use super::wires::Done;
 use crate::oracle::violation;
@@ -51,6 +51,8 @@ pub(crate) struct CopyLedger {
     /// What each process has delivered.
     pub(crate) handed: Handed,
     order: order::Order,
+    /// The channels that operators have deleted, with the chapters that each deletion covers.
+    deletions: BTreeSet<(Chapter, u32)>,
     /// Messages acknowledged with fewer copies than wanted.
     pub(crate) degraded: u64,
     /// Messages delivered again after a FIN.
@@ -226,17 +228,27 @@ impl CopyLedger {
         self.order.forget_turns(|turn| turn.is_at(node));
     }
 
+    /// Notes that a channel's deletion covers `chapters`.
+    pub(crate) fn deleted_in(&mut self, chapters: &[Chapter], channel: u32) {
+        self.deletions.extend(chapters.iter().map(|chapter| (chapter.clone(), channel)));
+    }
+
+    /// Whether a channel was deleted in a chapter. A writer that has gone back to a snapshot may
+    /// still add messages, and other nodes know that the channel needs none of them.
+    pub(crate) fn is_deleted_in(&self, chapter: &Chapter, channel: u32) -> bool {
+        self.deletions.contains(&(chapter.clone(), channel))
+    }
+
     /// Counts the copies that a disk had before a fault and lacks afterwards. `stores`: all disks.
-    pub(crate) fn disk_changed(&mut self, before: &Records, after: &Records, stores: &[&Store]) {
-        let mut readable: BTreeMap<Chapter, BTreeSet<u64>> = BTreeMap::new();
-        for (_, number) in before.iter().filter(|(place, number)| after.get(place) != Some(number))
-        {
+    pub(crate) fn disk_changed(&mut self, before: &Readable, after: &Readable, stores: &[&Store]) {
+        let mut anywhere: BTreeMap<Chapter, Readable> = BTreeMap::new();
+        for (_, number) in before.difference(after) {
             let Some(message) = self.messages.get_mut(number) else { continue };
             message.lost += 1;
             let mut is_readable_in = |chapter: &Chapter| {
-                let read =
-                    || stores.iter().flat_map(|it| records_in(it, [chapter.clone()]).into_values());
-                readable.entry(chapter.clone()).or_insert_with(|| read().collect()).contains(number)
+                let read = || stores.iter().flat_map(|it| readable_in(it, [chapter.clone()]));
+                let all = anywhere.entry(chapter.clone()).or_insert_with(|| read().collect());
+                all.contains(&(chapter.clone(), *number))
             };
             // A message that was moved is finished in some of its places, so each one counts.
             let is_gone = !message.places.iter().all(|(chapter, _)| is_readable_in(chapter));
@@ -267,41 +279,6 @@ impl CopyLedger {
         }
         Ok(())
     }
-}
-
-/// The messages in all chapters of a disk, by chapter and record.
-pub(crate) type Records = BTreeMap<(Chapter, u64), u64>;
-
-/// Reads the chapters of a disk without changing it.
-pub(crate) fn records(store: &Store) -> Records {
-    records_in(store, store.chapters())
-}
-
-/// Reads some chapters of a disk without changing it.
-pub(crate) fn records_in(store: &Store, chapters: impl IntoIterator<Item = Chapter>) -> Records {
-    let mut records = Records::new();
-    for chapter in chapters {
-        let Some(dir) = store.chapter_dir(&chapter) else { continue };
-        let disk = dir.main.snapshot();
-        // Records behind a hole count, wherever a start has put them.
-        if let Ok(Some(salvage)) = Salvage::find(disk.clone()) {
-            drop(salvage.records(&mut |record, seqs| {
-                if seqs.end == seqs.start + 1 {
-                    let place = (chapter.clone(), seqs.start);
-                    records.insert(place, number(record.body).unwrap_or(u64::MAX));
-                }
-                Ok(())
-            }));
-        }
-        let Ok(mut log) = open_to_read(disk) else { continue };
-        let read = log.read(log.start(), u64::MAX, &mut |record| {
-            let place = (chapter.clone(), record.cursor.seq);
-            records.insert(place, number(record.body).unwrap_or(u64::MAX));
-            std::ops::ControlFlow::Continue(())
-        });
-        drop(read);
-    }
-    records
 }
 
 /// R10: no replica lacks a record that a channel needs, and that another disk has. `replicas`: for

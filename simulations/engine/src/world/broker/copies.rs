@@ -129,6 +129,8 @@ impl World<'_> {
                 drop(replicator);
                 b.hosts[index].answers.clear();
                 b.hosts[index].answers_received.clear();
+                // A node ignores what it hears of another history under the same name.
+                answers.retain(|(chapter, _)| !b.reused_ids.contains(&chapter.writer));
                 for (chapter, done) in answers {
                     b.copies.answered(index, chapter, done);
                 }

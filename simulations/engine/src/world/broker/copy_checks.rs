@@ -74,6 +74,11 @@ impl World<'_> {
         let Some(shell) = &host.shell else { return Ok(()) };
         let given = shell.given(topic);
         b.copies.passes_none((index, channel), number, |(chapter, seq), writer| {
+            // Until the two histories of a restored writer are told apart, what is finished in one
+            // counts for the other.
+            if b.reused_ids.contains(&chapter.writer) {
+                return false;
+            }
             if let Some(end) = given.get(chapter) {
                 // A restored node may hold a backlog back that it had released before.
                 let state = shell.replicator().and_then(|it| Some(it.state(chapter)?.0.is_early));

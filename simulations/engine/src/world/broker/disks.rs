@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{BrokerEvent, Result};
-use crate::broker::copies::{Records, records, records_in};
+use crate::broker::copies::{Readable, readable, readable_in};
 use crate::broker::ledger::Survival;
 use crate::broker::{Brokers, ROT};
 use crate::plan::{DiskTrouble, Fault};
@@ -19,9 +19,9 @@ const RESET_AFTER: Duration = Duration::from_millis(300);
 const SNAPSHOTS_MAX: usize = 4;
 
 impl Brokers {
-    /// Tells the ledgers that a fault has changed the disk of a node, which had the records
+    /// Tells the ledgers that a fault has changed the disk of a node, which had the messages
     /// `before`.
-    pub(super) fn disk_changed(&mut self, index: usize, before: &Records, after: &Records) {
+    pub(super) fn disk_changed(&mut self, index: usize, before: &Readable, after: &Readable) {
         self.hosts[index].has_lost_data = true;
         let stores = Vec::from_iter(self.hosts.iter().map(|host| &host.store));
         self.copies.disk_changed(before, after, &stores);
@@ -48,10 +48,10 @@ impl World<'_> {
         let draw = b.luck.draw(&[ROT, u64::from(timed.group), index as u64, self.now]);
         self.broker_after(ROT_PERIOD, BrokerEvent::Rot { fault });
         let store = &b.hosts[index].store;
-        let mut before = records(store);
+        let mut before = readable(store);
         let chapter = store.rot(draw);
-        before.retain(|(of, _), _| Some(of) == chapter.as_ref());
-        let after = records_in(store, chapter);
+        before.retain(|(of, _)| Some(of) == chapter.as_ref());
+        let after = readable_in(store, chapter);
         b.disk_changed(index, &before, &after);
         b.ledger.crashed(index, Survival::Unknown);
     }
@@ -88,7 +88,7 @@ impl World<'_> {
     fn swap_broker(&mut self, b: &mut Brokers, earlier: &mut Brokers, index: usize) {
         self.disconnect(b, index, |_| true);
         self.end_copies(b, index);
-        let before = records(&b.hosts[index].store);
+        let before = readable(&b.hosts[index].store);
         let (host, snapshot) = (&mut b.hosts[index], &mut earlier.hosts[index]);
         if let Some((restored, later)) = snapshot.shell.as_mut().zip(host.shell.as_ref()) {
             restored.replace(later);
@@ -105,7 +105,7 @@ impl World<'_> {
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
-        let after = records(&host.store);
+        let after = readable(&host.store);
         b.disk_changed(index, &before, &after);
         b.ledger.crashed(index, Survival::Unknown);
         b.reused_ids.push(self.nodes[index].id);

@@ -10,7 +10,7 @@ use grapevine_protocol::Moment;
 
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::Conn;
-use crate::broker::copies::{records, records_in};
+use crate::broker::copies::{readable, records_in};
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::shell::{Answer, NoLog, Shell};
 use crate::broker::{Brokers, POWER, ROOM, names};
@@ -115,11 +115,16 @@ impl World<'_> {
 
     /// V10: a process goes on knowing each channel that it has known. Brokers delete none.
     fn see_names(&self, b: &mut Brokers, index: usize) -> Result {
+        let has_lost_data = b.hosts.iter().any(|host| host.has_lost_data);
         let host = &mut b.hosts[index];
         let is_synced = host.shell.as_ref().is_some_and(|shell| shell.is_synced);
         let Some(cluster) = self.nodes[index].cluster.as_ref().filter(|_| is_synced) else {
             return Ok(());
         };
+        // A stored name goes if its owner is back without it, as after a deletion.
+        if has_lost_data && cluster.catalogue().has_stored_names() {
+            return Ok(());
+        }
         let mut known = BTreeSet::new();
         for topic in 0..b.topics {
             let row = cluster.catalogue().row(&names::topic(topic)).unwrap_or_default();
@@ -210,9 +215,9 @@ impl World<'_> {
         let Some(b) = self.brokers.as_deref_mut() else { return };
         let is_fsync = b.is_fsync();
         let host = &mut b.hosts[index];
-        let before = records(&host.store);
+        let before = readable(&host.store);
         host.store.lose_power(b.luck.draw(&[POWER, index as u64, starts]), torn);
-        let (after, has_lied) = (records(&host.store), host.has_lied);
+        let (after, has_lied) = (readable(&host.store), host.has_lied);
         if !is_fsync || has_lied || after != before {
             b.disk_changed(index, &before, &after);
         }
@@ -228,7 +233,7 @@ impl World<'_> {
     pub(in crate::world) fn befall_broker(&mut self, index: usize, fate: DiskFate) {
         let (now, id) = (self.now, self.nodes[index].id);
         let Some(b) = self.brokers.as_deref_mut() else { return };
-        let before = records(&b.hosts[index].store);
+        let before = readable(&b.hosts[index].store);
         match fate {
             DiskFate::Keep | DiskFate::PowerLoss => return,
             DiskFate::Lose => {
@@ -245,7 +250,7 @@ impl World<'_> {
                 b.hosts[of].store = other;
             }
         }
-        let after = records(&b.hosts[index].store);
+        let after = readable(&b.hosts[index].store);
         b.disk_changed(index, &before, &after);
         b.ledger.crashed(index, Survival::Unknown);
     }

@@ -98,6 +98,7 @@ impl World<'_> {
             executor.order(&Subject::Channel(names::topic(topic.number()), name), false);
         });
         b.copies.deleted(index, &chapters, |it| it == channel);
+        b.copies.deleted_in(&chapters, channel);
         b.ledger.crashed(index, Survival::Unknown);
     }
 

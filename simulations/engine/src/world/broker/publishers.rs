@@ -60,7 +60,11 @@ impl World<'_> {
                 (0, 0)
             };
             let place = (home, &chapter, at.end.seq - stored.len() as u64);
-            b.copies.stored(&stored, place, &shell.channels(topic), due);
+            let mut channels = shell.channels(topic);
+            if b.reused_ids.contains(&chapter.writer) {
+                channels.retain(|&channel| !b.copies.is_deleted_in(&chapter, channel));
+            }
+            b.copies.stored(&stored, place, &channels, due);
             self.record_broker(index, "publish", numbers[0]);
         }
         b.figures.repeats += repeats.len() as u64;
