@@ -47,6 +47,8 @@ pub(crate) struct Copied {
     /// The saved state of the part shows the records below this one as finished. Only their files
     /// may go: the next start takes any other gap for damage.
     pub(crate) free_below: u64,
+    /// Whether a handover has stopped the deliveries.
+    pub(crate) is_suspended: bool,
     /// The handover that waits until no message of the part is in flight.
     pub(crate) waits_for_answers: Option<Handover>,
     /// Damaged records that are finished, or that no node is going to repair.
@@ -83,6 +85,7 @@ impl Copied {
             is_of_this_process: false,
             is_open: false,
             free_below: 0,
+            is_suspended: false,
             waits_for_answers: None,
             given_up: Ranges::new(),
             listed,

@@ -300,6 +300,7 @@ impl<D: Disk> Topic<D> {
             let (known, mut reading) = (copied.take_known(&name), Reading::new(age, start));
             (reading.end, reading.deferred_from, reading.tries) = (released, released, known.tries);
             reading.finish_elsewhere(&known.finished);
+            reading.is_handed_over = copied.is_suspended;
             channel.add_released(id, reading, wakes);
         }
         self.release(id, now, wakes);

@@ -35,6 +35,7 @@ impl<D: Disk> Topic<D> {
         let Some((id, Role::Given)) = self.part(name) else { return false };
         if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
             copied.waits_for_answers = handover;
+            copied.is_suspended = handover.is_some();
         }
         for (_, channel) in self.channels.iter_mut().filter(|(name, _)| !name.is_ephemeral()) {
             channel.set_handed_over(id, handover.is_some(), wakes);

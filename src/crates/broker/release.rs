@@ -49,6 +49,9 @@ impl<D: Disk> Topic<D> {
                 kept = room.min(to.seq.saturating_sub(from.seq));
             }
             channel.receive(id, (from, to), kept, deferred, now);
+            if part.copies.as_ref().is_some_and(|it| it.is_suspended) && !name.is_ephemeral() {
+                channel.set_handed_over(id, true, wakes); // the channel may be new
+            }
             channel.wake_for(kept, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }
