@@ -42,8 +42,9 @@ impl<H: Host> Executor<'_, H> {
                 self.take_back(topic);
             }
             let core = topic.flags().is_replicated().then(|| self.host().try_lock(topic));
-            let unneeded = core.flatten().map(|mut core| core.unneeded_parts(self.host().now()));
-            for (name, role) in unneeded.into_iter().flatten() {
+            let Some(mut core) = core.flatten() else { continue };
+            self.host().replicator().set_ordered(topic.name(), core.may_be_ordered());
+            for (name, role) in core.unneeded_parts(self.host().now()) {
                 let work = if role == PartRole::Alone { Work::Remove } else { Work::Close };
                 jobs.push(BackgroundJob(work(Chapter::of(topic.name(), name))));
             }

@@ -31,6 +31,7 @@
 //! | `salvage`, `repair` | records behind a hole in a log: [`SalvageJob`], and when it runs |
 //! | `damage` | fetching damaged records from other replicas |
 //! | `diverge` | noticing two histories under one chapter's name |
+//! | `colocate` | keeping the chapters of an ordered topic on the same replicas |
 //! | `handover` | passing chapters to another node, once consumers have answered |
 //! | `leave` | what a node that leaves must still hand over |
 //! | `wish`, `order` | numbers of copies, pauses and deletions, which all nodes know |

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod case_tests;
+pub(crate) mod colocate;
 pub(crate) mod copies;
 pub(crate) mod copy;
 pub(crate) mod damage;
@@ -77,6 +78,8 @@ pub struct Replicator {
     orders: Orders,
     /// The numbers of copies that operators have set, by topic.
     wishes: BTreeMap<TopicName, Wish>,
+    /// The topics with `in_order`.
+    ordered_topics: BTreeSet<TopicName>,
     /// Chapters with changes that other nodes may not know yet.
     untold: BTreeSet<Chapter>,
     /// Copies that are being given another name. They take part in nothing else.
@@ -119,6 +122,7 @@ impl Replicator {
             active: ActiveSet::default(),
             orders: Orders::default(),
             wishes: BTreeMap::new(),
+            ordered_topics: BTreeSet::new(),
             untold: BTreeSet::new(),
             diverged: BTreeMap::new(),
             leaving: Leaving::No,
@@ -332,6 +336,7 @@ impl Replicator {
     }
 
     fn deleted(&mut self, now: Moment, topic: &TopicName) {
+        self.set_ordered(topic, false);
         let first = Chapter { topic: topic.clone(), writer: NodeId(0), epoch: 0, number: 0 };
         let of_topic = self.copies.range(first..).take_while(|(it, _)| it.topic == *topic);
         let served = of_topic.filter(|(_, copy)| copy.role == Role::Serving);

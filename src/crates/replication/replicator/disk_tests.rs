@@ -196,3 +196,20 @@ fn no_node_waits_when_all_leave() {
     nodes.drain(1);
     assert!(!nodes.core(0).may_hand_over() && !nodes.core(1).may_hand_over());
 }
+
+#[test]
+fn the_backlog_of_an_ordered_topic_is_on_one_replica_again_after_that_has_restarted() {
+    for is_ordered in [true, false] {
+        let mut nodes = Nodes::new(3, Config::default());
+        if is_ordered {
+            nodes.set_ordered();
+        }
+        let (_, replica) = nodes.publish(COUNT, BODY_BYTES);
+        nodes.kill(replica);
+        let (later, substitute) = nodes.publish(COUNT, BODY_BYTES);
+        nodes.start(replica);
+        nodes.run(A_WHILE);
+        assert_eq!(nodes.disk(replica, &later).is_some(), is_ordered);
+        assert_eq!(nodes.disk(substitute, &later).is_some(), !is_ordered);
+    }
+}

@@ -58,7 +58,7 @@ impl Handover {
 
 impl Replicator {
     /// The copies of the chapters that one node has written for a topic, oldest first.
-    fn written_by(
+    pub(super) fn written_by(
         &self,
         topic: &TopicName,
         writer: NodeId,

@@ -161,6 +161,7 @@ impl Replicator {
                     && copy.settled >= copy.end.seq
                     && copy.keepers.len() + 1 >= self.replicas_of(chapter, copy)
                     && copy.keepers.iter().all(is_replica)
+                    && !self.is_apart(now, chapter, copy)
                     && copy.is_in_step_with_peers()
             }
         }

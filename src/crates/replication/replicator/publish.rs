@@ -51,14 +51,16 @@ impl Replicator {
     ) -> Result<Chapter, TooFew> {
         let others = usize::from(wanted.replicas.saturating_sub(1));
         let mut keepers = self.candidates(now);
-        keepers.sort_by_key(|&node| {
-            (self.is_silent(node), self.is_near(node), self.rank_of_topic(topic, node))
-        });
-        keepers.truncate(others);
-        if keepers.len() + 1 < usize::from(wanted.min) {
+        if keepers.len().min(others) + 1 < usize::from(wanted.min) {
             return Err(TooFew);
         }
         let (chapter, epoch) = (self.next_chapter(topic), self.epoch);
+        let followed = self.replicas_to_follow(now, &chapter, wanted.replicas.into());
+        keepers.sort_by_key(|&node| {
+            let rank = self.rank_of_topic(topic, node);
+            (self.is_silent(node), !followed.contains(&node), self.is_near(node), rank)
+        });
+        keepers.truncate(others);
         let state = ChapterState {
             channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
             is_early,
@@ -137,7 +139,7 @@ impl Replicator {
     }
 
     /// Whether a node cannot take records now: there is no stream to it, or its disk is full.
-    fn is_lost(&self, now: Moment, node: NodeId) -> bool {
+    pub(super) fn is_lost(&self, now: Moment, node: NodeId) -> bool {
         self.streams.get(&node).is_none_or(|stream| stream.is_full(now))
     }
 
@@ -198,7 +200,7 @@ impl Replicator {
         }
     }
 
-    fn is_silent(&self, node: NodeId) -> bool {
+    pub(super) fn is_silent(&self, node: NodeId) -> bool {
         self.streams.get(&node).is_some_and(|stream| stream.is_silent)
     }
 
@@ -255,6 +257,7 @@ impl Replicator {
             && is_due
             && (is_short
                 || is_left
+                || self.is_apart(now, chapter, copy)
                 || lost.len() > late
                 || there.len() + 1 < usize::from(copy.min));
         let ends = ends || copy.is_written && !copy.is_ending && self.leaving != Leaving::No;

@@ -138,9 +138,12 @@ impl Replicator {
             let has = copy.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
             copy.end.offset.saturating_sub(has.offset)
         };
+        let mut followed = self.replicas_to_follow(now, chapter, self.replicas_of(chapter, copy));
+        followed.retain(|node| all.contains(node));
         all.sort_by_key(|&node| {
             let place = rank(writer_seed(chapter), node);
-            (missing(node), !holders.contains(&node), self.is_near(node), place)
+            let is_apart = !followed.contains(&node);
+            (missing(node), is_apart, !holders.contains(&node), self.is_near(node), place)
         });
         // A holder that was lost a short time ago may return, so it is not replaced yet.
         let is_expected = |node: &&NodeId| {
@@ -157,6 +160,9 @@ impl Replicator {
             may_come
         });
         all.truncate(wanted);
+        // These come in addition until they have caught up, and then replace the others.
+        followed.retain(|node| !all.contains(node));
+        all.extend(followed);
         all
     }
 

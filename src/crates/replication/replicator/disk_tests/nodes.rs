@@ -168,6 +168,11 @@ impl Nodes {
         self.tell_members();
     }
 
+    /// Gives the topic of [`publish`](Self::publish) the policy `in_order`.
+    pub(crate) fn set_ordered(&mut self) {
+        self.nodes[0].core.as_mut().unwrap().set_ordered(&TopicName::new("t").unwrap(), true);
+    }
+
     pub(crate) fn drain(&mut self, index: usize) {
         self.nodes[index].leaving = Leaving::Drains;
         self.tell(index, Input::Leaving(Leaving::Drains));
@@ -268,6 +273,7 @@ impl Nodes {
                 let salvaged = job.run(files);
                 self.tell(index, Input::Salvaged { chapter: job.chapter(), salvaged });
             }
+            Output::Verify(chapter) => self.tell(index, Input::Verified(&chapter)),
             Output::Free { below, .. } => self.freed_below = self.freed_below.max(below),
             Output::Remove(chapter) | Output::Forget(chapter) => files.discard(&chapter),
             _ => {}

@@ -1,0 +1,60 @@
+//! Keeps the replicas of an ordered topic on the same nodes.
+//!
+//! Only a node that has all unfinished chapters of a writer can deliver them in order. But a
+//! chapter that begins while a replica restarts goes to another node. So in topics with `in_order`,
+//! later chapters follow the replicas of the oldest one, which usually has most of the backlog.
+
+use grapevine_gossip::NodeId;
+use grapevine_protocol::{Moment, TopicName};
+
+use super::Replicator;
+use super::copy::{Copy, Role};
+use crate::chapter::Chapter;
+
+impl Replicator {
+    /// Notes whether any channel of a topic has `in_order`.
+    pub fn set_ordered(&mut self, topic: &TopicName, is_ordered: bool) {
+        if !is_ordered {
+            self.ordered_topics.remove(topic);
+        } else if !self.ordered_topics.contains(topic) {
+            self.ordered_topics.insert(topic.clone());
+            let written = self.written_by(topic, self.me).map(|(chapter, _)| chapter.clone());
+            for chapter in Vec::from_iter(written) {
+                self.active.insert(&chapter);
+            }
+        }
+    }
+
+    /// The healthy nodes with a replica of the oldest unfinished chapter that the writer of
+    /// `chapter` has written before it. They should have `chapter` too, as far as its replication
+    /// factor `replicas` allows.
+    pub(super) fn replicas_to_follow(
+        &self,
+        now: Moment,
+        chapter: &Chapter,
+        replicas: usize,
+    ) -> Vec<NodeId> {
+        if !self.ordered_topics.contains(&chapter.topic) {
+            return Vec::new();
+        }
+        let mut earlier =
+            self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
+        let oldest = earlier.find(|(_, copy)| copy.role == Role::Serving && !copy.is_over());
+        let Some((_, oldest)) = oldest else { return Vec::new() };
+        let is_healthy = |node: &NodeId| {
+            let member = self.members.as_ref().and_then(|members| members.get(node));
+            member.is_some_and(|member| member.takes_copies && !member.is_suspect)
+                && !self.is_lost(now, *node)
+                && !self.is_silent(*node)
+                && oldest.is_whole_at(*node)
+        };
+        let healthy = oldest.keepers.iter().copied().filter(is_healthy);
+        healthy.take(replicas.saturating_sub(1)).collect()
+    }
+
+    /// Whether the in-sync replicas of a chapter lack one that it should follow.
+    pub(super) fn is_apart(&self, now: Moment, chapter: &Chapter, copy: &Copy) -> bool {
+        let followed = self.replicas_to_follow(now, chapter, self.replicas_of(chapter, copy));
+        followed.iter().any(|node| !copy.keepers.contains(node))
+    }
+}
