@@ -7,9 +7,7 @@ use std::time::Duration;
 use grapevine_broker::{KeptCopy, KnownPart};
 use grapevine_gossip::mutant;
 use grapevine_replication::{Chapter, ChapterState, Input};
-use grapevine_storage::{
-    Disk as _, Salvage, format_1, has_records, lacks_room, read_chapter_state,
-};
+use grapevine_storage::{Disk as _, Salvage, format_1, has_records, read_chapter_state};
 use tracing::{debug, error, warn};
 
 use crate::host::DiskOf;
@@ -96,11 +94,8 @@ impl<H: Host> Executor<'_, H> {
                 warn!(%chapter, "a replica has a gap; other nodes are asked for its messages")
             }
             Ok(false) => {}
-            // The node must start, because only consumers can empty a full disk.
-            Err(error) if lacks_room(&error) => {
-                error!(%chapter, %error, "no disk space to repair a replica; its gap is skipped");
-            }
-            Err(error) => return Err(error),
+            // The node must start: only consumers can empty a full disk, and syncs may work again.
+            Err(error) => error!(%chapter, %error, "cannot repair a replica; its gap is skipped"),
         }
         mutant!(C29, Salvage::find(disk.clone())?.map(Salvage::remove).transpose()?);
         let set_aside = Salvage::find(disk)?.map(|salvage| salvage.end()).transpose()?;

@@ -43,7 +43,10 @@ impl World<'_> {
         }
         // Outputs keep their order, so the topic hears the core's news after a wave of disk work.
         let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].wave.is_empty());
-        let told = |chapter: &Chapter| shell?.finished(chapter);
+        // A restored process ends the move that it had begun, whatever it hears of the old place.
+        let repeats_move =
+            b.reused_ids.contains(&self.nodes[index].id) && b.copies.was_moved(message.number);
+        let told = |chapter: &Chapter| shell.filter(|_| !repeats_move)?.finished(chapter);
         b.copies.delivered(Delivery {
             node: index,
             channel,
