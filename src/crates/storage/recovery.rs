@@ -76,7 +76,7 @@ pub(crate) struct Recovered {
     pub(crate) report: Recovery,
     /// The last good record.
     pub(crate) last: Option<Fingerprint>,
-    /// Bytes of files that could not be used.
+    /// Bytes of the files after the last good one, which could not be used.
     lost_bytes: u64,
 }
 
@@ -136,6 +136,8 @@ impl Recovered {
         self.end.seq = self.end.seq.max(segment.first.seq);
         self.end.offset = self.end.offset.max(segment.first.offset);
         self.segments.push_back(segment);
+        // The header tells where this file begins. Replicas must agree on the offsets after it.
+        self.lost_bytes = 0;
         Ok(())
     }
 

@@ -175,3 +175,11 @@ fn a_power_cut_may_empty_a_renamed_file_but_never_one_that_was_replaced() {
         assert_eq!(left, wanted.map(str::as_bytes));
     }
 }
+
+#[test]
+fn an_earlier_file_without_a_header_does_not_move_the_end_of_the_log() {
+    let (disk, names) = written();
+    let end = open(&disk).end();
+    disk.damage(&names[0], |bytes| bytes[..100].fill(0));
+    assert_eq!(open(&disk).end(), end, "other replicas send the next record for this position");
+}
