@@ -71,7 +71,10 @@ impl IdSource {
 
     /// Makes every id from now on greater than `floor`, an id found elsewhere.
     pub fn raise(&self, floor: u64) {
-        self.next.fetch_max((floor >> NODE_BITS) + 1, Ordering::Relaxed);
+        let next = (floor >> NODE_BITS) + 1;
+        if self.next.fetch_max(next, Ordering::Relaxed) < next {
+            self.has_durable_mark.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Returns a floor for the next start. All ids given out until the next mark is written are
@@ -80,22 +83,22 @@ impl IdSource {
         self.high_water().saturating_add(MARK_AHEAD * Self::STEP)
     }
 
-    /// Saves the [`mark`](Self::mark) for the next start. The first one is always durable: a start
-    /// puts the counter ahead of the clock, so ids would go back if a power cut took that mark.
+    /// Saves the [`mark`](Self::mark) for the next start. The first one after a start or a
+    /// [`raise`](Self::raise) is always durable. These may put the counter ahead of the clock, so
+    /// ids would go back if a power cut took that mark.
     ///
     /// # Errors
     ///
     /// The disk's error. If only a sync has failed, the mark still survives the end of the process.
     pub fn save_mark<D: Disk>(&self, disk: &D, is_durable: bool) -> io::Result<()> {
+        let is_first = !self.has_durable_mark.swap(true, Ordering::Relaxed);
         let mark = self.mark().to_string();
-        let is_durable = is_durable || !self.has_durable_mark.load(Ordering::Relaxed);
-        disk.replace(IDS_FILE, mark.as_bytes(), is_durable).inspect_err(|_| {
+        disk.replace(IDS_FILE, mark.as_bytes(), is_durable || is_first).inspect_err(|_| {
+            self.has_durable_mark.store(false, Ordering::Relaxed);
             // A file that replaces no other needs no sync.
             let removed = disk.remove(UNSYNCED_IDS_FILE);
             drop(removed.and_then(|()| disk.replace(UNSYNCED_IDS_FILE, mark.as_bytes(), false)));
-        })?;
-        self.has_durable_mark.store(true, Ordering::Relaxed);
-        Ok(())
+        })
     }
 
     /// The highest mark that was saved; `None` if there is no good one.

@@ -167,6 +167,10 @@ impl<H: Host> Executor<'_, H> {
     ) -> io::Result<Cursor> {
         let (end, created) = self.change(topic, |core, now, wakes| {
             let appended = core.append_span(chapter.name(), records, now, wakes);
+            if let Ok(log) = core.log_of(chapter.name()) {
+                // After a power cut these may be this node's own, and `in_order` sorts by id.
+                self.host().ids().raise(log.highest_found_id());
+            }
             appended.inspect(|(_, created)| self.pause_as_ordered(topic, core, created, wakes))
         })?;
         topic.stored().appended(records.1.end.seq - records.1.first.seq);
