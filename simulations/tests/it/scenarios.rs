@@ -252,7 +252,7 @@ fn seeds_with_replicas_that_once_broke_a_rule_pass() {
     let once_broken: [(&str, &[u64]); 4] = [
         ("bad-disks", &[0x15, 0x41, 0xf6, 0x10e, 0x11f]),
         // Order after a power cut, a handover and a repair; attempts behind damage.
-        ("bad-disks", &[0x2fa, 0xc83, 0xd0a, 0x131c, 0x132e]),
+        ("bad-disks", &[0x2fa, 0xc83, 0xd0a, 0x131c, 0x132e, 0x21c9]),
         // Records that were set aside, and writers that go back to a snapshot.
         ("bad-disks", &[0xc01, 0x1046, 0x696, 0xbce, 0x1239, 0x1976]),
         ("handovers", &[0x1d, 0x56, 0x65, 0xa1, 0x117, 0x184]),

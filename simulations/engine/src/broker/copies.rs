@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_replication::{Chapter, Report, Role};
 
-pub(crate) use self::records::{Readable, Records, readable, readable_in, records, records_in};
+pub(crate) use self::records::{Readable, Records, places_in, readable, readable_in, records};
 use super::ledger::Handed;
 use super::names;
 use super::store::Store;
@@ -103,8 +103,8 @@ impl CopyLedger {
     }
 
     /// Notes the records of a side part as new places of their messages.
-    pub(crate) fn moved(&mut self, records: Records) {
-        for (place, number) in records {
+    pub(crate) fn moved(&mut self, places: Vec<((Chapter, u64), u64)>) {
+        for (place, number) in places {
             if let Some(message) = self.messages.get_mut(&number)
                 && !message.places.contains(&place)
             {

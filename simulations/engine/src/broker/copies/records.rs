@@ -9,6 +9,9 @@ use grapevine_storage::{Record, Salvage, set_aside_behind_hole};
 use crate::broker::policies::{number, open_to_read};
 use crate::broker::store::Store;
 
+/// Stands for the seq of a record in a file without a header.
+const UNKNOWN_SEQ: u64 = u64::MAX;
+
 /// The messages of a disk, by chapter and record.
 pub(crate) type Records = BTreeMap<(Chapter, u64), u64>;
 
@@ -17,17 +20,22 @@ pub(crate) type Records = BTreeMap<(Chapter, u64), u64>;
 pub(crate) type Readable = BTreeSet<(Chapter, u64)>;
 
 pub(crate) fn records(store: &Store) -> Records {
-    records_in(store, store.chapters())
+    let all = places_in(store, store.chapters()).into_iter();
+    all.filter(|((_, seq), _)| *seq != UNKNOWN_SEQ).collect()
 }
 
-pub(crate) fn records_in(store: &Store, chapters: impl IntoIterator<Item = Chapter>) -> Records {
-    let mut records = Records::new();
+/// The place of each good record in `chapters`, and the number of its message.
+pub(crate) fn places_in(
+    store: &Store,
+    chapters: impl IntoIterator<Item = Chapter>,
+) -> Vec<((Chapter, u64), u64)> {
+    let mut places = Vec::new();
     for chapter in chapters {
         visit_messages(store, &chapter, |seq, number| {
-            records.extend(seq.map(|seq| ((chapter.clone(), seq), number)));
+            places.push(((chapter.clone(), seq), number));
         });
     }
-    records
+    places
 }
 
 pub(crate) fn readable(store: &Store) -> Readable {
@@ -35,17 +43,12 @@ pub(crate) fn readable(store: &Store) -> Readable {
 }
 
 pub(crate) fn readable_in(store: &Store, chapters: impl IntoIterator<Item = Chapter>) -> Readable {
-    let mut readable = Readable::new();
-    for chapter in chapters {
-        visit_messages(store, &chapter, |_, number| {
-            readable.insert((chapter.clone(), number));
-        });
-    }
-    readable
+    let all = places_in(store, chapters).into_iter();
+    all.map(|((chapter, _), number)| (chapter, number)).collect()
 }
 
-/// Passes each good record to `visit`: its seq, if that is known, and the number of its message.
-fn visit_messages(store: &Store, chapter: &Chapter, mut visit: impl FnMut(Option<u64>, u64)) {
+/// Passes each good record to `visit`: its seq, and the number of its message.
+fn visit_messages(store: &Store, chapter: &Chapter, mut visit: impl FnMut(u64, u64)) {
     let Some(dir) = store.chapter_dir(chapter) else { return };
     let disk = dir.main.snapshot();
     let number_of = |record: &Record<'_>| number(record.body).unwrap_or(u64::MAX);
@@ -53,13 +56,14 @@ fn visit_messages(store: &Store, chapter: &Chapter, mut visit: impl FnMut(Option
     drop(set_aside_behind_hole(&disk, |_, _| true));
     if let Ok(Some(salvage)) = Salvage::find(disk.clone()) {
         drop(salvage.records(&mut |record, seqs| {
-            visit((seqs.end == seqs.start + 1).then_some(seqs.start), number_of(record));
+            let seq = if seqs.end == seqs.start + 1 { seqs.start } else { UNKNOWN_SEQ };
+            visit(seq, number_of(record));
             Ok(())
         }));
     }
     let Ok(mut log) = open_to_read(disk) else { return };
     drop(log.read(log.start(), u64::MAX, &mut |record| {
-        visit(Some(record.cursor.seq), number_of(&record));
+        visit(record.cursor.seq, number_of(&record));
         ControlFlow::Continue(())
     }));
 }

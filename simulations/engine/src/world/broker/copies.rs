@@ -11,7 +11,7 @@ use grapevine_executor::{
 use grapevine_replication::{Input, Leaving, Output, WAVE_JOBS_MAX};
 
 use super::{BrokerEvent, Result, channels_for};
-use crate::broker::copies::records_in;
+use crate::broker::copies::places_in;
 use crate::broker::shell::{Machine, SimulatedTopic};
 use crate::broker::{Brokers, names};
 use crate::oracle::violation;
@@ -198,7 +198,7 @@ impl World<'_> {
                 self.on_machine(b, index, |machine| Executor::new(machine).do_job(job));
                 let host = &mut b.hosts[index];
                 let salvaged = host.shell.as_mut().map(|shell| std::mem::take(&mut shell.salvaged));
-                b.copies.moved(records_in(&host.store, salvaged.into_iter().flatten()));
+                b.copies.moved(places_in(&host.store, salvaged.into_iter().flatten()));
                 served.map_or(Ok(()), |served| self.is_as_after_a_restart(b, index, &served))?;
             }
         }

@@ -83,9 +83,12 @@ impl World<'_> {
                 return false;
             }
             if let Some(end) = given.get(chapter) {
-                // A restored node may hold a backlog back that it had released before.
+                // A restored node may hold a backlog back that it had released before. And after a
+                // failover, another node may have released the later part of a paused one.
                 let state = shell.replicator().and_then(|it| Some(it.state(chapter)?.0.is_early));
-                return seq < end && !(host.has_lost_data && state == Some(true));
+                let is_paused = || shell.topic(topic).is_some_and(|it| it.lock().is_paused());
+                let may_be_held_back = host.has_lost_data || !b.is_planned && is_paused();
+                return seq < end && !(may_be_held_back && state == Some(true));
             }
             let Some(replicator) = shell.replicator() else { return false };
             let is_here =

@@ -10,7 +10,7 @@ use grapevine_protocol::Moment;
 
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::Conn;
-use crate::broker::copies::{readable, records_in};
+use crate::broker::copies::{places_in, readable};
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::shell::{Answer, NoLog, Shell};
 use crate::broker::{Brokers, POWER, ROOM, names};
@@ -97,7 +97,7 @@ impl World<'_> {
                 topic.move_copied(&mut copier, &NoLog);
                 copier.chapter().cloned()
             });
-            b.copies.moved(records_in(&b.hosts[index].store, moved_to.flatten()));
+            b.copies.moved(places_in(&b.hosts[index].store, moved_to.flatten()));
             self.see_dropped(b, index, topic)?;
             if is_saved {
                 b.ledger.saved(index, topic, now);
