@@ -260,7 +260,8 @@ impl<D: Disk> Topic<D> {
         };
         // If this process has gone back to a snapshot, others may know the end of its own move. The
         // old places are finished then, but the messages are not.
-        let moving = self.moving.as_ref().map(|moving| moving.seqs_in(id)).unwrap_or_default();
+        let last_move = self.moving.as_ref().or(self.given_up_move.as_ref());
+        let moving = last_move.map(|moving| moving.seqs_in(id)).unwrap_or_default();
         for (name, done) in finished.iter().filter(|(name, _)| !name.is_ephemeral()) {
             let Some(copied) = self.parts.get_mut(id).and_then(|it| it.copies.as_mut()) else {
                 break;

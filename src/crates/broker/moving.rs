@@ -132,6 +132,7 @@ impl<D: Disk> Topic<D> {
         let end = self.parts.get(id).map(|part| part.log.end()).unwrap_or_default();
         let to = self.ship(id, end, copier);
         self.moving = Some(Move { to, places });
+        self.given_up_move = None;
         result.inspect_err(|_| self.give_up_move())?;
         Ok(Some(to))
     }
@@ -167,8 +168,9 @@ impl<D: Disk> Topic<D> {
 
     /// Leaves the messages of a move in their old places.
     pub fn give_up_move(&mut self) {
-        if let Some(Move { to, .. }) = self.moving.take() {
-            self.point_to(to.part, &BTreeMap::new());
+        if let Some(moving) = self.moving.take() {
+            self.point_to(moving.to.part, &BTreeMap::new());
+            self.given_up_move = Some(moving);
         }
     }
 

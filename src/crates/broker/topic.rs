@@ -89,6 +89,8 @@ pub struct Topic<D: Disk> {
     pub(crate) written: Option<PartId>,
     pub(crate) moved_to: Option<PartId>,
     pub(crate) moving: Option<Move>,
+    /// The last move, if it was given up.
+    pub(crate) given_up_move: Option<Move>,
     /// Parts of the last process that the topic does not deliver yet (see `take_over`).
     pub(crate) resting: BTreeMap<PartId, SavedPart>,
     /// Parts of the last process that channels with `in_order` wait for.
@@ -140,6 +142,7 @@ impl<D: Disk> Topic<D> {
             written: None,
             moved_to: None,
             moving: None,
+            given_up_move: None,
             resting: BTreeMap::new(),
             awaited: BTreeSet::new(),
             freed: Vec::new(),

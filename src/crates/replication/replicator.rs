@@ -311,6 +311,9 @@ impl Replicator {
     fn found(&mut self, now: Moment, chapter: Chapter, state: ChapterState, end: Cursor) {
         let mut copy = Copy::new(state, end, now);
         copy.saving = Saving::found(copy.version);
+        if chapter.writer == self.me {
+            copy.assume_unacknowledged(self.me);
+        }
         if mutant!(C03) && chapter.writer == self.me {
             (copy.role, copy.is_written) = (Role::Serving, true);
             self.open.insert(chapter.clone());

@@ -12,6 +12,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, Fingerprint};
 
 use super::Replicator;
+use super::copy::Copy;
 use super::repair::RETRY_AFTER;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
@@ -24,12 +25,25 @@ const COMPARISON_WAIT: Duration = Duration::from_secs(2);
 /// More chapters than a process begins between a snapshot and its restore.
 const NUMBERS_SKIPPED: u32 = 1 << 20;
 
+/// Records that a start keeps for comparisons, at the end of each chapter that this node wrote.
+const UNACKNOWLEDGED_ASSUMED: u64 = 1024;
+
 /// A copy whose records are being moved into a new chapter.
 #[derive(Debug)]
 pub(super) struct Diverged {
     state: ChapterState,
     /// The earliest time for the next attempt. `Moment::MAX` while one runs.
     next_at: Moment,
+}
+
+impl Copy {
+    /// Keeps the last records of a chapter that an earlier process of this node has written, until
+    /// each holder has compared its log. No file says what they had acknowledged.
+    pub(super) fn assume_unacknowledged(&mut self, me: NodeId) {
+        let first = self.end.seq.saturating_sub(UNACKNOWLEDGED_ASSUMED);
+        let others = self.state.holders.iter().filter(|node| **node != me);
+        self.unacknowledged.extend(others.map(|&node| (node, first)));
+    }
 }
 
 impl Replicator {
