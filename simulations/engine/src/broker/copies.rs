@@ -261,12 +261,15 @@ impl CopyLedger {
     }
 
     /// R2: every message has reached all channels, unless faults have destroyed as many replicas as
-    /// it was promised, and have left no readable one.
-    pub(crate) fn all_delivered(&self) -> Result {
+    /// it was promised, and have left no readable one. A slow key may still be on its way at `now`.
+    pub(crate) fn all_delivered(&self, now: u64) -> Result {
         for (number, message) in &self.messages {
             let is_owed =
                 message.promised > message.lost || message.promised > 0 && !message.was_unreadable;
-            let missing = message.channels.iter().find(|channel| !message.got.contains(channel));
+            let missing = message.channels.iter().find(|&&channel| {
+                !message.got.contains(&channel)
+                    && !self.order.is_behind(message.home, channel, *number, now)
+            });
             if let Some(channel) = missing.filter(|_| is_owed) {
                 let (Message { promised, lost, .. }, (chapter, seq)) =
                     (message, &message.places[0]);

@@ -12,6 +12,10 @@ use super::{CopyLedger, Message, Result};
 use crate::broker::order::{WINDOW, key_of};
 use crate::broker::shell::Answer;
 use crate::oracle::violation;
+use crate::world::nanos;
+
+/// Longest time between two deliveries of a key that is making progress.
+const TURN_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// A node and a topic.
 type Home = (usize, u32);
@@ -23,6 +27,8 @@ pub(super) struct Order {
     lines: BTreeMap<(Home, u32), Vec<u64>>,
     /// The message in flight of each key and channel.
     turns: BTreeMap<(Home, u32, u32), Turn>,
+    /// The last message that each key and channel has delivered, and when (ns of the run).
+    last_turns: BTreeMap<(Home, u32, u32), (u64, u64)>,
     /// The last message that was stored with each id.
     firsts: BTreeMap<(Home, u64), First>,
 }
@@ -57,6 +63,13 @@ impl Order {
         }
     }
 
+    /// Whether a channel is still delivering messages that are older than `number`. One slow key
+    /// holds up all others once its line has reached the limit.
+    pub(super) fn is_behind(&self, home: Home, channel: u32, number: u64, now: u64) -> bool {
+        let mut keys = self.last_turns.range((home, channel, 0)..=(home, channel, u32::MAX));
+        keys.any(|(_, &(older, at))| older < number && now - at < nanos(TURN_GAP_MAX))
+    }
+
     pub(super) fn forget_turns(&mut self, is_over: impl Fn(&Turn) -> bool) {
         self.turns.retain(|_, turn| !is_over(turn));
     }
@@ -64,7 +77,7 @@ impl Order {
 
 /// The least time that a message stays in flight. Clocks drift by up to a tenth.
 fn sure(timeout: Duration) -> u64 {
-    crate::world::nanos(timeout) / 10 * 9
+    nanos(timeout) / 10 * 9
 }
 
 impl CopyLedger {
@@ -81,7 +94,9 @@ impl CopyLedger {
             return Ok(());
         };
         let turn = Turn { node, conn, number, until: now + sure(timeout) };
-        let before = self.order.turns.insert((message.home, channel, key_of(number)), turn);
+        let line = (message.home, channel, key_of(number));
+        self.order.last_turns.insert(line, (number, now));
+        let before = self.order.turns.insert(line, turn);
         // A move gives a message another writer. And chapters of one writer that have no replica
         // in common go to different nodes when it leaves.
         let stays = |other: &Turn| match self.messages.get(&other.number).map(|it| &it.places[..]) {

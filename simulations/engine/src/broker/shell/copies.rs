@@ -77,6 +77,14 @@ impl Shell {
         given.collect()
     }
 
+    /// The chapters that a topic still has, although the replicator has forgotten them.
+    pub(crate) fn alone(&self, topic: u32) -> Vec<Chapter> {
+        let Some(core) = self.topic(topic).map(|topic| topic.lock()) else { return Vec::new() };
+        let mut parts = core.part_names();
+        parts.retain(|name| matches!(core.part(*name), Some((_, Role::Alone))));
+        parts.into_iter().map(|name| Chapter::of(&names::topic(topic), name)).collect()
+    }
+
     /// The chapters that a topic waits for.
     pub(crate) fn resting(&self, topic: u32) -> Vec<Chapter> {
         let resting =

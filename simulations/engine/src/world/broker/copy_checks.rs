@@ -173,7 +173,7 @@ impl World<'_> {
             return Ok(());
         }
         if b.plan.consumers > 0 && b.plan.requeue < 0.9 {
-            b.copies.all_delivered()?;
+            b.copies.all_delivered(self.now)?;
         }
         let (mut reports, mut replicas) = (Vec::new(), Vec::new());
         for (index, host) in b.hosts.iter().enumerate() {

@@ -88,7 +88,9 @@ impl World<'_> {
         else {
             return;
         };
-        let chapters = Vec::from_iter(shell.given(topic).into_keys().chain(shell.resting(topic)));
+        let mut chapters = Vec::from_iter(shell.given(topic).into_keys());
+        chapters.extend(shell.resting(topic));
+        chapters.extend(shell.alone(topic));
         shell.forget_dropped(topic, |it| it == Some(channel));
         self.disconnect(b, index, |conn| (conn.topic, conn.channel) == (topic, channel));
         self.on_topic(b, index, topic, |machine, topic| {
@@ -104,6 +106,7 @@ impl World<'_> {
 
     fn delete_topic(&mut self, b: &mut Brokers, index: usize, topic: u32) {
         self.disconnect(b, index, |conn| conn.topic == topic);
+        let alone = b.hosts[index].shell.as_ref().map(|shell| shell.alone(topic));
         let served = self.on_topic(b, index, topic, |machine, topic| {
             let (executor, name) = (Executor::new(machine), names::topic(topic.number()));
             let mut reports = machine.replicator().report();
@@ -113,7 +116,8 @@ impl World<'_> {
             executor.delete_parts(topic);
             Vec::from_iter(reports.into_iter().map(|report| report.chapter))
         });
-        let Some(served) = served else { return };
+        let Some(mut served) = served else { return };
+        served.extend(alone.into_iter().flatten());
         let host = &mut b.hosts[index];
         host.shell.iter_mut().for_each(|shell| shell.remove_topic(topic));
         host.store.remove_dir(topic);
