@@ -13,7 +13,7 @@ use crate::scenario::drawn::{Dice, rounded};
 use crate::scenario::error::Checked;
 use crate::scenario::expand::{Ground, with_a_seed};
 use crate::scenario::key::Key;
-use crate::scenario::nodes::Roster;
+use crate::scenario::nodes::NodeSet;
 
 /// Default classes. Cloned disks are left out, since the cluster stops such a node for good.
 /// The classes from [`ChaosClass::Core`] on are left out too, so that old seeds keep their plans.
@@ -108,12 +108,12 @@ struct Luck<'a> {
     number: u64,
     ground: &'a Ground,
     dice: Dice,
-    roster: &'a Roster,
+    node_set: &'a NodeSet,
 }
 
 /// Draws the faults and parameters of `[chaos]`.
 pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
-    let (dice, mut drawing) = (ground.roster.dice, Drawing::default());
+    let (dice, mut drawing) = (ground.node_set.dice, Drawing::default());
     let (mut everywhere, mut names) = (ground.link.clone(), Vec::new());
     let (intensity, said) = (table.get("intensity"), table.get("classes"));
     intensity.must_be_share()?;
@@ -128,7 +128,7 @@ pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
         }
         let intensity = dice.log(least, most, "chaos.intensity", &ids);
         let intensity = intensity.clamp(0.0, 1.0);
-        let luck = Luck { class, intensity, number: 0, ground, dice, roster: &ground.roster };
+        let luck = Luck { class, intensity, number: 0, ground, dice, node_set: &ground.node_set };
         if let Some(name) = luck.worsen(&mut everywhere) {
             names.push(name);
             continue;
@@ -139,9 +139,9 @@ pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
             ChaosClass::Balancer => drawing.has_balancer = true,
             ChaosClass::Foreign => drawing.foreign = 1 + luck.index(3, "foreign"),
             ChaosClass::Core => {
-                let seeds: Vec<usize> = (0..ground.roster.nodes.min(2)).collect();
+                let seeds: Vec<usize> = (0..ground.node_set.nodes.min(2)).collect();
                 drawing.core =
-                    Some(with_a_seed(ground.roster.random("run.liveness.core", &[]), &seeds));
+                    Some(with_a_seed(ground.node_set.random("run.liveness.core", &[]), &seeds));
             }
             _ => drawing.faults.extend(luck.timeline()),
         }
@@ -187,15 +187,16 @@ impl Luck<'_> {
     }
 
     fn node(&self) -> usize {
-        self.index(self.roster.nodes, "node")
+        self.index(self.node_set.nodes, "node")
     }
 
     fn other(&self, node: usize) -> usize {
-        (node + 1 + self.index(self.roster.nodes.saturating_sub(1), "other")) % self.roster.nodes
+        (node + 1 + self.index(self.node_set.nodes.saturating_sub(1), "other"))
+            % self.node_set.nodes
     }
 
     fn some(&self, count: usize, what: &str) -> Vec<usize> {
-        self.roster.some(count, &Self::place(what), &self.ids())
+        self.node_set.some(count, &Self::place(what), &self.ids())
     }
 
     /// Makes all links worse if the class does that. Returns the name of the change.
@@ -378,7 +379,7 @@ impl Luck<'_> {
     }
 
     fn split(&self) -> Partition {
-        let nodes = self.roster.nodes;
+        let nodes = self.node_set.nodes;
         let count = match self.index(3, "kind") {
             0 => nodes / 2,
             1 => 1,
@@ -396,8 +397,8 @@ impl Luck<'_> {
     }
 
     fn oneway(&self) -> Partition {
-        let few = self.some(1 + self.index(self.roster.nodes.div_ceil(2), "size"), "who");
-        let rest = self.roster.others(&few);
+        let few = self.some(1 + self.index(self.node_set.nodes.div_ceil(2), "size"), "who");
+        let rest = self.node_set.others(&few);
         match self.index(3, "way") {
             0 => Partition::Oneway { from: few, to: rest },
             1 => Partition::Oneway { from: rest, to: few },
@@ -409,19 +410,19 @@ impl Luck<'_> {
     }
 
     fn shape(&self) -> Partition {
-        let nodes = self.roster.nodes;
+        let nodes = self.node_set.nodes;
         match self.index(5, "shape") {
             0 => {
                 let bridge = self.node();
                 let (count, ids) = ((nodes - 1).div_ceil(2), [self.class as u64]);
-                self.roster.bridge(bridge, count, &Self::place("side"), &ids)
+                self.node_set.bridge(bridge, count, &Self::place("side"), &ids)
             }
             1 => Partition::Ring { reach: 1 + self.index(nodes.div_ceil(4), "reach") },
             2 => Partition::Chain,
             3 => Partition::Star { hub: self.node() },
             _ => {
                 let p = 0.2 + 0.6 * self.share("p");
-                self.roster.cut_links(p, "chaos.cut", &self.ids())
+                self.node_set.cut_links(p, "chaos.cut", &self.ids())
             }
         }
     }
@@ -436,7 +437,7 @@ impl Luck<'_> {
     }
 
     fn swizzle(&self, lasts: Duration) -> Vec<(Duration, Option<Duration>, Fault, &'static str)> {
-        let nodes = self.some(self.roster.nodes.div_ceil(2), "who");
+        let nodes = self.some(self.node_set.nodes.div_ceil(2), "who");
         let there = self.dice.shuffled(&nodes, &Self::place("cut"), &self.ids());
         let back = self.dice.shuffled(&nodes, &Self::place("heal"), &self.ids());
         let step = lasts / (2 * nodes.len().max(1)) as u32;

@@ -9,7 +9,7 @@ use grapevine_engine::POLICIES;
 use super::drawn::{Dice, Drawn, When};
 use super::error::Checked;
 use super::key::Key;
-use super::nodes::{Nodes, Roster};
+use super::nodes::{NodeSet, Nodes};
 use super::{chaos, faults, links, lives, span};
 use crate::plan::{BrokerPlan, Expect, Fault, Knobs, Link, LinkRule, Plan, TimedFault, Workload};
 
@@ -33,7 +33,7 @@ const STARTS: Duration = Duration::from_millis(200);
 
 /// Values that are drawn before the faults.
 pub(super) struct Ground {
-    pub(super) roster: Roster,
+    pub(super) node_set: NodeSet,
     /// The first must not leave for good: a node without its disk finds others only by seeds.
     pub(super) seeds: Vec<usize>,
     /// Default quality of all links, and links with another quality.
@@ -59,9 +59,9 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
         (1..=VERSION).contains(&said),
         format!("there is no version {said}; write schema = {VERSION}"),
     )?;
-    let ground = ground(&file, Roster::of(&cluster, dice)?)?;
-    let (roster, is_mended) = (&ground.roster, is_mended(&run)?);
-    let starts = starts(&cluster, roster)?;
+    let ground = ground(&file, NodeSet::of(&cluster, dice)?)?;
+    let (node_set, is_mended) = (&ground.node_set, is_mended(&run)?);
+    let starts = starts(&cluster, node_set)?;
     let mut faults = Vec::new();
     for (table, index) in file.get("fault").items().zip(0..) {
         faults.extend(faults::expand(&ground, &table, index)?);
@@ -78,7 +78,7 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
     let end = run.get("end").time(heal_at.unwrap_or_default());
     let core = run.get("liveness").get("core");
     let is_random = core.value().map(Nodes::of) == Some(Ok(Nodes::Random));
-    let core = roster.select_some(&core)?;
+    let core = node_set.select_some(&core)?;
     let core = core.map(|core| if is_random { with_a_seed(core, &ground.seeds) } else { core });
     let broker = file.has("broker").then(|| broker(&file.get("broker"), said));
     // With the timeouts of a real node, a short run would end before its messages can be checked.
@@ -87,13 +87,13 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
     Ok(Plan {
         name: name.to_owned(),
         seed: dice.seed,
-        nodes: roster.nodes,
+        nodes: node_set.nodes,
         has_balancer: cluster.get("balancer").flag().unwrap_or(false) || drawn.has_balancer,
         starts,
-        strangers: roster.select(&cluster.get("strangers"))?.unwrap_or_default(),
-        wan_nodes: roster.select(&cluster.get("wan_nodes"))?.unwrap_or_default(),
+        strangers: node_set.select(&cluster.get("strangers"))?.unwrap_or_default(),
+        wan_nodes: node_set.select(&cluster.get("wan_nodes"))?.unwrap_or_default(),
         change_key: cluster.get("change_key").draw(),
-        regions: roster.regions.clone().into_iter().collect(),
+        regions: node_set.regions.clone().into_iter().collect(),
         knobs: knobs(&file.get("knobs"), &drawn.knobs),
         topics: ground.topics,
         workload: workload(&file.get("workload"), drawn.foreign),
@@ -109,7 +109,7 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
     })
 }
 
-fn ground(file: &Key<'_>, roster: Roster) -> Checked<Ground> {
+fn ground(file: &Key<'_>, node_set: NodeSet) -> Checked<Ground> {
     let [cluster, net, run, topics] = ["cluster", "net", "run", "topics"].map(|it| file.get(it));
     let is_wan = cluster.get("profile").word() == Some("wan");
     let link = links::link(&net, if is_wan { &links::WAN } else { &Link::LAN });
@@ -117,17 +117,17 @@ fn ground(file: &Key<'_>, roster: Roster) -> Checked<Ground> {
     let window = window(&file.get("chaos"), &run.get("heal"))?;
     let limit = heal.or(end.filter(|_| run.get("heal").when() == Some(When::Never)));
     let bound = limit.or(file.has("chaos").then_some(window.1));
-    let seeds = roster.select(&cluster.get("seeds"))?;
+    let seeds = node_set.select(&cluster.get("seeds"))?;
     Ok(Ground {
-        seeds: seeds.unwrap_or_else(|| (0..roster.nodes.min(2)).collect()),
-        rules: links::rules(&net, &link, &roster)?,
+        seeds: seeds.unwrap_or_else(|| (0..node_set.nodes.min(2)).collect()),
+        rules: links::rules(&net, &link, &node_set)?,
         link,
         topics: topics.count("count", TOPICS),
         topics_least: topics.get("count").bounds().map_or(TOPICS as u64, |(least, _)| least),
         window,
         bound: bound.or(end.map(|end| end.saturating_sub(AFTER_HEAL))),
         limit,
-        roster,
+        node_set,
     })
 }
 
@@ -191,14 +191,14 @@ fn length(timed: &TimedFault) -> Option<Duration> {
     length.filter(|length| !length.is_zero())
 }
 
-fn starts(cluster: &Key<'_>, roster: &Roster) -> Checked<Vec<Option<Duration>>> {
+fn starts(cluster: &Key<'_>, node_set: &NodeSet) -> Checked<Vec<Option<Duration>>> {
     let [start, starts, absent] = ["start", "starts", "absent"].map(|name| cluster.get(name));
     let Some(all) = starts.value().and_then(toml::Value::as_array) else {
-        let absent = roster.select(&absent)?.unwrap_or_default();
+        let absent = node_set.select(&absent)?.unwrap_or_default();
         let usual = Drawn::Range(Duration::ZERO, STARTS);
         let time = |key: Key<'_>| key.draw().unwrap_or_else(|| key.draw_from(&usual));
         let of_node = |node| (!absent.contains(&node)).then(|| time(start.turn(node as u64)));
-        return Ok((0..roster.nodes).map(of_node).collect());
+        return Ok((0..node_set.nodes).map(of_node).collect());
     };
     let len = all.len() as u64;
     let is_one_each = cluster.get("nodes").bounds() == Some((len, len));

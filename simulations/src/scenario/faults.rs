@@ -170,14 +170,14 @@ impl Turn<'_> {
     fn nodes(&self) -> Checked<Option<Vec<usize>>> {
         let node = Some(self.action.get("node")).filter(Key::is_there);
         let key = node.unwrap_or_else(|| self.table.get("where"));
-        self.ground.roster.select_some(&key.drawn_as("fault.node"))
+        self.ground.node_set.select_some(&key.drawn_as("fault.node"))
     }
 
     /// Refuses the copy of a disk that does not exist, or that the selected `nodes` have already.
     fn check_clone(&self, nodes: &Key<'_>) -> Checked {
         let disk = self.action.get("disk");
         let Some(Ok(DiskFate::CloneOf(of))) = disk.value().map(disk_fate) else { return Ok(()) };
-        self.ground.roster.check(&disk, &[of])?;
+        self.ground.node_set.check(&disk, &[of])?;
         let nodes = nodes.value().map(Nodes::of);
         let is_own = matches!(nodes, Some(Ok(Nodes::List(all))) if all.contains(&of));
         disk.require(!is_own, format!("node {of}'s disk would be a copy of itself"))
@@ -270,8 +270,9 @@ fn burst(of: &Key<'_>, node: usize) -> Checked<Fault> {
 }
 
 fn tombstone(Turn { ground, action, at, .. }: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let one =
-        |name| ground.roster.select_some(&action.get(name)).map(|all| all.map_or(0, |all| all[0]));
+    let one = |name| {
+        ground.node_set.select_some(&action.get(name)).map(|all| all.map_or(0, |all| all[0]))
+    };
     let topics = ground.topics_least;
     let message = format!("topics are numbered from 0 to {}", topics.saturating_sub(1));
     let topic = action.get("topic");
@@ -283,11 +284,13 @@ fn tombstone(Turn { ground, action, at, .. }: &Turn<'_>) -> Checked<Vec<Piece>> 
 
 /// Cuts off nodes one by one, and reconnects them in another order before `for` ends.
 fn swizzle(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let (of, roster, ids) = (&turn.action, &turn.ground.roster, turn.action.ids());
-    of.get("nodes").must_be_in((1, roster.least), format!("from 1 to {} nodes", roster.least))?;
-    let all = roster.some(of.count("nodes", roster.nodes.div_ceil(2)), "fault.swizzle.who", ids);
-    let there = roster.dice.shuffled(&all, "fault.swizzle.cut", ids);
-    let back = roster.dice.shuffled(&all, "fault.swizzle.heal", ids);
+    let (of, node_set, ids) = (&turn.action, &turn.ground.node_set, turn.action.ids());
+    of.get("nodes")
+        .must_be_in((1, node_set.least), format!("from 1 to {} nodes", node_set.least))?;
+    let all =
+        node_set.some(of.count("nodes", node_set.nodes.div_ceil(2)), "fault.swizzle.who", ids);
+    let there = node_set.dice.shuffled(&all, "fault.swizzle.cut", ids);
+    let back = node_set.dice.shuffled(&all, "fault.swizzle.heal", ids);
     let (gap, last) = (of.or("gap", SECOND), all.len() as u32 - 1);
     let end = turn.at + turn.lasts.unwrap_or(gap * (2 * last + 4));
     let pieces = there.into_iter().zip(0..).map(|(node, number)| {
@@ -304,7 +307,7 @@ fn rolling_restart(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
     of.get("batch").must_be_in((1, usize::MAX), "at least one node at a time".to_owned())?;
     let (batch, gap) = (of.count("batch", 1), of.or("gap", 5 * SECOND));
     let restart = Some(of.or("down", SECOND));
-    let nodes = turn.nodes()?.unwrap_or_else(|| turn.ground.roster.all());
+    let nodes = turn.nodes()?.unwrap_or_else(|| turn.ground.node_set.all());
     let pieces = nodes.into_iter().enumerate().map(|(number, node)| {
         let fault = match of.get("graceful").flag() {
             Some(false) => Fault::Crash { node, restart, disk: DiskFate::Keep, moves: false },
@@ -318,7 +321,7 @@ fn rolling_restart(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
 /// Upgrades one node after the other. All have the new version when `for` ends.
 fn upgrade(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
     let gap = turn.action.or("gap", 5 * SECOND);
-    let pieces = (0..turn.ground.roster.nodes).map(|node| {
+    let pieces = (0..turn.ground.node_set.nodes).map(|node| {
         let after = gap * node as u32;
         let lasts = turn.lasts.map(|lasts| lasts.saturating_sub(after).max(MS));
         (turn.at + after, lasts, wire(&turn.action, node))
@@ -335,7 +338,7 @@ fn link(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
     let (from, to, both) = match turn.nodes()? {
         Some(nodes) => (nodes, Vec::new(), true),
         None => {
-            let [from, to] = ["from", "to"].map(|name| ground.roster.side(&of.get(name)));
+            let [from, to] = ["from", "to"].map(|name| ground.node_set.side(&of.get(name)));
             (from?, to?, of.get("both").flag().unwrap_or(false))
         }
     };

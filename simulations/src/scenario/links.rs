@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::error::Checked;
 use super::key::Key;
-use super::nodes::Roster;
+use super::nodes::NodeSet;
 use crate::plan::{Burst, Delay, Link, LinkRule};
 
 /// A quiet WAN.
@@ -70,9 +70,9 @@ fn delay(key: &Key<'_>) -> Option<Delay> {
 }
 
 /// The links of `[[net.between]]`.
-pub(super) fn rules(net: &Key<'_>, usual: &Link, roster: &Roster) -> Checked<Vec<LinkRule>> {
+pub(super) fn rules(net: &Key<'_>, usual: &Link, node_set: &NodeSet) -> Checked<Vec<LinkRule>> {
     let rule = |table: Key<'_>| {
-        let (from, to) = (roster.side(&table.get("from"))?, roster.side(&table.get("to"))?);
+        let (from, to) = (node_set.side(&table.get("from"))?, node_set.side(&table.get("to"))?);
         let both = table.get("both").flag().unwrap_or(true);
         Ok(LinkRule { from, to, both, link: link(&table, usual) })
     };

@@ -58,7 +58,7 @@ impl Nodes {
 
 /// The nodes of a plan.
 #[derive(Clone, Debug)]
-pub(super) struct Roster {
+pub(super) struct NodeSet {
     /// Their number, and the least that a seed may draw.
     pub(super) nodes: usize,
     pub(super) least: usize,
@@ -66,7 +66,7 @@ pub(super) struct Roster {
     pub(super) dice: Dice,
 }
 
-impl Roster {
+impl NodeSet {
     /// Reads `[cluster]`.
     pub(super) fn of(cluster: &Key<'_>, dice: Dice) -> Checked<Self> {
         let count = cluster.get("nodes");
@@ -74,13 +74,13 @@ impl Roster {
         count.must_be_in((1, NODES_MAX), format!("at most {NODES_MAX} nodes"))?;
         let least = count.bounds().map_or(NODES, |(least, _): (u64, _)| least as usize);
         let nodes = cluster.count("nodes", NODES);
-        let mut roster = Self { nodes, least, regions: BTreeMap::new(), dice };
+        let mut node_set = Self { nodes, least, regions: BTreeMap::new(), dice };
         let regions = cluster.get("regions");
         for name in regions.value().and_then(Value::as_table).into_iter().flat_map(|it| it.keys()) {
-            let nodes = roster.select_some(&regions.get(name))?;
-            roster.regions.insert(name.clone(), nodes.unwrap_or_default());
+            let nodes = node_set.select_some(&regions.get(name))?;
+            node_set.regions.insert(name.clone(), nodes.unwrap_or_default());
         }
-        Ok(roster)
+        Ok(node_set)
     }
 
     /// The nodes that a key selects; `None` if the file lacks the key.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::error::Checked;
 use super::faults::{Piece, Turn};
 use super::key::Key;
-use super::nodes::Roster;
+use super::nodes::NodeSet;
 use crate::plan::{Fault, Partition};
 
 /// Place of the random choices for single links.
@@ -42,10 +42,10 @@ pub(super) fn label<'a>(key: &Key<'a>) -> &'a str {
 
 /// The faults of one turn.
 pub(super) fn pieces(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let (key, roster) = (&turn.action, &turn.ground.roster);
+    let (key, node_set) = (&turn.action, &turn.ground.node_set);
     let partition = match key.word() {
-        Some(word) => of_word(key, word, roster)?,
-        None => of_table(key, roster)?,
+        Some(word) => of_word(key, word, node_set)?,
+        None => of_table(key, node_set)?,
     };
     let staged = key.get("staged");
     let has_groups = (key.has("split") || key.has("groups")) && turn.lasts.is_some();
@@ -57,18 +57,18 @@ pub(super) fn pieces(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
     })
 }
 
-fn of_word(key: &Key<'_>, word: &str, roster: &Roster) -> Checked<Partition> {
-    let (nodes, ids) = (roster.nodes, key.ids());
+fn of_word(key: &Key<'_>, word: &str, node_set: &NodeSet) -> Checked<Partition> {
+    let (nodes, ids) = (node_set.nodes, key.ids());
     let random = word.strip_prefix("random(").and_then(|rest| rest.strip_suffix(')'));
     let share = random.and_then(|p| p.trim().parse().ok()).filter(|p| (0.0..=1.0).contains(p));
     Ok(match (word, share) {
-        ("halves", _) => Partition::Split(vec![roster.some(nodes / 2, "halves", ids)]),
+        ("halves", _) => Partition::Split(vec![node_set.some(nodes / 2, "halves", ids)]),
         // Each node reaches just enough neighbours for a majority.
         ("ring", _) => Partition::Ring { reach: nodes.div_ceil(4) },
         ("chain", _) => Partition::Chain,
-        ("bridge", _) => with_bridge(key, key.get("bridge").pick(nodes), roster),
+        ("bridge", _) => with_bridge(key, key.get("bridge").pick(nodes), node_set),
         ("star", _) => Partition::Star { hub: key.get("star").pick(nodes) },
-        (_, Some(share)) => roster.cut_links(share, CUT, ids),
+        (_, Some(share)) => node_set.cut_links(share, CUT, ids),
         (_, None) => key.refuse(format!(
             "\"{word}\" is not a partition: they are halves, ring, chain, bridge, star, \
              random(0.3), or a table"
@@ -76,7 +76,7 @@ fn of_word(key: &Key<'_>, word: &str, roster: &Roster) -> Checked<Partition> {
     })
 }
 
-fn of_table(table: &Key<'_>, roster: &Roster) -> Checked<Partition> {
+fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
     let shape = match shapes(table)[..] {
         [] => table.refuse("the partition has no nodes: write minority = 2, split = ...")?,
         [(shape, _)] => shape,
@@ -88,58 +88,58 @@ fn of_table(table: &Key<'_>, roster: &Roster) -> Checked<Partition> {
     side.only_if(shape == "bridge", "a side belongs to a bridge")?;
     let is_few = shape == "minority" || shape == "isolate";
     oneway.only_if(is_few, "it goes with minority or isolate; or set from and to")?;
-    let node = || roster.check(&key, &Vec::from_iter(key.exact())).map(|all| all[0]);
+    let node = || node_set.check(&key, &Vec::from_iter(key.exact())).map(|all| all[0]);
     Ok(match shape {
-        "split" => split(&key, roster)?,
-        "groups" => groups(&key, roster)?,
-        "minority" | "isolate" => few_and_rest(&key, oneway.word(), roster)?,
+        "split" => split(&key, node_set)?,
+        "groups" => groups(&key, node_set)?,
+        "minority" | "isolate" => few_and_rest(&key, oneway.word(), node_set)?,
         "from" => {
             let side = |name| {
-                roster.select(&table.get(name)).map(|some| some.unwrap_or_else(|| roster.all()))
+                node_set.select(&table.get(name)).map(|some| some.unwrap_or_else(|| node_set.all()))
             };
             Partition::Oneway { from: side("from")?, to: side("to")? }
         }
         "bridge" if side.is_there() => {
-            Partition::Bridge { bridge: node()?, side: roster.check(&side, &side.list())? }
+            Partition::Bridge { bridge: node()?, side: node_set.check(&side, &side.list())? }
         }
-        "bridge" => with_bridge(table, node()?, roster),
+        "bridge" => with_bridge(table, node()?, node_set),
         "ring" => Partition::Ring { reach: key.exact().unwrap_or(0) },
         "star" => Partition::Star { hub: node()? },
         "random" => {
-            key.must_be_share().map(|()| roster.cut_links(table.of(shape), CUT, key.ids()))?
+            key.must_be_share().map(|()| node_set.cut_links(table.of(shape), CUT, key.ids()))?
         }
         _ => {
             let link = |link: Key<'_>| match link.list()[..] {
                 [a, b] if a == b => key.refuse(format!("node {a} has no link to itself")),
-                ref ends => roster.check(&key, ends).map(|ends| (ends[0], ends[1])),
+                ref ends => node_set.check(&key, ends).map(|ends| (ends[0], ends[1])),
             };
             Partition::Links(key.items().map(link).collect::<Checked<_>>()?)
         }
     })
 }
 
-fn with_bridge(key: &Key<'_>, bridge: usize, roster: &Roster) -> Partition {
-    roster.bridge(bridge, (roster.nodes - 1) / 2, "fault.partition.side", key.ids())
+fn with_bridge(key: &Key<'_>, bridge: usize, node_set: &NodeSet) -> Partition {
+    node_set.bridge(bridge, (node_set.nodes - 1) / 2, "fault.partition.side", key.ids())
 }
 
-fn split(key: &Key<'_>, roster: &Roster) -> Checked<Partition> {
+fn split(key: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
     let groups = Vec::from_iter(key.items().map(|group| group.list()));
-    roster.check(key, &groups.concat())?;
+    node_set.check(key, &groups.concat())?;
     let has_nodes = !groups.is_empty() && groups.iter().all(|group| !group.is_empty());
     key.require(has_nodes, "a group has at least one node: [[0, 1], [2]]")?;
-    let is_one = matches!(&groups[..], [all] if all.len() > 1 && all.len() >= roster.least);
+    let is_one = matches!(&groups[..], [all] if all.len() > 1 && all.len() >= node_set.least);
     key.require(!is_one, "all are in one group, so no node is partitioned: leave some out")?;
     Ok(Partition::Split(groups))
 }
 
 /// Random groups of about equal size.
-fn groups(key: &Key<'_>, roster: &Roster) -> Checked<Partition> {
-    let message = match roster.least {
+fn groups(key: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
+    let message = match node_set.least {
         1 => "two groups need at least 2 nodes".to_owned(),
         most => format!("from 2 to {most} groups"),
     };
-    key.must_be_in((2, roster.least), message)?;
-    let all = roster.dice.shuffled(&roster.all(), key.place(), key.ids());
+    key.must_be_in((2, node_set.least), message)?;
+    let all = node_set.dice.shuffled(&node_set.all(), key.place(), key.ids());
     let count = key.clone().drawn_as("fault.partition.groups.count").draw().unwrap_or(2_u64);
     // Each group takes an equal share of the remaining nodes.
     let mut rest = all.as_slice();
@@ -154,19 +154,19 @@ fn groups(key: &Key<'_>, roster: &Roster) -> Checked<Partition> {
 }
 
 /// A minority, or nodes that are each alone. `way`: only what goes `in` or `out` is lost.
-fn few_and_rest(key: &Key<'_>, way: Option<&str>, roster: &Roster) -> Checked<Partition> {
+fn few_and_rest(key: &Key<'_>, way: Option<&str>, node_set: &NodeSet) -> Checked<Partition> {
     let groups = if key.place().ends_with("minority") {
-        let message = match roster.least - 1 {
+        let message = match node_set.least - 1 {
             0 => "a minority needs a cluster of at least 2 nodes".to_owned(),
             most => format!("from 1 to {most} nodes"),
         };
-        key.must_be_in((1, roster.least - 1), message)?;
+        key.must_be_in((1, node_set.least - 1), message)?;
         let count = key.draw().unwrap_or(1_u64) as usize;
-        vec![roster.some(count, "fault.partition.who", key.ids())]
+        vec![node_set.some(count, "fault.partition.who", key.ids())]
     } else {
-        roster.select_some(key)?.into_iter().flatten().map(|node| vec![node]).collect()
+        node_set.select_some(key)?.into_iter().flatten().map(|node| vec![node]).collect()
     };
-    let (few, rest) = (groups.concat(), roster.others(&groups.concat()));
+    let (few, rest) = (groups.concat(), node_set.others(&groups.concat()));
     Ok(match way {
         None => Partition::Split(groups),
         Some("in") => Partition::Oneway { from: rest, to: few },
@@ -176,7 +176,7 @@ fn few_and_rest(key: &Key<'_>, way: Option<&str>, roster: &Roster) -> Checked<Pa
 
 /// A split that heals in steps: the first two groups merge, then the third joins them.
 fn in_stages(turn: &Turn<'_>, mut groups: Vec<Vec<usize>>, gap: Duration) -> Vec<Piece> {
-    let rest = turn.ground.roster.others(&groups.concat());
+    let rest = turn.ground.node_set.others(&groups.concat());
     groups.extend(Some(rest).filter(|rest| !rest.is_empty()));
     let mut pieces = Vec::new();
     let (mut at, mut lasts) = (turn.at, turn.lasts.unwrap_or(gap));

@@ -19,13 +19,13 @@ use grapevine_storage::{Cursor, Disk, PartId};
 pub(crate) use self::delivery::PullSource;
 use crate::bounds::Dropped;
 use crate::clock::{Due, Now, Stamp};
+use crate::consumers::Consumers;
 use crate::gauge::{Gauge, first_at};
 use crate::holdings::Holdings;
 use crate::in_flight::Held;
 use crate::lines::Lines;
 use crate::part::Parts;
 use crate::reading::Readings;
-use crate::roster::Roster;
 use crate::stats::Latency;
 use crate::take_over::Resting;
 use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswered, Wakes};
@@ -64,7 +64,7 @@ pub struct Channel {
     order: Option<Box<order::Order>>,
     /// Ids of messages that are set aside as dead letters.
     dying: BTreeSet<u64>,
-    roster: Roster,
+    consumers: Consumers,
     is_paused: bool,
     /// Changed since the last checkpoint.
     is_dirty: bool,
@@ -88,7 +88,7 @@ impl Channel {
             rules: Rules::default(),
             order: None,
             dying: BTreeSet::new(),
-            roster: Roster::default(),
+            consumers: Consumers::default(),
             is_paused: false,
             is_dirty: true,
             has_grown: false,
@@ -106,8 +106,8 @@ impl Channel {
         &self.held
     }
 
-    pub(crate) const fn roster(&self) -> &Roster {
-        &self.roster
+    pub(crate) const fn consumers(&self) -> &Consumers {
+        &self.consumers
     }
 
     pub(crate) const fn rules(&self) -> &Rules {
@@ -125,7 +125,7 @@ impl Channel {
     /// Stops or resumes deliveries. Consumers wake up: to flush what is buffered, or to pull.
     pub(crate) fn set_paused(&mut self, is_paused: bool, wakes: &mut Wakes) {
         self.is_dirty |= std::mem::replace(&mut self.is_paused, is_paused) != is_paused;
-        self.roster.signals().for_each(|signal| wakes.push(signal));
+        self.consumers.signals().for_each(|signal| wakes.push(signal));
     }
 
     /// Whether consumers have messages, or can get some before `end`.
@@ -134,7 +134,7 @@ impl Channel {
             > (self.held.deferred_len() + self.held.behind_len()) as u64
             || self.has_free_key()
             || self.held.next_due().is_some_and(|due| due < end);
-        has_work && !self.is_paused && self.roster.len() > 0
+        has_work && !self.is_paused && self.consumers.len() > 0
     }
 
     /// Messages waiting: not yet handed out, or ready again.
@@ -186,7 +186,7 @@ impl Channel {
     ) -> Result<(), Unanswered> {
         let held = self.held.take(id, consumer)?;
         self.held.news.finish_one(&held);
-        self.roster.finished(consumer, self.held.in_flight());
+        self.consumers.finished(consumer, self.held.in_flight());
         self.counters.finishes += 1;
         self.is_dirty = true;
         if let Some(latency) = &mut self.latency {
@@ -210,7 +210,7 @@ impl Channel {
             let held = self.held.take(id, consumer)?;
             self.defer(order::requeued(held), now.after(delay));
         }
-        self.roster.requeued(consumer, self.held.in_flight());
+        self.consumers.requeued(consumer, self.held.in_flight());
         self.counters.requeues += 1;
         self.is_dirty = true;
         if delay.is_zero() {
@@ -229,7 +229,7 @@ impl Channel {
         timeouts: (Option<Duration>, Duration),
     ) -> Result<(), Unanswered> {
         let entry = self.held.owned(id, consumer)?;
-        let deadline = self.roster.touch(entry, now, timeouts).ok_or(Unanswered::NotInFlight)?;
+        let deadline = self.consumers.touch(entry, now, timeouts).ok_or(Unanswered::NotInFlight)?;
         self.next_due = self.next_due.min(deadline);
         Ok(())
     }
@@ -239,7 +239,7 @@ impl Channel {
         if self.next_due > now.mono {
             return;
         }
-        let (timed_out, next_due) = self.roster.expire(&mut self.held, now, wakes);
+        let (timed_out, next_due) = self.consumers.expire(&mut self.held, now, wakes);
         self.counters.timeouts += timed_out;
         let ready = timed_out + self.held.end_delays(now.mono);
         self.next_due = self.held.next_due().map_or(next_due, |due| due.min(next_due));
@@ -251,17 +251,17 @@ impl Channel {
 
     /// How many messages the waiting and the woken consumers can take.
     pub(crate) fn waiting_room(&self) -> u64 {
-        if self.is_paused { 0 } else { self.roster.room() }
+        if self.is_paused { 0 } else { self.consumers.room() }
     }
 
-    /// See [`Roster::park`].
+    /// See [`Consumers::park`].
     pub(crate) fn park(&mut self, consumer: ConsumerId) -> bool {
-        self.roster.park(consumer, self.waiting())
+        self.consumers.park(consumer, self.waiting())
     }
 
     /// Takes `consumer` out of the line. If it was woken already, others are woken instead.
     pub(crate) fn unpark(&mut self, consumer: ConsumerId, wakes: &mut Wakes) {
-        if self.roster.unpark(consumer) {
+        if self.consumers.unpark(consumer) {
             self.wake_for(self.waiting(), wakes);
         }
     }
@@ -270,35 +270,35 @@ impl Channel {
     #[inline] // for each publish
     pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
         if !self.is_paused {
-            self.roster.wake_for(count, wakes);
-            if self.roster.has_listeners() && self.roster.leaves_over(self.waiting()) {
-                self.roster.ring(wakes);
+            self.consumers.wake_for(count, wakes);
+            if self.consumers.has_listeners() && self.consumers.leaves_over(self.waiting()) {
+                self.consumers.ring(wakes);
             }
         }
     }
 
     /// See [`Topic::listen`](crate::Topic::listen).
     pub(crate) fn listen(&mut self, consumer: ConsumerId) -> bool {
-        let has_message = !self.is_paused && self.roster.leaves_over(self.waiting());
+        let has_message = !self.is_paused && self.consumers.leaves_over(self.waiting());
         if !has_message {
-            self.roster.listen(consumer);
+            self.consumers.listen(consumer);
         }
         has_message
     }
 
     pub(crate) fn add_consumer(&mut self, consumer: ConsumerSettings) {
-        self.roster.add(consumer);
+        self.consumers.add(consumer);
     }
 
     pub(crate) fn set_ready(&mut self, consumer: ConsumerId, rdy: u64) {
-        self.roster.set_ready(consumer, rdy);
+        self.consumers.set_ready(consumer, rdy);
     }
 
     /// Removes a consumer. Its messages are ready again at once.
     ///
     /// nsqd lets them time out, which only delays them.
     pub(crate) fn remove_consumer(&mut self, id: ConsumerId, wakes: &mut Wakes) -> bool {
-        let Some(returned) = self.roster.remove(id, &mut self.held) else { return false };
+        let Some(returned) = self.consumers.remove(id, &mut self.held) else { return false };
         self.is_dirty |= returned > 0;
         self.wake_for(returned, wakes);
         true
@@ -321,7 +321,7 @@ impl Channel {
         self.dying.clear();
         self.next_due = Moment::MAX;
         self.is_dirty = true;
-        self.roster.forget_in_flight(wakes);
+        self.consumers.forget_in_flight(wakes);
     }
 
     /// Moves the ends of all delays after a step of the wall clock.
@@ -350,7 +350,7 @@ impl Channel {
             global_count,
             is_paused: self.is_paused,
             latency: None,
-            consumers: self.roster.stats().collect(),
+            consumers: self.consumers.stats().collect(),
         }
     }
 
@@ -363,7 +363,7 @@ impl Channel {
             in_flight: self.held.in_flight().len() as u64,
             deferred: self.held.deferred_len() as u64,
             without_copies: self.unfinished().saturating_sub(copied.sum()),
-            consumers: self.roster.len() as u64,
+            consumers: self.consumers.len() as u64,
             received: self.counters.messages,
             finished: self.counters.finishes,
             overflowed: self.counters.dropped.overflow,
@@ -394,7 +394,7 @@ impl Channel {
 
     /// Checks that each message is in exactly one place. Debug builds do that at each checkpoint.
     fn assert_one_place(&self) {
-        let with_consumers: u64 = self.roster.stats().map(|(_, it)| it.in_flight_count).sum();
+        let with_consumers: u64 = self.consumers.stats().map(|(_, it)| it.in_flight_count).sum();
         let in_flight = self.held.in_flight().len() as u64;
         assert_eq!(with_consumers + self.dying.len() as u64, in_flight, "each has one owner");
         let records = BTreeSet::from_iter(self.held.iter().map(|(_, it)| (it.part, it.cursor.seq)));

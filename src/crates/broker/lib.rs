@@ -19,6 +19,7 @@ mod checkpoint;
 #[cfg(test)]
 mod choice_tests;
 mod clock;
+mod consumers;
 mod copied;
 mod copies;
 mod dead;
@@ -51,7 +52,6 @@ mod recovery;
 mod release;
 mod repair;
 mod retention;
-mod roster;
 mod seek;
 mod stats;
 mod steps;
@@ -65,10 +65,10 @@ mod watchers;
 #[cfg(test)]
 mod work_tests;
 
+pub use self::consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
 pub use self::copies::PartNews;
 pub use self::device::Waited;
 pub use self::recovery::{Missing, missing};
-pub use self::roster::{ConsumerId, ConsumerSettings, Locality, Signal};
 pub use self::stored::{FileTask, Loss, Notice, TopicOwner};
 pub use bounds::{BoundFigures, Dropped};
 pub use channel::Channel;

@@ -47,7 +47,7 @@ impl<D: Disk> Topic<D> {
         let Some(channel) = self.channels.get_mut(channel).filter(|_| !is_exiting) else {
             return Err(SubscribeError::Exiting);
         };
-        if consumers_max > 0 && channel.roster().len() >= consumers_max {
+        if consumers_max > 0 && channel.consumers().len() >= consumers_max {
             return Err(SubscribeError::TooManyConsumers(consumers_max));
         }
         channel.add_consumer(consumer);
@@ -64,7 +64,7 @@ impl<D: Disk> Topic<D> {
         let is_ephemeral =
             self.channels.get_key_value(channel).is_some_and(|it| it.0.is_ephemeral());
         let was_last = self.channels.get_mut(channel).is_some_and(|channel| {
-            channel.remove_consumer(consumer, wakes) && channel.roster().len() == 0
+            channel.remove_consumer(consumer, wakes) && channel.consumers().len() == 0
         });
         if !is_ephemeral || !was_last {
             return Unsubscribed::Stays;

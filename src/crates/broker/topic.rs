@@ -330,14 +330,14 @@ impl<D: Disk> Topic<D> {
             self.unsaved_names.1.remove(&name);
             self.unsaved_names.0.insert(name);
         }
-        Some(Deleted { consumers: channel.roster().signals().cloned().collect() })
+        Some(Deleted { consumers: channel.consumers().signals().cloned().collect() })
     }
 
     /// Refuses further publishes and subscriptions. The owner then deletes or stores the topic.
     pub fn exit(&mut self) -> Deleted {
         self.is_exiting = true;
         self.end_parts();
-        let signals = self.channels.values().flat_map(|channel| channel.roster().signals());
+        let signals = self.channels.values().flat_map(|channel| channel.consumers().signals());
         Deleted { consumers: signals.cloned().collect() }
     }
 

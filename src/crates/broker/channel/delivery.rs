@@ -10,12 +10,12 @@ use grapevine_storage::{Disk, Log, PartId, Record};
 use super::Channel;
 use crate::bounds::Cut;
 use crate::clock::{ClockSteps, Now};
+use crate::consumers::Consumer;
 use crate::dead::{LETTERS_MAX, NO_CONSUMER};
 use crate::in_flight::{Held, InFlightEntry, Turn};
 use crate::order::KeyCheck;
 use crate::part::Parts;
 use crate::reading::Reading;
-use crate::roster::Consumer;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
 
 /// What a message that is set aside counts in a pull, in bytes.
@@ -64,7 +64,7 @@ impl Channel {
     ) -> io::Result<Pulled> {
         let PullSource { parts, keeps_bodies, steps, keys } = source;
         self.expire(now, wakes);
-        let Some((mut taker, share)) = self.roster.begin_pull(consumer, self.waiting()) else {
+        let Some((mut taker, share)) = self.consumers.begin_pull(consumer, self.waiting()) else {
             return Ok(Pulled::default());
         };
         let room = if self.is_paused { 0 } else { taker.room() };
@@ -86,15 +86,15 @@ impl Channel {
         };
         let (count, fresh) = (filling.count, filling.fresh);
         let is_ready = !self.is_paused && taker.room() > 0;
-        let rank = self.roster.end_pull(taker, count);
+        let rank = self.consumers.end_pull(taker, count);
         result?;
         let left = self.waiting();
-        if left > 0 && !self.roster.has_woken() {
+        if left > 0 && !self.consumers.has_woken() {
             self.wake_for(left, wakes);
         }
-        let has_more = is_ready && self.roster.has_share(rank, left);
+        let has_more = is_ready && self.consumers.has_share(rank, left);
         if self.held.ready_len() == 0 {
-            self.roster.restore_ranks();
+            self.consumers.restore_ranks();
         }
         Ok(Pulled { count, fresh, has_more, is_ready })
     }
@@ -121,7 +121,7 @@ impl Channel {
     fn start(&mut self, mut held: Held, consumer: &mut Consumer, now: Now) -> u16 {
         held.attempts = held.attempts.wrapping_add(1);
         let attempts = held.attempts;
-        let deadline = self.roster.delivered(consumer, held.id, now);
+        let deadline = self.consumers.delivered(consumer, held.id, now);
         self.next_due = self.next_due.min(deadline);
         self.held.add_in_flight(InFlightEntry {
             held,

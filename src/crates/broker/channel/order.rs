@@ -158,7 +158,7 @@ impl Channel {
     /// Wakes consumers for what the channel can go on with, unless one is on its way.
     pub(crate) fn wake_for_free_keys(&mut self, wakes: &mut Wakes) {
         mutant!(P10, return);
-        if !self.roster.has_woken() && self.waiting() > 0 {
+        if !self.consumers.has_woken() && self.waiting() > 0 {
             self.wake_for(self.waiting(), wakes);
         }
     }
@@ -301,7 +301,7 @@ impl Channel {
             _ if self.dying.contains(&id) => return true,
             Some(by) => {
                 let taken = self.held.take(id, by);
-                self.roster.withdrawn(by, self.held.in_flight(), wakes);
+                self.consumers.withdrawn(by, self.held.in_flight(), wakes);
                 taken.ok()
             }
             None => {

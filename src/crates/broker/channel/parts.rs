@@ -157,7 +157,7 @@ impl Channel {
         for (id, by) in Vec::from_iter(of_part.map(|entry| (entry.held.id, entry.consumer))) {
             self.dying.remove(&id);
             if self.held.take(id, by).is_ok() {
-                self.roster.withdrawn(by, self.held.in_flight(), wakes);
+                self.consumers.withdrawn(by, self.held.in_flight(), wakes);
                 self.is_dirty = true;
             }
         }

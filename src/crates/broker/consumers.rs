@@ -16,7 +16,7 @@ use crate::{ConsumerStats, Wakes};
 
 /// All consumers of a channel. The line and the deadlines name only consumers that are here.
 #[derive(Default)]
-pub(crate) struct Roster {
+pub(crate) struct Consumers {
     consumers: BTreeMap<ConsumerId, Consumer>,
     line: Line,
     deadlines: Deadlines,
@@ -24,7 +24,7 @@ pub(crate) struct Roster {
     listeners: BTreeSet<ConsumerId>,
 }
 
-impl Roster {
+impl Consumers {
     pub(crate) fn len(&self) -> usize {
         self.consumers.len()
     }
