@@ -23,6 +23,7 @@ use super::startup::Startup;
 use super::tcp::client::Client;
 use super::topic::{Owner, QuickSyncs, Topic, full};
 use super::upkeep::active::ActiveTopics;
+use super::upkeep::checkpointer::for_each;
 use super::upkeep::clock_steps::ClockWatch;
 use super::upkeep::disk_space::Room;
 use super::upkeep::drain::Drain;
@@ -30,7 +31,6 @@ use super::upkeep::handles::Handles;
 use super::upkeep::health::{Health, Task};
 use super::upkeep::neighbours::Neighbours;
 use super::upkeep::policies::PolicyBook;
-use super::upkeep::storekeeper::for_each;
 use super::upkeep::timekeeper::Timekeeper;
 use crate::config::{Durability, ReplicasRule};
 

@@ -28,7 +28,7 @@ use super::tcp::client::Client;
 use super::tcp::upgrade::Tls;
 use super::upkeep::health::Task;
 use super::upkeep::policies::{self, PolicyFile};
-use super::upkeep::{alone, dead_letters, drain, neighbours, statsd, storekeeper};
+use super::upkeep::{alone, checkpointer, dead_letters, drain, neighbours, statsd};
 use super::{copies, http};
 use crate::config::Options;
 use crate::http_auth::HttpAuth;
@@ -332,7 +332,7 @@ fn keep(
         tasks.spawn(auth.watch());
     }
     tasks.spawn(Arc::clone(&registry.timekeeper).run(registry.clock()));
-    tasks.spawn(storekeeper::run(Arc::clone(registry)));
+    tasks.spawn(checkpointer::run(Arc::clone(registry)));
     if let Some(file) = policy_file {
         tasks.spawn(file.watch(Arc::clone(registry)));
     }
@@ -344,7 +344,7 @@ fn keep(
     tasks.spawn(copies::run(Arc::clone(registry), streams));
     tasks.spawn(copies::scrub(Arc::clone(registry)));
     if !registry.is_fsync {
-        tasks.spawn(storekeeper::run_syncs(Arc::clone(registry), sync_timeout));
+        tasks.spawn(checkpointer::run_syncs(Arc::clone(registry), sync_timeout));
     }
     tasks
 }

@@ -193,7 +193,7 @@ mod tests {
 
     use super::*;
     use crate::config::Durability;
-    use crate::node::upkeep::storekeeper;
+    use crate::node::upkeep::checkpointer;
     use crate::node::{Clock, ClusterLink, Registry, RegistryOptions, ReplicationOptions, Wake};
 
     const BY: ConsumerId = ConsumerId(1);
@@ -427,13 +427,13 @@ mod tests {
             topic.sync_now();
         }
         for _ in 0..2 * QUIET_ROUNDS_MAX {
-            storekeeper::round(&registry, false);
+            checkpointer::round(&registry, false);
         }
         assert_eq!((registry.active.list().len(), registry.backlog().unfinished), (0, 2_000));
 
         publish(&registry.existing_topic("t7#ephemeral").unwrap());
         assert!(registry.delete_topic("t8#ephemeral") && registry.delete_topic("t9#ephemeral"));
-        storekeeper::round(&registry, false);
+        checkpointer::round(&registry, false);
         assert_eq!((registry.active.list().len(), registry.backlog().unfinished), (1, 1_999));
     }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod active;
 pub(super) mod alone;
+pub(super) mod checkpointer;
 pub(super) mod clock_steps;
 pub(super) mod dead_letters;
 pub(super) mod disk_space;
@@ -12,7 +13,6 @@ pub(super) mod health;
 pub(super) mod neighbours;
 pub(super) mod policies;
 pub(super) mod statsd;
-pub(super) mod storekeeper;
 pub(super) mod timekeeper;
 
 use std::time::Duration;

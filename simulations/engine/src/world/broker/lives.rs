@@ -19,7 +19,7 @@ use crate::oracle::violation;
 use crate::plan::{DiskFate, DiskTrouble};
 use crate::world::{World, nanos};
 
-/// Time between checkpoints; see `src/node/upkeep/storekeeper.rs`.
+/// Time between checkpoints; see `src/node/upkeep/checkpointer.rs`.
 const ROUND: Duration = Duration::from_secs(1);
 
 /// `--sync-timeout`: nsqd's default.
