@@ -40,4 +40,4 @@ pub use topic::{StoreError, Stored, Topic};
 pub(crate) use upkeep::handles::process_limit;
 pub use upkeep::health::{Health, Task};
 pub(crate) use upkeep::policies::stored as stored_policies;
-pub use upkeep::timekeeper::Timekeeper;
+pub use upkeep::timer_task::TimerTask;

@@ -31,7 +31,7 @@ use super::upkeep::handles::Handles;
 use super::upkeep::health::{Health, Task};
 use super::upkeep::neighbours::Neighbours;
 use super::upkeep::policies::PolicyBook;
-use super::upkeep::timekeeper::Timekeeper;
+use super::upkeep::timer_task::TimerTask;
 use crate::config::{Durability, ReplicasRule};
 
 /// Options for the registry and its topics.
@@ -78,7 +78,7 @@ pub struct Registry {
     pub(crate) handles: Arc<Handles>,
     pub(crate) startup: Arc<Startup>,
     pub(crate) drain: Drain,
-    pub(crate) timekeeper: Arc<Timekeeper>,
+    pub(crate) timer_task: Arc<TimerTask>,
     pub(crate) cluster: ClusterLink,
     pub(crate) sync_every: u64,
     pub(crate) sync_wanted: Notify,
@@ -129,7 +129,7 @@ impl Registry {
             room: Room::default(),
             neighbours: Neighbours::default(),
             replication: Replication::new(cluster.handle().identity(), options.replication.clone()),
-            timekeeper: Arc::default(),
+            timer_task: Arc::default(),
             cluster,
             sync_every: options.sync_every,
             sync_wanted: Notify::new(),

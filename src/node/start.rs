@@ -331,7 +331,7 @@ fn keep(
     if let Some(auth) = auth {
         tasks.spawn(auth.watch());
     }
-    tasks.spawn(Arc::clone(&registry.timekeeper).run(registry.clock()));
+    tasks.spawn(Arc::clone(&registry.timer_task).run(registry.clock()));
     tasks.spawn(checkpointer::run(Arc::clone(registry)));
     if let Some(file) = policy_file {
         tasks.spawn(file.watch(Arc::clone(registry)));

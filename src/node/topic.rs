@@ -46,7 +46,7 @@ pub struct Topic {
     core: StoredTopic<DirDisk>,
     /// `None` for an ephemeral topic, which has no files.
     dir: Option<TopicDir>,
-    /// The earliest deadline that the timekeeper knows, in nanoseconds; `u64::MAX` for none.
+    /// The earliest deadline that the timer task knows, in nanoseconds; `u64::MAX` for none.
     scheduled: AtomicU64,
     /// As the broker's topic has it, for publishers that do not take the lock to ask.
     is_exiting: AtomicBool,
@@ -169,11 +169,11 @@ impl Topic {
     fn schedule(self: &Arc<Self>, due: Moment) {
         let before = self.scheduled.fetch_min(due.as_nanos(), Ordering::AcqRel);
         if due.as_nanos() < before {
-            self.registry.timekeeper.schedule(due, self);
+            self.registry.timer_task.schedule(due, self);
         }
     }
 
-    /// Handles timeouts and deferred messages that are due. The timekeeper calls this method.
+    /// Handles timeouts and deferred messages that are due. The timer task calls this method.
     pub(crate) fn expire(self: &Arc<Self>) {
         self.scheduled.store(u64::MAX, Ordering::Release);
         self.with(|core, now, wakes| core.expire(now, wakes));

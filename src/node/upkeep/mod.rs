@@ -13,7 +13,7 @@ pub(super) mod health;
 pub(super) mod neighbours;
 pub(super) mod policies;
 pub(super) mod statsd;
-pub(super) mod timekeeper;
+pub(super) mod timer_task;
 
 use std::time::Duration;
 

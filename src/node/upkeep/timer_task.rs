@@ -16,12 +16,12 @@ use crate::node::topic::Topic;
 ///
 /// A topic has an entry for its earliest deadline. An entry that comes too early costs one check.
 #[derive(Default)]
-pub struct Timekeeper {
+pub struct TimerTask {
     due: Mutex<BTreeMap<(Moment, u64), Weak<Topic>>>,
     changed: Notify,
 }
 
-impl Timekeeper {
+impl TimerTask {
     /// Schedules a check of `topic` for `due`.
     pub fn schedule(&self, due: Moment, topic: &Arc<Topic>) {
         let is_first = {
