@@ -94,7 +94,7 @@ pub(crate) struct Host {
     pub(crate) keys_busy_until: u64,
     pub(crate) publishers: Publishers,
     /// Work on copies that waits for the disk. All later outputs wait behind it.
-    pub(crate) wave: Vec<Vec<grapevine_replication::Output>>,
+    pub(crate) io_batch: Vec<Vec<grapevine_replication::Output>>,
     /// The finished messages in answers that wait behind other outputs.
     pub(crate) answers: BTreeMap<Chapter, wires::Done>,
     /// Answers that have come while outputs waited. They reach the topics behind those outputs.

@@ -194,7 +194,7 @@ pub struct BrokerPlan {
     /// `--drain-on-stop`: longest time in which a leaving node gives its messages to others.
     #[serde(default)]
     pub drain_on_stop: Duration,
-    /// Time that the disk takes for each wave of work on copies.
+    /// Time that the disk takes for each batch of work on copies.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     pub disk_delay: Duration,
     /// `--repair-after`.

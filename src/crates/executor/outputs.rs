@@ -12,7 +12,7 @@ use crate::places::Place;
 use crate::{Executor, Host, HostedTopic as _, Waiters as _};
 
 impl<H: Host> Executor<'_, H> {
-    /// Does a job of [`Replicator::wave`](grapevine_replication::Replicator::wave).
+    /// Does a job of [`Replicator::io_batch`](grapevine_replication::Replicator::io_batch).
     pub fn do_job(self, job: Vec<Output>) {
         match job.first() {
             Some(Output::Write { .. }) => self.write_all(&job),

@@ -44,12 +44,12 @@ mod replicator;
 mod salvage;
 
 pub use self::replicator::copy::Role;
+pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
 pub use self::replicator::order::{REPLICAS_MAX, WISHES_MAX, Wish};
 pub use self::replicator::publish::{TooFew, Wanted};
 pub use self::replicator::report::{DamageSummary, Figures, Holding, Report, Summary};
 pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
-pub use self::replicator::wave::WAVE_JOBS_MAX;
 pub use chapter::{Chapter, ChapterState, Claim};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use frame::{FrameError, HOLDERS_MAX, PIECE_BYTES_MAX, RANGES_MAX, answered_chapter};

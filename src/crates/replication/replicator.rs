@@ -14,6 +14,7 @@ pub(crate) mod hear;
 pub(crate) mod idle;
 #[cfg(test)]
 mod idle_tests;
+pub(crate) mod io_batch;
 pub(crate) mod leave;
 #[cfg(test)]
 mod model_tests;
@@ -28,7 +29,6 @@ pub(crate) mod ship;
 pub(crate) mod stream;
 pub(crate) mod tend;
 pub(crate) mod tried;
-pub(crate) mod wave;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -41,12 +41,12 @@ use self::copies::Copies;
 use self::copy::{Copy, Role};
 use self::diverge::Diverged;
 use self::idle::ActiveSet;
+use self::io_batch::IO_BATCH_JOBS_MAX;
 use self::order::{Orders, Wish};
 use self::report::Figures;
 use self::saving::Saving;
 use self::ship::Allowance;
 use self::stream::Stream;
-use self::wave::WAVE_JOBS_MAX;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
 
@@ -410,7 +410,7 @@ impl Replicator {
     }
 
     /// Saves the states that have changed and waited longest. Each costs a sync, and frames wait
-    /// behind them, so a round saves only as many as one wave takes. Files of finished records go
+    /// behind them, so a round saves only as many as one batch takes. Files of finished records go
     /// only after this.
     fn save_progress(&mut self, now: Moment) {
         let is_due = |copy: &Copy| {
@@ -420,7 +420,7 @@ impl Replicator {
         let due = self.active_copies().filter(|(_, copy)| is_due(copy));
         let mut due = Vec::from_iter(due.map(|(chapter, copy)| (copy.progress_saved, chapter)));
         due.sort_unstable();
-        let first = due.into_iter().take(WAVE_JOBS_MAX);
+        let first = due.into_iter().take(IO_BATCH_JOBS_MAX);
         for chapter in Vec::from_iter(first.map(|(_, chapter)| chapter.clone())) {
             if let Some(copy) = self.copies.get_mut(&chapter) {
                 copy.progress_saved = now;

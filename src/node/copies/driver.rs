@@ -8,7 +8,7 @@ use grapevine_executor::{
 };
 use grapevine_gossip::NodeId;
 use grapevine_net::task;
-use grapevine_replication::{Input, Output, WAVE_JOBS_MAX};
+use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Output};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -159,7 +159,7 @@ impl Driver {
         };
         let mut jobs = self.registry.executor().background_jobs(&topics).into_iter().peekable();
         while jobs.peek().is_some() {
-            self.side_by_side(jobs.by_ref().take(WAVE_JOBS_MAX).collect(), |it, job| {
+            self.side_by_side(jobs.by_ref().take(IO_BATCH_JOBS_MAX).collect(), |it, job| {
                 it.run_background_job(job)
             })
             .await;
@@ -190,7 +190,7 @@ impl Driver {
                 }
             };
             match output {
-                Some(output) if self.waits_for(&output) => self.carry_out_wave(output).await,
+                Some(output) if self.waits_for(&output) => self.carry_out_io_batch(output).await,
                 Some(output) => self.registry.executor().carry_out(output),
                 None => return,
             }
@@ -207,8 +207,8 @@ impl Driver {
 
     /// Carries out `first`, and beside it the work on other chapters' files. A device does many
     /// syncs in little more than the time of one.
-    async fn carry_out_wave(&self, first: Output) {
-        let jobs = self.replication().state.lock().core.wave(first, WAVE_JOBS_MAX);
+    async fn carry_out_io_batch(&self, first: Output) {
+        let jobs = self.replication().state.lock().core.io_batch(first, IO_BATCH_JOBS_MAX);
         self.side_by_side(jobs, |it, job| it.do_job(job)).await;
     }
 

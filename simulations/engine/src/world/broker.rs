@@ -84,8 +84,8 @@ pub(super) enum BrokerEvent {
     Operation { number: u32 },
     /// An operator ends a drain.
     EndDrain,
-    /// The disk has done a wave of work on copies.
-    WaveEnded,
+    /// The disk has done a batch of work on copies.
+    IoBatchEnded,
 }
 
 impl BrokerEvent {
@@ -107,7 +107,7 @@ impl BrokerEvent {
             Self::Frame { from, .. } => (76, from),
             Self::Lost { of } => (77, of),
             Self::Leaves { .. } => (78, 0),
-            Self::WaveEnded => (79, 0),
+            Self::IoBatchEnded => (79, 0),
             Self::Drained => (80, 0),
             Self::Rot { fault } => (81, fault),
             Self::Operation { number } => (82, number),
@@ -195,7 +195,7 @@ impl World<'_> {
             BrokerEvent::Rot { fault } => self.rot(b, fault),
             BrokerEvent::Operation { number } => self.operate(b, number)?,
             BrokerEvent::EndDrain => self.end_drain(b, index)?,
-            BrokerEvent::WaveEnded => self.wave_ended(b, index)?,
+            BrokerEvent::IoBatchEnded => self.io_batch_ended(b, index)?,
         }
         Ok(())
     }

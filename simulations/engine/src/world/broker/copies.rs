@@ -8,7 +8,7 @@ use grapevine_broker::Role;
 use grapevine_executor::{
     ALIVE_PERIOD, Executor, Host as _, MEMBERS_PERIOD, NEWS_PERIOD, SCRUB_PERIOD,
 };
-use grapevine_replication::{Input, Leaving, Output, WAVE_JOBS_MAX};
+use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output};
 
 use super::{BrokerEvent, Result, channels_for};
 use crate::broker::copies::places_in;
@@ -55,7 +55,7 @@ impl World<'_> {
     pub(super) fn begin_copies(&mut self, b: &mut Brokers, index: usize) -> Result {
         let (host, node) = (&mut b.hosts[index], &self.nodes[index]);
         (host.leaving, host.is_stopping) = (Leaving::No, false);
-        host.wave.clear();
+        host.io_batch.clear();
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
@@ -82,7 +82,7 @@ impl World<'_> {
             u128::from(number).is_multiple_of(period.as_millis() / NEWS_PERIOD.as_millis())
         };
         // As at a real node, no output is under way during background jobs.
-        let has_wave = !b.hosts[index].wave.is_empty();
+        let has_io_batch = !b.hosts[index].io_batch.is_empty();
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
             machine.replicas().stalls(machine.now().mono);
@@ -104,7 +104,7 @@ impl World<'_> {
             self.on_machine(b, index, |machine| {
                 let executor = Executor::new(machine);
                 executor.save_orders();
-                if !has_wave && !machine.replicator().has_work() {
+                if !has_io_batch && !machine.replicator().has_work() {
                     executor
                         .background_jobs(&machine.topics())
                         .into_iter()
@@ -118,7 +118,7 @@ impl World<'_> {
 
     /// Carries out all outputs of a broker's replicator, in order.
     pub(super) fn keep_copies(&mut self, b: &mut Brokers, index: usize) -> Result {
-        while b.hosts[index].wave.is_empty() {
+        while b.hosts[index].io_batch.is_empty() {
             let Some(mut replicator) = b.hosts[index].shell.as_ref().and_then(|it| it.replicator())
             else {
                 break;
@@ -138,14 +138,14 @@ impl World<'_> {
             };
             let is_file_work = output.is_file_work();
             let jobs = if is_file_work {
-                replicator.wave(output, WAVE_JOBS_MAX)
+                replicator.io_batch(output, IO_BATCH_JOBS_MAX)
             } else {
                 vec![vec![output]]
             };
             drop(replicator);
             if is_file_work && !b.plan.disk_delay.is_zero() {
-                b.hosts[index].wave = jobs;
-                self.broker_later(b.plan.disk_delay, index, BrokerEvent::WaveEnded);
+                b.hosts[index].io_batch = jobs;
+                self.broker_later(b.plan.disk_delay, index, BrokerEvent::IoBatchEnded);
             } else {
                 self.do_jobs(b, index, jobs)?;
             }
@@ -166,13 +166,13 @@ impl World<'_> {
     }
 
     /// Carries out the work that has waited for the disk, and goes on.
-    pub(super) fn wave_ended(&mut self, b: &mut Brokers, index: usize) -> Result {
-        let jobs = std::mem::take(&mut b.hosts[index].wave);
+    pub(super) fn io_batch_ended(&mut self, b: &mut Brokers, index: usize) -> Result {
+        let jobs = std::mem::take(&mut b.hosts[index].io_batch);
         self.do_jobs(b, index, jobs)?;
         self.keep_copies(b, index)
     }
 
-    /// The jobs of a wave run side by side, so any may end first. The last ones do here, because
+    /// The jobs of a batch run side by side, so any may end first. The last ones do here, because
     /// the order of their chapters would hide mistakes.
     fn do_jobs(&mut self, b: &mut Brokers, index: usize, jobs: Vec<Vec<Output>>) -> Result {
         jobs.into_iter().rev().try_for_each(|job| self.do_job(b, index, job))

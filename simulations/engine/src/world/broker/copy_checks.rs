@@ -41,8 +41,8 @@ impl World<'_> {
             );
             return Err(violation("Q4", "dead-letters", index, what));
         }
-        // Outputs keep their order, so the topic hears the core's news after a wave of disk work.
-        let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].wave.is_empty());
+        // Outputs keep their order, so the topic hears the core's news after a batch of disk work.
+        let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].io_batch.is_empty());
         // A restored process ends the move that it had begun, whatever it hears of the old place.
         let repeats_move =
             b.reused_ids.contains(&self.nodes[index].id) && b.copies.was_moved(message.number);
@@ -109,7 +109,7 @@ impl World<'_> {
         let reports = shell.replicator().map(|replicator| replicator.report()).unwrap_or_default();
         let is_held_back = shell.topic(topic).is_none_or(|topic| topic.lock().is_paused());
         let is_held_up = !shell.resting(topic).is_empty()
-            || !host.wave.is_empty()
+            || !host.io_batch.is_empty()
             || reports.iter().any(|report| report.is_suspended || report.damaged > 0)
             || self.now < host.keys_busy_until
             // The rule cannot tell which damage the broker has met so far.

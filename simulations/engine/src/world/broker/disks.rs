@@ -101,7 +101,7 @@ impl World<'_> {
         }
         host.shell = snapshot.shell.take();
         host.store = std::mem::take(&mut snapshot.store);
-        host.wave = std::mem::take(&mut snapshot.wave);
+        host.io_batch = std::mem::take(&mut snapshot.io_batch);
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
@@ -109,7 +109,7 @@ impl World<'_> {
         b.disk_changed(index, &before, &after);
         b.ledger.crashed(index, Survival::Unknown);
         b.reused_ids.push(self.nodes[index].id);
-        self.broker_later(Duration::ZERO, index, BrokerEvent::WaveEnded);
+        self.broker_later(Duration::ZERO, index, BrokerEvent::IoBatchEnded);
         for other in (0..self.nodes.len()).filter(|other| *other != index) {
             self.broker_later(RESET_AFTER, index, BrokerEvent::Lost { of: other as u32 });
         }

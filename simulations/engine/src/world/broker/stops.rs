@@ -67,7 +67,7 @@ impl World<'_> {
         let mut is_over = self.now >= u64::from(since) * NS_PER_MS + nanos(HAND_OVER_MAX);
         self.with_brokers(|world, b| {
             let is_done = world.on_machine(b, index, |it| Executor::new(it).is_handed_over());
-            is_over |= is_done != Some(false) && b.hosts[index].wave.is_empty();
+            is_over |= is_done != Some(false) && b.hosts[index].io_batch.is_empty();
             if is_over {
                 world.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
                 // What the node could not hand over fails over, as after a crash.

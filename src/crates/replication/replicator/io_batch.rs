@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{Chapter, Output, Replicator};
 
 /// Most chapters whose files a node works on at once. Each takes a thread and a file handle.
-pub const WAVE_JOBS_MAX: usize = 64;
+pub const IO_BATCH_JOBS_MAX: usize = 64;
 
 impl Output {
     /// Whether this output changes or loads the files of a chapter.
@@ -67,7 +67,7 @@ impl Replicator {
     ///
     /// Each of at most `jobs_max` jobs is for another chapter. A job is one output, or writes in a
     /// row, which one sync can serve.
-    pub fn wave(&mut self, first: Output, jobs_max: usize) -> Vec<Vec<Output>> {
+    pub fn io_batch(&mut self, first: Output, jobs_max: usize) -> Vec<Vec<Output>> {
         let Some(chapter) = first.chapter().cloned() else { return vec![vec![first]] };
         let (mut jobs, mut closed) = (BTreeMap::from([(chapter, vec![first])]), BTreeSet::new());
         // A newer state may pass the outputs that only read.
@@ -112,7 +112,7 @@ mod tests {
     use crate::Config;
 
     #[test]
-    fn a_wave_has_the_next_work_of_each_chapter_and_leaves_the_rest_in_order() {
+    fn a_batch_has_the_next_work_of_each_chapter_and_leaves_the_rest_in_order() {
         let topic = TopicName::new("t").unwrap();
         let chapter =
             |number| Chapter { topic: topic.clone(), writer: NodeId(1), epoch: 1, number };
@@ -126,7 +126,7 @@ mod tests {
             (|| Output::Send { to: NodeId(2), frame: vec![] }, || Output::End(chapter(3)));
         let mut core = Replicator::new(NodeId(1), 1, Config::default());
         core.outputs.extend([send(), save(1), save(2), end(), save(3), save(4), save(5)]);
-        assert_eq!(core.wave(save(1), 3), [[save(1)], [save(2)], [save(4)]]);
+        assert_eq!(core.io_batch(save(1), 3), [[save(1)], [save(2)], [save(4)]]);
         assert_eq!(core.outputs, [send(), save(1), end(), save(3), save(5)]);
     }
 }
