@@ -184,7 +184,7 @@ fn a_message_survives_its_node_and_comes_to_whoever_asks_first() {
 }
 
 #[test]
-fn new_channels_share_a_chapter_and_get_only_later_messages_from_its_keeper() {
+fn new_channels_share_a_chapter_and_get_only_later_messages_from_its_replica() {
     if is_reference() {
         return;
     }

@@ -83,12 +83,12 @@ fn a_damaged_message_is_skipped_and_comes_when_a_node_with_a_replica_returns() {
         return;
     }
     let mut cluster = killed_pair();
-    let keeper = &mut cluster.nodes[1];
-    damage(keeper, "message 07");
-    keeper.launch();
+    let replica = &mut cluster.nodes[1];
+    damage(replica, "message 07");
+    replica.launch();
     let mut others = bodies();
     let damaged = BTreeSet::from_iter(others.take("message 07"));
-    assert_eq!(take_all_of_channel("t", "c", &[keeper], others), 0);
+    assert_eq!(take_all_of_channel("t", "c", &[replica], others), 0);
     cluster.nodes[0].launch();
     take_all_of_channel("t", "c", &Vec::from_iter(&cluster.nodes), damaged);
 }
@@ -113,12 +113,12 @@ fn the_scrub_repairs_a_replica_that_nobody_reads() {
         return;
     }
     let cluster = pair();
-    let keeper = &cluster.nodes[1];
-    damage(keeper, "message 07");
+    let replica = &cluster.nodes[1];
+    damage(replica, "message 07");
     eventually(Duration::from_secs(30), "the message is repaired", || {
-        keeper.get("/metrics").text().contains("grapevine_replica_repaired_messages_total 1")
+        replica.get("/metrics").text().contains("grapevine_replica_repaired_messages_total 1")
     });
-    assert!(position(keeper, "message 07").is_some());
+    assert!(position(replica, "message 07").is_some());
 }
 
 #[test]
@@ -142,22 +142,22 @@ fn a_return_of_dead_letters_keeps_a_damaged_one_for_the_absent_node_that_has_it(
         return;
     }
     let mut cluster = Cluster::with(2, &FLAGS);
-    let [writer, keeper] = &mut cluster.nodes[..] else { unreachable!() };
+    let [writer, replica] = &mut cluster.nodes[..] else { unreachable!() };
     wait_for_copies(writer, "first");
     writer.create_channel("t", "c");
     writer.post_ok("/mpub?topic=t.c.dead", Vec::from_iter(bodies()).join("\n").as_bytes());
     eventually(Duration::from_secs(10), "both nodes have the letters", || {
-        keeper.get("/replicas?topic=t.c.dead").json()["chapters"][0]["messages"] == 50
+        replica.get("/replicas?topic=t.c.dead").json()["chapters"][0]["messages"] == 50
     });
-    keeper.kill();
+    replica.kill();
     damage(writer, "message 07");
     let says = |text| writer.get("/health/report").text().contains(text);
     eventually(Duration::from_secs(30), "it is skipped", || says("wait for an absent node"));
     assert_eq!(writer.post("/dead/return?topic=t&channel=c", b"").status, 200);
-    keeper.launch();
+    replica.launch();
     eventually(Duration::from_secs(30), "it is repaired", || !says("damaged message"));
     assert_eq!(writer.post("/dead/return?topic=t&channel=c", b"").status, 200);
-    take_all_of_channel("t", "c", &[writer, keeper], bodies());
+    take_all_of_channel("t", "c", &[writer, replica], bodies());
 }
 
 #[test]

@@ -137,7 +137,7 @@ fn a_moved_message_is_found_half_converted_and_after_the_way_back() {
 }
 
 #[test]
-fn copies_of_format_1_are_served_by_their_writer_and_by_their_keeper() {
+fn copies_of_format_1_are_served_by_their_writer_and_by_their_replica() {
     if is_reference() {
         return;
     }
@@ -154,7 +154,7 @@ fn copies_of_format_1_are_served_by_their_writer_and_by_their_keeper() {
         }
         eventually(TAKEOVER_MAX, "the backlog", || node.channel_stats("p", "c")["depth"] == 10);
         has(&node, "p", "c", (0..10).map(|number| number.to_string()), 0);
-        // A keeper has the delay of a requeued message only in memory.
+        // An in-sync replica has the delay of a requeued message only in memory.
         let left = (4..10).chain((!is_writer).then_some(0));
         has(&node, "t", "c", left.map(|number| number.to_string()), 0);
         assert_eq!(node.channel_stats("t", "c")["deferred_count"], u64::from(is_writer), "{name}");

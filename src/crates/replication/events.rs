@@ -15,7 +15,7 @@ use crate::salvage::{SalvageJob, Salvaged};
 /// Periods and limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// `-replication-timeout`: how long publishers wait for a keeper that stores nothing.
+    /// `-replication-timeout`: how long publishers wait for an in-sync replica that stores nothing.
     pub replication_timeout: Duration,
     /// `-takeover-after`: how long holders wait for a lost server before one of them takes over.
     pub takeover_after: Duration,

@@ -6,7 +6,7 @@
 //! late or lost one does no harm, and there is no vote.
 //!
 //! ```text
-//!  publisher -> Input::Appended -> Output::Read -> Input::Read -> frames -> the keepers
+//!  publisher -> Input::Appended -> Output::Read -> Input::Read -> frames -> the in-sync replicas
 //!  Output::Acknowledge <- "stored" <-------------------------------- Output::Write, Input::Written
 //!  consumer's FIN -> Input::Finished -> "state" -> the holders, which free their disks
 //!  a server is gone -> a holder claims, asks all members, then Output::Serve

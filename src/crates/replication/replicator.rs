@@ -96,7 +96,7 @@ pub struct Replicator {
 /// Time between two rounds over the active copies.
 const TEND_PERIOD: Duration = Duration::from_secs(1);
 
-/// Time after which changes are sent to other nodes, and late keepers are noticed.
+/// Time after which changes are sent to other nodes, and late in-sync replicas are noticed.
 const TELL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Time after which a chapter is given to consumers again, if that has failed.

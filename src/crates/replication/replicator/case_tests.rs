@@ -17,7 +17,7 @@ use crate::{
 
 const NOW: Moment = Moment(1_000_000_000);
 const WRITER: NodeId = NodeId(1);
-const KEEPER: NodeId = NodeId(2);
+const REPLICA: NodeId = NodeId(2);
 const RECORD_BYTES: u64 = 40;
 
 fn cursor(seq: u64) -> Cursor {
@@ -37,7 +37,7 @@ fn first_after_hello(core: &mut Replicator) -> Option<Output> {
 /// Two nodes with a stream. One writes a chapter, the other keeps a copy.
 struct Pair {
     writer: Replicator,
-    keeper: Replicator,
+    replica: Replicator,
     chapter: Chapter,
 }
 
@@ -54,25 +54,25 @@ impl Pair {
             core.handle(NOW, Input::Opened { node: other, epoch: 1 });
             core
         };
-        let (mut writer, keeper) = (core(WRITER, KEEPER), core(KEEPER, WRITER));
+        let (mut writer, replica) = (core(WRITER, REPLICA), core(REPLICA, WRITER));
         let (topic, channel) = (TopicName::new("t").unwrap(), ChannelName::new("c").unwrap());
         let wanted = Wanted { replicas: 2, min: 1 };
         let chapter =
             writer.begin(NOW, &topic, (&BTreeSet::from([channel]), false), wanted).unwrap();
-        Self { writer, keeper, chapter }
+        Self { writer, replica, chapter }
     }
 
     /// Two nodes with a complete copy of `end` records each.
     fn with_records(end: u64) -> Self {
         let mut pair = Self::new();
         pair.append(end);
-        pair.writes_of_keeper();
+        pair.writes_of_replica();
         pair.has_written(end, true);
-        pair.writes_of_keeper();
+        pair.writes_of_replica();
         pair
     }
 
-    /// The writer appends records up to `end`, and the keeper hears of them.
+    /// The writer appends records up to `end`, and the in-sync replica hears of them.
     fn append(&mut self, end: u64) {
         self.append_without(0, end);
     }
@@ -94,28 +94,28 @@ impl Pair {
                     self.writer.handle(NOW, Input::Read { chapter: &chapter, to, from, records });
                 }
                 Output::Send { frame, .. } => {
-                    self.keeper.handle(NOW, Input::Frame { from: WRITER, bytes: &frame });
+                    self.replica.handle(NOW, Input::Frame { from: WRITER, bytes: &frame });
                 }
                 _ => {}
             }
         }
     }
 
-    /// Carries out what the keeper wants, except for writes of records. Returns the place of each:
-    /// where the log must end, and the records.
-    fn writes_of_keeper(&mut self) -> Vec<(u64, u64, u64)> {
+    /// Carries out what the in-sync replica wants, except for writes of records. Returns the place
+    /// of each: where the log must end, and the records.
+    fn writes_of_replica(&mut self) -> Vec<(u64, u64, u64)> {
         let mut writes = Vec::new();
-        while let Some(output) = self.keeper.poll() {
+        while let Some(output) = self.replica.poll() {
             match output {
                 Output::Save { chapter, version, .. } => {
-                    self.keeper
+                    self.replica
                         .handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: true });
                 }
                 Output::Write { after, span, .. } => {
                     writes.push((after.seq, span.first.seq, span.end.seq));
                 }
                 Output::Send { frame, .. } => {
-                    self.writer.handle(NOW, Input::Frame { from: KEEPER, bytes: &frame });
+                    self.writer.handle(NOW, Input::Frame { from: REPLICA, bytes: &frame });
                 }
                 _ => {}
             }
@@ -125,12 +125,12 @@ impl Pair {
 
     fn has_written(&mut self, end: u64, is_written: bool) {
         let (chapter, end) = (&self.chapter, cursor(end));
-        self.keeper.handle(NOW, Input::Written { chapter, from: WRITER, end, is_written });
+        self.replica.handle(NOW, Input::Written { chapter, from: WRITER, end, is_written });
     }
 
-    /// Records that the keeper has, as the writer knows.
-    fn records_at_keeper(&self) -> Option<u64> {
-        self.writer.report()[0].holders[&KEEPER].records
+    /// Records that the in-sync replica has, as the writer knows.
+    fn records_at_replica(&self) -> Option<u64> {
+        self.writer.report()[0].holders[&REPLICA].records
     }
 }
 
@@ -139,26 +139,26 @@ fn a_write_that_fails_is_no_reason_to_leave_a_hole() {
     let mut pair = Pair::new();
     pair.append(3);
     pair.append(5);
-    assert_eq!(pair.writes_of_keeper(), [(0, 0, 3), (3, 3, 5)], "each follows the one before");
+    assert_eq!(pair.writes_of_replica(), [(0, 0, 3), (3, 3, 5)], "each follows the one before");
     pair.has_written(0, false);
     pair.has_written(0, false); // its log does not end at 3
-    assert_eq!(pair.writes_of_keeper(), []);
-    assert_eq!(pair.records_at_keeper(), Some(0));
+    assert_eq!(pair.writes_of_replica(), []);
+    assert_eq!(pair.records_at_replica(), Some(0));
 }
 
 #[test]
 fn no_record_counts_while_the_state_of_its_copy_cannot_be_saved() {
     let mut pair = Pair::new();
     pair.append(3);
-    let Some(Output::Save { chapter, version, .. }) = first_after_hello(&mut pair.keeper) else {
+    let Some(Output::Save { chapter, version, .. }) = first_after_hello(&mut pair.replica) else {
         panic!("a copy begins with its state");
     };
-    pair.keeper.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
-    assert_eq!(pair.writes_of_keeper(), []);
-    assert_eq!(pair.records_at_keeper(), Some(0));
+    pair.replica.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
+    assert_eq!(pair.writes_of_replica(), []);
+    assert_eq!(pair.records_at_replica(), Some(0));
 
-    pair.keeper.handle(NOW + Duration::from_secs(1), Input::Wake);
-    let mut outputs = std::iter::from_fn(|| pair.keeper.poll());
+    pair.replica.handle(NOW + Duration::from_secs(1), Input::Wake);
+    let mut outputs = std::iter::from_fn(|| pair.replica.poll());
     assert!(outputs.any(|output| matches!(output, Output::Save { is_durable: true, .. })));
 }
 
@@ -170,7 +170,7 @@ fn a_publisher_without_any_copy_is_refused() {
     };
     pair.writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(1) });
     pair.writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
-    pair.writer.handle(NOW + Duration::from_secs(2), Input::Lost(KEEPER));
+    pair.writer.handle(NOW + Duration::from_secs(2), Input::Lost(REPLICA));
     let settled = std::iter::from_fn(|| pair.writer.poll()).find_map(|output| match output {
         Output::Acknowledge { copies, .. } => Some(copies),
         _ => None,
@@ -185,25 +185,25 @@ fn a_chapter_that_could_not_be_served_is_served_later() {
         core.handle(at, Input::Wake);
         std::iter::from_fn(|| core.poll()).any(|output| matches!(output, Output::Serve { .. }))
     };
-    pair.keeper.handle(NOW, Input::Lost(WRITER));
-    pair.keeper.handle(NOW, Input::Members(Vec::new()));
+    pair.replica.handle(NOW, Input::Lost(WRITER));
+    pair.replica.handle(NOW, Input::Members(Vec::new()));
     let mut now = NOW;
-    while !serves(&mut pair.keeper, now) {
+    while !serves(&mut pair.replica, now) {
         now = now + Duration::from_secs(1);
         assert!(now < NOW + Duration::from_secs(60), "nobody else has a copy");
     }
-    pair.keeper.handle(now, Input::NotServed(&pair.chapter));
-    assert!(!serves(&mut pair.keeper, now + Duration::from_secs(1)));
-    assert!(serves(&mut pair.keeper, now + Duration::from_secs(11)));
+    pair.replica.handle(now, Input::NotServed(&pair.chapter));
+    assert!(!serves(&mut pair.replica, now + Duration::from_secs(1)));
+    assert!(serves(&mut pair.replica, now + Duration::from_secs(11)));
 }
 
 #[test]
 fn records_that_were_refused_are_not_sent_again_at_once() {
     let mut pair = Pair::new();
     pair.append(3);
-    assert_eq!(pair.writes_of_keeper(), [(0, 0, 3)]);
+    assert_eq!(pair.writes_of_replica(), [(0, 0, 3)]);
     pair.has_written(0, false);
-    assert_eq!(pair.writes_of_keeper(), []);
+    assert_eq!(pair.writes_of_replica(), []);
     let reads = |core: &mut Replicator| {
         std::iter::from_fn(|| core.poll()).filter(|it| matches!(it, Output::Read { .. })).count()
     };
@@ -215,29 +215,29 @@ fn records_that_were_refused_are_not_sent_again_at_once() {
 #[test]
 fn the_chapters_of_a_host_without_power_are_served_although_its_stream_looks_open() {
     let mut pair = Pair::with_records(3);
-    pair.keeper.handle(NOW, Input::Members(Vec::new()));
+    pair.replica.handle(NOW, Input::Members(Vec::new()));
     let mut seen = Vec::new();
     for second in 0..30 {
-        pair.keeper.handle(NOW + Duration::from_secs(second), Input::Wake);
-        for output in std::iter::from_fn(|| pair.keeper.poll()) {
+        pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
+        for output in std::iter::from_fn(|| pair.replica.poll()) {
             match output {
                 Output::HangUp(node) => seen.push((second, node)),
-                Output::Serve { .. } => seen.push((second, KEEPER)),
+                Output::Serve { .. } => seen.push((second, REPLICA)),
                 _ => {}
             }
         }
     }
-    let [(left, WRITER), (served, KEEPER)] = seen[..] else { panic!("{seen:?}") };
+    let [(left, WRITER), (served, REPLICA)] = seen[..] else { panic!("{seen:?}") };
     assert!(left <= 5 && served <= left + 12, "{seen:?}");
 }
 
 #[test]
 fn an_old_copy_is_served_only_if_an_operator_says_so() {
-    let mut core = Replicator::new(KEEPER, 2, Config::default());
+    let mut core = Replicator::new(REPLICA, 2, Config::default());
     let topic = TopicName::new("t").unwrap();
-    let chapter = Chapter { topic, writer: KEEPER, epoch: 1, number: 1 };
+    let chapter = Chapter { topic, writer: REPLICA, epoch: 1, number: 1 };
     let mut state = ChapterState { replicas: 2, ..ChapterState::default() };
-    state.claim.node = KEEPER;
+    state.claim.node = REPLICA;
     state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
     let found = Input::Found { chapter, state, end: cursor(3), is_old: true };
     core.handle(NOW, found);
@@ -248,7 +248,7 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
     };
     assert!((0..100).all(|second| !serves(&mut core, second)));
     assert!(core.report()[0].is_old);
-    core.handle(NOW + Duration::from_secs(100), Input::Dead(KEEPER));
+    core.handle(NOW + Duration::from_secs(100), Input::Dead(REPLICA));
     assert!(serves(&mut core, 101));
 }
 
@@ -262,11 +262,11 @@ fn the_next_server_knows_how_often_messages_were_tried() {
     pair.writer.handle(NOW + Duration::from_secs(2), Input::Wake);
     pair.append(3);
 
-    pair.keeper.handle(NOW, Input::Lost(WRITER));
-    pair.keeper.handle(NOW, Input::Members(Vec::new()));
+    pair.replica.handle(NOW, Input::Lost(WRITER));
+    pair.replica.handle(NOW, Input::Members(Vec::new()));
     let served = (0..60).find_map(|second| {
-        pair.keeper.handle(NOW + Duration::from_secs(second), Input::Wake);
-        std::iter::from_fn(|| pair.keeper.poll()).find_map(|output| match output {
+        pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
+        std::iter::from_fn(|| pair.replica.poll()).find_map(|output| match output {
             Output::Serve { tries, .. } => Some(tries),
             _ => None,
         })
@@ -282,14 +282,14 @@ fn every_node_follows_the_greatest_wish_also_one_that_was_away() {
     for (wish, follows) in [(wish(7, 3), 3), (wish(6, 1), 3), (wish(8, 1), 1)] {
         pair.writer.handle(NOW, Input::Wish { topic: &topic, wish });
         pair.append(0);
-        assert_eq!(pair.keeper.wish(&topic).map(|wish| wish.replicas), Some(follows));
+        assert_eq!(pair.replica.wish(&topic).map(|wish| wish.replicas), Some(follows));
         assert_eq!(pair.writer.report()[0].replicas, usize::from(follows));
     }
-    pair.keeper = Replicator::new(KEEPER, 2, Config::default());
-    pair.keeper.handle(NOW, Input::Opened { node: WRITER, epoch: 1 });
-    pair.writer.handle(NOW, Input::Opened { node: KEEPER, epoch: 2 });
+    pair.replica = Replicator::new(REPLICA, 2, Config::default());
+    pair.replica.handle(NOW, Input::Opened { node: WRITER, epoch: 1 });
+    pair.writer.handle(NOW, Input::Opened { node: REPLICA, epoch: 2 });
     pair.append(0);
-    assert_eq!(pair.keeper.wish(&topic), Some(wish(8, 1)));
+    assert_eq!(pair.replica.wish(&topic), Some(wish(8, 1)));
 }
 
 #[test]
@@ -318,11 +318,11 @@ fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64
 fn a_copy_stays_while_only_it_knows_what_is_finished() {
     let is_kept = || {
         let mut pair = Pair::with_records(3);
-        // The keeper has served before, and a consumer finishes what it still had in hand.
-        finish(&mut pair.keeper, &pair.chapter, 0..1);
-        pair.writer.say(NOW, KEEPER, &pair.chapter, Kind::Drop);
+        // The in-sync replica has served before, and a consumer finishes what it still had in hand.
+        finish(&mut pair.replica, &pair.chapter, 0..1);
+        pair.writer.say(NOW, REPLICA, &pair.chapter, Kind::Drop);
         pair.append(3);
-        !std::iter::from_fn(|| pair.keeper.poll()).any(|it| matches!(it, Output::Remove(_)))
+        !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
     };
     check(is_kept, Mutant::C09);
 }
@@ -334,7 +334,7 @@ fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
         finish(&mut pair.writer, &pair.chapter, 1..5);
         pair.append_without(5, 6);
         let mut saved = ChapterState::default();
-        while let Some(output) = pair.keeper.poll() {
+        while let Some(output) = pair.replica.poll() {
             match output {
                 Output::Save { state, .. } => saved = ChapterState::decode(&state).unwrap(),
                 Output::Write { span, .. } => {
@@ -353,7 +353,7 @@ fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
 fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
     let is_kept = || {
         let mut pair = Pair::new();
-        pair.append(3); // the keeper answers nothing yet
+        pair.append(3); // the in-sync replica answers nothing yet
         finish(&mut pair.writer, &pair.chapter, 0..3);
         pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(3) });
         pair.append(3);
@@ -377,12 +377,12 @@ fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
 }
 
 #[test]
-fn publishers_do_not_wait_for_a_keeper_that_goes_after_the_chapter_has_ended() {
+fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() {
     const THIRD: NodeId = NodeId(3);
     let mut pair = Pair::new();
     let (writer, chapter) = (&mut pair.writer, pair.chapter.clone());
-    let (keeper, third) = (member(KEEPER), member(THIRD));
-    writer.handle(NOW, Input::Members(vec![keeper, third]));
+    let (replica, third) = (member(REPLICA), member(THIRD));
+    writer.handle(NOW, Input::Members(vec![replica, third]));
     writer.handle(NOW, Input::Opened { node: THIRD, epoch: 1 });
     let mut settled = Vec::new();
     let mut carry_out = |writer: &mut Replicator, now: Moment| {
@@ -401,7 +401,7 @@ fn publishers_do_not_wait_for_a_keeper_that_goes_after_the_chapter_has_ended() {
         settled.len()
     };
     carry_out(writer, NOW);
-    // A message on its way to the keeper, which says goodbye. Then its stream ends.
+    // A message on its way to the in-sync replica, which says goodbye. Then its stream ends.
     let now = NOW + Duration::from_secs(5);
     writer.handle(now, Input::Appended { chapter: &chapter, end: cursor(1) });
     carry_out(writer, now);
@@ -409,7 +409,7 @@ fn publishers_do_not_wait_for_a_keeper_that_goes_after_the_chapter_has_ended() {
     writer.handle(now, Input::Wake);
     carry_out(writer, now);
     let now = now + Duration::from_millis(300);
-    writer.handle(now, Input::Lost(KEEPER));
+    writer.handle(now, Input::Lost(REPLICA));
     carry_out(writer, now);
     for tenth in 1..100 {
         let now = now + Duration::from_millis(100 * tenth);
@@ -423,14 +423,14 @@ fn publishers_do_not_wait_for_a_keeper_that_goes_after_the_chapter_has_ended() {
 }
 
 #[test]
-fn a_keeper_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
+fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
     let mut pair = Pair::new();
     let (writer, first) = (&mut pair.writer, pair.chapter.clone());
     let (topic, wanted) = (TopicName::new("other").unwrap(), Wanted { replicas: 2, min: 1 });
     let second = writer.begin(NOW, &topic, (&Default::default(), true), wanted).unwrap();
     let members = |is_suspect| {
         Input::Members(
-            [KEEPER, NodeId(3)].map(|node| Member { is_suspect, ..member(node) }).to_vec(),
+            [REPLICA, NodeId(3)].map(|node| Member { is_suspect, ..member(node) }).to_vec(),
         )
     };
     writer.handle(NOW, members(false));
@@ -464,15 +464,15 @@ fn a_keeper_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
 }
 
 #[test]
-fn a_keeper_syncs_a_new_channel_before_it_writes_later_records() {
+fn a_replica_syncs_a_new_channel_before_it_writes_later_records() {
     let (mut pair, new) = (Pair::with_records(2), ChannelName::new("new").unwrap());
     assert!(pair.writer.list(NOW, &pair.chapter, &new, 2));
     pair.append(3);
-    let Some(Output::Save { state, is_durable: true, .. }) = pair.keeper.poll() else {
+    let Some(Output::Save { state, is_durable: true, .. }) = pair.replica.poll() else {
         panic!("the state comes first");
     };
     assert_eq!(ChapterState::decode(&state).unwrap().channels[&new], Ranges::below(2));
-    assert_eq!(pair.writes_of_keeper(), [(2, 2, 3)]);
+    assert_eq!(pair.writes_of_replica(), [(2, 2, 3)]);
 }
 
 #[test]

@@ -48,13 +48,13 @@ impl Replicator {
                 && !self.is_silent(*node)
                 && oldest.is_whole_at(*node)
         };
-        let healthy = oldest.keepers.iter().copied().filter(is_healthy);
+        let healthy = oldest.in_sync.iter().copied().filter(is_healthy);
         healthy.take(replicas.saturating_sub(1)).collect()
     }
 
     /// Whether the in-sync replicas of a chapter lack one that it should follow.
     pub(super) fn is_apart(&self, now: Moment, chapter: &Chapter, copy: &Copy) -> bool {
         let followed = self.replicas_to_follow(now, chapter, self.replicas_of(chapter, copy));
-        followed.iter().any(|node| !copy.keepers.contains(node))
+        followed.iter().any(|node| !copy.in_sync.contains(node))
     }
 }

@@ -76,7 +76,7 @@ pub(super) struct Copy {
     /// When this copy began, or was found on the disk.
     pub(super) began: Moment,
     /// The other nodes that should have copies. Publishers wait for these.
-    pub(super) keepers: Vec<NodeId>,
+    pub(super) in_sync: Vec<NodeId>,
     /// While this node leaves and no replica is complete: the one exempt from `-repair-rate`.
     pub(super) successor: Option<NodeId>,
     /// Publishers of records below this one know the number of copies.
@@ -157,7 +157,7 @@ impl Copy {
             is_ending: false,
             min: 1,
             began: now,
-            keepers: Vec::new(),
+            in_sync: Vec::new(),
             successor: None,
             settled: end.seq,
             claimed: now,
@@ -286,7 +286,7 @@ impl Copy {
         debug_assert!(is_mine || !self.is_written, "a chapter has one writer");
         debug_assert!(is_mine || self.shipped.is_none(), "only the writer has the original");
         debug_assert!(self.role == Role::Serving || self.handover == Handover::default());
-        debug_assert!(self.keepers.iter().all(|node| self.state.holders.contains(node)));
+        debug_assert!(self.in_sync.iter().all(|node| self.state.holders.contains(node)));
     }
 
     /// Whether this copy can go, as its state's file says.

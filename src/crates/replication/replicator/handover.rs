@@ -230,11 +230,11 @@ impl Replicator {
                 Vec::from_iter((copy.is_whole_at(want.writer) || is_overdue).then_some(want.writer))
             }
             Leaving::Stops => {
-                copy.keepers.iter().copied().filter(|it| copy.is_whole_at(*it)).collect()
+                copy.in_sync.iter().copied().filter(|it| copy.is_whole_at(*it)).collect()
             }
             // Earlier chapters that are on their way back must go together with this one.
             Leaving::Drains if self.is_whole(chapter, copy) && !self.wants_earlier(chapter) => {
-                copy.keepers.clone()
+                copy.in_sync.clone()
             }
             Leaving::Drains => Vec::new(),
         };

@@ -27,12 +27,13 @@ pub struct Wanted {
 #[error("not enough replicas")]
 pub struct TooFew;
 
-/// Shortest time before a chapter ends to get other keepers. So a node that comes and goes costs at
-/// most one chapter a second.
+/// Shortest time before a chapter ends to get other in-sync replicas. So a node that comes and goes
+/// costs at most one chapter a second.
 const LIFE_MIN: Duration = Duration::from_secs(1);
 
-/// A keeper that gossip reaches is replaced after so many `-replication-timeout`s without progress.
-/// New chapters cost syncs, so replacing a keeper that is only late makes others late too.
+/// An in-sync replica that gossip reaches is replaced after so many `-replication-timeout`s without
+/// progress. New chapters cost syncs, so replacing an in-sync replica that is only late makes
+/// others late too.
 const LATE_TIMEOUTS_MAX: u32 = 5;
 
 impl Replicator {
@@ -50,21 +51,21 @@ impl Replicator {
         wanted: Wanted,
     ) -> Result<Chapter, TooFew> {
         let others = usize::from(wanted.replicas.saturating_sub(1));
-        let mut keepers = self.candidates(now);
-        if keepers.len().min(others) + 1 < usize::from(wanted.min) {
+        let mut in_sync = self.candidates(now);
+        if in_sync.len().min(others) + 1 < usize::from(wanted.min) {
             return Err(TooFew);
         }
         let (chapter, epoch) = (self.next_chapter(topic), self.epoch);
         let followed = self.replicas_to_follow(now, &chapter, wanted.replicas.into());
-        keepers.sort_by_key(|&node| {
+        in_sync.sort_by_key(|&node| {
             let rank = self.rank_of_topic(topic, node);
             (self.is_silent(node), !followed.contains(&node), self.is_near(node), rank)
         });
-        keepers.truncate(others);
+        in_sync.truncate(others);
         let state = ChapterState {
             channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
             is_early,
-            holders: keepers.iter().copied().chain([self.me]).collect(),
+            holders: in_sync.iter().copied().chain([self.me]).collect(),
             claim: Claim { term: 0, node: self.me, epoch },
             replicas: wanted.replicas,
             is_deleted: false,
@@ -72,12 +73,12 @@ impl Replicator {
         let mut copy = Copy::new(state, Cursor::default(), now);
         (copy.role, copy.is_written, copy.is_given) = (Role::Serving, true, true);
         (copy.min, copy.shipped) = (wanted.min, Some(0));
-        for &node in &keepers {
+        for &node in &in_sync {
             let peer = copy.peer(node);
             (peer.has, peer.is_compared) = (Some(Cursor::default()), true); // the chapter is new
             peer.is_from_start = true;
         }
-        copy.keepers = keepers;
+        copy.in_sync = in_sync;
         self.copies.insert(chapter.clone(), copy);
         self.open.insert(chapter.clone());
         self.active.insert(&chapter);
@@ -204,7 +205,7 @@ impl Replicator {
         self.streams.get(&node).is_some_and(|stream| stream.is_silent)
     }
 
-    /// Whether a keeper that publishers do not wait for is worth keeping all the same.
+    /// Whether an in-sync replica that publishers do not wait for is worth keeping all the same.
     fn is_only_late(&self, now: Moment, copy: &Copy, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
         let patience = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
@@ -215,8 +216,8 @@ impl Replicator {
                 .is_some_and(|peer| peer.late_since.is_none_or(|since| now.since(since) < patience))
     }
 
-    /// Tells publishers how many copies there are, without waiting for lost or late keepers. Ends
-    /// the chapter if other keepers would be better.
+    /// Tells publishers how many copies there are, without waiting for lost or late in-sync
+    /// replicas. Ends the chapter if other in-sync replicas would be better.
     pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get(chapter) else { return };
         // Its state is being saved.
@@ -236,19 +237,19 @@ impl Replicator {
             peer.and_then(|peer| peer.has).unwrap_or_default().seq
         };
         let (lost, there): (Vec<NodeId>, Vec<NodeId>) = copy
-            .keepers
+            .in_sync
             .iter()
             .partition(|node| self.is_lost(now, **node) || is_late(node) || self.is_silent(**node));
         let through = there.iter().map(has).fold(copy.end.seq, u64::min);
-        let stored = copy.keepers.iter().filter(|node| has(node) >= through).count();
+        let stored = copy.in_sync.iter().filter(|node| has(node) >= through).count();
         let own = usize::from(copy.saving.is_on_disk());
         // What is finished needs no copies.
         let copies = if copy.is_over() { usize::from(copy.state.replicas) } else { own + stored };
         let late = lost.iter().filter(|node| self.is_only_late(now, copy, **node)).count();
         let is_short = there.len() + late + 1 < self.replicas_of(chapter, copy);
         let takers = self.candidates(now);
-        let is_left = copy.keepers.iter().any(|node| !takers.contains(node));
-        let has_better = takers.iter().any(|node| !copy.keepers.contains(node));
+        let is_left = copy.in_sync.iter().any(|node| !takers.contains(node));
+        let has_better = takers.iter().any(|node| !copy.in_sync.contains(node));
         let is_due = now.since(copy.began) >= LIFE_MIN && has_better
             || there.len() + 1 < usize::from(copy.min)
             || self.leaving != Leaving::No;

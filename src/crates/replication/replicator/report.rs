@@ -112,7 +112,7 @@ impl Replicator {
     pub fn behind_bytes(&self) -> BTreeMap<NodeId, u64> {
         let mut behind = BTreeMap::new();
         for copy in self.copies.values().filter(|copy| copy.role == Role::Serving) {
-            for &node in &copy.keepers {
+            for &node in &copy.in_sync {
                 let has = copy.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
                 let is_needed = copy.state.first_needed(has.seq, copy.end.seq) < copy.end.seq;
                 let missing = if is_needed { copy.end.offset - has.offset } else { 0 };
@@ -205,7 +205,7 @@ impl Replicator {
 
     fn short_of_copies(&self, chapter: &Chapter, copy: &Copy) -> u64 {
         let wanted = self.replicas_of(chapter, copy).saturating_sub(1);
-        let others = copy.keepers.iter();
+        let others = copy.in_sync.iter();
         let mut have: Vec<u64> =
             others.filter_map(|node| Some(copy.peers.get(node)?.has?.seq)).collect();
         have.sort_unstable_by(|a, b| b.cmp(a));
@@ -227,6 +227,6 @@ impl Copy {
             let has = self.peers.get(*node).and_then(|peer| peer.has);
             has.is_some_and(|has| self.state.first_needed(has.seq.min(end), end) == end)
         };
-        usize::from(self.saving.is_on_disk()) + self.keepers.iter().filter(is_whole).count()
+        usize::from(self.saving.is_on_disk()) + self.in_sync.iter().filter(is_whole).count()
     }
 }

@@ -33,19 +33,19 @@ impl Replicator {
             return;
         }
         self.give(now, chapter); // records may have come from another copy
-        let keepers = self.choose_keepers(now, chapter);
+        let in_sync = self.choose_in_sync_replicas(now, chapter);
         let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.keepers.clone_from(&keepers);
-        let is_safe = self.leaving == Leaving::No || keepers.iter().any(|it| copy.is_whole_at(*it));
-        copy.successor = keepers.first().copied().filter(|_| !is_safe);
+        copy.in_sync.clone_from(&in_sync);
+        let is_safe = self.leaving == Leaving::No || in_sync.iter().any(|it| copy.is_whole_at(*it));
+        copy.successor = in_sync.first().copied().filter(|_| !is_safe);
         if copy.is_written && !copy.is_ending && copy.state.range_count() > OPEN_RANGES_MAX {
             copy.is_ending = true;
             self.outputs.push_back(Output::End(chapter.clone()));
         }
-        let keepers: BTreeSet<NodeId> = keepers.into_iter().collect();
-        if !keepers.is_subset(&copy.state.holders) {
-            let holders = keepers.clone();
-            // Saves the new keepers before they get records.
+        let in_sync: BTreeSet<NodeId> = in_sync.into_iter().collect();
+        if !in_sync.is_subset(&copy.state.holders) {
+            let holders = in_sync.clone();
+            // Saves the new in-sync replicas before they get records.
             self.learn(now, chapter, &ChapterState { holders, ..ChapterState::default() }, None);
         }
         let Some(copy) = self.copies.get(chapter) else { return };
@@ -121,10 +121,10 @@ impl Replicator {
     }
 
     /// Chooses the other nodes that should have a copy. Nodes that have most of it come first.
-    fn choose_keepers(&self, now: Moment, chapter: &Chapter) -> Vec<NodeId> {
+    fn choose_in_sync_replicas(&self, now: Moment, chapter: &Chapter) -> Vec<NodeId> {
         let Some(copy) = self.copies.get(chapter) else { return Vec::new() };
         if copy.is_written {
-            return copy.keepers.clone(); // only a new chapter gets other keepers
+            return copy.in_sync.clone(); // only a new chapter gets other in-sync replicas
         }
         if copy.is_over() {
             return Vec::new();
@@ -169,11 +169,11 @@ impl Replicator {
     /// Whether there are enough copies, and all of them are complete.
     pub(super) fn is_whole(&self, chapter: &Chapter, copy: &Copy) -> bool {
         let own = usize::from(self.leaving != Leaving::Drains);
-        copy.keepers.len() + own >= self.replicas_of(chapter, copy)
-            && copy.keepers.iter().all(|&node| copy.is_whole_at(node))
+        copy.in_sync.len() + own >= self.replicas_of(chapter, copy)
+            && copy.in_sync.iter().all(|&node| copy.is_whole_at(node))
     }
 
-    /// Tells all other holders to drop their copies, once the keepers have complete ones.
+    /// Tells all other holders to drop their copies, once the in-sync replicas have complete ones.
     fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get(chapter) else { return };
         let may_drop = copy.role == Role::Serving && !copy.is_written && !copy.is_over();
@@ -183,7 +183,7 @@ impl Replicator {
         let is_needless = |node: &&NodeId| {
             let peer = copy.peers.get(node).filter(|peer| !peer.is_leaving);
             let has_some = peer.and_then(|peer| peer.has).is_some_and(|end| end.seq > 0);
-            has_some && !copy.keepers.contains(node)
+            has_some && !copy.in_sync.contains(node)
         };
         let needless = Vec::from_iter(copy.state.holders.iter().filter(is_needless).copied());
         // One of them may have the last good bytes of a record.

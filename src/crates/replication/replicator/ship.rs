@@ -62,9 +62,10 @@ impl Copy {
         self.peers.get(&to).and_then(|peer| peer.has).is_none_or(|end| end.seq == 0)
     }
 
-    /// Whether `to` should have all records: it is the server, a keeper, or wants the chapter back.
+    /// Whether `to` should have all records: it is the server, an in-sync replica, or wants the
+    /// chapter back.
     fn is_wanted_at(&self, to: NodeId) -> bool {
-        let is_taker = self.keepers.contains(&to) || self.handover.is_wanted_by(to);
+        let is_taker = self.in_sync.contains(&to) || self.handover.is_wanted_by(to);
         to == self.state.claim.node || self.role == Role::Serving && is_taker
     }
 
@@ -103,7 +104,7 @@ impl Replicator {
     pub(super) fn ship_to_all(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get(chapter) else { return };
         let to: Vec<NodeId> = match copy.role {
-            Role::Serving => copy.keepers.clone(),
+            Role::Serving => copy.in_sync.clone(),
             Role::Holder | Role::Asking => vec![copy.state.claim.node],
         };
         to.into_iter().for_each(|to| self.ship(now, chapter, to));

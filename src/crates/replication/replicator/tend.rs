@@ -144,7 +144,7 @@ impl Replicator {
         let (before, server) = (copy.role, copy.state.claim.node);
         copy.claimed(role, now);
         if role == Role::Holder {
-            copy.keepers = vec![server]; // publishers wait for the server's copy
+            copy.in_sync = vec![server]; // publishers wait for the server's copy
         }
         if copy.is_written && !std::mem::replace(&mut copy.is_ending, true) {
             self.outputs.push_back(Output::End(chapter.clone()));
@@ -229,15 +229,15 @@ impl Replicator {
         }
     }
 
-    /// The rank of `node` as a keeper for `topic`. Topics share a few sets of keepers. So streams
-    /// are few, and two nodes that fail together seldom have both copies.
+    /// The rank of `node` as an in-sync replica for `topic`. Topics share a few sets of in-sync
+    /// replicas. So streams are few, and two nodes that fail together seldom have both copies.
     pub(super) fn rank_of_topic(&self, topic: &TopicName, node: NodeId) -> u64 {
-        rank(mix(self.me.0) ^ (hash_of(topic) % KEEPER_SETS), node)
+        rank(mix(self.me.0) ^ (hash_of(topic) % REPLICA_SETS), node)
     }
 }
 
-/// Number of keeper sets of one writer.
-const KEEPER_SETS: u64 = 4;
+/// Number of replica sets of one writer.
+const REPLICA_SETS: u64 = 4;
 
 /// The rank of `node` in an order that depends on `seed`: rendezvous hashing.
 pub(super) const fn rank(seed: u64, node: NodeId) -> u64 {
