@@ -27,6 +27,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use self::datagrams::Strangers;
 use crate::NodeId;
 use crate::audit::Touched;
+use crate::broadcast_queue::BroadcastQueue;
 use crate::catalogue::Catalogue;
 use crate::config::Timings;
 use crate::counters::COUNTERS;
@@ -35,7 +36,6 @@ use crate::envelope::sealer::Sealer;
 use crate::identity::{ClusterId, Identity};
 use crate::membership::{Change, Membership};
 use crate::registrar::{Producers, Registrar};
-use crate::spread::Spread;
 use belonging::Belonging;
 use join::Join;
 use keys::Refusals;
@@ -197,7 +197,7 @@ pub struct Cluster {
     membership: Membership,
     catalogue: Catalogue,
     producers: Producers,
-    spread: Spread,
+    broadcast_queue: BroadcastQueue,
     streams: Streams,
     stalls: Stalls,
     strangers: Strangers,
@@ -237,7 +237,7 @@ impl Cluster {
             membership: Membership::new(me, &boot.timings, seal.hash_key(), swim_rng),
             catalogue,
             producers: Producers::new(boot.inactive_producer_timeout),
-            spread: Spread::default(),
+            broadcast_queue: BroadcastQueue::default(),
             streams: Streams::default(),
             stalls: Stalls::default(),
             strangers: Strangers::default(),
@@ -301,7 +301,7 @@ impl Cluster {
         let wishes = self.catalogue.wishes_ref().next_send();
         let others = [
             self.membership.next_wake(),
-            self.spread.next(),
+            self.broadcast_queue.next(),
             join,
             self.pulls.values().map(|pull| pull.retry_at).min(),
             wishes.filter(|_| !self.membership.active().is_empty()),
@@ -309,7 +309,7 @@ impl Cluster {
         others.into_iter().flatten().chain([self.periodic.next_wake()]).min()
     }
 
-    /// Lets `write` change this node's own section, and schedules a rumour about the change.
+    /// Lets `write` change this node's own section, and schedules a broadcast about the change.
     pub fn local<T>(&mut self, now: ClusterTime, write: impl FnOnce(&mut Registrar<'_>) -> T) -> T {
         let before = self.catalogue.own().ver;
         let (producers, catalogue) = (&mut self.producers, &mut self.catalogue);
@@ -370,13 +370,13 @@ impl Cluster {
         *self.counters.entry(name).or_default() += 1;
     }
 
-    /// Schedules a rumour if the own section is past version `before`.
+    /// Schedules a broadcast if the own section is past version `before`.
     fn own_changed(&mut self, before: u64, now: Moment) {
         if self.catalogue.own().ver > before && !self.membership.active().is_empty() {
             let is_late = buggify!("flush_late", self.boot.seed, now.0);
             let delay = self.boot.timings.spread_delay * if is_late { 20 } else { 1 };
             let at = now + delay;
-            self.spread.add(self.boot.node, before, None, at);
+            self.broadcast_queue.add(self.boot.node, before, None, at);
         }
     }
 
@@ -445,8 +445,8 @@ impl Cluster {
 pub struct Sizes {
     /// Owners whose sections are held, this node included.
     pub owners: usize,
-    /// Rumours about sections; at most one for each owner.
-    pub rumours: usize,
+    /// Broadcasts about sections; at most one for each owner.
+    pub broadcasts: usize,
     /// Requests for sections that are not answered yet; at most one for each owner.
     pub pulls: usize,
     /// Members known to the failure detector, dead ones included.
@@ -481,7 +481,7 @@ impl Cluster {
         let (outbound, inbound, staged_bytes) = self.streams.sizes();
         Sizes {
             owners: 1 + self.catalogue.replicas().len(),
-            rumours: self.spread.len(),
+            broadcasts: self.broadcast_queue.len(),
             pulls: self.pulls.len(),
             members: self.membership.known_count(),
             left: self.membership.left().len(),

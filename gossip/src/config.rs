@@ -14,7 +14,7 @@ pub struct Timings {
     /// of 100 cases), the probe and the news come on top. A death is known after 6.5 s, in large
     /// clusters after 7 s.
     pub suspicion: Duration,
-    /// Time between two rounds that send rumours and changes of members to a few members.
+    /// Time between two rounds that send broadcasts and changes of members to a few members.
     pub spread_period: Duration,
     /// A local change waits this long, so that further changes are sent with it.
     pub spread_delay: Duration,

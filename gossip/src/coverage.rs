@@ -43,7 +43,7 @@ pub const POINTS: &[&str] = &[
     "pull_by_stream",
     "pull_answered_by_another",
     "pull_given_up",
-    // Rumours and digests.
+    // Broadcasts and digests.
     "rumour_by_head",
     "rumour_superseded",
     "budget_exhausted",

@@ -4,7 +4,7 @@
 //! Handle --facts--> cluster::Cluster --Output--> agent (sockets, names, files) --> other nodes
 //!                     |  membership   foca, and what it lacks
 //!                     |  catalogue    one section for each owner, written by it alone
-//!                     |  spread       rumours: fast, may be lost
+//!                     |  broadcasts   fast, may be lost
 //!                     |  repair       digests: slow, miss nothing
 //!                     v  streams      joining, whole views, large differences
 //!                 LookupView  <--reads-- HTTP, lookup TCP, first messages of new topics
@@ -22,7 +22,7 @@
 //! - A member that is down is hidden, and its section is kept for ten minutes. A member that left
 //!   is forgotten at once.
 //! - A durable name of a topic or channel stays until it is deleted, also without its node.
-//! - Rumours may be lost. Comparing digests finds every difference.
+//! - Broadcasts may be lost. Comparing digests finds every difference.
 
 #[macro_use]
 pub mod coverage;
@@ -33,6 +33,7 @@ pub mod mutant;
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "the shell")]
 pub mod agent;
 pub mod audit;
+pub mod broadcast_queue;
 pub mod catalogue;
 pub mod cluster;
 pub mod codec;
@@ -48,7 +49,6 @@ pub mod producer;
 pub mod registrar;
 pub mod repair;
 pub mod section;
-pub mod spread;
 #[allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,

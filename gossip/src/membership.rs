@@ -44,9 +44,9 @@ pub use self::packets::Packets;
 /// Most members known at once, those that are down included.
 pub const MEMBERS_MAX: usize = 10_000;
 
-/// Longest queue of rumours about members to which news by stream may add. Such a queue takes a
+/// Longest queue of broadcasts about members to which news by stream may add. Such a queue takes a
 /// second: eight sends each, some thirty in a packet, three packets each 0.1 s.
-const RUMOURS_MAX: usize = 96;
+const BROADCASTS_MAX: usize = 96;
 
 /// Most renewals of the own identity in a minute. More would mean a conflict, not a mistake.
 const RENEWALS_PER_MINUTE_MAX: usize = 6;
@@ -76,7 +76,7 @@ pub struct Membership {
     /// Nodes that left, each with its epoch.
     left: BTreeMap<NodeId, u64>,
     changes: Vec<Change>,
-    /// foca's gossip timer without rumours: it would wake an idle node ten times a second.
+    /// foca's gossip timer without broadcasts: it would wake an idle node ten times a second.
     parked_gossip: Option<Timer<Identity>>,
     timings: Timings,
     checks: Checks,
@@ -265,9 +265,9 @@ impl Membership {
         if was_cut_off {
             reports.clear();
         }
-        // If there is too much for rumours, other nodes find it by comparing views.
+        // If there is too much for broadcasts, other nodes find it by comparing views.
         let is_little = updates.len() <= STATES_FEW
-            || self.foca.updates_backlog() + updates.len() <= RUMOURS_MAX;
+            || self.foca.updates_backlog() + updates.len() <= BROADCASTS_MAX;
         let broadcast = broadcast && is_little;
         let applied = self.foca.apply_many(updates.iter().cloned(), broadcast, &mut self.effects);
         log_refusal("member update", applied);

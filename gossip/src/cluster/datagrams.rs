@@ -1,4 +1,4 @@
-//! Datagrams: rumours, digests, pulls, wishes and leaving.
+//! Datagrams: broadcasts, digests, pulls, wishes and leaving.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use rand::seq::SliceRandom;
 use super::keys::Origin;
 use super::{Cluster, ClusterEvent, Output};
 use crate::NodeId;
+use crate::broadcast_queue::{DATAGRAMS_PER_ROUND_MAX, DueBroadcast, FANOUT};
 use crate::codec::{decode_datagram, encode};
 use crate::envelope::{HEADER_BYTES, Sender, TAG_BYTES, claimed_sender};
 use crate::identity::{Identity, is_epoch_jump};
@@ -18,7 +19,6 @@ use crate::message::{
     OwnedDelta,
 };
 use crate::section::{Applied, Snapshot};
-use crate::spread::{DATAGRAMS_PER_ROUND_MAX, DueRumour, FANOUT};
 
 /// Maximum number of writes to send by datagram: about four datagrams. More writes go by stream.
 const DATAGRAM_OPS_MAX: usize = 4 * DELTA_OPS_MAX;
@@ -151,7 +151,8 @@ impl Cluster {
         }
     }
 
-    /// Applies a delta of another owner's section. With `passes_on`, also spreads it as a rumour.
+    /// Applies a delta of another owner's section. With `passes_on`, also spreads it as a
+    /// broadcast.
     pub(super) fn take_delta(
         &mut self,
         now: Moment,
@@ -222,7 +223,7 @@ impl Cluster {
         let (epoch, ver) = self.head_of(owner);
         if passes_on {
             let from = if before.0 == epoch { before.1 } else { 0 };
-            self.spread.add(owner, from, Some(peer), now + self.boot.timings.spread_delay);
+            self.broadcast_queue.add(owner, from, Some(peer), now + self.boot.timings.spread_delay);
         }
         if let Some(pull) = self.pulls.get(&owner) {
             if peer != owner && pull.was_retried() {
@@ -318,18 +319,20 @@ impl Cluster {
         ops_bytes_max() / if is_small { 10 } else { 1 }
     }
 
-    /// Sends one round of rumours to a few members.
-    pub(super) fn spread_round(&mut self, now: Moment) {
+    /// Sends one round of broadcasts to a few members.
+    pub(super) fn broadcast_round(&mut self, now: Moment) {
         let listeners = self.some_members(FANOUT);
         if listeners.is_empty() || self.membership.has_left() {
-            return self.spread.clear();
+            return self.broadcast_queue.clear();
         }
         let members = self.membership.active().len() + 1;
         let members = self.members_to_tell(now, members);
-        let parts = self.parts(now, self.spread.round(members));
+        let parts = self.parts(now, self.broadcast_queue.round(members));
         for (at, listener) in listeners.iter().enumerate() {
-            // The last round may have fewer receivers. Skip the owner and the sender of a rumour.
-            let is_for = |told: &DueRumour| told.listeners > at && !told.is_known_to(listener.node);
+            // The last round may have fewer receivers. Skip the owner and the sender of a
+            // broadcast.
+            let is_for =
+                |told: &DueBroadcast| told.listeners > at && !told.is_known_to(listener.node);
             let mut batch = Batch::default();
             for (_, part) in parts.iter().filter(|(told, _)| is_for(told)) {
                 part.clone().map(|part| batch.add(part));
@@ -341,7 +344,7 @@ impl Cluster {
             let bodies: Vec<Vec<u8>> =
                 messages.map(|message| encode(&Datagram { swim: &[], message })).collect();
             let bytes = bodies.iter().map(|body| body.len() + DATAGRAM_OVERHEAD).sum();
-            if self.spread.spend(bytes, now) {
+            if self.broadcast_queue.spend(bytes, now) {
                 for body in &bodies {
                     self.send_body(listener.addr, body);
                 }
@@ -349,17 +352,21 @@ impl Cluster {
                 sometimes!("budget_exhausted");
             }
         }
-        let told: Vec<DueRumour> = parts.iter().map(|&(told, _)| told).collect();
-        self.spread.sent(&told, members, now, self.boot.timings.spread_period);
+        let told: Vec<DueBroadcast> = parts.iter().map(|&(told, _)| told).collect();
+        self.broadcast_queue.sent(&told, members, now, self.boot.timings.spread_period);
     }
 
-    /// Returns the writes or the head to send for each rumour that fits into this round. The other
-    /// rumours wait for the next round. `None`: the section has no newer writes.
-    fn parts(&self, now: Moment, rumours: Vec<DueRumour>) -> Vec<(DueRumour, Option<Part>)> {
+    /// Returns the writes or the head to send for each broadcast that fits into this round. The
+    /// other broadcasts wait for the next round. `None`: the section has no newer writes.
+    fn parts(
+        &self,
+        now: Moment,
+        broadcasts: Vec<DueBroadcast>,
+    ) -> Vec<(DueBroadcast, Option<Part>)> {
         let bytes_max = self.delta_bytes_max(now);
         let mut room = DATAGRAMS_PER_ROUND_MAX * deltas_bytes_max();
         let mut parts = Vec::new();
-        for told in rumours {
+        for told in broadcasts {
             let part = self.part(told, bytes_max);
             let Some(left) = room.checked_sub(part.as_ref().map_or(0, Part::size)) else { break };
             room = left;
@@ -369,8 +376,8 @@ impl Cluster {
     }
 
     /// Returns the writes if they fit into a datagram, otherwise the head.
-    fn part(&self, told: DueRumour, bytes_max: usize) -> Option<Part> {
-        let DueRumour { owner, from, .. } = told;
+    fn part(&self, told: DueBroadcast, bytes_max: usize) -> Option<Part> {
+        let DueBroadcast { owner, from, .. } = told;
         let section = self.catalogue.section(owner)?;
         if section.ver <= from {
             return None;

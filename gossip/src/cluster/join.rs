@@ -400,7 +400,7 @@ impl Cluster {
         let identity = Identity { addr: self.boot.addr, node: self.boot.node, epoch, renew: 0 };
         self.membership.change_identity(now, identity);
         self.catalogue.set_own_epoch(epoch);
-        self.spread.add(self.boot.node, 0, None, now);
+        self.broadcast_queue.add(self.boot.node, 0, None, now);
         if moved_to.is_some() {
             // Behind NAT, datagrams of a new identity are dropped until a stream has introduced it.
             for member in self.some_members(1) {

@@ -1,4 +1,4 @@
-//! Periodic work: rounds of rumours and digests, housekeeping, and leaving.
+//! Periodic work: rounds of broadcasts and digests, housekeeping, and leaving.
 
 use std::time::Duration;
 
@@ -38,7 +38,8 @@ const PEERS_PERIOD: Duration = Duration::from_secs(30);
 const FIRST_PEERS_PERIOD: Duration = Duration::from_secs(2);
 
 /// How long a process is young after it found the cluster. A young process compares about as often
-/// as it sends rumours. When many nodes start at once, deltas arrive before their owners are known.
+/// as it sends broadcasts. When many nodes start at once, deltas arrive before their owners are
+/// known.
 const YOUNG: Duration = Duration::from_secs(2);
 
 /// How much longer a process stays young after a comparison that shows a difference. This is time
@@ -119,8 +120,8 @@ impl Cluster {
         }
         self.excuse_lateness(at);
         self.membership.handle_due(at);
-        if self.spread.next().is_some_and(|next| next <= at) {
-            self.spread_round(at);
+        if self.broadcast_queue.next().is_some_and(|next| next <= at) {
+            self.broadcast_round(at);
         }
         self.digest_if_due(at);
         if self.periodic.next_tick <= at + TICK_EARLY {
@@ -265,7 +266,7 @@ impl Cluster {
         time.saturating_mul(u32::try_from(self.membership.active().len()).unwrap_or(u32::MAX))
     }
 
-    /// The cluster size from which the number of sends of a rumour is computed. A young process
+    /// The cluster size from which the number of sends of a broadcast is computed. A young process
     /// compares so often that half the sends are enough.
     pub(super) fn members_to_tell(&self, now: Moment, members: usize) -> usize {
         if self.is_young(now) { members.isqrt() } else { members }

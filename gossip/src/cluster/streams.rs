@@ -43,7 +43,7 @@ const FRAME_ITEMS_MAX: usize = 1000;
 /// its section is requested again.
 pub(super) const STAGED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Maximum number of sections from one stream to spread as rumours. If more are new here, all
+/// Maximum number of sections from one stream to spread as broadcasts. If more are new here, all
 /// others lack them too, and comparing by stream is ten times cheaper.
 const PASSED_ON_MAX: usize = 64;
 

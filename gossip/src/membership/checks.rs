@@ -25,7 +25,7 @@ pub(super) enum Cause {
     /// It has missed a probe of this node, so it is a suspect already.
     Probe,
     /// Another node suspects it.
-    Rumour,
+    Broadcast,
     /// Another node reports that it is dead.
     Report,
     /// Another member has failed, and members often fail together.
@@ -76,7 +76,7 @@ impl Check {
         let Timings { probe_rtt, probe_period, suspicion, .. } = *timings;
         let (round, left) = match cause {
             Cause::Probe => (SUSPECT_ROUND + 1, suspicion),
-            Cause::Rumour => (0, suspicion.saturating_sub(probe_rtt)),
+            Cause::Broadcast => (0, suspicion.saturating_sub(probe_rtt)),
             Cause::Report => (CALL_ROUND, probe_period + suspicion),
             Cause::Sample => (0, probe_rtt + probe_period + suspicion),
         };
@@ -86,8 +86,9 @@ impl Check {
             cause,
             number,
             began: now,
-            // The refutation usually follows the rumour closely, and saves the pings of all nodes.
-            due: if cause == Cause::Rumour { now + probe_rtt } else { now },
+            // The refutation usually follows the broadcast closely, and saves the pings of all
+            // nodes.
+            due: if cause == Cause::Broadcast { now + probe_rtt } else { now },
             round,
             left,
             reporter: None,
@@ -118,7 +119,7 @@ impl Check {
 
     /// Whether the member is a suspect, and must refute that.
     pub(super) fn is_suspect(&self) -> bool {
-        self.cause == Cause::Rumour || self.round > SUSPECT_ROUND
+        self.cause == Cause::Broadcast || self.round > SUSPECT_ROUND
     }
 
     /// Whether another node has reported the member's death.

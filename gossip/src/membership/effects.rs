@@ -327,7 +327,7 @@ pub(super) fn foca_config(timings: &Timings) -> foca::Config {
         num_indirect_probes: three,
         max_transmissions: NonZeroU8::new(transmissions_max()).expect("neither is 0"),
         suspect_to_down_after: timings.suspicion,
-        // Forgetting the dead early makes rumours about them endless (caio/foca#19).
+        // Forgetting the dead early makes broadcasts about them endless (caio/foca#19).
         remove_down_after: Some(Duration::from_secs(24 * 3600)),
         max_packet_size: NonZeroUsize::new(SWIM_BYTES_MAX).expect("1176 is not 0"),
         notify_down_members: true,
@@ -340,9 +340,9 @@ pub(super) fn foca_config(timings: &Timings) -> foca::Config {
     }
 }
 
-/// How often a node passes on each rumour. foca's formula gives 8 at 100 nodes and 2 at 4, which is
-/// too few for a lossy network. With 8, one node in 3000 misses a rumour by chance, and finds the
-/// difference by comparing views.
+/// How often a node passes on each broadcast. foca's formula gives 8 at 100 nodes and 2 at 4, which
+/// is too few for a lossy network. With 8, one node in 3000 misses a broadcast by chance, and finds
+/// the difference by comparing views.
 fn transmissions_max() -> u8 {
     mutant!(N10, return 1);
     8

@@ -48,7 +48,7 @@ impl Membership {
         if self.is_epoch_jump(src) {
             return Some("dropped_epoch_jump");
         }
-        // Rumours can force a renewal too. Decodes them only while no renewal is left.
+        // Broadcasts can force a renewal too. Decodes them only while no renewal is left.
         if self.is_renewed_enough() && told(updates).any(|member| self.may_not_renew_for(&member)) {
             return Some("dropped_turn_undead");
         }

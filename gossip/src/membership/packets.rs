@@ -12,8 +12,8 @@ use crate::codec::SwimCodec;
 use crate::identity::Identity;
 use crate::message::split_swim;
 
-/// At this many queued rumours about members, new ones from packets are applied but not passed on.
-/// Such a queue takes a second, and comparing views is faster.
+/// At this many queued broadcasts about members, new ones from packets are applied but not passed
+/// on. Such a queue takes a second, and comparing views is faster.
 const PASSED_ON_MAX: usize = 96;
 
 impl Membership {

@@ -13,7 +13,7 @@ use grapevine_protocol::Moment;
 
 use super::checks::{Cause, Check, Step};
 use super::effects::log_refusal;
-use super::{Membership, RUMOURS_MAX};
+use super::{BROADCASTS_MAX, Membership};
 use crate::NodeId;
 use crate::identity::Identity;
 
@@ -97,7 +97,7 @@ impl Membership {
             self.checks.remove(news.id().node);
         }
         if news.state() == State::Suspect {
-            self.check_suspect(news.id(), Cause::Rumour);
+            self.check_suspect(news.id(), Cause::Broadcast);
         }
     }
 
@@ -225,7 +225,7 @@ impl Membership {
 
     fn ping(&mut self, check: &Check, step: Step) {
         let (target, probe_number) = (check.identity(), check.number());
-        // A suspect may not have heard the rumour. Its answer to this ping refutes it.
+        // A suspect may not have heard the broadcast. Its answer to this ping refutes it.
         let suspicion = [Member::new(target, check.incarnation(), State::Suspect)];
         let news = if check.is_suspect() { &suspicion[..] } else { &[] };
         self.send_packet(target, Message::Ping(probe_number), news);
@@ -274,10 +274,10 @@ impl Membership {
         self.heard_at <= check.began() && self.active.len() >= SILENT_MANY
     }
 
-    /// Whether to spread the result of `check`. When many rumours wait, other nodes are quicker
+    /// Whether to spread the result of `check`. When many broadcasts wait, other nodes are quicker
     /// with their own checks.
     fn may_accuse(&self, check: &Check) -> bool {
-        !self.doubts_itself(check) && self.foca.updates_backlog() < RUMOURS_MAX
+        !self.doubts_itself(check) && self.foca.updates_backlog() < BROADCASTS_MAX
     }
 
     /// Takes back a member that is down, after it has completed an exchange by stream. Usually it

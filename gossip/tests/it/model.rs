@@ -94,7 +94,7 @@ impl Model {
         }
         let mut have = if source.epoch == asker.epoch { asker.ver } else { 0 };
         if self.rng.random_bool(0.4) {
-            // A rumour starts from the version that others are assumed to have.
+            // A broadcast starts from the version that others are assumed to have.
             have = self.rng.random_range(source.floor..=source.ver);
         }
         let mut delta = source.delta_since(have, OPS_MAX, usize::MAX);

@@ -122,7 +122,7 @@ pub struct Knobs {
     pub probe_rtt: Option<Duration>,
     /// Time that a suspect has to object.
     pub suspicion: Option<Duration>,
-    /// Time between two rounds of rumours.
+    /// Time between two rounds of broadcasts.
     pub spread_period: Option<Duration>,
     /// Time between two digests.
     pub digest_period: Option<Duration>,

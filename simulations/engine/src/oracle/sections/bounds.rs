@@ -12,8 +12,8 @@ use super::rules::{BOUNDS, Broken};
 pub(super) fn check(sizes: &Sizes, owners: usize) -> Result<(), Broken> {
     let bounds = [
         ("owners", sizes.owners, owners.min(MEMBERS_MAX + 1)),
-        // A rumour or a pull may belong to an owner that has just been forgotten.
-        ("rumours", sizes.rumours, owners),
+        // A broadcast or a pull may belong to an owner that has just been forgotten.
+        ("rumours", sizes.broadcasts, owners),
         ("pulls", sizes.pulls, owners),
         ("members", sizes.members, MEMBERS_MAX),
         ("left", sizes.left, MEMBERS_MAX),

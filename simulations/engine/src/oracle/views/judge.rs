@@ -331,7 +331,7 @@ impl Views {
     pub(super) fn note_releases(&mut self, own: &Touched, now: Moment) {
         let mut names = own.touches.iter().filter(|touch| touch.key.producer == ProducerId::NAMES);
         if names.any(|touch| touch.after.as_ref().is_some_and(|entry| entry.value.is_none())) {
-            // The rumour may last into the next second.
+            // The broadcast may last into the next second.
             let second = (now.as_nanos() / 1_000_000_000) as usize;
             self.releases.extend([second, second + 1]);
         }

@@ -22,12 +22,12 @@ const RENEWALS_MAX: usize = 6;
 /// Always less than a minute on a node's own clock, even if that runs fast.
 const RENEWALS_PERIOD: Duration = Duration::from_secs(45);
 
-/// Most datagrams of one node in a second, without rumours: probes, digests, pulls, and their
+/// Most datagrams of one node in a second, without broadcasts: probes, digests, pulls, and their
 /// answers.
 const DATAGRAMS_BASE_MAX: u32 = 400;
 
-/// Most datagrams in a round of rumours. Membership and catalogue have three listeners each, and a
-/// burst of changes takes several datagrams.
+/// Most datagrams in a round of broadcasts. Membership and catalogue have three listeners each, and
+/// a burst of changes takes several datagrams.
 const DATAGRAMS_PER_ROUND_MAX: f64 = 12.0;
 
 /// Most inputs that one node handles in a second: packets, frames and timers.
