@@ -6,11 +6,11 @@
 //! same seed gives the same run.
 
 mod belonging;
+mod cluster_identity;
 mod compare;
 mod datagrams;
 mod join;
 mod keys;
-mod kin;
 mod names;
 mod periodic;
 mod seeds;

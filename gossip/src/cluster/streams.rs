@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
-use super::kin::Listed;
+use super::cluster_identity::Listed;
 use super::{Cluster, ConnId, Output, SeedTrouble};
 use crate::NodeId;
 use crate::codec::{decode_frame, encode};

@@ -33,7 +33,7 @@ impl Cluster {
     }
 
     /// Whether a caller belongs to this cluster: it lists this node or a known member.
-    fn has_kin(&self, told: &[MemberState]) -> bool {
+    fn has_known_member(&self, told: &[MemberState]) -> bool {
         let me = self.boot.node;
         told.iter().any(|member| member.identity.node == me)
             || told.iter().any(|member| self.membership.knows(member.identity.node))
@@ -71,10 +71,10 @@ impl Cluster {
             return true;
         };
         let caller = conn.hello;
-        let is_kin = self.has_kin(&told.members);
+        let is_of_this_cluster = self.has_known_member(&told.members);
         before.members.extend(told.members);
         before.left.extend(told.left);
-        if !is_kin {
+        if !is_of_this_cluster {
             let is_bounded = before.members.len().max(before.left.len()) <= MEMBERS_MAX + 1;
             if let Some(conn) = self.streams.conn(id) {
                 conn.unproven = Some(before);
