@@ -47,7 +47,7 @@ pub struct Catalogue {
     deletions_kept: Duration,
     detached_kept: Duration,
     /// Time and version of this node's deletions, oldest first, until they are forgotten.
-    graves: VecDeque<(Moment, u64)>,
+    deletions: VecDeque<(Moment, u64)>,
     /// Time, version and key of this node's tombstones, oldest first.
     tombstones: VecDeque<(Moment, u64, Key)>,
     wishes: Wishes,
@@ -74,7 +74,7 @@ impl Catalogue {
             owners_of: BTreeMap::new(),
             deletions_kept: timings.deletions_kept,
             detached_kept: timings.detached_kept,
-            graves: VecDeque::new(),
+            deletions: VecDeque::new(),
             tombstones: VecDeque::new(),
             wishes: Wishes::default(),
             dirty_topics: BTreeSet::new(),
@@ -166,7 +166,7 @@ impl Catalogue {
         }
         self.touch(self.me);
         if is_deletion {
-            self.graves.push_back((now, self.own.ver));
+            self.deletions.push_back((now, self.own.ver));
         }
         if is_tombstone {
             self.tombstones.push_back((now, self.own.ver, key.clone()));
@@ -246,11 +246,11 @@ impl Catalogue {
     pub fn collect(&mut self, now: Moment, luck: u64) {
         let mut floor = 0;
         let is_early = buggify!("deletions_forgotten_early", luck, now.0);
-        while let Some(&(at, ver)) = self.graves.front()
+        while let Some(&(at, ver)) = self.deletions.front()
             && (now.since(at) >= self.deletions_kept || is_early)
         {
             floor = ver;
-            self.graves.pop_front();
+            self.deletions.pop_front();
         }
         if floor > 0 {
             self.own.forget_deletions(floor);

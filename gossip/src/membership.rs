@@ -190,7 +190,7 @@ impl Membership {
         self.run_checks(now);
         while let Some(dead) = self.effects.next_burial() {
             let members = self.foca.iter_membership_state().map(Member::id);
-            let identity = members.copied().find(|id| effects::grave(id) == dead);
+            let identity = members.copied().find(|id| effects::dead_member_key(id) == dead);
             let Some(identity) = identity else { continue };
             let buried = self.foca.handle_timer(Timer::RemoveDown(identity), &mut self.effects);
             log_refusal("failure detector timer", buried);

@@ -47,7 +47,7 @@ pub(super) struct Effects {
     timer_count: u64,
     /// When to forget each member that is down, in order: a day after its death. In a partition
     /// half of the cluster is down, and full timers would need most of the memory.
-    burials: VecDeque<(Moment, u64)>,
+    dead_members: VecDeque<(Moment, u64)>,
     /// Whether this node or a member changed.
     pub(super) is_dirty: bool,
     /// Identities that came, went or were replaced, in order.
@@ -123,7 +123,7 @@ impl Effects {
             }
         }
         self.timers.sort_unstable_by_key(|(key, _)| Reverse(*key));
-        for (at, _) in &mut self.burials {
+        for (at, _) in &mut self.dead_members {
             *at = *at + by;
         }
     }
@@ -177,24 +177,24 @@ impl Effects {
         self.timers.pop_if(|(key, _)| key.0 <= now).map(|(_, timer)| timer)
     }
 
-    /// Takes the [`grave`] of the next member that is due to be forgotten.
+    /// Takes the [`dead_member_key`] of the next member that is due to be forgotten.
     pub(super) fn next_burial(&mut self) -> Option<u64> {
         let now = self.now;
-        let (_, dead) = self.burials.pop_front_if(|&mut (at, _)| at <= now)?;
+        let (_, dead) = self.dead_members.pop_front_if(|&mut (at, _)| at <= now)?;
         Some(dead)
     }
 
     /// When the next timer is due.
     pub(super) fn next_wake(&self) -> Option<Moment> {
         let timer = self.timers.last().map(|(key, _)| key.0);
-        let burial = self.burials.front().map(|&(at, _)| at);
-        timer.into_iter().chain(burial).min()
+        let forgetting = self.dead_members.front().map(|&(at, _)| at);
+        timer.into_iter().chain(forgetting).min()
     }
 
     /// Removes all timers.
     pub(super) fn clear_timers(&mut self) {
         self.timers.clear();
-        self.burials.clear();
+        self.dead_members.clear();
     }
 }
 
@@ -207,7 +207,7 @@ pub(super) fn log_refusal(what: &'static str, result: Result<(), foca::Error>) {
 
 /// A hash of a member that is down. Hashes save memory when a partition needs one for half of a
 /// cluster.
-pub(super) fn grave(identity: &Identity) -> u64 {
+pub(super) fn dead_member_key(identity: &Identity) -> u64 {
     let mut hasher = SipHasher13::new();
     identity.hash(&mut hasher);
     hasher.finish()
@@ -297,7 +297,7 @@ impl Runtime<Identity> for &mut Effects {
     fn submit_after(&mut self, event: Timer<Identity>, after: Duration) {
         let (order, after) = match event {
             Timer::RemoveDown(identity) => {
-                return self.burials.push_back((self.now + after, grave(&identity)));
+                return self.dead_members.push_back((self.now + after, dead_member_key(&identity)));
             }
             Timer::ChangeSuspectToDown { member_id, .. } => {
                 self.suspected = Some(member_id);
