@@ -129,14 +129,14 @@ fn name<S: serde::Serializer>(row: &NodeRow, to: S) -> Result<S::Ok, S::Error> {
 
 /// What the reports say about other members, by id.
 #[derive(Default)]
-struct Hearsay<'a> {
+struct IndirectReports<'a> {
     /// For how many seconds a member is down.
     down: BTreeMap<&'a str, Option<u64>>,
     /// Its newest backlog, with the age of that word.
     backlogs: BTreeMap<&'a str, (u64, Backlog)>,
 }
 
-impl<'a> Hearsay<'a> {
+impl<'a> IndirectReports<'a> {
     fn of(heard: &'a [Heard]) -> Self {
         let mut all = Self::default();
         for report in heard.iter().filter_map(Heard::report) {
@@ -166,41 +166,41 @@ impl<'a> Hearsay<'a> {
 
 /// The state of each member, and the troubles of all.
 pub(super) fn judge(heard: &[Heard], clock: &Clock) -> (Vec<NodeHealth>, Vec<Trouble>) {
-    let hearsay = Hearsay::of(heard);
+    let reports = IndirectReports::of(heard);
     let mut heard = Vec::from_iter(heard);
     heard.sort_by_key(|it| &it.row.address);
     let sides = sides(&heard);
     let is_cut_off = |one: &Heard| sides.iter().skip(1).flatten().any(|it| it.id == one.id);
-    let nodes = heard.iter().map(|one| node(one, &hearsay, is_cut_off(one), clock));
+    let nodes = heard.iter().map(|one| node(one, &reports, is_cut_off(one), clock));
     let nodes = Vec::from_iter(nodes);
     let mut troubles = own_troubles(&heard);
     troubles.extend(wrong_clocks(&heard));
     if sides.len() > 1 {
-        let since = hearsay.since(sides.iter().flatten().map(|it| &it.id), clock);
+        let since = reports.since(sides.iter().flatten().map(|it| &it.id), clock);
         troubles.push(split(&sides, &since, ""));
     }
     let absent = heard.iter().copied().zip(&nodes);
     let absent = absent.filter(|(_, it)| matches!(it.state, NodeState::Down | NodeState::NoAnswer));
-    troubles.extend(absent.clone().map(|(one, node)| absence(one, node, &hearsay, clock)));
+    troubles.extend(absent.clone().map(|(one, node)| absence(one, node, &reports, clock)));
     let silent = absent.filter(|(one, _)| one.silence().is_some_and(|it| !it.is_reached));
-    let silent = silent.filter_map(|(one, _)| Some((one, hearsay.down_for(&one.id)?)));
+    let silent = silent.filter_map(|(one, _)| Some((one, reports.down_for(&one.id)?)));
     let latest = silent.clone().map(|(_, seconds)| seconds).min().unwrap_or(0);
     let beyond = silent.filter(|(_, seconds)| *seconds <= latest + TOGETHER_MAX);
     let beyond = Vec::from_iter(beyond.map(|(one, _)| one));
     if let ([here], [_, _, ..]) = (&sides[..], &beyond[..]) {
-        let since = hearsay.since(beyond.iter().map(|it| &it.id), clock);
+        let since = reports.since(beyond.iter().map(|it| &it.id), clock);
         let why = ", which stopped answering together; the network is the probable cause";
         troubles.push(split(&[here.clone(), beyond], &since, why));
     }
     (nodes, troubles)
 }
 
-fn node(one: &Heard, hearsay: &Hearsay<'_>, is_cut_off: bool, clock: &Clock) -> NodeHealth {
+fn node(one: &Heard, reports: &IndirectReports<'_>, is_cut_off: bool, clock: &Clock) -> NodeHealth {
     let report = one.report();
     // A bad link is more often the fault of the member that its sentence names.
     let said = report.into_iter().flat_map(|it| &it.troubles).filter(|it| it.kind != Kind::Link);
     let bad = said.clone().filter(|it| it.kind.level() < Level::Notice);
-    let is_down = one.is_down || hearsay.down.contains_key(&*one.id);
+    let is_down = one.is_down || reports.down.contains_key(&*one.id);
     let state = match report {
         None if is_down => NodeState::Down,
         None if one.is_unknown => NodeState::Unknown,
@@ -218,7 +218,7 @@ fn node(one: &Heard, hearsay: &Hearsay<'_>, is_cut_off: bool, clock: &Clock) -> 
         None if state == NodeState::Lookup => "stores no messages".to_owned(),
         None => Vec::from_iter(said.map(|it| it.text.as_str())).join("; "),
     };
-    let told = || hearsay.backlogs.get(&*one.id).map(|(_, backlog)| *backlog);
+    let told = || reports.backlogs.get(&*one.id).map(|(_, backlog)| *backlog);
     let uptime = |it: &Report| (clock.seconds() + one.ahead).saturating_sub(it.start_time).max(0);
     NodeHealth {
         row: one.row.clone(),
@@ -275,8 +275,13 @@ fn split(sides: &[Vec<&Heard>], since: &str, why: &str) -> Trouble {
 }
 
 /// The trouble of a member without a report, with what that costs.
-fn absence(one: &Heard, node: &NodeHealth, hearsay: &Hearsay<'_>, clock: &Clock) -> Trouble {
-    let (name, since) = (&one.row.address, hearsay.since([&one.id].into_iter(), clock));
+fn absence(
+    one: &Heard,
+    node: &NodeHealth,
+    reports: &IndirectReports<'_>,
+    clock: &Clock,
+) -> Trouble {
+    let (name, since) = (&one.row.address, reports.since([&one.id].into_iter(), clock));
     let may_be_cut = one.silence().is_some_and(|it| !it.is_reached);
     let (kind, what) = match (node.state, may_be_cut) {
         (NodeState::Down, false) => (Kind::Down, format!("is down{since}")),
