@@ -242,10 +242,10 @@ impl Catalogue {
     }
 
     /// Removes what has expired: deletions, tombstones, wishes, and sections of owners that are
-    /// down. `luck` seeds the deviations of a simulation.
-    pub fn collect(&mut self, now: Moment, luck: u64) {
+    /// down. `seed` seeds the deviations of a simulation.
+    pub fn collect(&mut self, now: Moment, seed: u64) {
         let mut floor = 0;
-        let is_early = buggify!("deletions_forgotten_early", luck, now.0);
+        let is_early = buggify!("deletions_forgotten_early", seed, now.0);
         while let Some(&(at, ver)) = self.deletions.front()
             && (now.since(at) >= self.deletions_kept || is_early)
         {
@@ -258,7 +258,7 @@ impl Catalogue {
             self.touch(self.me);
         }
         self.end_tombstones(now);
-        self.forget_detached(now, luck);
+        self.forget_detached(now, seed);
         self.tend_names(now);
         for topic in self.wishes.expire(now) {
             sometimes!("wish_expired");
@@ -268,7 +268,7 @@ impl Catalogue {
 
     /// Forgets owners that have been down for too long. If the others have too many keys, those
     /// that have been down longest go too.
-    fn forget_detached(&mut self, now: Moment, luck: u64) {
+    fn forget_detached(&mut self, now: Moment, seed: u64) {
         mutant!(N04, return);
         let is_old = |since| now.since(since) >= self.detached_kept;
         let is_much = self.inactive.total() > DETACHED_KEYS_MAX;
@@ -285,7 +285,7 @@ impl Catalogue {
         let mut keys = self.inactive.total();
         for (at, node, len) in detached {
             let is_over = now.since(at) >= self.detached_kept;
-            let is_early = buggify!("detached_forgotten_early", luck, now.0, node.0);
+            let is_early = buggify!("detached_forgotten_early", seed, now.0, node.0);
             if is_over || keys > DETACHED_KEYS_MAX || is_early {
                 if is_over {
                     sometimes!("detached_forgotten_by_age");

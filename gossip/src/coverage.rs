@@ -130,7 +130,7 @@ thread_local! {
         Watch {
             is_on: Cell::new(false),
             reached: Cell::new(0),
-            luck: Cell::new(0),
+            seed: Cell::new(0),
             threshold: Cell::new(0),
         }
     };
@@ -142,7 +142,7 @@ struct Watch {
     is_on: Cell<bool>,
     reached: Cell<u128>,
     /// Seed of the deviations; differs between runs.
-    luck: Cell<u64>,
+    seed: Cell<u64>,
     /// A site deviates if a 32-bit draw is below this; 0: never.
     threshold: Cell<u64>,
 }
@@ -165,8 +165,8 @@ impl Reached {
 /// Runs `what` and notes in this thread which points it reaches.
 ///
 /// `deviation` is the probability that a site is armed in this run, and that an armed site
-/// deviates. Equal `luck` gives equal deviations. They last until [`disarm`].
-pub fn watch<T>(deviation: f64, luck: u64, what: impl FnOnce() -> T) -> (T, Reached) {
+/// deviates. Equal `seed` gives equal deviations. They last until [`disarm`].
+pub fn watch<T>(deviation: f64, seed: u64, what: impl FnOnce() -> T) -> (T, Reached) {
     /// Restores the hooks of a run around this one, if any, even after a panic.
     struct Outer(Watch);
     impl Drop for Outer {
@@ -174,7 +174,7 @@ pub fn watch<T>(deviation: f64, luck: u64, what: impl FnOnce() -> T) -> (T, Reac
             WATCH.with(|watch| {
                 watch.is_on.swap(&self.0.is_on);
                 watch.reached.swap(&self.0.reached);
-                watch.luck.swap(&self.0.luck);
+                watch.seed.swap(&self.0.seed);
                 watch.threshold.swap(&self.0.threshold);
             });
         }
@@ -183,7 +183,7 @@ pub fn watch<T>(deviation: f64, luck: u64, what: impl FnOnce() -> T) -> (T, Reac
     WATCH.with(|watch| {
         watch.is_on.set(true);
         watch.reached.set(0);
-        watch.luck.set(luck);
+        watch.seed.set(seed);
         watch.threshold.set((deviation.clamp(0.0, 1.0) * (1_u64 << 32) as f64) as u64);
     });
     let result = what();
@@ -251,7 +251,7 @@ pub fn deviates(site: u64, about: &[u64]) -> bool {
 fn draws_deviation(site: u64, about: &[u64]) -> bool {
     WATCH.with(|watch| {
         let threshold = watch.threshold.get();
-        is_armed(site) && draw(watch.luck.get(), site, about) < threshold
+        is_armed(site) && draw(watch.seed.get(), site, about) < threshold
     })
 }
 
@@ -260,13 +260,13 @@ fn draws_deviation(site: u64, about: &[u64]) -> bool {
 pub fn is_armed(site: u64) -> bool {
     WATCH.with(|watch| {
         let threshold = watch.threshold.get();
-        threshold != 0 && draw(watch.luck.get(), site, &[]) < threshold
+        threshold != 0 && draw(watch.seed.get(), site, &[]) < threshold
     })
 }
 
 /// A 32-bit hash of all arguments.
-fn draw(luck: u64, site: u64, about: &[u64]) -> u64 {
-    let mixed = about.iter().fold(mix(luck ^ mix(site)), |hash, word| mix(hash ^ word));
+fn draw(seed: u64, site: u64, about: &[u64]) -> u64 {
+    let mixed = about.iter().fold(mix(seed ^ mix(site)), |hash, word| mix(hash ^ word));
     mix(mixed ^ about.len() as u64) >> 32
 }
 
@@ -332,10 +332,10 @@ mod tests {
     }
 
     /// How often two of the sites deviate in a run.
-    fn deviations(share: f64, luck: u64) -> [Vec<u64>; 2] {
+    fn deviations(share: f64, seed: u64) -> [Vec<u64>; 2] {
         let about = |site: fn(u64) -> bool| (0..1_000).filter(|&n| site(n)).collect();
         let both = || [about(|n| buggify!("flush_late", n)), about(|n| buggify!("wish_late", n))];
-        watch(share, luck, both).0
+        watch(share, seed, both).0
     }
 
     #[test]
@@ -356,8 +356,8 @@ mod tests {
     #[test]
     fn a_quarter_of_the_sites_is_armed_and_deviates_a_quarter_of_the_time() {
         let (mut armed, mut both) = (0, 0);
-        for luck in 0..1_000 {
-            let runs = deviations(0.25, luck);
+        for seed in 0..1_000 {
+            let runs = deviations(0.25, seed);
             for deviations in &runs {
                 let count = deviations.len();
                 assert!(count == 0 || (180..320).contains(&count), "{count}");

@@ -83,12 +83,12 @@ pub fn is_epoch_jump(epoch: u64, known: u64) -> bool {
 /// (since 1970), in case the disk was lost. A large jump of the clock is ignored, because other
 /// nodes would refuse the epoch.
 ///
-/// `luck` must be a new random number at each start. Otherwise a node could repeat its last epoch,
-/// if its clock was set back and its disk lost that epoch.
-pub fn next_epoch(kept: Option<u64>, wall_ms: u64, luck: u64) -> u64 {
+/// `random` must be a new random number at each start. Otherwise a node could repeat its last
+/// epoch, if its clock was set back and its disk lost that epoch.
+pub fn next_epoch(kept: Option<u64>, wall_ms: u64, random: u64) -> u64 {
     mutant!(M06, return kept.unwrap_or(wall_ms));
     mutant!(M07, return wall_ms);
-    let step = 1 + luck % START_STEP_MAX;
+    let step = 1 + random % START_STEP_MAX;
     match kept {
         Some(kept) if is_epoch_jump(wall_ms, kept) => kept.saturating_add(step),
         _ => kept.unwrap_or(0).saturating_add(step).max(wall_ms),

@@ -26,7 +26,7 @@ pub mod shrink;
 pub mod swarm;
 mod text;
 
-pub use grapevine_engine::{World, coverage, luck, outcome, plan, trace, world};
+pub use grapevine_engine::{World, coverage, outcome, plan, rng, trace, world};
 
 #[cfg(test)]
 mod testing;

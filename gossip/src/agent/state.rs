@@ -62,7 +62,7 @@ impl StateDir {
 
     /// Takes an epoch above the stored one, and stores it. The wall clock helps a node that lost
     /// its disk.
-    pub(super) fn next_epoch(&self, wall_ms: u64, luck: u64) -> Result<u64, StartError> {
+    pub(super) fn next_epoch(&self, wall_ms: u64, random: u64) -> Result<u64, StartError> {
         let name = "gossip.epoch";
         let kept = self.read(name).map_err(|source| self.error(name, source))?;
         let read = |text: &String| text.trim().parse::<u64>().ok();
@@ -74,7 +74,7 @@ impl StateDir {
                  members that know a higher one will ignore this node"
             );
         }
-        let epoch = next_epoch(last, wall_ms, luck);
+        let epoch = next_epoch(last, wall_ms, random);
         self.write_epoch(epoch).map_err(|source| self.error(name, source))?;
         Ok(epoch)
     }

@@ -51,17 +51,17 @@ impl Refusals {
 }
 
 impl Cluster {
-    /// Seals and opens all gossip with `ring` from now on. `luck` must be new random bytes of this
-    /// process. Only the first call uses them.
+    /// Seals and opens all gossip with `ring` from now on. `nonce_seed` must be new random bytes of
+    /// this process. Only the first call uses them.
     ///
     /// The first call must come before the first [`handle`](Self::handle).
-    pub fn set_keys(&mut self, now: ClusterTime, ring: Keyring, luck: [u8; KEY_BYTES]) {
+    pub fn set_keys(&mut self, now: ClusterTime, ring: Keyring, nonce_seed: [u8; KEY_BYTES]) {
         let ids = KeyIds::of(&ring);
         self.local(now, |own| own.set_keys(ids));
         if let Some(sealer) = &mut self.sealer {
             return sealer.set_ring(ring);
         }
-        let mut sealer = Sealer::new(ring, luck);
+        let mut sealer = Sealer::new(ring, nonce_seed);
         self.counter = self.counter.max(sealer.first_counter());
         self.sealer = Some(sealer);
     }

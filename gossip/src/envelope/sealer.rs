@@ -23,7 +23,7 @@ pub const SENDERS_MAX: usize = crate::membership::MEMBERS_MAX;
 pub struct Sealer {
     ring: Keyring,
     /// Random bytes of this process.
-    luck: Luck,
+    nonce_seed: NonceSource,
     /// This node, its epoch, and the cipher for its datagrams.
     own: Option<(NodeId, u64, Cipher)>,
     senders: BTreeMap<NodeId, SeenSender>,
@@ -43,22 +43,22 @@ struct SeenSender {
 }
 
 /// Derives nonces from random bytes of the caller.
-struct Luck {
+struct NonceSource {
     secret: [u8; KEY_BYTES],
     drawn: u64,
 }
 
-impl std::fmt::Debug for Luck {
+impl std::fmt::Debug for NonceSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Luck({})", self.drawn)
     }
 }
 
 impl Sealer {
-    /// Seals with the keys of `ring`. `luck` must be new random bytes in each process.
-    pub fn new(ring: Keyring, luck: [u8; KEY_BYTES]) -> Self {
-        let luck = Luck { secret: luck, drawn: 0 };
-        Self { ring, luck, own: None, senders: BTreeMap::new(), opened: 0 }
+    /// Seals with the keys of `ring`. `nonce_seed` must be new random bytes in each process.
+    pub fn new(ring: Keyring, nonce_seed: [u8; KEY_BYTES]) -> Self {
+        let nonce_seed = NonceSource { secret: nonce_seed, drawn: 0 };
+        Self { ring, nonce_seed, own: None, senders: BTreeMap::new(), opened: 0 }
     }
 
     /// The keys.
@@ -82,8 +82,11 @@ impl Sealer {
 
     /// Returns 32 new random bytes at each call.
     pub fn nonce(&mut self) -> [u8; KEY_BYTES] {
-        self.luck.drawn += 1;
-        derive(&self.luck.secret, &[&b"nonce"[..], &self.luck.drawn.to_be_bytes()].concat())
+        self.nonce_seed.drawn += 1;
+        derive(
+            &self.nonce_seed.secret,
+            &[&b"nonce"[..], &self.nonce_seed.drawn.to_be_bytes()].concat(),
+        )
     }
 
     /// Returns a random first counter for datagrams. Two processes that run from copies of one disk

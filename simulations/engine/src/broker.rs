@@ -37,8 +37,8 @@ use grapevine_replication::{Chapter, Config, Leaving, Wanted};
 use grapevine_storage::Mode;
 use serde::Serialize;
 
-use crate::luck::Domain;
 use crate::plan::{BrokerPlan, DiskFate, Fault, Plan};
+use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use copies::CopyLedger;
 use ledger::Ledger;
@@ -115,7 +115,7 @@ pub(crate) struct Brokers {
     pub(crate) copies: CopyLedger,
     pub(crate) wires: Wires,
     pub(crate) figures: Figures,
-    pub(crate) luck: Domain,
+    pub(crate) rng: Domain,
     /// Registrations that the nodes still have to gossip: node, topic, channel.
     pub(crate) registrations: Vec<(usize, u32, Option<u32>)>,
     /// Whether nothing has happened so far but what operators have planned.
@@ -144,18 +144,18 @@ impl Brokers {
             });
             Host { store: Store::new(goes_back), has_jumps, ..Host::default() }
         };
-        let luck = Domain::new(plan.seed, "broker");
+        let rng = Domain::new(plan.seed, "broker");
         let topics = u32::try_from(plan.topics).unwrap_or(u32::MAX).max(1);
         let until = plan.heal_at.unwrap_or(plan.end).min(plan.end);
         Some(Box::new(Self {
             topics,
             hosts: (0..plan.nodes).map(host).collect(),
-            clients: clients(topics, &broker, luck),
+            clients: clients(topics, &broker, rng),
             ledger: Ledger::default(),
             copies: CopyLedger::default(),
             wires: Wires::default(),
             figures: Figures::default(),
-            luck,
+            rng,
             registrations: Vec::new(),
             is_planned: true,
             dead_ids: Vec::new(),
@@ -258,14 +258,14 @@ const LAST_OPENING: f64 = 0.9;
 /// Highest RDY of a consumer.
 const RDY_MAX: usize = 8;
 
-fn clients(topics: u32, plan: &BrokerPlan, luck: Domain) -> Clients {
+fn clients(topics: u32, plan: &BrokerPlan, rng: Domain) -> Clients {
     let channels = u32::try_from(plan.channels).unwrap_or(u32::MAX);
     let mut clients = Clients::default();
     for topic in 0..topics {
         for channel in 0..channels {
             for number in 0..plan.consumers {
                 let ids = [u64::from(topic), u64::from(channel), number as u64];
-                let rdy = 1 + luck.draw(&[RDY, ids[0], ids[1], ids[2]]).pick(0, RDY_MAX) as u64;
+                let rdy = 1 + rng.draw(&[RDY, ids[0], ids[1], ids[2]]).pick(0, RDY_MAX) as u64;
                 let links = BTreeMap::new();
                 clients.consumers.push(Consumer { topic, channel, rdy, links });
             }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use grapevine_gossip::identity::ClusterId;
 use grapevine_gossip::{NodeId, mutant};
 
-use crate::luck::Draw;
 use crate::plan::{DiskFate, DiskTrouble};
+use crate::rng::Draw;
 use crate::world::nanos;
 
 /// Usual time for a write and its fsync.
@@ -232,9 +232,9 @@ mod tests {
         disk.lose_power(1, Draw(0));
         assert_eq!(disk.files().epoch, Some(1));
         disk.set_troubles(vec![DiskTrouble::FsyncLies]);
-        let lost = (0..100).filter(|&luck| {
+        let lost = (0..100).filter(|&rng| {
             assert!(write(&mut disk, 2, 2));
-            disk.lose_power(3, Draw(luck));
+            disk.lose_power(3, Draw(rng));
             let epoch = disk.files().epoch;
             disk.set_troubles(vec![]);
             write(&mut disk, 4, 1);

@@ -11,11 +11,11 @@
 mod broker;
 pub mod coverage;
 mod disk;
-pub mod luck;
 mod network;
 mod oracle;
 pub mod outcome;
 pub mod plan;
+pub mod rng;
 pub mod span;
 pub mod testing;
 pub mod trace;

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
 
-use crate::luck::{Domain, Draw};
 use crate::plan::{Burst, Fault, Link, Plan};
+use crate::rng::{Domain, Draw};
 
 pub use cuts::Cuts;
 
@@ -74,8 +74,8 @@ impl Damage {
 #[derive(Debug)]
 pub(crate) struct Network {
     nodes: usize,
-    datagram_luck: Domain,
-    stream_luck: Domain,
+    datagram_rng: Domain,
+    stream_rng: Domain,
     /// Datagrams and stream items sent so far on each link, `from * nodes + to`.
     sent: Vec<u32>,
     streamed: FxHashMap<usize, u32>,
@@ -97,8 +97,8 @@ impl Network {
     pub(crate) fn new(plan: &Plan) -> Self {
         let mut network = Self {
             nodes: plan.nodes,
-            datagram_luck: Domain::new(plan.seed, "net"),
-            stream_luck: Domain::new(plan.seed, "stream"),
+            datagram_rng: Domain::new(plan.seed, "net"),
+            stream_rng: Domain::new(plan.seed, "stream"),
             sent: vec![0; plan.nodes * plan.nodes],
             streamed: FxHashMap::default(),
             cuts: Cuts::new(plan.nodes),
@@ -199,13 +199,13 @@ impl Network {
         &self.qualities[usize::from(quality)]
     }
 
-    /// Sends a datagram of `len` bytes at `now`. Its luck depends on the link and on the number of
-    /// datagrams before it.
+    /// Sends a datagram of `len` bytes at `now`. Its randomness depends on the link and on the
+    /// number of datagrams before it.
     pub(crate) fn carry(&mut self, from: usize, to: usize, len: usize, now: u64) -> Fate {
         let at = from * self.nodes + to;
         let number = self.sent[at];
         self.sent[at] = number.wrapping_add(1);
-        let draw = self.datagram_luck.draw(&[from as u64, to as u64, u64::from(number)]);
+        let draw = self.datagram_rng.draw(&[from as u64, to as u64, u64::from(number)]);
         if !self.reaches(from, to) {
             return Fate::Lost("cut");
         }
@@ -254,7 +254,7 @@ impl Network {
         const RETRIES_MAX: u64 = 5;
         let at = from * self.nodes + to;
         let number = self.streamed.entry(at).or_default();
-        let draw = self.stream_luck.draw(&[from as u64, to as u64, u64::from(*number)]);
+        let draw = self.stream_rng.draw(&[from as u64, to as u64, u64::from(*number)]);
         *number = number.wrapping_add(1);
         let link = self.link(at);
         let lost = (0..RETRIES_MAX)

@@ -2,7 +2,7 @@
 //!
 //! A scenario may say "3 to 9 nodes"; a [`Plan`] has the values that a seed chose. Indices are
 //! those of nodes. Times count from the start of the run. Each random choice has its own key
-//! instead of a common stream (see [`crate::luck`]). So removing a fault or a topic changes no
+//! instead of a common stream (see [`crate::rng`]). So removing a fault or a topic changes no
 //! other choice.
 
 mod check;

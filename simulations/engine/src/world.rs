@@ -36,11 +36,11 @@ use grapevine_protocol::Moment;
 
 use crate::broker::Brokers;
 use crate::coverage::Pairs;
-use crate::luck::Domain;
 use crate::network::Network;
 use crate::oracle::{Oracle, violation};
 use crate::outcome::{Outcome, Stats, Violation};
 use crate::plan::Plan;
+use crate::rng::Domain;
 use crate::trace::{Recorder, SAMPLE_PERIOD};
 
 use node::{Arrival, Node};
@@ -136,8 +136,8 @@ impl<'r> World<'r> {
     /// Runs to the end, or to the first violation.
     pub fn run(self, recorder: Option<&'r mut dyn Recorder>) -> Outcome {
         let deviation = self.plan.knobs.buggify;
-        let luck = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
-        let (mut outcome, reached) = watch(deviation, luck, || self.run_watched(recorder));
+        let rng = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
+        let (mut outcome, reached) = watch(deviation, rng, || self.run_watched(recorder));
         outcome.stats.coverage.extend(reached.names().map(str::to_owned));
         outcome
     }
@@ -182,8 +182,8 @@ impl<'r> World<'r> {
     /// this one was then.
     fn as_it_was(&self, then: Duration) -> Result<World<'static>, Violation> {
         let mut world = World::new(&self.plan).until(then);
-        let luck = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
-        watch(self.plan.knobs.buggify, luck, || world.run_events()).0?;
+        let rng = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
+        watch(self.plan.knobs.buggify, rng, || world.run_events()).0?;
         Ok(world)
     }
 

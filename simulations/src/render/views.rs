@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::luck::Draw;
 use crate::plan::Plan;
+use crate::rng::Draw;
 
 /// Views that last less than this, in ns, are drawn as "changing". A starting node passes through
 /// one view per member.

@@ -100,7 +100,7 @@ pub(super) struct Drawing {
 }
 
 /// Random choices for one class, or for one fault of it.
-struct Luck<'a> {
+struct ChaosRng<'a> {
     class: ChaosClass,
     /// From 0 to 1.
     intensity: f64,
@@ -128,22 +128,23 @@ pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
         }
         let intensity = dice.log(least, most, "chaos.intensity", &ids);
         let intensity = intensity.clamp(0.0, 1.0);
-        let luck = Luck { class, intensity, number: 0, ground, dice, node_set: &ground.node_set };
-        if let Some(name) = luck.worsen(&mut everywhere) {
+        let chaos_rng =
+            ChaosRng { class, intensity, number: 0, ground, dice, node_set: &ground.node_set };
+        if let Some(name) = chaos_rng.worsen(&mut everywhere) {
             names.push(name);
             continue;
         }
         match class {
-            ChaosClass::Knobs => luck.knobs(&mut drawing.knobs),
+            ChaosClass::Knobs => chaos_rng.knobs(&mut drawing.knobs),
             ChaosClass::Buggify => drawing.knobs.buggify = 0.25,
             ChaosClass::Balancer => drawing.has_balancer = true,
-            ChaosClass::Foreign => drawing.foreign = 1 + luck.index(3, "foreign"),
+            ChaosClass::Foreign => drawing.foreign = 1 + chaos_rng.index(3, "foreign"),
             ChaosClass::Core => {
                 let seeds: Vec<usize> = (0..ground.node_set.nodes.min(2)).collect();
                 drawing.core =
                     Some(with_a_seed(ground.node_set.random("run.liveness.core", &[]), &seeds));
             }
-            _ => drawing.faults.extend(luck.timeline()),
+            _ => drawing.faults.extend(chaos_rng.timeline()),
         }
     }
     if !names.is_empty() {
@@ -159,7 +160,7 @@ pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
     Ok(drawing)
 }
 
-impl Luck<'_> {
+impl ChaosRng<'_> {
     fn ids(&self) -> [u64; 2] {
         [self.class as u64, self.number]
     }

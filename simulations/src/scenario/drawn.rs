@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::luck;
+use crate::rng;
 use crate::scenario::span;
 
 /// A value, a range (`"a..b"`) or a choice (`[a, b, c]`).
@@ -52,14 +52,14 @@ pub(crate) enum End {
 impl Dice {
     /// Random key of a place in the scenario. `ids` distinguish repetitions.
     pub(crate) fn key(self, place: &str, ids: &[u64]) -> u64 {
-        let mut all = vec![luck::key(0, place, &[])];
+        let mut all = vec![rng::key(0, place, &[])];
         all.extend_from_slice(ids);
-        luck::key(self.seed, "plan", &all)
+        rng::key(self.seed, "plan", &all)
     }
 
     /// A number from 0 to below 1.
     pub(crate) fn share(self, place: &str, ids: &[u64]) -> f64 {
-        luck::share(self.key(place, ids))
+        rng::share(self.key(place, ids))
     }
 
     /// A number from 0 to below `count`; 0 if `count` is 0.

@@ -50,37 +50,37 @@ fn the_same_plan_is_the_same_run() {
 }
 
 /// Delay of each datagram on a link, by its number; `None`: lost.
-fn luck_of(plan: &Plan, from: u32, to: u32) -> BTreeMap<usize, Option<u64>> {
+fn delays_of(plan: &Plan, from: u32, to: u32) -> BTreeMap<usize, Option<u64>> {
     let mut trace = Trace::default();
     World::new(plan).run(Some(&mut trace));
     let mut sent = BTreeMap::new();
-    let mut luck = BTreeMap::new();
+    let mut delays = BTreeMap::new();
     for record in &trace.records {
         match record.what {
             What::Send { id, to: target, stream: false, .. }
                 if (record.n, target) == (Some(from), to) =>
             {
-                luck.insert(sent.len(), None);
+                delays.insert(sent.len(), None);
                 sent.insert(id, (sent.len(), record.t));
             }
             What::Recv { id, .. } => {
                 if let Some((number, at)) = sent.get(&id) {
-                    luck.insert(*number, Some(record.t - at));
+                    delays.insert(*number, Some(record.t - at));
                 }
             }
             _ => {}
         }
     }
-    luck
+    delays
 }
 
 #[test]
-fn removing_a_fault_leaves_the_luck_of_other_links_as_it_was() {
+fn removing_a_fault_leaves_the_randomness_of_other_links_as_it_was() {
     let mut plan = calm(5, 3);
     plan.link.loss = 0.1;
-    let without = luck_of(&plan, 0, 1);
+    let without = delays_of(&plan, 0, 1);
     plan.faults.push(fault(5, Some(5), Fault::Partition(Partition::Links(vec![(3, 4)]))));
-    let with = luck_of(&plan, 0, 1);
+    let with = delays_of(&plan, 0, 1);
     let both = without.len().min(with.len());
     assert!(both > 20);
     for number in 0..both - 5 {

@@ -286,17 +286,16 @@ fn a_message_that_is_given_up_frees_its_key_when_it_is_stored_and_returns_with_i
 #[test]
 fn no_key_skips_a_message_or_has_two_in_flight() {
     for seed in 0..60 {
-        let mut luck = SmallRng::seed_from_u64(seed);
-        let limits =
-            OrderLimits { channel_max: luck.random_range(2..40), ..OrderLimits::default() };
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let limits = OrderLimits { channel_max: rng.random_range(2..40), ..OrderLimits::default() };
         let (mut bench, mut in_flight) = (Bench::with(IN_ORDER, limits), Vec::<String>::new());
         let (mut published, mut finished) = ([0; 5], [0; 5]);
         let parts = |body: &str| {
             (usize::from(body.as_bytes()[0] - b'0'), body[2..].parse::<u32>().unwrap())
         };
         for step in 0..20_000 {
-            let (key, at) = (luck.random_range(0..5), luck.random_range(0..in_flight.len().max(1)));
-            let got = match luck.random_range(0..100) {
+            let (key, at) = (rng.random_range(0..5), rng.random_range(0..in_flight.len().max(1)));
+            let got = match rng.random_range(0..100) {
                 0..40 if step < 400 => {
                     bench.publish(&format!("{key}:{}", published[key]));
                     published[key] += 1;
@@ -308,7 +307,7 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
                     bench.finish(&in_flight.remove(at))
                 }
                 80..88 if !in_flight.is_empty() => {
-                    bench.requeue(&in_flight.remove(at), luck.random_range(0..3) * 5 * SECOND)
+                    bench.requeue(&in_flight.remove(at), rng.random_range(0..3) * 5 * SECOND)
                 }
                 99 if step < 400 => {
                     in_flight.clear();

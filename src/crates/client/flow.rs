@@ -113,11 +113,11 @@ impl Flow {
     pub(crate) fn answered(&self, id: NodeId, answers: &Answers) {
         let state = &mut *self.state.lock();
         let Shares { slots, backoff, .. } = &mut state.shares;
-        let (before, now, luck) = (backoff.appetite(), self.now(), rand::random());
+        let (before, now, random) = (backoff.appetite(), self.now(), rand::random());
         if answers.count > 0 {
             slots.answered(id, answers.count, now);
         }
-        answers.outcomes.into_iter().for_each(|outcome| backoff.note(outcome, now, luck));
+        answers.outcomes.into_iter().for_each(|outcome| backoff.note(outcome, now, random));
         if backoff.appetite() != before {
             match backoff.until() {
                 Some(until) => warn!("backing off for {:?}, setting all to RDY 0", until - now),

@@ -98,12 +98,13 @@ impl Destinations {
         self.all.len()
     }
 
-    /// Chooses a destination for a message that failed at those in `tried`. `luck` is from 0 to 1.
+    /// Chooses a destination for a message that failed at those in `tried`. `random` is from 0 to
+    /// 1.
     ///
     /// A new message always gets one: if all destinations rest, all rests end. For a message that
     /// failed, `None` means that no other destination is ready.
-    pub(super) fn choose(&mut self, now: Instant, luck: f64, tried: &[usize]) -> Option<usize> {
-        let chosen = match self.by_speed(now, luck, tried) {
+    pub(super) fn choose(&mut self, now: Instant, random: f64, tried: &[usize]) -> Option<usize> {
+        let chosen = match self.by_speed(now, random, tried) {
             Some(index) => index,
             None => self.in_turn(now, tried)?,
         };
@@ -134,11 +135,11 @@ impl Destinations {
 
     /// Chooses by speed, in mode [`Mode::EpsilonGreedy`]. Returns `None` if a speed is unknown, and
     /// sometimes to measure the speeds again.
-    fn by_speed(&mut self, now: Instant, luck: f64, tried: &[usize]) -> Option<usize> {
+    fn by_speed(&mut self, now: Instant, random: f64, tried: &[usize]) -> Option<usize> {
         if self.mode != Mode::EpsilonGreedy {
             return None;
         }
-        if luck < self.explored {
+        if random < self.explored {
             self.explored = (self.explored * EXPLORED_DECAY).max(EXPLORED_MIN);
             return None;
         }
@@ -149,7 +150,7 @@ impl Destinations {
             }
         }
         let sum: f64 = weights.iter().map(|(_, weight)| weight).sum();
-        let mut left = (luck - self.explored) / (1.0 - self.explored) * sum;
+        let mut left = (random - self.explored) / (1.0 - self.explored) * sum;
         for (index, weight) in &weights {
             left -= weight;
             if left <= 0.0 {
@@ -213,8 +214,9 @@ mod tests {
     fn shares(destinations: &mut Destinations, now: Instant, answer_ms: &[u32]) -> Vec<usize> {
         let mut counts = vec![0; answer_ms.len()];
         for number in 0..1000 {
-            let luck = f64::from(number * 619 % 1000) / 1000.0;
-            let index = destinations.choose(now, luck, &[]).expect("a new message goes somewhere");
+            let random = f64::from(number * 619 % 1000) / 1000.0;
+            let index =
+                destinations.choose(now, random, &[]).expect("a new message goes somewhere");
             destinations.worked(index, now, MS * answer_ms[index]);
             counts[index] += 1;
         }

@@ -158,8 +158,8 @@ impl Forwarder {
     }
 
     fn choose(&self, tried: &[usize]) -> Option<usize> {
-        let luck = rand::rng().random();
-        self.state.lock().destinations.choose(Instant::now(), luck, tried)
+        let random = rand::rng().random();
+        self.state.lock().destinations.choose(Instant::now(), random, tried)
     }
 
     async fn send(&self, index: usize, body: &Bytes, outlet: &impl Outlet) -> Result<(), Blame> {

@@ -73,7 +73,7 @@ impl Cluster {
         id: ConnId,
         wanted: Vec<(NodeId, (u64, u64))>,
     ) {
-        let luck = [self.boot.seed, now.0, id.0];
+        let seeds = [self.boot.seed, now.0, id.0];
         let mut sent = 0;
         // Most sections are small, so one frame holds many.
         let (mut frame, mut frame_bytes) = (Vec::new(), 0);
@@ -88,7 +88,7 @@ impl Cluster {
                 sometimes!("snapshot_below_floor");
             }
             let is_whole =
-                buggify!("snapshot_instead_of_delta", luck[0], luck[1], luck[2], owner.0);
+                buggify!("snapshot_instead_of_delta", seeds[0], seeds[1], seeds[2], owner.0);
             match deltas_since(section, have).filter(|_| !is_whole) {
                 None => {
                     let snapshot = section.snapshot();
@@ -108,7 +108,7 @@ impl Cluster {
                     }
                 }
             }
-            let ends_early = buggify!("exchange_ends_early", luck[0], luck[1], luck[2]);
+            let ends_early = buggify!("exchange_ends_early", seeds[0], seeds[1], seeds[2]);
             if sent > EXCHANGE_BYTES_MAX || ends_early {
                 sometimes!("exchange_cut");
                 self.count("exchanges_cut");

@@ -6,8 +6,8 @@ use std::io;
 use grapevine_replication::Chapter;
 use grapevine_storage::{Disk as _, MemoryDisk, TopicFiles};
 
-use crate::luck::Draw;
 use crate::plan::DiskTrouble;
+use crate::rng::Draw;
 
 /// Most bytes that still fit on a full disk. They cut a write short.
 const ROOM_BYTES_MAX: f64 = 300.0;
@@ -272,9 +272,9 @@ mod tests {
     #[test]
     fn lost_power_leaves_what_was_synced_and_perhaps_more() {
         let mut lengths = std::collections::BTreeSet::new();
-        for luck in 0..200 {
+        for rng in 0..200 {
             let (mut store, _) = store();
-            store.lose_power(Draw(luck), None);
+            store.lose_power(Draw(rng), None);
             lengths.insert(log(&store).len());
         }
         assert!(lengths.iter().all(|len| (6..=14).contains(len)), "{lengths:?}");
@@ -283,13 +283,13 @@ mod tests {
 
     #[test]
     fn a_sync_that_lies_saves_nothing() {
-        let gone = (0..100).filter(|&luck| {
+        let gone = (0..100).filter(|&rng| {
             let mut store = Store::new(false);
             store.set_troubles(&[DiskTrouble::FsyncLies], Draw(0));
             let dir = store.create_dir(3).unwrap();
             dir.main.append("log", 0, b"synced").unwrap();
             dir.main.sync_handle(&["log"]).sync().unwrap();
-            store.lose_power(Draw(luck), None);
+            store.lose_power(Draw(rng), None);
             store.topics().is_empty()
         });
         assert!((20..60).contains(&gone.count()));

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::luck::Draw;
 use crate::plan::Delay;
+use crate::rng::Draw;
 
 /// Longest delay of a heavy tail, in ns; see [`Delay::Pareto`].
 const TAIL_NS_MAX: f64 = 10e9;
@@ -47,7 +47,7 @@ fn normal(draw: Draw, field: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::luck::Domain;
+    use crate::rng::Domain;
 
     fn quantiles(delay: &Delay) -> (u64, u64, u64) {
         let domain = Domain::new(5, "net");

@@ -216,7 +216,7 @@ impl World<'_> {
         if self.is_healed || b.plan.publish <= 0.0 {
             return Ok(());
         }
-        let draw = b.luck.draw(&[PUBLISH, u64::from(number)]);
+        let draw = b.rng.draw(&[PUBLISH, u64::from(number)]);
         let pause = draw.exponential(0, 1.0 / b.plan.publish);
         self.broker_after(super::pause(pause), BrokerEvent::Publish { number: number + 1 });
         let topic = draw.pick(1, b.topics as usize) as u32;
@@ -229,7 +229,7 @@ impl World<'_> {
 
     /// Handles a publish at a node.
     fn publish_at(&mut self, b: &mut Brokers, index: usize, number: u64) -> Result {
-        let draw = b.luck.draw(&[PUBLISH, number]);
+        let draw = b.rng.draw(&[PUBLISH, number]);
         let topic = draw.pick(1, b.topics as usize) as u32;
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
         if shell.is_exiting {

@@ -3,7 +3,7 @@
 use grapevine_gossip::cluster::ClusterTime;
 use grapevine_protocol::Moment;
 
-use crate::luck::Draw;
+use crate::rng::Draw;
 
 /// Wall time at the start of a run, in ns since 1970.
 const WALL_NS: i64 = 1_700_000_000_000_000_000;
@@ -93,10 +93,10 @@ mod tests {
 
     #[test]
     fn a_timer_is_due_exactly_when_the_clock_shows_its_moment() {
-        for luck in 0..200 {
-            let mut clock = Clock::new(Draw(luck), WALL_OFF_MS_MAX);
+        for rng in 0..200 {
+            let mut clock = Clock::new(Draw(rng), WALL_OFF_MS_MAX);
             clock.begin(77);
-            clock.set_rate(5_000_000_123, 0.5 + Draw(luck).unit(9));
+            clock.set_rate(5_000_000_123, 0.5 + Draw(rng).unit(9));
             for moment in [Moment(6_000_000_001), Moment(u64::from(u32::MAX) * 77)] {
                 let at = clock.when(moment);
                 assert!(clock.local(at) >= moment);

@@ -7,7 +7,7 @@ use grapevine_gossip::envelope::sealer::reveal;
 use grapevine_gossip::envelope::{KEY_BYTES, Key, Keyring};
 
 use super::{World, nanos};
-use crate::luck::Domain;
+use crate::rng::Domain;
 
 /// Time between two steps, in ns. The nodes take each step one after the other, in half this time.
 const STEP: u64 = 8_000_000_000;
@@ -37,11 +37,11 @@ impl World<'_> {
             return;
         }
         let draw = Domain::new(self.plan.seed, "keys").draw(&[index as u64, node.starts.into()]);
-        let mut luck = [0; KEY_BYTES];
-        for (at, word) in luck.chunks_exact_mut(8).enumerate() {
+        let mut nonce_seed = [0; KEY_BYTES];
+        for (at, word) in nonce_seed.chunks_exact_mut(8).enumerate() {
             word.copy_from_slice(&draw.word(at as u64).to_le_bytes());
         }
-        cluster.set_keys(node.clock.read(now), ring, luck);
+        cluster.set_keys(node.clock.read(now), ring, nonce_seed);
     }
 
     /// Decrypts a datagram for the rules, if the plan has keys.

@@ -12,9 +12,9 @@ use super::node::Made;
 use super::queue::Task;
 use super::{Cause, Deed, End, World, kind, nanos, producer};
 use crate::disk::{self, Write};
-use crate::luck::Domain;
 use crate::outcome::Violation;
 use crate::plan::{DiskFate, Knobs, Plan};
+use crate::rng::Domain;
 use crate::trace::What;
 
 /// Name of the simulated cluster. `OTHER_CLUSTER` is the name that strangers use.
@@ -102,7 +102,7 @@ impl World<'_> {
 
     fn boot(&self, index: usize) -> Boot {
         let node = &self.nodes[index];
-        let luck = Domain::new(self.plan.seed, "core");
+        let rng = Domain::new(self.plan.seed, "core");
         let name = if node.is_stranger { OTHER_CLUSTER } else { CLUSTER };
         let is_wan = self.plan.wan_nodes.contains(&index);
         let profile = if is_wan { Profile::Wan } else { Profile::Lan };
@@ -116,7 +116,7 @@ impl World<'_> {
             timings: timings(&self.plan.knobs, profile),
             inactive_producer_timeout: INACTIVE_AFTER,
             tombstone_lifetime: TOMBSTONE_LIFETIME,
-            seed: luck.draw(&[index as u64, u64::from(node.starts)]).word(0),
+            seed: rng.draw(&[index as u64, u64::from(node.starts)]).word(0),
         }
     }
 
@@ -172,9 +172,9 @@ impl World<'_> {
 
     /// Kills the process. With [`DiskFate::PowerLoss`] the whole machine goes down.
     pub(super) fn crash(&mut self, index: usize, fate: DiskFate, moves: bool) {
-        let luck = Domain::new(self.plan.seed, "disk");
+        let rng = Domain::new(self.plan.seed, "disk");
         let node = &mut self.nodes[index];
-        let draw = luck.draw(&[index as u64, u64::from(node.starts)]);
+        let draw = rng.draw(&[index as u64, u64::from(node.starts)]);
         node.is_dark = fate == DiskFate::PowerLoss;
         match fate {
             DiskFate::PowerLoss => node.disk.lose_power(self.now, draw),

@@ -12,8 +12,8 @@ use super::clock::{Clock, WALL_OFF_MS_MAX, WALL_OFF_WITH_COPIES_MS_MAX};
 use super::outputs::{Parcel, Wire};
 use super::record::{Mark, Recorded};
 use crate::disk::Disk;
-use crate::luck::Domain;
 use crate::plan::{DiskFate, Plan};
+use crate::rng::Domain;
 
 /// Datagrams that a socket buffers for a process that does not read.
 const SOCKET_DATAGRAMS_MAX: usize = 64;

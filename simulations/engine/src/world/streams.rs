@@ -14,9 +14,9 @@ use super::outputs::OUTSIDE;
 use super::queue::Event;
 use super::record::Mark;
 use super::{End, World};
-use crate::luck::Domain;
 use crate::network::RETRY_NS;
 use crate::outcome::Violation;
+use crate::rng::Domain;
 
 /// Timeout for a connection attempt to a machine that does not answer, in ns.
 const CONNECT_NS_MAX: u64 = 3_000_000_000;

@@ -11,9 +11,9 @@ use super::node::Made;
 use super::outputs::{OUTSIDE, Parcel};
 use super::queue::{Event, Task};
 use super::{Cause, Deed, World, kind, producer, topic_name};
-use crate::luck::{Domain, Draw};
 use crate::oracle::Oracle;
 use crate::outcome::Violation;
+use crate::rng::{Domain, Draw};
 
 /// How often a stock nsqd sends PING to nsqlookupd: nsqd/lookup.go:34 (nsq 3103474b).
 const PING_PERIOD: Duration = Duration::from_secs(15);

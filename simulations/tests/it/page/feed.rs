@@ -25,7 +25,7 @@ struct Stage<'a> {
     recorder: &'a mut dyn Recorder,
     event: u64,
     message: u64,
-    luck: u64,
+    rng: u64,
     believes: Vec<bool>,
     bytes: u64,
 }
@@ -58,7 +58,7 @@ impl Feed {
             recorder,
             event: 0,
             message: 0,
-            luck: 1,
+            rng: 1,
             believes: vec![false; nodes * nodes],
             bytes: 0,
         };
@@ -110,8 +110,8 @@ impl Stage<'_> {
     }
 
     fn draw(&mut self, below: u64) -> u64 {
-        self.luck = self.luck.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.luck >> 33) % below
+        self.rng = self.rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.rng >> 33) % below
     }
 
     fn apart(&self, t: u64, one: usize, other: usize) -> bool {

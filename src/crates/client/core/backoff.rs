@@ -68,8 +68,8 @@ impl Backoff {
     }
 
     /// Records an outcome. During a pause outcomes do not count: their messages came before it, so
-    /// that many failures at once count as one. `luck`: 0 to 1, for jitter.
-    pub(crate) fn note(&mut self, outcome: Outcome, now: Moment, luck: f64) {
+    /// that many failures at once count as one. `random`: 0 to 1, for jitter.
+    pub(crate) fn note(&mut self, outcome: Outcome, now: Moment, random: f64) {
         if self.until.is_some() || self.pause_max.is_zero() || self.unit.is_zero() {
             return;
         }
@@ -79,11 +79,11 @@ impl Backoff {
             Outcome::Handled | Outcome::Failed | Outcome::Postponed => {}
         }
         if self.level > 0 {
-            let luck = match self.strategy {
+            let random = match self.strategy {
                 BackoffStrategy::Exponential => 1.0,
-                BackoffStrategy::FullJitter => luck,
+                BackoffStrategy::FullJitter => random,
             };
-            self.until = Some(now + self.pause(self.level).mul_f64(luck));
+            self.until = Some(now + self.pause(self.level).mul_f64(random));
         }
     }
 

@@ -93,8 +93,8 @@ impl Nodes {
     }
 
     /// Notes that a connection failed or ended. Returns the pause before the next attempt, if there
-    /// will be one. `luck`: 0 to 1, for jitter.
-    pub fn ended(&mut self, name: &str, now: Moment, luck: f64) -> Option<Duration> {
+    /// will be one. `random`: 0 to 1, for jitter.
+    pub fn ended(&mut self, name: &str, now: Moment, random: f64) -> Option<Duration> {
         let node = self.nodes.get_mut(name)?;
         if !node.is_wanted() {
             self.nodes.remove(name);
@@ -104,7 +104,7 @@ impl Nodes {
         node.failures = if is_stable { 1 } else { node.failures + 1 };
         let pause = RETRY_MIN.saturating_mul(1 << (node.failures - 1).min(31)).min(self.retry_max);
         // Keeps the clients of a restarted node from connecting all at once.
-        let pause = pause.mul_f64(1.0 - luck / 2.0);
+        let pause = pause.mul_f64(1.0 - random / 2.0);
         node.state = NodeState::Idle(now + pause);
         Some(pause)
     }

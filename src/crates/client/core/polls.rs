@@ -45,8 +45,8 @@ impl Polls {
         }
     }
 
-    /// Handles an answer after `took`. `index`: the lookup reports changes. `luck`: 0 to 1.
-    pub(crate) fn answered(&mut self, index: Option<u64>, took: Duration, luck: f64) -> Question {
+    /// Handles an answer after `took`. `index`: the lookup reports changes. `random`: 0 to 1.
+    pub(crate) fn answered(&mut self, index: Option<u64>, took: Duration, random: f64) -> Question {
         self.failures = 0;
         let is_first = !std::mem::replace(&mut self.has_answered, true);
         let has_waited = self.asked.is_none() || self.asked != index || took >= self.interval / 2;
@@ -57,7 +57,7 @@ impl Polls {
         // The lookup does not report changes, or did not wait for one. The jitter separates
         // consumers that were started together.
         let jitter =
-            if is_first { self.interval.mul_f64(self.jitter * luck) } else { Duration::ZERO };
+            if is_first { self.interval.mul_f64(self.jitter * random) } else { Duration::ZERO };
         Question { after: self.interval + jitter, index: None }
     }
 

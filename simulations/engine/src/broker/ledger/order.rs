@@ -126,7 +126,7 @@ impl Ledger {
     pub(crate) fn id_for(&mut self, home: Home, number: u64, repeated: Option<f64>) -> u64 {
         let sent = self.ids_once.sent.entry(home).or_default();
         // The last ones most often, because their syncs may be under way.
-        let back = repeated.map(|luck| (luck.powi(3) * RECENT.min(sent.len()) as f64) as usize);
+        let back = repeated.map(|random| (random.powi(3) * RECENT.min(sent.len()) as f64) as usize);
         let id = back.and_then(|back| sent.iter().rev().nth(back).copied()).unwrap_or(number);
         sent.push(id);
         id

@@ -37,7 +37,7 @@ const REQUEUE_MS_MAX: f64 = 800.0;
 impl World<'_> {
     /// A consumer asks a random node for its topic, and connects to the listed nodes.
     pub(super) fn poll(&mut self, b: &mut Brokers, number: u32, poll: u32) {
-        let draw = b.luck.draw(&[POLL, u64::from(number), u64::from(poll)]);
+        let draw = b.rng.draw(&[POLL, u64::from(number), u64::from(poll)]);
         let pause = Duration::from_secs_f64(POLL_SECONDS * (0.25 + 0.75 * draw.unit(0)));
         self.broker_after(pause, BrokerEvent::Poll { consumer: number, number: poll + 1 });
         let asked = draw.pick(1, self.nodes.len());
@@ -124,7 +124,7 @@ impl World<'_> {
         if std::mem::replace(&mut state.has_turn, true) {
             return;
         }
-        let draw = b.luck.draw(&[TURN, index as u64, conn, self.now]);
+        let draw = b.rng.draw(&[TURN, index as u64, conn, self.now]);
         let pause = Duration::from_nanos((draw.unit(0) * TURN_NS_MAX) as u64);
         self.broker_later(pause, index, BrokerEvent::Turn { conn: conn as u32 });
     }
@@ -176,7 +176,7 @@ impl World<'_> {
     ) {
         let ids =
             [ANSWER, message.number, u64::from(channel), index as u64, u64::from(message.attempts)];
-        let draw = b.luck.draw(&ids);
+        let draw = b.rng.draw(&ids);
         let timeout = b.plan.msg_timeout;
         let work = Duration::from_secs_f64(draw.exponential(0, WORK_SECONDS)).min(timeout / 2);
         let mut answers = Vec::new();

@@ -45,7 +45,7 @@ impl World<'_> {
         let Some(index) = timed.fault.node().filter(|_| self.active[fault as usize]) else {
             return;
         };
-        let draw = b.luck.draw(&[ROT, u64::from(timed.group), index as u64, self.now]);
+        let draw = b.rng.draw(&[ROT, u64::from(timed.group), index as u64, self.now]);
         self.broker_after(ROT_PERIOD, BrokerEvent::Rot { fault });
         let store = &b.hosts[index].store;
         let mut before = readable(store);

@@ -14,9 +14,9 @@ use crate::broker::copies::{places_in, readable};
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::shell::{Answer, NoLog, Shell};
 use crate::broker::{Brokers, POWER, ROOM, names};
-use crate::luck::Domain;
 use crate::oracle::violation;
 use crate::plan::{DiskFate, DiskTrouble};
+use crate::rng::Domain;
 use crate::world::{World, nanos};
 
 /// Time between checkpoints; see `src/node/upkeep/checkpointer.rs`.
@@ -216,7 +216,7 @@ impl World<'_> {
         let is_fsync = b.is_fsync();
         let host = &mut b.hosts[index];
         let before = readable(&host.store);
-        host.store.lose_power(b.luck.draw(&[POWER, index as u64, starts]), torn);
+        host.store.lose_power(b.rng.draw(&[POWER, index as u64, starts]), torn);
         let (after, has_lied) = (readable(&host.store), host.has_lied);
         if !is_fsync || has_lied || after != before {
             b.disk_changed(index, &before, &after);

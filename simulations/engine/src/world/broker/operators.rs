@@ -21,7 +21,7 @@ impl World<'_> {
         if self.is_healed {
             return Ok(());
         }
-        let draw = b.luck.draw(&[OPERATION, u64::from(number)]);
+        let draw = b.rng.draw(&[OPERATION, u64::from(number)]);
         let pause = crate::world::pause(draw.exponential(0, 1.0 / b.plan.operations));
         self.broker_after(pause, BrokerEvent::Operation { number: number + 1 });
         let (index, topic) =

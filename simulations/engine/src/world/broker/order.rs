@@ -16,7 +16,7 @@ type Home = (usize, u32);
 pub(super) fn ids(b: &mut Brokers, home: Home, numbers: &[u64]) -> Vec<u64> {
     let numbers = numbers.iter().filter(|_| b.rules.once.is_some());
     let id = |&number| {
-        let draw = b.luck.draw(&[REPEAT, number]);
+        let draw = b.rng.draw(&[REPEAT, number]);
         b.ledger.id_for(home, number, draw.chance(0, REPEAT_SHARE).then(|| draw.unit(1)))
     };
     numbers.map(id).collect()

@@ -38,7 +38,7 @@ pub(super) struct Message {
 
 #[derive(Debug, Default)]
 pub(super) struct World {
-    luck: u64,
+    rng: u64,
     pub(super) now: Moment,
     pub(super) replicas: u8,
     pub(super) replicas_min: u8,
@@ -83,8 +83,8 @@ pub(super) fn join(done: &mut Done, other: &Done) {
 
 impl World {
     pub(super) fn new(seed: u64, is_traced: bool) -> Self {
-        let luck = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
-        let mut world = Self { luck, is_traced, ..Self::default() };
+        let rng = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
+        let mut world = Self { rng, is_traced, ..Self::default() };
         (world.faults, world.kinds) = ((seed % 4).min(2) as u8, world.draw(128));
         world.slowness = 1 << world.draw(4);
         (world.replicas, world.replicas_min) = (2 + world.draw(2) as u8, 1 + world.draw(2) as u8);
@@ -100,9 +100,9 @@ impl World {
     }
 
     pub(super) fn draw(&mut self, below: usize) -> usize {
-        self.luck = self.luck.wrapping_mul(6_364_136_223_846_793_005);
-        self.luck = self.luck.wrapping_add(1_442_695_040_888_963_407);
-        (self.luck >> 33) as usize % below
+        self.rng = self.rng.wrapping_mul(6_364_136_223_846_793_005);
+        self.rng = self.rng.wrapping_add(1_442_695_040_888_963_407);
+        (self.rng >> 33) as usize % below
     }
 
     pub(super) fn count(&mut self, what: &'static str) {

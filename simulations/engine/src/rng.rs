@@ -40,7 +40,7 @@ impl Domain {
         Self(xxh3_64_with_seed(name.as_bytes(), seed))
     }
 
-    /// The luck of the choice that `ids` name. Only the first 6 count.
+    /// The randomness of the choice that `ids` name. Only the first 6 count.
     pub fn draw(self, ids: &[u64]) -> Draw {
         let mut bytes = [0; IDS_MAX * 8];
         for (word, id) in bytes.chunks_exact_mut(8).zip(ids) {
@@ -51,7 +51,7 @@ impl Domain {
     }
 }
 
-/// The luck of one choice, with any number of independent values.
+/// The randomness of one choice, with any number of independent values.
 ///
 /// Values have numbers, so that one more does not change the others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
