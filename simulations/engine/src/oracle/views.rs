@@ -1,6 +1,7 @@
 //! Checks which nodes list which members and topics, how soon, and at what cost.
 
 mod bounds;
+mod conditions;
 mod figures;
 mod judge;
 mod links;
@@ -9,7 +10,6 @@ mod news;
 mod table;
 mod traffic;
 mod ways;
-mod weather;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -28,17 +28,17 @@ use crate::plan::{Fault, Partition, Plan};
 use crate::world::{Cause, End, NodeView, index_of, topic_name};
 
 use bounds::Bounds;
+use conditions::Conditions;
 use figures::{Departure, Figures};
 use lookups::Answered;
 use table::{NOBODY, Standing, Step, Table};
 use traffic::Traffic;
 use ways::Ways;
-use weather::Weather;
 
 /// Rules that are off in all runs of this plan, because its links lose too much even without a
 /// fault. Most rules go on between the nodes that have better links.
 pub fn rules_off(plan: &Plan) -> &'static [&'static str] {
-    if Weather::new(plan).has_good_links() {
+    if Conditions::new(plan).has_good_links() {
         &[]
     } else if Ways::new(plan).is_any_untouched_since(Moment(0)) {
         &["L3", "V7"]
@@ -53,7 +53,7 @@ pub(crate) struct Views {
     plan: Plan,
     bounds: Bounds,
     bounds_beside_faults: Bounds,
-    weather: Weather,
+    conditions: Conditions,
     ways: Ways,
     table: Table,
     figures: Figures,
@@ -99,7 +99,7 @@ impl Views {
         Self {
             bounds: Bounds::new(plan),
             bounds_beside_faults: Bounds::beside_faults(plan),
-            weather: Weather::new(plan),
+            conditions: Conditions::new(plan),
             ways: Ways::new(plan),
             table: Table::new(plan.nodes),
             figures: Figures::default(),
@@ -130,7 +130,7 @@ impl Views {
         let owner = self.table.owner(me.node, now);
         self.figures.viewer_starts(owner);
         let counts = !self.plan.strangers.contains(&node);
-        if counts && self.weather.is_clear() && self.table.is_agreed() {
+        if counts && self.conditions.is_clear() && self.table.is_agreed() {
             self.figures.joins(node, now);
         }
         self.table.started(node, me.node, me.epoch, counts, now);
@@ -143,7 +143,7 @@ impl Views {
         self.figures.viewer_ends(node, &self.table, now);
         let was_member = self.table.is_judged(node);
         self.table.ended(node, now);
-        if was_member && how == End::Crashed && self.weather.is_clear() {
+        if was_member && how == End::Crashed && self.conditions.is_clear() {
             self.departs(owner, Departure::Crash, now);
         }
         self.lives_changed_at = now;
@@ -163,7 +163,7 @@ impl Views {
         }
         let own = cluster.catalogue().own();
         if self.table.is_news(node, own) {
-            let is_measured = self.weather.is_undisturbed() && self.table.is_agreed();
+            let is_measured = self.conditions.is_undisturbed() && self.table.is_agreed();
             self.table.wrote(node, own, now);
             if is_measured {
                 let owner = self.table.viewers[node].owner;
@@ -199,7 +199,7 @@ impl Views {
     }
 
     fn departs(&mut self, owner: usize, why: Departure, now: Moment) {
-        let is_clear = self.weather.is_clear() || why != Departure::Leave;
+        let is_clear = self.conditions.is_clear() || why != Departure::Leave;
         let most = if is_clear { self.bounds.leave } else { self.bounds.leave_in_loss };
         self.figures.departs(owner, why, (most, is_clear), &self.table, now);
     }
@@ -216,7 +216,8 @@ impl Views {
         self.table.dismiss(owner, now);
         let it = &mut self.table.owners[owner];
         it.left_epoch = Some(it.epoch);
-        if was_member && self.weather.has_good_links() && self.weather.calm_since().is_some() {
+        if was_member && self.conditions.has_good_links() && self.conditions.calm_since().is_some()
+        {
             self.departs(owner, Departure::Leave, now);
         }
         self.lives_changed_at = now;
@@ -313,18 +314,18 @@ impl Views {
     }
 
     pub(super) fn fault(&mut self, index: usize, begins: bool, now: Moment) {
-        let was_undisturbed = self.weather.is_undisturbed();
+        let was_undisturbed = self.conditions.is_undisturbed();
         if let Some(timed) = self.plan.faults.get(index)
-            && self.weather.is_active(index) != begins
+            && self.conditions.is_active(index) != begins
         {
             self.ways.fault(&timed.fault, begins, now);
         }
-        self.weather.fault(index, begins, now);
-        if self.weather.is_undisturbed() && was_undisturbed {
+        self.conditions.fault(index, begins, now);
+        if self.conditions.is_undisturbed() && was_undisturbed {
             return;
         }
         self.figures.disturbed();
-        if !begins || !self.weather.is_alone(index) {
+        if !begins || !self.conditions.is_alone(index) {
             return;
         }
         let Some(timed) = self.plan.faults.get(index) else { return };
@@ -352,7 +353,7 @@ impl Views {
     /// Called when the faults are repaired. With a core, only its nodes count from this moment.
     pub(crate) fn healed(&mut self, now: Moment) {
         self.healed_at = Some(now);
-        self.weather.healed(self.plan.core.is_some(), now);
+        self.conditions.healed(self.plan.core.is_some(), now);
         if let Some(core) = self.plan.core.clone() {
             self.figures.disturbed();
             self.table.restrict(&core, now);

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use grapevine_gossip::config::Timings;
 
+use super::conditions::SLOW_AFTERWARDS;
 use super::links::Tolerance;
-use super::weather::SLOW_AFTERWARDS;
 use crate::plan::{Fault, Link, Plan};
 use crate::world::slowest_timings;
 

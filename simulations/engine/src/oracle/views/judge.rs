@@ -72,9 +72,9 @@ impl Views {
                 continue;
             };
             let since = *known.lonely_since.get_or_insert(now);
-            let since = since.max(known.knocked_at).max(self.weather.fast_at());
+            let since = since.max(known.knocked_at).max(self.conditions.fast_at());
             let age = now.since(since);
-            if age > most && !self.weather.is_slow() && cluster.sizes().outbound == 0 {
+            if age > most && !self.conditions.is_slow() && cluster.sizes().outbound == 0 {
                 let what = format!("members=0 since={age:.1?} most={most:?}");
                 return Err(violation("V9", "gave-up", at, what));
             }
@@ -88,7 +88,7 @@ impl Views {
         nodes: &[NodeView<'_>],
         now: Moment,
     ) -> Result<(), Violation> {
-        let Some(since) = self.weather.steady_since() else { return Ok(()) };
+        let Some(since) = self.conditions.steady_since() else { return Ok(()) };
         for (at, node) in nodes.iter().enumerate().filter(|(at, _)| self.table.is_judged(*at)) {
             let Some(told) = node.cluster.map(|it| it.membership().me().addr) else { continue };
             if told != node.addr && now.since(since) > self.bounds.content {
@@ -106,7 +106,7 @@ impl Views {
         now: Moment,
     ) -> Result<(), Violation> {
         // A node that is stopped or slow forgets nothing. Afterwards it needs some time.
-        let Some(steady_since) = self.weather.steady_since() else { return Ok(()) };
+        let Some(steady_since) = self.conditions.steady_since() else { return Ok(()) };
         if now.since(steady_since) <= PAUSE_AFTER_STALL {
             return Ok(());
         }
@@ -160,7 +160,7 @@ impl Views {
 
     /// Whether the links are good and no faults remain outside the core.
     fn is_judgeable(&self) -> bool {
-        self.weather.has_good_links() && !self.weather.is_core_healed()
+        self.conditions.has_good_links() && !self.conditions.is_core_healed()
     }
 
     /// L1: all nodes agree after the healing.
@@ -170,9 +170,9 @@ impl Views {
         now: Moment,
     ) -> Result<(), Violation> {
         let Some(healed_at) = self.healed_at else { return Ok(()) };
-        let from = healed_at.max(self.lives_changed_at).max(self.weather.fast_at());
+        let from = healed_at.max(self.lives_changed_at).max(self.conditions.fast_at());
         let age = now.since(from);
-        let links = if self.weather.has_good_links() { 1 } else { 3 };
+        let links = if self.conditions.has_good_links() { 1 } else { 3 };
         if self.lookups_agreed.is_some() || age <= self.bounds.agreement * links {
             return Ok(());
         }
@@ -212,8 +212,8 @@ impl Views {
     /// Whether it has been calm for so long that something could be overdue.
     pub(super) fn is_overdue_watched(&self, now: Moment) -> bool {
         let least = self.bounds.content.min(self.bounds.join).min(self.bounds.ghost);
-        self.weather.has_good_links()
-            && self.weather.steady_since().is_some_and(|since| now.since(since) > least)
+        self.conditions.has_good_links()
+            && self.conditions.steady_since().is_some_and(|since| now.since(since) > least)
     }
 
     /// V1, V2, L2 and L3: nothing stays wrong for long between two nodes that no fault touches.
@@ -225,7 +225,7 @@ impl Views {
         if self.table.is_current() {
             return Ok(());
         }
-        let calm_since = self.weather.steady_since().filter(|_| self.is_overdue_watched(now));
+        let calm_since = self.conditions.steady_since().filter(|_| self.is_overdue_watched(now));
         for at in (0..nodes.len()).filter(|&at| self.table.is_judged(at)) {
             if self.table.is_right(at) {
                 continue;
@@ -364,7 +364,7 @@ impl Views {
         let plan = &self.plan;
         let most = traffic::idle_bytes_max(plan.nodes);
         let is_usual = plan.knobs == Knobs::default()
-            && self.weather.is_clear()
+            && self.conditions.is_clear()
             && !self.has_clones
             && !plan.faults.iter().any(|timed| delays_for_long(&timed.fault));
         if is_usual && seconds >= IDLE_S_MIN && plan.broker.is_none() && average > most {

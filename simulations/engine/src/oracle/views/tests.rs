@@ -412,7 +412,7 @@ fn an_idle_cluster_that_talks_too_much_breaks_a_rule() {
 }
 
 #[test]
-fn weather_is_calm_while_links_are_as_on_a_lan() {
+fn conditions_is_calm_while_links_are_as_on_a_lan() {
     let link = |loss: f64, dup: f64| Fault::Link {
         from: vec![],
         to: vec![],
@@ -428,13 +428,13 @@ fn weather_is_calm_while_links_are_as_on_a_lan() {
         (Fault::Clock { node: 0, wall_jump_ms: 0, rate: 3.0 }, false, false),
         (Fault::Pause { node: 0 }, false, false),
     ] {
-        let mut weather = Weather::new(&plan(vec![fault.clone()]));
-        weather.fault(0, true, at(10.0));
-        assert_eq!(weather.calm_since().is_some(), is_calm, "{fault:?}");
-        assert_eq!(weather.is_clear(), is_clear, "{fault:?}");
-        weather.fault(0, false, at(20.0));
+        let mut conditions = Conditions::new(&plan(vec![fault.clone()]));
+        conditions.fault(0, true, at(10.0));
+        assert_eq!(conditions.calm_since().is_some(), is_calm, "{fault:?}");
+        assert_eq!(conditions.is_clear(), is_clear, "{fault:?}");
+        conditions.fault(0, false, at(20.0));
         let since = if is_calm { at(0.0) } else { at(20.0) };
-        assert_eq!(weather.calm_since(), Some(since), "{fault:?}");
+        assert_eq!(conditions.calm_since(), Some(since), "{fault:?}");
     }
 }
 
@@ -466,8 +466,8 @@ fn a_datagram_counts_as_lost_if_it_is_overtaken_or_takes_an_eighth_of_a_suspicio
         let mut plan = plan(vec![]);
         plan.link = Link { delay, reorder, reorder_by: ms(reorder_by), ..Link::LAN };
         plan.knobs.probe_rtt = Some(ms(probe_rtt));
-        let weather = Weather::new(&plan);
-        let is = (weather.has_good_links(), weather.is_clear());
+        let conditions = Conditions::new(&plan);
+        let is = (conditions.has_good_links(), conditions.is_clear());
         assert_eq!(is, (is_calm, is_clear), "{delay:?} {reorder_by} ms, probes {probe_rtt} ms");
     }
 }

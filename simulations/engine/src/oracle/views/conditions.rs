@@ -13,7 +13,7 @@ pub(super) const SLOW_AFTERWARDS: Duration = Duration::from_secs(8);
 
 /// The active faults, and since when none of them is heavy.
 #[derive(Debug)]
-pub(super) struct Weather {
+pub(super) struct Conditions {
     severities: Vec<Severity>,
     /// By fault: whether it makes a node slow.
     slows: Vec<bool>,
@@ -29,7 +29,7 @@ pub(super) struct Weather {
     is_core_healed: bool,
 }
 
-impl Weather {
+impl Conditions {
     pub(super) fn new(plan: &Plan) -> Self {
         let tolerance = Tolerance::new(plan);
         let rules = plan.link_rules.iter().map(|rule| tolerance.of_link(&rule.link));
