@@ -1,15 +1,15 @@
 //! Draws a run.
 //!
-//! [`Film`] is a [`Recorder`](crate::trace::Recorder) that stays small. [`html`] makes one page of
-//! it that works offline, for readers who do not know the protocol. The page has a summary, a
-//! space-time diagram, a heat map of errors, and each node's view at any moment.
+//! [`Recording`] is a [`Recorder`](crate::trace::Recorder) that stays small. [`html`] makes one
+//! page of it that works offline, for readers who do not know the protocol. The page has a summary,
+//! a space-time diagram, a heat map of errors, and each node's view at any moment.
 
 mod cuts;
-mod film;
 mod heat;
 mod page;
 mod past;
 mod perfetto;
+mod recording;
 mod scene;
 mod shiviz;
 mod story;
@@ -18,9 +18,9 @@ mod traffic;
 mod views;
 mod words;
 
-pub use film::Film;
 pub use page::page as html;
 pub use perfetto::trace as perfetto;
+pub use recording::Recording;
 pub use shiviz::log as shiviz;
 pub use story::headline;
 pub use svg::svg;

@@ -12,7 +12,7 @@ use super::trace_file::{self, Head, hash_text};
 use super::{Ending, Verdict};
 use crate::case::{COMMIT, Case, Exactness};
 use crate::plan::Plan;
-use crate::render::{self, Film};
+use crate::render::{self, Recording};
 use crate::trace::Trace;
 
 pub(super) fn run(args: &RenderArgs, answer: &mut Answer) -> Ending {
@@ -30,10 +30,10 @@ pub(super) fn run(args: &RenderArgs, answer: &mut Answer) -> Ending {
     let recorders = Recorders::default().and(Some(&mut keep_last));
     let outcome = match args.format {
         Format::Html | Format::Svg => {
-            let mut film = Film::new(plan).named(again);
-            let outcome = recorders.and(Some(&mut film)).execute(plan);
+            let mut recording = Recording::new(plan).named(again);
+            let outcome = recorders.and(Some(&mut recording)).execute(plan);
             let picture = if args.format == Format::Html { render::html } else { render::svg };
-            answer::write(&path, &picture(&film, plan, &outcome))?;
+            answer::write(&path, &picture(&recording, plan, &outcome))?;
             outcome
         }
         Format::Shiviz | Format::Perfetto => {

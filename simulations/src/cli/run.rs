@@ -15,7 +15,7 @@ use crate::case::Case;
 use crate::execute::execute;
 use crate::outcome::{Outcome, Violation};
 use crate::plan::Plan;
-use crate::render::Film;
+use crate::render::Recording;
 use crate::trace::{Record, Recorder, Sample};
 use crate::{expect, text};
 
@@ -66,9 +66,10 @@ fn executed(
     answer: &mut Answer,
 ) -> Result<(Outcome, Duration), String> {
     let mut trace = args.trace.as_deref().map(|path| TraceFile::create(path, plan)).transpose()?;
-    let mut film = args.html.as_ref().map(|_| Film::new(plan).named(again(plan, source)));
+    let mut recording = args.html.as_ref().map(|_| Recording::new(plan).named(again(plan, source)));
     let mut live = args.speed.map(|speed| Live::new(plan, speed));
-    let recorders = Recorders::default().and(trace.as_mut()).and(film.as_mut()).and(live.as_mut());
+    let recorders =
+        Recorders::default().and(trace.as_mut()).and(recording.as_mut()).and(live.as_mut());
     let spinner = if args.speed.is_some() {
         indicatif::ProgressBar::hidden()
     } else {
@@ -79,8 +80,8 @@ fn executed(
     let took = started.elapsed();
     spinner.finish_and_clear();
     trace.map(|trace| answer.written(trace.finish()));
-    if let (Some(film), Some(path)) = (film, &args.html) {
-        answer.written(answer::write(path, &crate::render::html(&film, plan, &outcome)));
+    if let (Some(recording), Some(path)) = (recording, &args.html) {
+        answer.written(answer::write(path, &crate::render::html(&recording, plan, &outcome)));
     }
     Ok((outcome, took))
 }

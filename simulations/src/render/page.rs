@@ -6,7 +6,7 @@ use maud::{Markup, PreEscaped, html};
 
 use crate::outcome::{Outcome, Violation};
 use crate::plan::{Class, Plan};
-use crate::render::film::Film;
+use crate::render::recording::Recording;
 use crate::render::scene::Scene;
 use crate::render::story;
 use crate::render::words::{self, time};
@@ -63,20 +63,20 @@ const TERMS: [(&str, &str, &str); 8] = [
 ];
 
 /// The page of a run, as one file of HTML. Equal runs give equal bytes.
-pub fn page(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
-    let scene = Scene::new(film, plan, outcome);
-    let headline = story::headline(film, plan, outcome);
+pub fn page(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
+    let scene = Scene::new(recording, plan, outcome);
+    let headline = story::headline(recording, plan, outcome);
     let script = format!("(() => {{\n'use strict';\n{}\n}})();", SCRIPTS.concat());
     let body = html! {
-        (head(film, plan, outcome, &headline))
+        (head(recording, plan, outcome, &headline))
         main {
-            (stage(&scene, story::causes(film, plan).iter().map(|it| it.class).collect()))
+            (stage(&scene, story::causes(recording, plan).iter().map(|it| it.class).collect()))
             div class="below" {
-                @if let Some(violation) = &outcome.violation { (broken(film, plan, violation)) }
-                (chapters(film, plan, outcome))
+                @if let Some(violation) = &outcome.violation { (broken(recording, plan, violation)) }
+                (chapters(recording, plan, outcome))
                 (how())
-                (traffic(film))
-                (again(film, plan, outcome))
+                (traffic(recording))
+                (again(recording, plan, outcome))
             }
         }
     };
@@ -92,7 +92,7 @@ fn seed(plan: &Plan) -> String {
     format!("{:#x}", plan.seed)
 }
 
-fn head(film: &Film, plan: &Plan, outcome: &Outcome, headline: &str) -> Markup {
+fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -> Markup {
     html! {
         header {
             p class="eyebrow" {
@@ -106,12 +106,12 @@ fn head(film: &Film, plan: &Plan, outcome: &Outcome, headline: &str) -> Markup {
                 b { (plan.name) }
                 span { "seed " (seed(plan)) }
                 span { (words::count(plan.nodes as u64)) " nodes" }
-                span { (time(film.end)) " simulated" }
+                span { (time(recording.end)) " simulated" }
                 span { (words::count(outcome.stats.events)) " events" }
             }
             h1 { (headline) }
             dl class="figures" {
-                @for (label, value, meaning) in story::figures(film, plan, outcome) {
+                @for (label, value, meaning) in story::figures(recording, plan, outcome) {
                     div { dt { (term(label, meaning)) } dd { (value) } }
                 }
             }
@@ -191,12 +191,12 @@ fn legend(scene: &Scene, classes: &BTreeSet<Class>) -> Markup {
     }
 }
 
-fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Markup {
+fn chapters(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
     html! {
         section {
             h2 { "What happened" }
             ol id="story" {
-                @for chapter in story::chapters(film, plan, outcome) {
+                @for chapter in story::chapters(recording, plan, outcome) {
                     li class=(chapter.class) {
                         button type="button" data-t=(chapter.t / 1_000_000) { (time(chapter.t)) }
                         span { (chapter.text) }
@@ -240,8 +240,8 @@ fn how() -> Markup {
 /// Number of message kinds in the table. The rest is summed up.
 const KINDS_MAX: usize = 7;
 
-fn traffic(film: &Film) -> Markup {
-    let mut kinds: Vec<_> = film.traffic.kinds.iter().collect();
+fn traffic(recording: &Recording) -> Markup {
+    let mut kinds: Vec<_> = recording.traffic.kinds.iter().collect();
     kinds.sort_by_key(|(name, (_, bytes))| (std::cmp::Reverse(*bytes), **name));
     let rest: Vec<_> = kinds.drain(KINDS_MAX.min(kinds.len())..).collect();
     let rest = rest.iter().fold((0, 0), |sum, (_, it)| (sum.0 + it.0, sum.1 + it.1));
@@ -262,7 +262,7 @@ fn traffic(film: &Film) -> Markup {
                                 td class="n" { (words::count(*bytes)) }
                             }
                         }
-                        @for (reason, number) in &film.traffic.reasons {
+                        @for (reason, number) in &recording.traffic.reasons {
                             tr {
                                 td class="bad" { "dropped: " (reason) }
                                 td class="n" { (words::count(*number)) }
@@ -276,13 +276,13 @@ fn traffic(film: &Film) -> Markup {
     }
 }
 
-fn again(film: &Film, plan: &Plan, outcome: &Outcome) -> Markup {
+fn again(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
     html! {
         section {
             h2 { "Reproduce this run" }
             p { "A run depends only on its scenario and its seed. An identical run has the same \
                 fingerprint." }
-            @match film.words.as_deref() {
+            @match recording.words.as_deref() {
                 Some(command) => pre { "grapevine " (command) },
                 None => pre {
                     "grapevine simulate run " (plan.name) " --seed " (seed(plan)) " --html run.html"
@@ -293,7 +293,7 @@ fn again(film: &Film, plan: &Plan, outcome: &Outcome) -> Markup {
     }
 }
 
-fn broken(film: &Film, plan: &Plan, violation: &Violation) -> Markup {
+fn broken(recording: &Recording, plan: &Plan, violation: &Violation) -> Markup {
     let fields: Vec<(&str, &str)> =
         violation.what.split_whitespace().filter_map(|field| field.split_once('=')).collect();
     html! {
@@ -316,25 +316,25 @@ fn broken(film: &Film, plan: &Plan, violation: &Violation) -> Markup {
                     button type="button" id="close" { "Show the moment" }
                 }
                 @if let Some(node) = violation.node {
-                    (two_views(film, node, &fields))
+                    (two_views(recording, node, &fields))
                 }
-                (why(film, plan))
+                (why(recording, plan))
             }
         }
     }
 }
 
 /// A table of the node's view beside the true state, where both differ.
-fn two_views(film: &Film, node: usize, fields: &[(&str, &str)]) -> Markup {
-    if film.applied.is_empty() || node >= film.nodes {
+fn two_views(recording: &Recording, node: usize, fields: &[(&str, &str)]) -> Markup {
+    if recording.applied.is_empty() || node >= recording.nodes {
         return html! {};
     }
     let owner = |name: &str| fields.iter().any(|(key, value)| *key == "owner" && *value == name);
     let is_right = |other: usize| {
-        film.views.believes(node, other) == film.views.runs(other)
-            && film.applied[node * film.nodes + other].1 == film.written[other]
+        recording.views.believes(node, other) == recording.views.runs(other)
+            && recording.applied[node * recording.nodes + other].1 == recording.written[other]
     };
-    let others = (0..film.nodes).filter(|other| *other != node);
+    let others = (0..recording.nodes).filter(|other| *other != node);
     let (rows, right): (Vec<usize>, Vec<usize>) =
         others.partition(|other| !is_right(*other) || owner(&other.to_string()));
     let more = rows.len().saturating_sub(ROWS_MAX);
@@ -347,19 +347,19 @@ fn two_views(film: &Film, node: usize, fields: &[(&str, &str)]) -> Markup {
             } }
             tbody {
                 @for other in rows.into_iter().take(ROWS_MAX) {
-                    @let held = film.views.believes(node, other);
-                    @let runs = film.views.runs(other);
-                    @let version = film.applied[node * film.nodes + other].1;
+                    @let held = recording.views.believes(node, other);
+                    @let runs = recording.views.runs(other);
+                    @let version = recording.applied[node * recording.nodes + other].1;
                     tr {
                         td class=[owner(&other.to_string()).then_some("bad")] { (other) }
                         td class=[(held != runs).then_some("bad")] {
                             (if held { "a member" } else { "not a member" })
                         }
                         td { (if runs { "running" } else { "not running" }) }
-                        td class=(if version == film.written[other] { "n" } else { "n bad" }) {
+                        td class=(if version == recording.written[other] { "n" } else { "n bad" }) {
                             (version)
                         }
-                        td class="n" { (film.written[other]) }
+                        td class="n" { (recording.written[other]) }
                     }
                 }
             }
@@ -376,8 +376,8 @@ fn two_views(film: &Film, node: usize, fields: &[(&str, &str)]) -> Markup {
 /// Maximum number of rows in that table. Further ones are only counted.
 const ROWS_MAX: usize = 40;
 
-fn why(film: &Film, plan: &Plan) -> Markup {
-    let Some(cone) = film.cone.as_ref().filter(|cone| !cone.why.is_empty()) else {
+fn why(recording: &Recording, plan: &Plan) -> Markup {
+    let Some(cone) = recording.cone.as_ref().filter(|cone| !cone.why.is_empty()) else {
         return html! {};
     };
     html! {

@@ -4,51 +4,57 @@ use std::collections::BTreeSet;
 
 use crate::outcome::Outcome;
 use crate::plan::{Class, Fault, Partition, Plan};
-use crate::render::film::Film;
+use crate::render::recording::Recording;
 use crate::render::story::{Cause, noticed_after};
 use crate::render::words::{self, sentence, the_nodes, time};
 
 /// Describes one cause and its effects in two or three sentences.
-pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) -> String {
+pub(super) fn cause(
+    recording: &Recording,
+    plan: &Plan,
+    outcome: &Outcome,
+    cause: &Cause,
+) -> String {
     let first = &plan.faults[cause.faults[0]];
     let lasted = time(cause.to - cause.from);
     if cause.faults.len() > 1 {
-        return repeated(film, plan, outcome, cause);
+        return repeated(recording, plan, outcome, cause);
     }
     let later = |node: usize, there: bool, what: &str| {
-        let after = verdict(film, node, cause.from, there);
+        let after = verdict(recording, node, cause.from, there);
         after.map_or_else(String::new, |after| format!(" {} later {what}.", sentence(&time(after))))
     };
     let gone = |node: usize| later(node, false, "it was removed from all views");
     match &first.fault {
         Fault::Partition(partition) => {
             let cut = sentence(&format!("for {lasted} {}", cut(partition, plan)));
-            let noticed = film
+            let noticed = recording
                 .noticed
                 .iter()
                 .find(|notice| notice.fault == cause.faults[0])
-                .and_then(|notice| noticed_after(film, notice));
+                .and_then(|notice| noticed_after(recording, notice));
             let noticed = noticed.map_or_else(String::new, |after| {
                 format!(
                     " Each side detected the partition within {} and continued to answer lookups.",
                     time(after)
                 )
             });
-            let ending = ending(film, plan, outcome, cause.to, "the partition healed");
+            let ending = ending(recording, plan, outcome, cause.to, "the partition healed");
             format!("{cut}.{noticed} {ending}")
         }
         Fault::Crash { node, .. } => {
-            let back = verdict(film, *node, cause.to, true).map_or_else(String::new, |after| {
-                format!(" It restarted after {lasted} and was listed {} later.", time(after))
-            });
+            let back =
+                verdict(recording, *node, cause.to, true).map_or_else(String::new, |after| {
+                    format!(" It restarted after {lasted} and was listed {} later.", time(after))
+                });
             format!("Node {node} was killed.{}{back}", gone(*node))
         }
         Fault::Pause { node } => {
-            let gone = verdict(film, *node, cause.from, false).map_or_else(
+            let gone = verdict(recording, *node, cause.from, false).map_or_else(
                 || " That was too short for the others to mark it as down.".to_owned(),
                 |after| format!(" After {} the others had marked it as down.", time(after)),
             );
-            let ending = ending(film, plan, outcome, cause.to, "it resumed");
+            let ending = ending(recording, plan, outcome, cause.to, "it resumed");
             format!("Node {node} was paused for {lasted}.{gone} {ending}")
         }
         Fault::Leave { node, .. } => format!("Node {node} left gracefully.{}", gone(*node)),
@@ -57,7 +63,7 @@ pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) 
         }
         fault => {
             let what = words::fault(first, plan);
-            let verdict = match (fault, film.mistaken) {
+            let verdict = match (fault, recording.mistaken) {
                 (Fault::Link { .. }, 0) => " No live node was declared dead.".to_owned(),
                 (Fault::Link { .. }, 1) => " A live node was declared dead once.".to_owned(),
                 (Fault::Link { .. }, times) => {
@@ -66,7 +72,7 @@ pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) 
                 }
                 _ => String::new(),
             };
-            let ending = ending(film, plan, outcome, cause.to, "it ended");
+            let ending = ending(recording, plan, outcome, cause.to, "it ended");
             if cause.to > cause.from {
                 format!("For {lasted}: {what}.{verdict} {ending}")
             } else {
@@ -77,11 +83,11 @@ pub(super) fn cause(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) 
 }
 
 /// The same for a cause with several faults.
-fn repeated(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) -> String {
+fn repeated(recording: &Recording, plan: &Plan, outcome: &Outcome, cause: &Cause) -> String {
     let (first, lasted) = (&plan.faults[cause.faults[0]], time(cause.to - cause.from));
     let times = words::number(cause.faults.len());
-    let end = film.healed.unwrap_or(cause.to);
-    let ending = ending(film, plan, outcome, end, "it ended");
+    let end = recording.healed.unwrap_or(cause.to);
+    let ending = ending(recording, plan, outcome, end, "it ended");
     if let Some(nodes) = killed(plan, cause).filter(|_| cause.is_at_once(plan)) {
         let nodes = if nodes.len() == plan.nodes {
             format!("All {}", some_nodes(&nodes))
@@ -100,23 +106,28 @@ fn repeated(film: &Film, plan: &Plan, outcome: &Outcome, cause: &Cause) -> Strin
 }
 
 /// Time from `from` until all agreed that a node is there, or gone.
-fn verdict(film: &Film, about: usize, from: u64, there: bool) -> Option<u64> {
-    let verdicts = &film.views.verdicts;
+fn verdict(recording: &Recording, about: usize, from: u64, there: bool) -> Option<u64> {
+    let verdicts = &recording.views.verdicts;
     let mut after = verdicts.iter().filter(|it| it.about == about && it.t >= from);
     after.next().filter(|it| it.there == there).map(|it| it.t - from)
 }
 
 /// Time from `from` until all agreed. In liveness mode only the core must agree.
-pub(super) fn agreed_after(film: &Film, plan: &Plan, outcome: &Outcome, from: u64) -> Option<u64> {
+pub(super) fn agreed_after(
+    recording: &Recording,
+    plan: &Plan,
+    outcome: &Outcome,
+    from: u64,
+) -> Option<u64> {
     match (&plan.core, outcome.stats.members_agreed) {
         (Some(_), agreed) => agreed.map(|after| after.as_nanos() as u64),
-        (None, _) => film.views.agreed_from(from, film.end).map(|at| at - from),
+        (None, _) => recording.views.agreed_from(from, recording.end).map(|at| at - from),
     }
 }
 
 /// A sentence about whether and when all agreed after `from`.
 pub(super) fn ending(
-    film: &Film,
+    recording: &Recording,
     plan: &Plan,
     outcome: &Outcome,
     from: u64,
@@ -126,10 +137,10 @@ pub(super) fn ending(
         Some(core) => format!("{} of the healthy part", the_nodes(core)),
         None => format!("all {}", words::number(plan.nodes)),
     };
-    match agreed_after(film, plan, outcome, from) {
+    match agreed_after(recording, plan, outcome, from) {
         Some(0) => format!("When {since}, {who} agreed."),
         Some(after) => format!("{} after {since}, {who} agreed again.", sentence(&time(after))),
-        None if film.end <= from => "The run ended before the fault did.".into(),
+        None if recording.end <= from => "The run ended before the fault did.".into(),
         None => "The nodes had not converged by the end of the run.".into(),
     }
 }

@@ -10,8 +10,8 @@ use serde::Serialize;
 use crate::outcome::Outcome;
 use crate::plan::{Fault, Plan};
 use crate::render::cuts::LANES_MAX;
-use crate::render::film::Film;
 use crate::render::heat::Column;
+use crate::render::recording::Recording;
 use crate::render::story::{self, Chapter};
 use crate::render::traffic::{Fate, Traffic};
 use crate::render::views::Sight;
@@ -153,45 +153,50 @@ const fn ms(ns: u64) -> u64 {
 }
 
 impl Scene {
-    /// Builds the data from a film.
-    pub(super) fn new(film: &Film, plan: &Plan, outcome: &Outcome) -> Self {
-        let grouped = film.nodes > LANES_MAX;
-        let (views, codes) = coloured_views(film);
+    /// Builds the data from a recording.
+    pub(super) fn new(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Self {
+        let grouped = recording.nodes > LANES_MAX;
+        let (views, codes) = coloured_views(recording);
         let lanes: Vec<usize> = if grouped {
-            film.groups.iter().filter_map(|(_, nodes)| nodes.first().copied()).collect()
+            recording.groups.iter().filter_map(|(_, nodes)| nodes.first().copied()).collect()
         } else {
-            film.order()
+            recording.order()
         };
         Self {
             name: plan.name.clone(),
-            n: film.nodes,
-            end: ms(film.end).max(1),
-            heal: film.healed.map(ms),
-            order: film.order(),
-            groups: film
+            n: recording.nodes,
+            end: ms(recording.end).max(1),
+            heal: recording.healed.map(ms),
+            order: recording.order(),
+            groups: recording
                 .groups
                 .iter()
                 .map(|(label, nodes)| Group { label: label.clone(), nodes: nodes.clone() })
                 .collect(),
             grouped,
-            faults: bands(film, plan, &lanes),
-            lives: film
+            faults: bands(recording, plan, &lanes),
+            lives: recording
                 .lives
                 .iter()
                 .map(|life| {
                     life.iter().flat_map(|(t, to, epoch)| [ms(*t), life_code(to), *epoch]).collect()
                 })
                 .collect(),
-            sights: film.views.sights.iter().map(|sights| coded(sights, &codes)).collect(),
+            sights: recording.views.sights.iter().map(|sights| coded(sights, &codes)).collect(),
             views,
-            changes: changes(film),
-            heat: heat(film),
-            bundles: bundles(&film.traffic),
-            msgs: messages(film, grouped),
-            windows: film.traffic.is_windowed.then(|| {
-                film.traffic.windows.iter().flat_map(|(from, to)| [ms(*from), ms(*to)]).collect()
+            changes: changes(recording),
+            heat: heat(recording),
+            bundles: bundles(&recording.traffic),
+            msgs: messages(recording, grouped),
+            windows: recording.traffic.is_windowed.then(|| {
+                recording
+                    .traffic
+                    .windows
+                    .iter()
+                    .flat_map(|(from, to)| [ms(*from), ms(*to)])
+                    .collect()
             }),
-            chapters: story::chapters(film, plan, outcome)
+            chapters: story::chapters(recording, plan, outcome)
                 .into_iter()
                 .map(|chapter| Chapter { t: ms(chapter.t), ..chapter })
                 .collect(),
@@ -221,20 +226,20 @@ const fn life_code(to: &str) -> u64 {
 }
 
 /// The views with the longest total time over all nodes, and their codes.
-fn coloured_views(film: &Film) -> (Vec<ViewName>, BTreeMap<u64, i64>) {
+fn coloured_views(recording: &Recording) -> (Vec<ViewName>, BTreeMap<u64, i64>) {
     let mut held: BTreeMap<u64, u64> = BTreeMap::new();
-    for sights in &film.views.sights {
+    for sights in &recording.views.sights {
         for (index, (since, sight)) in sights.iter().enumerate() {
             if let Sight::Other(print) = sight {
-                let until = sights.get(index + 1).map_or(film.end, |(until, _)| *until);
+                let until = sights.get(index + 1).map_or(recording.end, |(until, _)| *until);
                 *held.entry(*print).or_default() += until.saturating_sub(*since);
             }
         }
     }
-    let least = film.end * film.nodes as u64 / 200;
+    let least = recording.end * recording.nodes as u64 / 200;
     let mut most: Vec<(u64, u64)> = held
         .into_iter()
-        .filter(|(print, time)| *time > least && film.views.members.contains_key(print))
+        .filter(|(print, time)| *time > least && recording.views.members.contains_key(print))
         .map(|(print, time)| (time, print))
         .collect();
     most.sort_unstable_by(|one, other| other.cmp(one));
@@ -243,7 +248,7 @@ fn coloured_views(film: &Film) -> (Vec<ViewName>, BTreeMap<u64, i64>) {
     let mut codes = BTreeMap::new();
     for (_, print) in most {
         codes.insert(print, SIGHT_FIRST + views.len() as i64);
-        let members = film.views.members[&print].clone();
+        let members = recording.views.members[&print].clone();
         views.push(ViewName { text: words::nodes(&members).replace(" and ", ", "), members });
     }
     (views, codes)
@@ -266,14 +271,15 @@ fn coded(sights: &[(u64, Sight)], codes: &BTreeMap<u64, i64>) -> Vec<i64> {
 }
 
 /// By fault: its `row`, `times` and `names`.
-fn rows(film: &Film, plan: &Plan) -> BTreeMap<usize, (usize, usize, bool)> {
+fn rows(recording: &Recording, plan: &Plan) -> BTreeMap<usize, (usize, usize, bool)> {
     let (mut ends, mut rows) = (Vec::new(), BTreeMap::new());
-    for cause in story::causes(film, plan) {
+    for cause in story::causes(recording, plan) {
         let row = ends.iter().position(|end| *end <= cause.from).unwrap_or(ends.len());
         ends.resize(ends.len().max(row + 1), 0);
         // A short cause needs room for its name, which is behind its last fault.
-        ends[row] = cause.to.max(cause.from + film.end / 12);
-        let last = cause.faults.iter().max_by_key(|it| film.span(plan, **it).map(|span| span.1));
+        ends[row] = cause.to.max(cause.from + recording.end / 12);
+        let last =
+            cause.faults.iter().max_by_key(|it| recording.span(plan, **it).map(|span| span.1));
         rows.extend(
             cause.faults.iter().map(|it| (*it, (row, cause.faults.len(), Some(it) == last))),
         );
@@ -281,10 +287,11 @@ fn rows(film: &Film, plan: &Plan) -> BTreeMap<usize, (usize, usize, bool)> {
     rows
 }
 
-fn bands(film: &Film, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> {
+fn bands(recording: &Recording, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> {
     let mut bands = Vec::new();
-    for (index, (row, times, names)) in rows(film, plan) {
-        let (timed, (from, to)) = (&plan.faults[index], film.span(plan, index).unwrap_or_default());
+    for (index, (row, times, names)) in rows(recording, plan) {
+        let (timed, (from, to)) =
+            (&plan.faults[index], recording.span(plan, index).unwrap_or_default());
         let (mut gaps, mut blocked) = (Vec::new(), Vec::new());
         if let Fault::Partition(partition) = &timed.fault {
             let cuts = Cuts::of(partition, plan.nodes);
@@ -331,14 +338,14 @@ fn steps(times: impl Iterator<Item = u64>) -> Vec<u64> {
     times.scan(0, |last, time| Some(time - std::mem::replace(last, time))).collect()
 }
 
-fn changes(film: &Film) -> Option<Changes> {
-    let all = &film.views.changes;
+fn changes(recording: &Recording) -> Option<Changes> {
+    let all = &recording.views.changes;
     (!all.is_empty()).then(|| Changes {
         t: steps(all.iter().map(|change| ms(change.t))),
         node: all.iter().map(|change| change.node).collect(),
         about: all.iter().map(|change| change.about).collect(),
         to: all.iter().map(|change| change.to).collect(),
-        cut_short: film.views.is_cut_short,
+        cut_short: recording.views.is_cut_short,
     })
 }
 
@@ -358,18 +365,18 @@ fn runs(values: impl Iterator<Item = u32>) -> Vec<u32> {
 /// read, and run lengths get longer.
 const EXACT_NODES_MAX: usize = 60;
 
-fn heat(film: &Film) -> HeatPlanes {
-    let heat = &film.heat;
+fn heat(recording: &Recording) -> HeatPlanes {
+    let heat = &recording.heat;
     let rough = |value: u16| {
         let value = u32::from(value);
-        if film.nodes <= EXACT_NODES_MAX || value < 4 {
+        if recording.nodes <= EXACT_NODES_MAX || value < 4 {
             return value;
         }
         let shift = 30 - value.leading_zeros();
         (value >> shift) << shift
     };
     let plane = |pick: fn(&Column) -> &Vec<u16>| -> Vec<Vec<u32>> {
-        (0..film.nodes)
+        (0..recording.nodes)
             .map(|node| {
                 let value = |column| pick(column).get(node).copied().unwrap_or(0);
                 runs(heat.columns.iter().map(|column| rough(value(column))))
@@ -382,29 +389,29 @@ fn heat(film: &Film) -> HeatPlanes {
         cols: heat.columns.len(),
         phantom: plane(|column| &column.phantom),
         missing: plane(|column| &column.missing),
-        members: if film.nodes <= super::views::DETAIL_NODES_MAX {
+        members: if recording.nodes <= super::views::DETAIL_NODES_MAX {
             plane(|column| &column.members)
         } else {
-            spread(film)
+            spread(recording)
         },
         agreement: heat.columns.iter().map(|it| (it.agreement * 1e3).floor() as u32).collect(),
         bytes: heat
             .columns
             .iter()
-            .map(|column| (column.bytes as f64 / film.nodes as f64 / seconds).round() as u32)
+            .map(|column| (column.bytes as f64 / recording.nodes as f64 / seconds).round() as u32)
             .collect(),
     }
 }
 
 /// Lowest, median and highest number of members in any view.
-fn spread(film: &Film) -> Vec<Vec<u32>> {
+fn spread(recording: &Recording) -> Vec<Vec<u32>> {
     let of_column = |column: &Column| {
         let mut seen: Vec<u16> = column.members.iter().copied().filter(|seen| *seen > 0).collect();
         seen.sort_unstable();
         let at = |index: usize| u32::from(seen.get(index).copied().unwrap_or(0));
         [at(0), at(seen.len() / 2), at(seen.len().saturating_sub(1))]
     };
-    let columns: Vec<[u32; 3]> = film.heat.columns.iter().map(of_column).collect();
+    let columns: Vec<[u32; 3]> = recording.heat.columns.iter().map(of_column).collect();
     (0..3).map(|line| runs(columns.iter().map(|column| column[line]))).collect()
 }
 
@@ -426,9 +433,10 @@ fn bundles(traffic: &Traffic) -> Bundles {
 }
 
 /// Single messages. If lanes show groups, only those that led to a broken rule.
-fn messages(film: &Film, grouped: bool) -> Messages {
-    let is_cause = |id: u64| film.cone.as_ref().is_some_and(|cone| cone.messages.contains(&id));
-    let kept = film.traffic.kept.iter().filter(|message| !grouped || is_cause(message.id));
+fn messages(recording: &Recording, grouped: bool) -> Messages {
+    let is_cause =
+        |id: u64| recording.cone.as_ref().is_some_and(|cone| cone.messages.contains(&id));
+    let kept = recording.traffic.kept.iter().filter(|message| !grouped || is_cause(message.id));
     let kept: Vec<_> = kept.collect();
     let mut kinds: Vec<String> = Vec::new();
     let mut reasons: Vec<&'static str> = Vec::new();

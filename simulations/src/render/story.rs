@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use crate::outcome::Outcome;
 use crate::plan::{Class, Fault, Plan};
-use crate::render::film::{Film, Notice};
 use crate::render::past;
+use crate::render::recording::{Notice, Recording};
 use crate::render::words::{self, sentence, time};
 
 /// Maximum number of chapters. Minor ones are removed first.
@@ -51,10 +51,10 @@ impl Cause {
 }
 
 /// Causes that took effect, with their faults, ordered by time.
-pub(super) fn causes(film: &Film, plan: &Plan) -> Vec<Cause> {
+pub(super) fn causes(recording: &Recording, plan: &Plan) -> Vec<Cause> {
     let mut causes = BTreeMap::new();
     for (index, timed) in plan.faults.iter().enumerate() {
-        let Some((from, to)) = film.span(plan, index) else { continue };
+        let Some((from, to)) = recording.span(plan, index) else { continue };
         let class = timed.fault.class();
         let first = || Cause { label: timed.label.clone(), class, faults: Vec::new(), from, to };
         let cause = causes.entry((timed.group, class)).or_insert_with(first);
@@ -68,7 +68,7 @@ pub(super) fn causes(film: &Film, plan: &Plan) -> Vec<Cause> {
 }
 
 /// Summary of the run in one or two sentences.
-pub fn headline(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
+pub fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
     if let Some(violation) = &outcome.violation {
         let name = violation.name.replace('-', " ");
         if violation.is_promise() {
@@ -92,18 +92,18 @@ pub fn headline(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
             |node| format!("After {at} node {node} broke a rule: {name}."),
         );
     }
-    let causes = causes(film, plan);
-    let length = time(film.end);
+    let causes = causes(recording, plan);
+    let length = time(recording.end);
     match &causes[..] {
         [] => {
-            let agreed = film.views.agreed_from(0, film.end).map_or_else(
+            let agreed = recording.views.agreed_from(0, recording.end).map_or_else(
                 || "They never agreed on membership.".to_owned(),
                 |at| format!("They agreed on membership from {} until the end.", time(at)),
             );
             format!("{} nodes ran for {length} without faults. {agreed}", many(plan.nodes))
         }
-        [cause] => past::cause(film, plan, outcome, cause),
-        [..] if causes.len() <= 3 => few(film, plan, outcome, &causes),
+        [cause] => past::cause(recording, plan, outcome, cause),
+        [..] if causes.len() <= 3 => few(recording, plan, outcome, &causes),
         [..] => {
             let classes: BTreeSet<Class> = causes.iter().map(|cause| cause.class).collect();
             let names: Vec<String> =
@@ -113,40 +113,47 @@ pub fn headline(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
                 many(causes.len()),
                 words::number(plan.nodes),
                 words::join(&names),
-                past::ending(film, plan, outcome, last_end(film, &causes), "the last one ended")
+                past::ending(
+                    recording,
+                    plan,
+                    outcome,
+                    last_end(recording, &causes),
+                    "the last one ended"
+                )
             )
         }
     }
 }
 
 /// Describes two or three causes. A partition comes first.
-fn few(film: &Film, plan: &Plan, outcome: &Outcome, causes: &[Cause]) -> String {
+fn few(recording: &Recording, plan: &Plan, outcome: &Outcome, causes: &[Cause]) -> String {
     let main = main_cause(causes);
     let is_cut = main.class == Class::Cut;
     let others = causes.iter().filter(|cause| !is_cut || *cause != main);
     let short: Vec<String> = others.map(|cause| past::short(plan, cause)).collect();
     if is_cut {
-        let main = past::cause(film, plan, outcome, main);
+        let main = past::cause(recording, plan, outcome, main);
         return format!("{main} In addition, {}.", words::join(&short));
     }
-    let gone = film
+    let gone = recording
         .views
         .verdicts
         .iter()
         .filter(|verdict| !verdict.there)
-        .filter_map(|verdict| Some(verdict.t - since(film, verdict.about, verdict.t)?))
+        .filter_map(|verdict| Some(verdict.t - since(recording, verdict.about, verdict.t)?))
         .max()
         .map_or_else(String::new, |slowest| {
             format!(" Nodes that were down were removed from all views within {}.", time(slowest))
         });
-    let since = if film.healed.is_some() { "all faults healed" } else { "the last fault ended" };
-    let ending = past::ending(film, plan, outcome, last_end(film, causes), since);
+    let since =
+        if recording.healed.is_some() { "all faults healed" } else { "the last fault ended" };
+    let ending = past::ending(recording, plan, outcome, last_end(recording, causes), since);
     format!("{}.{gone} {ending}", sentence(&words::join(&short)))
 }
 
 /// The last time before `t` at which a node's process changed.
-fn since(film: &Film, about: usize, t: u64) -> Option<u64> {
-    let before = film.lives.get(about)?.iter().take_while(|(at, _, _)| *at <= t).last();
+fn since(recording: &Recording, about: usize, t: u64) -> Option<u64> {
+    let before = recording.lives.get(about)?.iter().take_while(|(at, _, _)| *at <= t).last();
     before.map(|(at, _, _)| *at)
 }
 
@@ -155,8 +162,8 @@ fn many(count: usize) -> String {
     sentence(&words::number(count))
 }
 
-fn last_end(film: &Film, causes: &[Cause]) -> u64 {
-    film.healed.unwrap_or_else(|| causes.iter().map(|cause| cause.to).max().unwrap_or(0))
+fn last_end(recording: &Recording, causes: &[Cause]) -> u64 {
+    recording.healed.unwrap_or_else(|| causes.iter().map(|cause| cause.to).max().unwrap_or(0))
 }
 
 /// The longest cause. Partitions take precedence.
@@ -169,14 +176,14 @@ fn main_cause(causes: &[Cause]) -> &Cause {
 
 /// Figures of the run: label, value, explanation.
 pub(super) fn figures(
-    film: &Film,
+    recording: &Recording,
     plan: &Plan,
     outcome: &Outcome,
 ) -> Vec<(&'static str, String, &'static str)> {
     let mut figures = Vec::new();
     let stats = &outcome.stats;
     if let Some(slowest) =
-        film.noticed.iter().filter_map(|notice| noticed_after(film, notice)).max()
+        recording.noticed.iter().filter_map(|notice| noticed_after(recording, notice)).max()
     {
         figures.push((
             "to detect the partition",
@@ -184,10 +191,10 @@ pub(super) fn figures(
             "The time until every node had marked all unreachable nodes as down.",
         ));
     }
-    let causes = causes(film, plan);
+    let causes = causes(recording, plan);
     if !causes.is_empty() && outcome.violation.is_none() {
-        let from = last_end(film, &causes);
-        let after = past::agreed_after(film, plan, outcome, from);
+        let from = last_end(recording, &causes);
+        let after = past::agreed_after(recording, plan, outcome, from);
         figures.push((
             "to converge after healing",
             after.map_or_else(|| "never".to_owned(), time),
@@ -196,7 +203,7 @@ pub(super) fn figures(
     }
     figures.push((
         "live nodes declared dead",
-        words::count(film.mistaken),
+        words::count(recording.mistaken),
         "How often a node marked a running node as down, also because of partitions and bad links.",
     ));
     if stats.false_downs > 0 || stats.watched.contains("V5") {
@@ -217,8 +224,8 @@ pub(super) fn figures(
             "The gossip traffic of an idle cluster, including headers and encryption.",
         ));
     }
-    let sent: u64 = film.traffic.kinds.values().map(|(messages, _)| messages).sum();
-    let lost: u64 = film.traffic.reasons.values().sum();
+    let sent: u64 = recording.traffic.kinds.values().map(|(messages, _)| messages).sum();
+    let lost: u64 = recording.traffic.reasons.values().sum();
     if sent > 0 {
         figures.push((
             "packets",
@@ -233,23 +240,23 @@ pub(super) fn figures(
 }
 
 /// Time until all sides had noticed a partition.
-pub(super) fn noticed_after(film: &Film, notice: &Notice) -> Option<u64> {
+pub(super) fn noticed_after(recording: &Recording, notice: &Notice) -> Option<u64> {
     if notice.is_spoiled {
         return None;
     }
-    let from = film.spans[notice.fault].from?;
+    let from = recording.spans[notice.fault].from?;
     let slowest = notice.at.iter().copied().collect::<Option<Vec<u64>>>()?.into_iter().max()?;
     Some(slowest - from).filter(|after| *after > 0)
 }
 
 /// Chapters of the run, ordered by time.
-pub(super) fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Vec<Chapter> {
+pub(super) fn chapters(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Vec<Chapter> {
     let mut chapters = Vec::new();
     let mut add = |t: u64, class: &'static str, text: String, is_minor: bool| {
         chapters.push(Chapter { t, class, text: sentence(&text), is_minor });
     };
-    let causes = causes(film, plan);
-    if let Some(at) = film.views.agreed_from(0, film.end)
+    let causes = causes(recording, plan);
+    if let Some(at) = recording.views.agreed_from(0, recording.end)
         && causes.first().is_none_or(|cause| at <= cause.from)
     {
         add(
@@ -264,19 +271,22 @@ pub(super) fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Vec<Chapt
         let text = past::begin(plan, cause);
         let lasts = cause.to > cause.from;
         add(cause.from, class, text, causes.len() > 8 && cause.class == Class::Other);
-        if lasts && cause.to < film.end && cause.class != Class::Crash && cause.class != Class::Move
+        if lasts
+            && cause.to < recording.end
+            && cause.class != Class::Crash
+            && cause.class != Class::Move
         {
             let text = if cause.class == Class::Cut {
                 "The partition heals.".to_owned()
             } else {
                 format!("Ended: {}.", cause.label)
             };
-            add(cause.to, class, text, causes.len() > 5 || film.healed == Some(cause.to));
+            add(cause.to, class, text, causes.len() > 5 || recording.healed == Some(cause.to));
         }
     }
-    notices(film, &mut add);
+    notices(recording, &mut add);
     let begun = causes.first().map_or(0, |cause| cause.from);
-    verdicts(film, plan, begun, &mut add);
+    verdicts(recording, plan, begun, &mut add);
     if let Some(violation) = &outcome.violation {
         let t = violation.at.as_nanos() as u64;
         let text = if violation.is_promise() {
@@ -287,8 +297,8 @@ pub(super) fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Vec<Chapt
         };
         add(t, "broken", text, false);
     } else if !causes.is_empty() {
-        let from = last_end(film, &causes);
-        if let Some(at) = film.views.agreed_from(from, film.end) {
+        let from = last_end(recording, &causes);
+        if let Some(at) = recording.views.agreed_from(from, recording.end) {
             let again = match at - from {
                 0 => "All faults have healed, and every node lists all running nodes.".to_owned(),
                 after => {
@@ -310,9 +320,9 @@ pub(super) fn chapters(film: &Film, plan: &Plan, outcome: &Outcome) -> Vec<Chapt
 }
 
 /// Adds a chapter for each side of a partition that noticed it.
-fn notices(film: &Film, add: &mut impl FnMut(u64, &'static str, String, bool)) {
-    for notice in film.noticed.iter().filter(|notice| !notice.is_spoiled) {
-        let Some(from) = film.spans[notice.fault].from else { continue };
+fn notices(recording: &Recording, add: &mut impl FnMut(u64, &'static str, String, bool)) {
+    for notice in recording.noticed.iter().filter(|notice| !notice.is_spoiled) {
+        let Some(from) = recording.spans[notice.fault].from else { continue };
         for (side, at) in notice.sides.iter().zip(&notice.at) {
             let Some(at) = at.filter(|at| *at > from) else { continue };
             let text = format!(
@@ -329,7 +339,7 @@ fn notices(film: &Film, add: &mut impl FnMut(u64, &'static str, String, bool)) {
 /// Adds a chapter when all nodes know that a node started or ended. Before `begun`, nodes only find
 /// each other, which needs no chapter.
 fn verdicts(
-    film: &Film,
+    recording: &Recording,
     plan: &Plan,
     begun: u64,
     add: &mut impl FnMut(u64, &'static str, String, bool),
@@ -339,8 +349,10 @@ fn verdicts(
     });
     let touched: Vec<usize> = touched.filter_map(Fault::node).collect();
     let is_minor = touched.len() > 3;
-    for verdict in film.views.verdicts.iter().filter(|verdict| touched.contains(&verdict.about)) {
-        let Some(since) = since(film, verdict.about, verdict.t) else { continue };
+    for verdict in
+        recording.views.verdicts.iter().filter(|verdict| touched.contains(&verdict.about))
+    {
+        let Some(since) = since(recording, verdict.about, verdict.t) else { continue };
         if since < begun || since == verdict.t {
             continue;
         }

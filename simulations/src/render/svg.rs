@@ -5,8 +5,8 @@ use maud::{Markup, PreEscaped, html};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::render::cuts::LANES_MAX;
-use crate::render::film::Film;
 use crate::render::heat::Column;
+use crate::render::recording::Recording;
 use crate::render::scene::Scene;
 use crate::render::{story, words};
 
@@ -45,14 +45,14 @@ type Plane = fn(&Column) -> &Vec<u16>;
 
 /// The space-time diagram and the heat map, as one picture. Clusters of more than 60 nodes get only
 /// the heat map.
-pub fn svg(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
-    let scene = Scene::new(film, plan, outcome);
-    let time = Time { end: (film.end as f64 / 1e6).max(1.0) };
-    let mut parts = vec![headline(film, plan, outcome), time.faults(&scene), time.marks()];
-    if film.nodes <= LANES_MAX {
-        parts.push(time.lanes(&scene, &film.order()));
+pub fn svg(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
+    let scene = Scene::new(recording, plan, outcome);
+    let time = Time { end: (recording.end as f64 / 1e6).max(1.0) };
+    let mut parts = vec![headline(recording, plan, outcome), time.faults(&scene), time.marks()];
+    if recording.nodes <= LANES_MAX {
+        parts.push(time.lanes(&scene, &recording.order()));
     }
-    parts.push(time.heat(film));
+    parts.push(time.heat(recording));
     let top_of = |part: usize| parts[..part].iter().map(|(height, _)| height).sum::<f64>();
     let height = top_of(parts.len()) + 16.0;
     let picture = html! {
@@ -75,10 +75,10 @@ pub fn svg(film: &Film, plan: &Plan, outcome: &Outcome) -> String {
     picture.into_string() + "\n"
 }
 
-fn headline(film: &Film, plan: &Plan, outcome: &Outcome) -> Part {
-    let lines = wrapped(&story::headline(film, plan, outcome));
+fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Part {
+    let lines = wrapped(&story::headline(recording, plan, outcome));
     let below = 30.0 + 23.0 * lines.len() as f64;
-    let length = words::time(film.end);
+    let length = words::time(recording.end);
     let facts = format!("{}, seed {:#x}, {} nodes, {length}", plan.name, plan.seed, plan.nodes);
     let markup = html! {
         @for (line, text) in lines.iter().enumerate() {
@@ -193,11 +193,11 @@ impl Time {
         }
     }
 
-    fn heat(&self, film: &Film) -> Part {
-        let order = film.order();
+    fn heat(&self, recording: &Recording) -> Part {
+        let order = recording.order();
         let rows = order.len().min(HEAT_ROWS_MAX);
         let height = if order.len() <= 24 { 12.0 } else { (260.0 / rows as f64).max(1.0) };
-        let columns = &film.heat.columns;
+        let columns = &recording.heat.columns;
         let planes: [(&str, Plane, f64); 2] =
             [("miss", |column| &column.missing, 0.0), ("ghost", |column| &column.phantom, 0.5)];
         let plane = |(class, pick, shift): (&str, Plane, f64)| {
@@ -210,7 +210,7 @@ impl Time {
                 let values: Vec<u8> =
                     columns.iter().map(|column| depth(worst(column), f64::from(most))).collect();
                 let y = 10.0 + height * (row as f64 + shift);
-                self.heat_row(film, class, &values, y, (height - 0.5) * (1.0 - shift))
+                self.heat_row(recording, class, &values, y, (height - 0.5) * (1.0 - shift))
             };
             html! { @for at in 0..rows { (row(at)) } }
         };
@@ -228,8 +228,15 @@ impl Time {
         (10.0 + height * rows as f64, markup)
     }
 
-    fn heat_row(&self, film: &Film, class: &str, values: &[u8], y: f64, height: f64) -> Markup {
-        let width = film.heat.width as f64 / 1e6;
+    fn heat_row(
+        &self,
+        recording: &Recording,
+        class: &str,
+        values: &[u8],
+        y: f64,
+        height: f64,
+    ) -> Markup {
+        let width = recording.heat.width as f64 / 1e6;
         let columns: Vec<(usize, u8)> = values.iter().copied().enumerate().collect();
         html! {
             @for same in columns.chunk_by(|one, next| one.1 == next.1).filter(|it| it[0].1 > 0) {

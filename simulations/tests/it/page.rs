@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use feed::{Feed, split_brain};
 use grapevine_simulations::outcome::Violation;
-use grapevine_simulations::render::{Film, headline, html, perfetto, shiviz, svg};
+use grapevine_simulations::render::{Recording, headline, html, perfetto, shiviz, svg};
 use grapevine_simulations::scenario::Scenario;
 use grapevine_simulations::trace::Trace;
 use grapevine_simulations::world::World;
 
 fn page(feed: &Feed) -> String {
-    let mut film = Film::new(&feed.plan);
-    let outcome = feed.play(&mut film);
-    html(&film, &feed.plan, &outcome)
+    let mut recording = Recording::new(&feed.plan);
+    let outcome = feed.play(&mut recording);
+    html(&recording, &feed.plan, &outcome)
 }
 
 /// Writes the page to the folder in `GRAPEVINE_PAGES`, if set, for a look by eye.
@@ -29,15 +29,15 @@ fn show(name: &str, page: &str) {
 #[test]
 fn a_split_brain_is_told_in_plain_words() {
     let feed = split_brain(5, 3, 60, (20, 50));
-    let mut film = Film::new(&feed.plan);
-    let outcome = feed.play(&mut film);
+    let mut recording = Recording::new(&feed.plan);
+    let outcome = feed.play(&mut recording);
     assert_eq!(
-        headline(&film, &feed.plan, &outcome),
+        headline(&recording, &feed.plan, &outcome),
         "For 30 s nodes 0\u{2013}2 and 3\u{2013}4 could not reach each other. Each side detected \
          the partition within 5.2 s and continued to answer lookups. 1.2 s after the partition \
          healed, all five agreed again."
     );
-    let page = html(&film, &feed.plan, &outcome);
+    let page = html(&recording, &feed.plan, &outcome);
     show("split.html", &page);
     assert!(
         page.contains("Nodes 3\u{2013}4 marked the unreachable nodes as down"),
@@ -138,11 +138,11 @@ fn every_scenario_that_comes_with_the_program_has_a_page() {
         if plan.nodes > 100 {
             continue;
         }
-        let mut film = Film::new(&plan);
-        let outcome = World::new(&plan).run(Some(&mut film));
-        let page = html(&film, &plan, &outcome);
+        let mut recording = Recording::new(&plan);
+        let outcome = World::new(&plan).run(Some(&mut recording));
+        let page = html(&recording, &plan, &outcome);
         show(&format!("{}.html", plan.name), &page);
-        println!("{}: {} bytes: {}", plan.name, page.len(), headline(&film, &plan, &outcome));
+        println!("{}: {} bytes: {}", plan.name, page.len(), headline(&recording, &plan, &outcome));
         assert!(page.len() <= 2 << 20, "{}: {} bytes", plan.name, page.len());
     }
 }
@@ -151,9 +151,9 @@ fn every_scenario_that_comes_with_the_program_has_a_page() {
 fn the_picture_alone_is_an_svg_in_which_names_are_text() {
     let mut feed = split_brain(5, 3, 60, (20, 50));
     feed.plan.faults[0].label = "a<b & c".into();
-    let mut film = Film::new(&feed.plan);
-    let outcome = feed.play(&mut film);
-    let picture = svg(&film, &feed.plan, &outcome);
+    let mut recording = Recording::new(&feed.plan);
+    let outcome = feed.play(&mut recording);
+    let picture = svg(&recording, &feed.plan, &outcome);
     show("split.svg", &picture);
     assert!(picture.contains("a&lt;b &amp; c") && !picture.contains("a<b"));
     assert!(picture.contains(">lists 0\u{2013}2<") && picture.contains(">lists 3\u{2013}4<"));

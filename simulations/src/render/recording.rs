@@ -21,7 +21,7 @@ use crate::trace::{Record, Recorder, Sample, What};
 /// Memory depends on the number of nodes and faults, not on the length of the run. It is some MB
 /// for 100 nodes and some tens of MB for 1000.
 #[derive(Debug, Default)]
-pub struct Film {
+pub struct Recording {
     pub(super) nodes: usize,
     pub(super) groups: Vec<(String, Vec<usize>)>,
     pub(super) views: Views,
@@ -76,8 +76,8 @@ pub(super) struct Notice {
     pub is_spoiled: bool,
 }
 
-impl Film {
-    /// An empty film for a run of this plan.
+impl Recording {
+    /// An empty recording for a run of this plan.
     pub fn new(plan: &Plan) -> Self {
         let groups = cuts::groups(plan);
         let detail = if plan.nodes <= super::views::DETAIL_NODES_MAX { plan.nodes } else { 0 };
@@ -195,7 +195,7 @@ impl Film {
     }
 }
 
-impl Recorder for Film {
+impl Recorder for Recording {
     fn record(&mut self, record: &Record) {
         push_recent(&mut self.recent, record.clone(), RECENT_MAX);
         self.traffic.record(record);
