@@ -4,17 +4,17 @@
 //! client -- Session --+-- Legs: a connection to each node of the topic, for this client alone
 //!                     |     Hand: which node has which message, and the RDY of each leg
 //!                     +-- Relay: another node for publishes that the own one refuses
-//! HTTP ---- /message/* -- Desk: the lasting consumer `http` of a channel, at each node
+//! HTTP ---- /message/* -- HTTP consumer: the lasting consumer `http` of a channel, at each node
 //! ```
 //!
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
 //! topics.
 
 mod deliveries;
-pub(super) mod desk;
 pub(super) mod directory;
 pub(super) mod figures;
 mod hand;
+pub(super) mod http_consumer;
 pub(super) mod legs;
 pub(super) mod program;
 pub(super) mod receipt;
@@ -30,9 +30,9 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use self::desk::Desks;
 use self::directory::{Directory, OWN};
 use self::figures::Figures;
+use self::http_consumer::HttpConsumers;
 use super::clock::Clock;
 use super::listener::{self, Listener, Port};
 use super::registry::Registry;
@@ -69,7 +69,7 @@ pub(crate) struct Gateway {
     directory: Directory,
     tls: Arc<ClientConfig>,
     http: HttpClient,
-    desks: Desks,
+    http_consumers: HttpConsumers,
     figures: Figures,
     stop: watch::Sender<bool>,
 }
@@ -112,7 +112,7 @@ impl Gateway {
             directory,
             tls: Arc::clone(tls),
             http: HttpClient::new(limits, Some(Arc::clone(tls))).without_redirections(),
-            desks: Desks::default(),
+            http_consumers: HttpConsumers::default(),
             figures: Figures::default(),
             stop: watch::Sender::new(false),
         })
@@ -136,8 +136,8 @@ impl Gateway {
         &self.http
     }
 
-    pub(crate) const fn desks(&self) -> &Desks {
-        &self.desks
+    pub(crate) const fn http_consumers(&self) -> &HttpConsumers {
+        &self.http_consumers
     }
 
     pub(crate) const fn figures(&self) -> &Figures {

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{COUNT_MAX, Caller, FORBIDDEN, NODE_UNREACHABLE, PATHS, time};
 use crate::node::Node;
-use crate::node::gateway::desk::{AnswerError, Verdict};
 use crate::node::gateway::directory::Peer;
+use crate::node::gateway::http_consumer::{AnswerError, Verdict};
 use crate::node::gateway::receipt::Receipt;
 use crate::node::http::publish::{self, BODY_TOO_BIG};
 
@@ -110,8 +110,12 @@ fn verdict(node: &Node, path: &str, query: &Query) -> Result<Verdict, ApiError> 
 
 /// Answers a delivery of this node.
 async fn answer_here(node: &Node, receipt: &Receipt, verdict: Verdict) -> Result<(), ApiError> {
-    let desk = node.gateway.desks().find(&receipt.topic, &receipt.channel).ok_or(NOT_IN_FLIGHT)?;
-    desk.answer(receipt, verdict).await.map_err(|error| match error {
+    let http_consumer = node
+        .gateway
+        .http_consumers()
+        .find(&receipt.topic, &receipt.channel)
+        .ok_or(NOT_IN_FLIGHT)?;
+    http_consumer.answer(receipt, verdict).await.map_err(|error| match error {
         AnswerError::NotInFlight => NOT_IN_FLIGHT,
         AnswerError::TimeoutTooLong => TIMEOUT_TOO_LONG,
     })

@@ -24,8 +24,8 @@ use tracing::error;
 use super::{COUNT_MAX, Caller, PATHS, time};
 use crate::node::Node;
 use crate::node::gateway::WAIT_MAX;
-use crate::node::gateway::desk::Desk;
 use crate::node::gateway::directory::{Peer, escaped};
+use crate::node::gateway::http_consumer::HttpConsumer;
 use crate::node::gateway::receipt::Receipt;
 use crate::node::http::publish::EXITING;
 use crate::node::lookup::api::topic_and_channel;
@@ -121,16 +121,17 @@ pub(super) async fn take(
             take.take_here(false).await?;
         }
         Some("bell") => {
-            let desk = take.desk(false).await?.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
+            let http_consumer =
+                take.http_consumer(false).await?.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
             tokio::select! {
-                _ = timeout_at(until, desk.rung()) => {}
+                _ = timeout_at(until, http_consumer.rung()) => {}
                 () = client.gone() => {}
             }
         }
         Some(_) => return Err(ApiError::bad_request("INVALID_ARG_SCOPE")),
     }
     if take.taken.messages.is_empty() && !wait.is_zero() && query.first("scope").is_none() {
-        let Some(_place) = node.gateway.desks().place() else {
+        let Some(_place) = node.gateway.http_consumers().place() else {
             return Ok(([(RETRY_AFTER, "1")], TOO_MANY_WAITING).into_response());
         };
         take.wait(until, &client).await?;
@@ -187,23 +188,23 @@ impl Take {
     }
 
     /// This node's consumer. `None`: the node lacks the topic, and `creates` is not set.
-    async fn desk(&self, creates: bool) -> Result<Option<Arc<Desk>>, ApiError> {
+    async fn http_consumer(&self, creates: bool) -> Result<Option<Arc<HttpConsumer>>, ApiError> {
         let registry = &self.node.registry;
         let topic = match registry.existing_topic(&self.topic) {
             Some(topic) => topic,
             None if creates => registry.topic(&self.topic).await.map_err(|_| EXITING)?,
             None => return Ok(None),
         };
-        match self.node.gateway.desks().open(registry, topic, &self.channel).await {
-            Ok(desk) => Ok(Some(desk)),
+        match self.node.gateway.http_consumers().open(registry, topic, &self.channel).await {
+            Ok(http_consumer) => Ok(Some(http_consumer)),
             Err(SubscribeError::TooManyConsumers(_)) => Err(TOO_MANY_CONSUMERS),
             Err(SubscribeError::Exiting) => Err(EXITING),
         }
     }
 
     async fn take_here(&mut self, creates: bool) -> Result<(), ApiError> {
-        let Some(desk) = self.desk(creates).await? else { return Ok(()) };
-        let taken = desk.take(self.timeout, |receipt, message| {
+        let Some(http_consumer) = self.http_consumer(creates).await? else { return Ok(()) };
+        let taken = http_consumer.take(self.timeout, |receipt, message| {
             self.add(TakenMessage::new(&receipt, message, self.is_base64));
             self.wants_more()
         });
@@ -265,7 +266,7 @@ impl Take {
 
     /// Waits for a message, until the time is over or the caller is gone.
     async fn wait(&mut self, until: Instant, client: &Presence) -> Result<(), ApiError> {
-        let line = self.node.gateway.desks().line(&self.topic, &self.channel);
+        let line = self.node.gateway.http_consumers().line(&self.topic, &self.channel);
         let Some(_first) = unless_over(line.lock(), until, client).await else { return Ok(()) };
         let mut listed = self.node.gateway.directory().watch(&self.topic);
         while self.taken.messages.is_empty() {
@@ -289,8 +290,8 @@ impl Take {
     /// A task for each node of the topic. It ends when that node may have a message.
     async fn bells(&self, until: Instant) -> Result<Tasks<()>, ApiError> {
         let mut bells = Tasks::default();
-        if let Some(desk) = self.desk(false).await? {
-            bells.spawn(async move { desk.rung().await });
+        if let Some(http_consumer) = self.http_consumer(false).await? {
+            bells.spawn(async move { http_consumer.rung().await });
         }
         let wait = until.saturating_duration_since(Instant::now());
         for peer in self.node.gateway.directory().peers_of(&self.topic) {

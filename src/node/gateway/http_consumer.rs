@@ -54,24 +54,28 @@ pub(crate) enum AnswerError {
 }
 
 /// The consumers of a node, and the takes that wait.
-pub(crate) struct Desks {
-    open: Arc<Lock<HashMap<Names, Arc<Desk>>>>,
+pub(crate) struct HttpConsumers {
+    open: Arc<Lock<HashMap<Names, Arc<HttpConsumer>>>>,
     places: Semaphore,
     lines: parking_lot::Mutex<HashMap<Names, Weak<Mutex<()>>>>,
 }
 
-impl Default for Desks {
+impl Default for HttpConsumers {
     fn default() -> Self {
         let open = Arc::new(Lock::new(HashMap::new()));
         Self { open, places: Semaphore::new(WAITING_MAX), lines: Default::default() }
     }
 }
 
-impl Desks {
+impl HttpConsumers {
     /// The consumer of a channel, if there is one.
-    pub(crate) fn find(&self, topic: &TopicName, channel: &ChannelName) -> Option<Arc<Desk>> {
-        let desk = self.open.lock().get(&(topic.clone(), channel.clone())).cloned();
-        desk.filter(|desk| !desk.client.wake.is_closed())
+    pub(crate) fn find(
+        &self,
+        topic: &TopicName,
+        channel: &ChannelName,
+    ) -> Option<Arc<HttpConsumer>> {
+        let http_consumer = self.open.lock().get(&(topic.clone(), channel.clone())).cloned();
+        http_consumer.filter(|http_consumer| !http_consumer.client.wake.is_closed())
     }
 
     /// The consumer of a channel. Makes both if necessary.
@@ -84,20 +88,22 @@ impl Desks {
         registry: &Arc<Registry>,
         topic: Arc<Topic>,
         channel: &ChannelName,
-    ) -> Result<Arc<Desk>, SubscribeError> {
-        if let Some(desk) = self.find(topic.name(), channel) {
-            desk.topic.unlocked().await;
-            return Ok(desk);
+    ) -> Result<Arc<HttpConsumer>, SubscribeError> {
+        if let Some(http_consumer) = self.find(topic.name(), channel) {
+            http_consumer.topic.unlocked().await;
+            return Ok(http_consumer);
         }
         topic.create_channel_for_client(channel).await;
         let (names, mut open) = ((topic.name().clone(), channel.clone()), self.open.lock());
-        if let Some(desk) = open.get(&names).filter(|desk| !desk.client.wake.is_closed()) {
-            return Ok(Arc::clone(desk));
+        if let Some(http_consumer) =
+            open.get(&names).filter(|http_consumer| !http_consumer.client.wake.is_closed())
+        {
+            return Ok(Arc::clone(http_consumer));
         }
-        let desk = Arc::new(Desk::subscribe(registry, topic, channel)?);
-        open.insert(names, Arc::clone(&desk));
-        task::spawn(Arc::clone(&desk).run(Arc::clone(&self.open)));
-        Ok(desk)
+        let http_consumer = Arc::new(HttpConsumer::subscribe(registry, topic, channel)?);
+        open.insert(names, Arc::clone(&http_consumer));
+        task::spawn(Arc::clone(&http_consumer).run(Arc::clone(&self.open)));
+        Ok(http_consumer)
     }
 
     /// A place for a take that waits; `None` if all are taken.
@@ -120,7 +126,7 @@ impl Desks {
 }
 
 /// The consumer of one channel.
-pub(crate) struct Desk {
+pub(crate) struct HttpConsumer {
     registry: Arc<Registry>,
     topic: Arc<Topic>,
     channel: ChannelName,
@@ -132,7 +138,7 @@ pub(crate) struct Desk {
     needed_until: AtomicU64,
 }
 
-impl Desk {
+impl HttpConsumer {
     fn subscribe(
         registry: &Arc<Registry>,
         topic: Arc<Topic>,
@@ -170,7 +176,7 @@ impl Desk {
                 && self.registry.clock().moment()
                     > Moment(self.needed_until.load(Ordering::Relaxed));
             if is_unused || self.client.wake.is_closed() {
-                if open.get(&names).is_some_and(|desk| Arc::ptr_eq(desk, &self)) {
+                if open.get(&names).is_some_and(|http_consumer| Arc::ptr_eq(http_consumer, &self)) {
                     open.remove(&names);
                 }
                 break;
