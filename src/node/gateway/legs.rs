@@ -21,7 +21,7 @@ use tracing::debug;
 
 use super::directory::{Listed, OWN};
 use super::figures::Part;
-use super::hand::{Hand, Step};
+use super::in_flight_table::{InFlightTable, Step};
 use super::{Connected, Gateway};
 use crate::node::tcp::client::Client;
 use crate::node::tcp::session::Answer;
@@ -73,7 +73,7 @@ pub(crate) struct Legs {
     last_id: NodeId,
     /// The leg that is read first, so that a busy one does not shut out the others.
     first: NodeId,
-    hand: Hand,
+    in_flight_table: InFlightTable,
     events: Tasks<Event>,
     /// Whether the directory has answered.
     is_listed: bool,
@@ -110,7 +110,10 @@ impl Legs {
             legs: BTreeMap::new(),
             last_id: 0,
             first: 0,
-            hand: Hand::new(client.settings().msg_timeout, gateway.options.max_msg_timeout),
+            in_flight_table: InFlightTable::new(
+                client.settings().msg_timeout,
+                gateway.options.max_msg_timeout,
+            ),
             events: Tasks::default(),
             is_listed: false,
             opening: 0,
@@ -153,14 +156,15 @@ impl Legs {
             let (verb, id, node) = match answer {
                 Answer::Ready(_) if self.is_closing => continue,
                 Answer::Ready(count) => {
-                    self.hand.set_ready(usize::try_from(count).unwrap_or(usize::MAX));
+                    self.in_flight_table.set_ready(usize::try_from(count).unwrap_or(usize::MAX));
                     continue;
                 }
-                Answer::Finish(id) => (Verb::Fin, id, self.hand.answered(id, now)),
-                Answer::Requeue(id, _) => (Verb::Req, id, self.hand.answered(id, now)),
-                Answer::Touch(id) => (Verb::Touch, id, self.hand.touched(id, now)),
+                Answer::Finish(id) => (Verb::Fin, id, self.in_flight_table.answered(id, now)),
+                Answer::Requeue(id, _) => (Verb::Req, id, self.in_flight_table.answered(id, now)),
+                Answer::Touch(id) => (Verb::Touch, id, self.in_flight_table.touched(id, now)),
             };
-            let asked = self.knows_best().filter(|_| node.is_none() && !self.hand.has(id));
+            let asked =
+                self.knows_best().filter(|_| node.is_none() && !self.in_flight_table.has(id));
             self.unrefused += usize::from(asked.is_some());
             let leg = node.or(asked).and_then(|node| self.legs.get_mut(&node));
             match (leg.map(|leg| leg.to.wire.commands()), answer) {
@@ -185,7 +189,7 @@ impl Legs {
     pub(crate) fn turn(&mut self, output: &mut BytesMut) -> bool {
         let waker = Waker::from(Arc::clone(&self.client.wake));
         let has_more = self.poll(&mut Context::from_waker(&waker), output);
-        if self.is_stopping && self.are_closed() && !self.hand.has_any_of(None) {
+        if self.is_stopping && self.are_closed() && !self.in_flight_table.has_any_of(None) {
             self.client.wake.close();
         }
         has_more
@@ -210,12 +214,12 @@ impl Legs {
             if is_full || self.are_closed() { Poll::Ready(()) } else { Poll::Pending }
         });
         let _ = timeout(PATIENCE, closed).await;
-        self.hand.end();
+        self.in_flight_table.end();
     }
 
     /// Ends the legs, after their last commands.
     pub(crate) fn end(mut self) {
-        self.hand.end();
+        self.in_flight_table.end();
         self.settle(&mut BytesMut::new());
         let mut farewells = Tasks::default();
         for Leg { mut to, .. } in self.legs.into_values() {
@@ -233,7 +237,7 @@ impl Legs {
 
     fn begin_closing(&mut self) {
         if !std::mem::replace(&mut self.is_closing, true) {
-            self.hand.close();
+            self.in_flight_table.close();
             self.legs.values_mut().for_each(|leg| request::cls(leg.to.wire.commands()));
         }
     }
@@ -260,14 +264,14 @@ impl Legs {
         ended.into_iter().for_each(|(id, error)| self.lose(id, &error.cause(), now));
         let unlisted = self.legs.iter().filter(|(_, leg)| !leg.is_listed);
         let idle = unlisted.filter(|(_, leg)| now.since(leg.active_at) >= UNLISTED_IDLE_MAX);
-        let idle = idle.map(|(&id, _)| id).filter(|&id| !self.hand.has_any_of(Some(id)));
+        let idle = idle.map(|(&id, _)| id).filter(|&id| !self.in_flight_table.has_any_of(Some(id)));
         Vec::from_iter(idle).into_iter().for_each(|id| self.lose(id, "it is not listed", now));
         self.settle(output);
         for leg in self.legs.values_mut() {
             let _ = leg.to.wire.poll_write(cx);
         }
         self.counted.legs.set(self.legs.len());
-        self.counted.waiting.set(self.hand.waiting());
+        self.counted.waiting.set(self.in_flight_table.waiting());
         self.arm(cx, now);
         has_more
     }
@@ -286,10 +290,10 @@ impl Legs {
                 Some(Frame::Message(message)) => {
                     leg.active_at = now;
                     let step = &mut |step| carry_out(step, output, Some(&mut leg.to.wire));
-                    self.hand.arrived(id, message, now, step);
+                    self.in_flight_table.arrived(id, message, now, step);
                 }
                 Some(Frame::Response(data)) => match &*data {
-                    frame::READY => self.hand.rang(id),
+                    frame::READY => self.in_flight_table.rang(id),
                     data => leg.is_closed |= data == frame::CLOSE_WAIT,
                 },
                 Some(Frame::Error(data)) => {
@@ -311,7 +315,7 @@ impl Legs {
     }
 
     fn settle(&mut self, output: &mut BytesMut) {
-        self.hand.settle(self.gateway.clock.moment(), &mut |step| {
+        self.in_flight_table.settle(self.gateway.clock.moment(), &mut |step| {
             let leg = match &step {
                 Step::Deliver(_) => None,
                 Step::Touch(node, _) | Step::GiveBack(node, _) => self.legs.get_mut(node),
@@ -326,7 +330,7 @@ impl Legs {
         let node = &**leg.to.wire.address();
         debug!(node, cause, "a gateway connection to a node has ended");
         // Only nodes of Grapevine ring, and their ids are unique in the cluster.
-        self.hand.lost(id, leg.to.terms.rings);
+        self.in_flight_table.lost(id, leg.to.terms.rings);
         self.nodes.ended(node, now, rand::random());
         if node == OWN {
             self.client.wake.close(); // the channel was deleted: a direct client is closed too
@@ -338,7 +342,7 @@ impl Legs {
         let retry = self.nodes.next_due();
         let has_unlisted = self.legs.values().any(|leg| !leg.is_listed);
         let look = has_unlisted.then(|| now + UNLISTED_IDLE_MAX);
-        let due = retry.into_iter().chain(look).fold(self.hand.next_due(), Moment::min);
+        let due = retry.into_iter().chain(look).fold(self.in_flight_table.next_due(), Moment::min);
         if self.armed <= now || due < self.armed {
             self.armed = due;
             if due < Moment::MAX {
@@ -425,7 +429,7 @@ impl Legs {
         }
         let active_at = self.gateway.clock.moment();
         self.last_id += 1;
-        self.hand.opened(self.last_id, to.terms);
+        self.in_flight_table.opened(self.last_id, to.terms);
         self.legs.insert(self.last_id, Leg { to, is_listed: true, is_closed: false, active_at });
     }
 

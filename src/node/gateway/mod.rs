@@ -13,8 +13,8 @@
 mod deliveries;
 pub(super) mod directory;
 pub(super) mod figures;
-mod hand;
 pub(super) mod http_consumer;
+mod in_flight_table;
 pub(super) mod legs;
 pub(super) mod program;
 pub(super) mod receipt;

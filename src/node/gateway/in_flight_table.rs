@@ -55,7 +55,7 @@ struct Waiting {
 }
 
 #[derive(Debug)]
-pub(super) struct Hand {
+pub(super) struct InFlightTable {
     slots: Slots,
     /// The client's RDY.
     ready: usize,
@@ -70,7 +70,7 @@ pub(super) struct Hand {
     timeout_max: Duration,
 }
 
-impl Hand {
+impl InFlightTable {
     /// `timeout`: the client's `msg_timeout`. `timeout_max`: how long TOUCH can keep a message.
     pub(super) fn new(timeout: Duration, timeout_max: Duration) -> Self {
         Self {
@@ -282,12 +282,12 @@ mod tests {
     }
 
     /// Two nodes, and a client with this RDY.
-    fn hand(ready: usize) -> Hand {
-        let mut hand = Hand::new(TIMEOUT, TIMEOUT * 2);
-        (0..2).for_each(|node| hand.opened(node, Terms { ready_max: 99, rings: true }));
-        hand.set_ready(ready);
-        settle(&mut hand, 0);
-        hand
+    fn in_flight_table(ready: usize) -> InFlightTable {
+        let mut in_flight_table = InFlightTable::new(TIMEOUT, TIMEOUT * 2);
+        (0..2).for_each(|node| in_flight_table.opened(node, Terms { ready_max: 99, rings: true }));
+        in_flight_table.set_ready(ready);
+        settle(&mut in_flight_table, 0);
+        in_flight_table
     }
 
     fn message(id: u64) -> Message {
@@ -295,95 +295,101 @@ mod tests {
     }
 
     /// Returns whether the client gets the message at once.
-    fn arrive(hand: &mut Hand, node: NodeId, id: u64) -> bool {
+    fn arrive(in_flight_table: &mut InFlightTable, node: NodeId, id: u64) -> bool {
         let mut steps = Vec::new();
-        hand.arrived(node, message(id), at(0), &mut |step| steps.push(step));
+        in_flight_table.arrived(node, message(id), at(0), &mut |step| steps.push(step));
         steps == [Step::Deliver(message(id))]
     }
 
     /// The steps that concern messages.
-    fn settle(hand: &mut Hand, ms: u64) -> Vec<Step> {
+    fn settle(in_flight_table: &mut InFlightTable, ms: u64) -> Vec<Step> {
         let mut steps = Vec::new();
-        hand.settle(at(ms), &mut |step| steps.push(step));
+        in_flight_table.settle(at(ms), &mut |step| steps.push(step));
         steps.retain(|step| !matches!(step, Step::Ready(_)));
         steps
     }
 
     #[test]
     fn a_message_beyond_rdy_waits_for_a_slot_and_gets_its_whole_timeout() {
-        let mut hand = hand(1);
-        assert!(arrive(&mut hand, 0, 1) && !arrive(&mut hand, 1, 2));
-        assert_eq!(settle(&mut hand, 500), []);
-        assert_eq!(hand.answered(ID(1), at(500)), Some(0));
-        assert_eq!(settle(&mut hand, 500), [Step::Touch(1, ID(2)), Step::Deliver(message(2))]);
+        let mut in_flight_table = in_flight_table(1);
+        assert!(arrive(&mut in_flight_table, 0, 1) && !arrive(&mut in_flight_table, 1, 2));
+        assert_eq!(settle(&mut in_flight_table, 500), []);
+        assert_eq!(in_flight_table.answered(ID(1), at(500)), Some(0));
+        assert_eq!(
+            settle(&mut in_flight_table, 500),
+            [Step::Touch(1, ID(2)), Step::Deliver(message(2))]
+        );
     }
 
     #[test]
     fn a_message_without_a_slot_goes_back_after_a_quarter_of_its_timeout() {
-        let mut hand = hand(1);
-        hand.set_ready(0);
-        assert!(!arrive(&mut hand, 0, 1));
-        assert_eq!((settle(&mut hand, 999), hand.next_due()), (vec![], at(1_000)));
-        assert_eq!(settle(&mut hand, 1_000), [Step::GiveBack(0, ID(1))]);
+        let mut in_flight_table = in_flight_table(1);
+        in_flight_table.set_ready(0);
+        assert!(!arrive(&mut in_flight_table, 0, 1));
+        assert_eq!(
+            (settle(&mut in_flight_table, 999), in_flight_table.next_due()),
+            (vec![], at(1_000))
+        );
+        assert_eq!(settle(&mut in_flight_table, 1_000), [Step::GiveBack(0, ID(1))]);
     }
 
     #[test]
     fn equal_ids_of_two_nodes_come_one_after_the_other() {
-        let mut hand = hand(9);
-        assert!(arrive(&mut hand, 0, 1) && !arrive(&mut hand, 1, 1));
-        assert_eq!(hand.answered(ID(1), at(0)), Some(0));
-        assert_eq!(settle(&mut hand, 0), [Step::Deliver(message(1))]);
-        assert_eq!(hand.answered(ID(1), at(0)), Some(1));
+        let mut in_flight_table = in_flight_table(9);
+        assert!(arrive(&mut in_flight_table, 0, 1) && !arrive(&mut in_flight_table, 1, 1));
+        assert_eq!(in_flight_table.answered(ID(1), at(0)), Some(0));
+        assert_eq!(settle(&mut in_flight_table, 0), [Step::Deliver(message(1))]);
+        assert_eq!(in_flight_table.answered(ID(1), at(0)), Some(1));
     }
 
     #[test]
     fn a_copy_of_a_lost_message_passes_and_one_that_only_has_its_id_waits() {
         for has_copies in [true, false] {
-            let mut hand = hand(9);
-            arrive(&mut hand, 0, 1);
-            hand.lost(0, has_copies);
-            assert_eq!(arrive(&mut hand, 1, 1), has_copies);
-            assert_eq!(hand.answered(ID(1), at(0)), has_copies.then_some(1));
+            let mut in_flight_table = in_flight_table(9);
+            arrive(&mut in_flight_table, 0, 1);
+            in_flight_table.lost(0, has_copies);
+            assert_eq!(arrive(&mut in_flight_table, 1, 1), has_copies);
+            assert_eq!(in_flight_table.answered(ID(1), at(0)), has_copies.then_some(1));
         }
     }
 
     #[test]
     fn a_message_of_a_lost_node_keeps_its_slot_until_its_timeout() {
-        let mut hand = hand(1);
-        arrive(&mut hand, 0, 1);
-        hand.lost(0, true);
-        assert_eq!(hand.touched(ID(1), at(1_000)), None);
+        let mut in_flight_table = in_flight_table(1);
+        arrive(&mut in_flight_table, 0, 1);
+        in_flight_table.lost(0, true);
+        assert_eq!(in_flight_table.touched(ID(1), at(1_000)), None);
         for (ms, ready) in [(4_999, None), (5_000, Some(Order { node: 1, ready: 1 }))] {
             let mut steps = Vec::new();
-            hand.settle(at(ms), &mut |step| steps.push(step));
+            in_flight_table.settle(at(ms), &mut |step| steps.push(step));
             assert_eq!(steps.pop(), ready.map(Step::Ready));
         }
     }
 
     #[test]
     fn a_copy_of_a_lost_message_frees_no_slot_for_another_message() {
-        let mut hand = hand(1);
-        assert!(arrive(&mut hand, 0, 1) && !arrive(&mut hand, 1, 2));
-        hand.lost(0, true);
-        arrive(&mut hand, 1, 1);
-        assert_eq!(settle(&mut hand, 0), [Step::Deliver(message(1))]);
+        let mut in_flight_table = in_flight_table(1);
+        assert!(arrive(&mut in_flight_table, 0, 1) && !arrive(&mut in_flight_table, 1, 2));
+        in_flight_table.lost(0, true);
+        arrive(&mut in_flight_table, 1, 1);
+        assert_eq!(settle(&mut in_flight_table, 0), [Step::Deliver(message(1))]);
     }
 
     #[test]
     fn a_message_that_its_node_sends_again_waits_once() {
-        let mut hand = hand(1);
-        assert!(arrive(&mut hand, 0, 1) && !arrive(&mut hand, 1, 2));
+        let mut in_flight_table = in_flight_table(1);
+        assert!(arrive(&mut in_flight_table, 0, 1) && !arrive(&mut in_flight_table, 1, 2));
         let again = || Message { attempts: 2, ..message(2) };
-        hand.arrived(1, again(), at(0), &mut |step| panic!("{step:?}"));
-        hand.answered(ID(1), at(0));
-        assert_eq!(settle(&mut hand, 0), [Step::Deliver(again())]);
-        assert_eq!(settle(&mut hand, 1_000), [], "a REQ would take it from the client");
+        in_flight_table.arrived(1, again(), at(0), &mut |step| panic!("{step:?}"));
+        in_flight_table.answered(ID(1), at(0));
+        assert_eq!(settle(&mut in_flight_table, 0), [Step::Deliver(again())]);
+        assert_eq!(settle(&mut in_flight_table, 1_000), [], "a REQ would take it from the client");
     }
 
     #[test]
     fn a_node_that_ignores_rdy_fills_no_memory() {
-        let mut hand = hand(1);
-        assert_eq!((0..10_000).filter(|&id| arrive(&mut hand, 0, id)).count(), 1);
-        assert_eq!(hand.waiting(), WAITING_MAX);
+        let mut in_flight_table = in_flight_table(1);
+        assert_eq!((0..10_000).filter(|&id| arrive(&mut in_flight_table, 0, id)).count(), 1);
+        assert_eq!(in_flight_table.waiting(), WAITING_MAX);
     }
 }

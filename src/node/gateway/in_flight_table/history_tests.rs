@@ -1,4 +1,4 @@
-//! Random histories of a [`Hand`] between a client and nodes, driven as `Legs` drives it.
+//! Random histories of an [`InFlightTable`] between a client and nodes, driven as `Legs` drives it.
 //!
 //! Safety, at each step:
 //! - No delivery takes the client beyond its RDY, or gives it two messages with one id.
@@ -20,7 +20,7 @@ use grapevine_protocol::frame::Message;
 use grapevine_protocol::{MessageId, Moment};
 use proptest::prelude::*;
 
-use super::{Hand, Step, UNNOTICED_WAIT};
+use super::{InFlightTable, Step, UNNOTICED_WAIT};
 use event::{Answer, Event, event, terms};
 use node::{Command, Frame, Node};
 
@@ -53,7 +53,7 @@ struct Delivery {
 }
 
 struct World {
-    hand: Hand,
+    in_flight_table: InFlightTable,
     now: Moment,
     nodes: BTreeMap<NodeId, Node>,
     /// The last RDY of each leg.
@@ -77,7 +77,7 @@ fn pick_from<T>(map: &BTreeMap<u64, T>, pick: usize) -> Option<u64> {
 impl World {
     fn after(nodes: &[Terms], ready: usize, events: &[Event]) -> Self {
         let mut world = Self {
-            hand: Hand::new(TIMEOUT, TIMEOUT_MAX),
+            in_flight_table: InFlightTable::new(TIMEOUT, TIMEOUT_MAX),
             now: Moment(1 << 40),
             nodes: BTreeMap::new(),
             credit: BTreeMap::new(),
@@ -123,7 +123,7 @@ impl World {
             Event::Ready(_) if self.is_closing => {}
             Event::Ready(count) => {
                 self.ready = count;
-                self.hand.set_ready(count);
+                self.in_flight_table.set_ready(count);
             }
             Event::Answer { pick, with } => self.answer(pick, with),
             Event::Pass { ms } => return self.pass(Duration::from_millis(ms)),
@@ -146,13 +146,13 @@ impl World {
         }
         node.run(self.now);
         self.last_leg += 1;
-        self.hand.opened(self.last_leg, node.terms);
+        self.in_flight_table.opened(self.last_leg, node.terms);
         self.nodes.insert(self.last_leg, node);
     }
 
     fn lose(&mut self, pick: usize) -> Option<Node> {
         let (id, node) = self.nodes.remove_entry(&pick_from(&self.nodes, pick)?)?;
-        self.hand.lost(id, node.terms.rings);
+        self.in_flight_table.lost(id, node.terms.rings);
         self.credit.remove(&id);
         self.waiting.retain(|_, arrival| arrival.node != id);
         Some(node)
@@ -189,9 +189,9 @@ impl World {
         let (named, now) = (MessageId::from_u64(id), self.now);
         let source = self.client.get(&id).map(|it| it.arrival.node);
         let (node, command) = match with {
-            Answer::Finish => (self.hand.answered(named, now), Command::Fin(id)),
-            Answer::Requeue => (self.hand.answered(named, now), Command::Req(id)),
-            Answer::Touch => (self.hand.touched(named, now), Command::Touch(id)),
+            Answer::Finish => (self.in_flight_table.answered(named, now), Command::Fin(id)),
+            Answer::Requeue => (self.in_flight_table.answered(named, now), Command::Req(id)),
+            Answer::Touch => (self.in_flight_table.touched(named, now), Command::Touch(id)),
         };
         assert_eq!(node, source.filter(|it| self.nodes.contains_key(it)), "the node of {id}");
         match (with, self.client.get_mut(&id)) {
@@ -209,8 +209,8 @@ impl World {
         let end = self.now + time;
         while self.now < end {
             let due = self.nodes.values().map(Node::next_due).fold(end, Moment::min);
-            self.now = due.min(self.hand.next_due()).max(self.now);
-            let mut is_woken = self.hand.next_due() <= self.now;
+            self.now = due.min(self.in_flight_table.next_due()).max(self.now);
+            let mut is_woken = self.in_flight_table.next_due() <= self.now;
             for id in Vec::from_iter(self.nodes.keys().copied()) {
                 is_woken |= self.read(id);
             }
@@ -231,7 +231,7 @@ impl World {
         while let Some(frame) = self.node(leg).receive(now) {
             has_read = true;
             match frame {
-                Frame::Ring => self.hand.rang(leg),
+                Frame::Ring => self.in_flight_table.rang(leg),
                 Frame::Message { id, attempts } => self.arrive(leg, id, attempts),
             }
         }
@@ -249,7 +249,7 @@ impl World {
         let id = MessageId::from_u64(id);
         let message = Message { timestamp: self.last_arrival, attempts, id, body: "x".into() };
         let mut steps = Vec::new();
-        self.hand.arrived(node, message, self.now, &mut |step| steps.push(step));
+        self.in_flight_table.arrived(node, message, self.now, &mut |step| steps.push(step));
         for step in steps {
             // `Legs::read` can write only to the leg that it reads.
             assert!(matches!(step, Step::Deliver(_)), "{step:?}");
@@ -261,14 +261,14 @@ impl World {
         let now = self.now;
         self.client.retain(|_, it| it.deadline > now);
         let mut steps = Vec::new();
-        self.hand.settle(now, &mut |step| steps.push(step));
+        self.in_flight_table.settle(now, &mut |step| steps.push(step));
         for step in steps {
             self.carry_out(step);
         }
-        let due = self.hand.next_due();
+        let due = self.in_flight_table.next_due();
         assert!(due > now, "the task would spin");
         assert!(self.client.values().all(|it| due <= it.deadline), "a timeout would be missed");
-        assert_eq!(self.hand.waiting(), self.waiting.len(), "messages that wait");
+        assert_eq!(self.in_flight_table.waiting(), self.waiting.len(), "messages that wait");
         for it in self.waiting.values() {
             let has_slot = match self.client.get(&it.id) {
                 Some(old) => self.has_failed_over(old) && self.client.len() <= self.ready,
@@ -276,11 +276,11 @@ impl World {
             };
             assert!(!has_slot && !self.is_closing, "{it:?} waits in vain");
             assert!(due <= it.at + TIMEOUT / 4, "{it:?} would wait too long");
-            assert!(self.hand.has(MessageId::from_u64(it.id)));
+            assert!(self.in_flight_table.has(MessageId::from_u64(it.id)));
         }
         let is_lost = |it: &&Delivery| !self.nodes.contains_key(&it.arrival.node);
         let lost = self.client.values().filter(is_lost).count();
-        assert_eq!(self.hand.has_any_of(None), self.client.len() > lost);
+        assert_eq!(self.in_flight_table.has_any_of(None), self.client.len() > lost);
         let credit: usize = self.credit.values().sum();
         let free = self.ready.saturating_sub(lost);
         assert!(self.is_closing || credit <= free, "RDY {:?} for {free} slots", self.credit);
@@ -367,13 +367,13 @@ impl World {
             }
             world.nodes.values().all(|node| node.finished > 0)
         });
-        assert!(is_fair, "a node starves: {:?}", self.hand);
+        assert!(is_fair, "a node starves: {:?}", self.in_flight_table);
     }
 
     fn assert_all_is_finished(&mut self) {
         let is_done =
             |it: &mut Self| it.client.is_empty() && it.nodes.values().all(Node::is_drained);
-        assert!(self.work(TIMEOUT * 5, is_done), "messages are left: {:?}", self.hand);
+        assert!(self.work(TIMEOUT * 5, is_done), "messages are left: {:?}", self.in_flight_table);
     }
 
     fn assert_one_node_gets_all_credit(&mut self, pick: usize) {
@@ -384,12 +384,12 @@ impl World {
         while self.client.len() < wanted && self.now < end {
             self.pass(WORK);
         }
-        assert_eq!(self.client.len(), wanted, "credit has leaked: {:?}", self.hand);
+        assert_eq!(self.client.len(), wanted, "credit has leaked: {:?}", self.in_flight_table);
     }
 
     fn close(&mut self) {
         self.is_closing = true;
-        self.hand.close();
+        self.in_flight_table.close();
         for node in self.nodes.values_mut() {
             node.send(Command::Cls, self.now);
         }
@@ -434,10 +434,10 @@ proptest! {
         for event in during {
             world.take(event);
         }
-        world.hand.end();
+        world.in_flight_table.end();
         world.ready = 0;
         world.end_stalls();
         world.pass(TIMEOUT_MAX);
-        assert!(world.waiting.is_empty() && !world.hand.has_any_of(None));
+        assert!(world.waiting.is_empty() && !world.in_flight_table.has_any_of(None));
     }
 }
