@@ -100,8 +100,8 @@ impl<D: Disk> Topic<D> {
         channel.park(consumer)
     }
 
-    /// The bell. Returns whether a message waits that no woken consumer will take. If not, the next
-    /// such message wakes `consumer`, with or without room.
+    /// The ready notification. Returns whether a message waits that no woken consumer will take. If
+    /// not, the next such message wakes `consumer`, with or without room.
     pub fn listen(&mut self, channel: &str, consumer: ConsumerId) -> bool {
         self.channels.get_mut(channel).is_some_and(|channel| channel.listen(consumer))
     }

@@ -131,7 +131,7 @@ pub(crate) struct HttpConsumer {
     topic: Arc<Topic>,
     channel: ChannelName,
     client: Arc<Client>,
-    bell: Notify,
+    ready_notification: Notify,
     /// Locked only under the topic's lock, so that it agrees with the messages in flight.
     deliveries: parking_lot::Mutex<Deliveries>,
     /// No message is in flight after this moment.
@@ -161,15 +161,23 @@ impl HttpConsumer {
         let (registry, channel) = (Arc::clone(registry), channel.clone());
         let needed_until = AtomicU64::new((registry.clock().moment() + LINGER).as_nanos());
         let deliveries = Deliveries::new(rand::random()).into();
-        Ok(Self { registry, topic, channel, client, bell: Notify::new(), deliveries, needed_until })
+        Ok(Self {
+            registry,
+            topic,
+            channel,
+            client,
+            ready_notification: Notify::new(),
+            deliveries,
+            needed_until,
+        })
     }
 
-    /// Passes the bell on, until the channel is gone or the consumer is not needed.
+    /// Passes the ready notification on, until the channel is gone or the consumer is not needed.
     async fn run(self: Arc<Self>, open: Arc<Lock<HashMap<Names, Arc<Self>>>>) {
         let names = (self.topic.name().clone(), self.channel.clone());
         loop {
             let _ = tokio::time::timeout(LINGER / 10, self.client.wake.wait()).await;
-            self.bell.notify_waiters();
+            self.ready_notification.notify_waiters();
             let mut open = open.lock();
             // This task and the map have it. Any other owner is a request.
             let is_unused = Arc::strong_count(&self) <= 2
@@ -232,7 +240,7 @@ impl HttpConsumer {
     pub(crate) async fn rung(&self) {
         loop {
             self.topic.unlocked().await;
-            let bell = self.bell.notified();
+            let ready_notification = self.ready_notification.notified();
             let has_message = self.topic.with_at(self.registry.now(), |core, now, _| {
                 self.need_for(LINGER, now.mono);
                 core.listen(&self.channel, self.client.id)
@@ -240,7 +248,7 @@ impl HttpConsumer {
             if has_message || self.client.wake.is_closed() {
                 return;
             }
-            bell.await;
+            ready_notification.await;
         }
     }
 

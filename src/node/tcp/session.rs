@@ -90,7 +90,7 @@ pub(crate) struct Session {
     subscription: Option<Subscription>,
     /// The subscription at a gateway.
     legs: Option<Box<Legs>>,
-    /// Whether the bell has rung since the last message and the last RDY.
+    /// Whether a ready notification was sent since the last message and the last RDY.
     has_rung: bool,
     /// Takes the publishes at a gateway, while the own node does not.
     relay: Option<Box<Relay>>,
@@ -391,7 +391,7 @@ impl Session {
             let reason = "this is a gateway; another gateway needs the TCP port of a node";
             return Err(ClientError::identify_failed(reason));
         }
-        // A gateway has no bell of its own.
+        // A gateway has no ready notification of its own.
         request.rings &= self.port.gateway.is_none();
         let layers = self.client.layers();
         let offer = layers.offer(&self.port.options.server);

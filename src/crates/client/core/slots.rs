@@ -14,7 +14,7 @@ use grapevine_protocol::Moment;
 pub const VISIT: Duration = Duration::from_millis(100);
 
 /// The same at a node that rings and has not said that it has more.
-const BELL_PATIENCE: Duration = Duration::from_millis(10);
+const NOTIFICATION_PATIENCE: Duration = Duration::from_millis(10);
 
 /// Length of a busy node's turn, in visits, while more nodes have messages than there are slots.
 const VISITS_PER_TURN: u32 = 3;
@@ -107,7 +107,8 @@ impl Node {
 
     fn note_activity(&mut self, visit: Duration, now: Moment) {
         self.active_at = now;
-        self.idle_at = now + if self.may_have_more() { visit } else { visit.min(BELL_PATIENCE) };
+        self.idle_at =
+            now + if self.may_have_more() { visit } else { visit.min(NOTIFICATION_PATIENCE) };
     }
 }
 

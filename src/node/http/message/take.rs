@@ -1,7 +1,7 @@
 //! `POST /message/take`.
 //!
 //! The nodes are asked one after the other, so that no more is taken than is returned. A take that
-//! waits only listens for their bells: a caller that hangs up has taken nothing.
+//! waits only listens for their ready notifications: a caller that hangs up has taken nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,8 @@ const TOO_MANY_CONSUMERS: ApiError = ApiError::unavailable("TOO_MANY_CONSUMERS")
 /// Bytes of a message in the answer beside its body, at most.
 const FIELDS_BYTES_MAX: u64 = 512;
 
-/// How long a node without a bell is left alone, such as a stock nsqd or one that is down.
+/// How long a node without a ready notification is left alone, such as a stock nsqd or one that is
+/// down.
 const SILENT_BELL: Duration = Duration::from_secs(1);
 
 /// How long a node without the topic waits for gossip to bring the name of a new channel.
@@ -271,40 +272,40 @@ impl Take {
         let mut listed = self.node.gateway.directory().watch(&self.topic);
         while self.taken.messages.is_empty() {
             listed.mark_unchanged();
-            let mut bells = self.bells(until).await?;
+            let mut ready_notifications = self.ready_notifications(until).await?;
             let rung = async {
                 tokio::select! {
-                    Some(_) = bells.join_next() => {}
+                    Some(_) = ready_notifications.join_next() => {}
                     _ = listed.changed() => {}
                 }
             };
             if unless_over(rung, until, client).await.is_none() {
                 break;
             }
-            drop(bells);
+            drop(ready_notifications);
             self.take_anywhere(false).await?;
         }
         Ok(())
     }
 
     /// A task for each node of the topic. It ends when that node may have a message.
-    async fn bells(&self, until: Instant) -> Result<Tasks<()>, ApiError> {
-        let mut bells = Tasks::default();
+    async fn ready_notifications(&self, until: Instant) -> Result<Tasks<()>, ApiError> {
+        let mut ready_notifications = Tasks::default();
         if let Some(http_consumer) = self.http_consumer(false).await? {
-            bells.spawn(async move { http_consumer.rung().await });
+            ready_notifications.spawn(async move { http_consumer.rung().await });
         }
         let wait = until.saturating_duration_since(Instant::now());
         for peer in self.node.gateway.directory().peers_of(&self.topic) {
             let url = self.url(&peer, "bell", &format!("wait={}ms", wait.as_millis().max(1)));
             let (node, caller) = (Arc::clone(&self.node), self.caller.clone());
-            bells.spawn(async move {
+            ready_notifications.spawn(async move {
                 let answer = caller.ask(&node, &url, Bytes::new(), wait).await;
                 if answer.is_none_or(|answer| answer.status != 200) {
                     sleep(SILENT_BELL).await;
                 }
             });
         }
-        Ok(bells)
+        Ok(ready_notifications)
     }
 }
 

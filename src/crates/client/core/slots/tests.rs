@@ -95,7 +95,7 @@ fn slots_go_where_they_fill_and_each_node_keeps_one() {
 }
 
 #[test]
-fn one_slot_follows_the_bell_of_fifty_nodes() {
+fn one_slot_follows_the_notification_of_fifty_nodes() {
     let mut bench = Bench::new(1, 50, true);
     for id in [31, 7, 49, 7, 0] {
         bench.nodes[id].waiting = 1;
@@ -105,7 +105,7 @@ fn one_slot_follows_the_bell_of_fifty_nodes() {
 }
 
 #[test]
-fn idle_nodes_without_a_bell_are_visited_and_do_not_hold_up_a_backlog() {
+fn idle_nodes_without_a_notification_are_visited_and_do_not_hold_up_a_backlog() {
     let mut bench = Bench::new(1, 20, false);
     (bench.nodes[0].waiting, bench.nodes[19].waiting) = (1 << 20, 1);
     bench.run(10_000, 1);
