@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use foca::Codec;
 use grapevine_fuzz::{PEER, PEER_EPOCH, joined, peer, sealed};
+use grapevine_gossip::change_request::{ChangeRequest, What};
 use grapevine_gossip::codec::{SwimCodec, encode};
 use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{
@@ -14,7 +15,6 @@ use grapevine_gossip::message::{
 };
 use grapevine_gossip::producer::{KeyIds, ProducerRecord};
 use grapevine_gossip::section::{Delta, Key, Op, Value};
-use grapevine_gossip::wish::{What, Wish};
 use grapevine_gossip::{NodeId, Producer, ProducerId};
 
 fn main() -> io::Result<()> {
@@ -110,8 +110,14 @@ fn snapshot(ver: u64, floor: u64, is_last: bool) -> Frame {
 
 fn messages() -> Vec<Message> {
     let head = Head { owner: PEER, epoch: PEER_EPOCH, ver: 9, by_stream: true };
-    let wish = |what| {
-        Message::Wish(Wish { owner: NodeId(1), epoch: 5, as_of: 3, topic: "t".into(), what })
+    let change_request = |what| {
+        Message::ChangeRequest(ChangeRequest {
+            owner: NodeId(1),
+            epoch: 5,
+            as_of: 3,
+            topic: "t".into(),
+            what,
+        })
     };
     vec![
         Message::Deltas(vec![delta(0, 3, ops())]),
@@ -122,9 +128,9 @@ fn messages() -> Vec<Message> {
             buckets: vec![[2, 0, 0, 0], [3, 0, 0, 0]],
             cluster: ClusterId::NONE,
         },
-        wish(What::DeleteTopic),
-        wish(What::DeleteChannel("c".into())),
-        wish(What::Tombstone(ProducerId(0), 9)),
+        change_request(What::DeleteTopic),
+        change_request(What::DeleteChannel("c".into())),
+        change_request(What::Tombstone(ProducerId(0), 9)),
         Message::Leave(peer()),
     ]
 }

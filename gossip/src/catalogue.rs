@@ -1,8 +1,8 @@
 //! All sections that a node holds, and the rows of the lookup view that follow from them.
 //!
 //! Only an owner writes its section. If the lookup API changes another owner's registrations, the
-//! change is a [`Wish`]. This node applies a wish to its own rows at once, and sends it until the
-//! owner's section shows the effect.
+//! change is a [`ChangeRequest`]. This node applies a change request to its own rows at once, and
+//! sends it until the owner's section shows the effect.
 
 mod audit;
 mod names;
@@ -19,10 +19,10 @@ use grapevine_protocol::Moment;
 use self::names::Names;
 use self::owners::Inactive;
 use crate::NodeId;
+use crate::change_request::{Audience, ChangeRequest, ChangeRequests};
 use crate::config::Timings;
 use crate::repair::Digest;
 use crate::section::{Applied, Delta, Key, Name, Section, Snapshot, Value};
-use crate::wish::{Audience, Wish, Wishes};
 use owners::Owners;
 
 pub use self::names::{INHERITED_MAX, NAMES_FILE_BYTES_MAX, StoredNames, Witness};
@@ -50,7 +50,7 @@ pub struct Catalogue {
     deletions: VecDeque<(Moment, u64)>,
     /// Time, version and key of this node's tombstones, oldest first.
     tombstones: VecDeque<(Moment, u64, Key)>,
-    wishes: Wishes,
+    change_requests: ChangeRequests,
     dirty_topics: BTreeSet<Name>,
     dirty_producers: bool,
     /// Whether the last write found this node's section full. The change to true is logged.
@@ -76,7 +76,7 @@ impl Catalogue {
             detached_kept: timings.detached_kept,
             deletions: VecDeque::new(),
             tombstones: VecDeque::new(),
-            wishes: Wishes::default(),
+            change_requests: ChangeRequests::default(),
             dirty_topics: BTreeSet::new(),
             dirty_producers: false,
             is_full: false,
@@ -128,17 +128,17 @@ impl Catalogue {
 
     /// How long a tombstone hides a producer.
     pub fn set_tombstone_lifetime(&mut self, lifetime: Duration) {
-        self.wishes.tombstone_lifetime = lifetime;
+        self.change_requests.tombstone_lifetime = lifetime;
     }
 
-    /// Wishes whose effect the owners' sections do not show yet.
-    pub fn wishes_ref(&self) -> &Wishes {
-        &self.wishes
+    /// Change requests whose effect the owners' sections do not show yet.
+    pub fn change_requests_ref(&self) -> &ChangeRequests {
+        &self.change_requests
     }
 
-    /// The same wishes, to be changed.
-    pub fn wishes(&mut self) -> &mut Wishes {
-        &mut self.wishes
+    /// The same change requests, to be changed.
+    pub fn change_requests(&mut self) -> &mut ChangeRequests {
+        &mut self.change_requests
     }
 
     /// Moves this node's section to a newer epoch. Its version continues.
@@ -241,8 +241,8 @@ impl Catalogue {
         }
     }
 
-    /// Removes what has expired: deletions, tombstones, wishes, and sections of owners that are
-    /// down. `seed` seeds the deviations of a simulation.
+    /// Removes what has expired: deletions, tombstones, change requests, and sections of owners
+    /// that are down. `seed` seeds the deviations of a simulation.
     pub fn collect(&mut self, now: Moment, seed: u64) {
         let mut floor = 0;
         let is_early = buggify!("deletions_forgotten_early", seed, now.0);
@@ -260,7 +260,7 @@ impl Catalogue {
         self.end_tombstones(now);
         self.forget_detached(now, seed);
         self.tend_names(now);
-        for topic in self.wishes.expire(now) {
+        for topic in self.change_requests.expire(now) {
             sometimes!("wish_expired");
             self.dirty_topics.insert(topic);
         }
@@ -300,7 +300,7 @@ impl Catalogue {
 
     fn end_tombstones(&mut self, now: Moment) {
         while let Some((at, ..)) = self.tombstones.front()
-            && now.since(*at) >= self.wishes.tombstone_lifetime
+            && now.since(*at) >= self.change_requests.tombstone_lifetime
             && let Some((_, ver, key)) = self.tombstones.pop_front()
         {
             if self.own.entry(&key).is_some_and(|entry| entry.ver == ver) {
@@ -325,28 +325,34 @@ impl Catalogue {
         self.owners_of.values().filter(|owners| owners.is_empty()).count()
     }
 
-    /// Adds a wish to another owner. This node's rows show its effect from now on.
-    pub fn wish(&mut self, wish: Wish, audience: Audience, now: Moment) {
-        self.dirty_topics.insert(Arc::clone(&wish.topic));
-        if let Some(dropped) = self.wishes.add(wish, audience, now) {
+    /// Adds a change request to another owner. This node's rows show its effect from now on.
+    pub fn change_request(
+        &mut self,
+        change_request: ChangeRequest,
+        audience: Audience,
+        now: Moment,
+    ) {
+        self.dirty_topics.insert(Arc::clone(&change_request.topic));
+        if let Some(dropped) = self.change_requests.add(change_request, audience, now) {
             self.dirty_topics.insert(dropped);
         }
     }
 
-    /// Carries out another node's wish on this node's section. Returns whether the section changed.
-    pub fn fulfil(&mut self, wish: &Wish, now: Moment) -> bool {
-        if wish.owner != self.me || wish.epoch != self.own.epoch {
+    /// Carries out another node's change request on this node's section. Returns whether the
+    /// section changed.
+    pub fn fulfil(&mut self, change_request: &ChangeRequest, now: Moment) -> bool {
+        if change_request.owner != self.me || change_request.epoch != self.own.epoch {
             return false;
         }
         let keys: Vec<(Key, Value)> = self
             .own
-            .topic(&wish.topic)
-            .filter(|(key, entry)| wish.concerns(key, entry.ver))
+            .topic(&change_request.topic)
+            .filter(|(key, entry)| change_request.concerns(key, entry.ver))
             .filter_map(|(key, entry)| Some((key.clone(), entry.value.clone()?)))
             .collect();
         let mut any = false;
         for (key, value) in keys {
-            any |= self.write(key, wish.effect(&value), now);
+            any |= self.write(key, change_request.effect(&value), now);
         }
         any
     }
@@ -387,7 +393,7 @@ impl Catalogue {
         }
         let section = self.replicas.get(&owner).map(|replica| &replica.section);
         if let Some(section) = section {
-            self.wishes.fulfilled_by(owner, section);
+            self.change_requests.fulfilled_by(owner, section);
         }
     }
 

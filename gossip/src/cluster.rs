@@ -298,13 +298,13 @@ impl Cluster {
             return None;
         }
         let join = self.join.next_wake().filter(|_| !self.membership.has_left());
-        let wishes = self.catalogue.wishes_ref().next_send();
+        let change_requests = self.catalogue.change_requests_ref().next_send();
         let others = [
             self.membership.next_wake(),
             self.broadcast_queue.next(),
             join,
             self.pulls.values().map(|pull| pull.retry_at).min(),
-            wishes.filter(|_| !self.membership.active().is_empty()),
+            change_requests.filter(|_| !self.membership.active().is_empty()),
         ];
         others.into_iter().flatten().chain([self.periodic.next_wake()]).min()
     }
@@ -453,8 +453,8 @@ pub struct Sizes {
     pub members: usize,
     /// Nodes that are known to have left.
     pub left: usize,
-    /// Wishes not yet fulfilled.
-    pub wishes: usize,
+    /// Change requests not yet fulfilled.
+    pub change_requests: usize,
     /// Keys of owners that are down.
     pub detached_keys: usize,
     /// Names that are kept for nodes that are gone.
@@ -485,7 +485,7 @@ impl Cluster {
             pulls: self.pulls.len(),
             members: self.membership.known_count(),
             left: self.membership.left().len(),
-            wishes: self.catalogue.wishes_ref().len(),
+            change_requests: self.catalogue.change_requests_ref().len(),
             detached_keys: self.catalogue.inactive_keys(),
             inherited: self.catalogue.inherited_count(),
             outbound,

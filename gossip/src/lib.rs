@@ -16,8 +16,8 @@
 //!
 //! What always holds:
 //!
-//! - Only an owner writes its section. Other nodes ask for a change by a [`wish::Wish`], which the
-//!   owner carries out.
+//! - Only an owner writes its section. Other nodes ask for a change by a
+//!   [`change_request::ChangeRequest`], which the owner carries out.
 //! - Versions only grow. Each start takes a new epoch, on disk before other nodes see it.
 //! - A member that is down is hidden, and its section is kept for ten minutes. A member that left
 //!   is forgotten at once.
@@ -35,6 +35,7 @@ pub mod agent;
 pub mod audit;
 pub mod broadcast_queue;
 pub mod catalogue;
+pub mod change_request;
 pub mod cluster;
 pub mod codec;
 pub mod config;
@@ -55,7 +56,6 @@ pub mod section;
     reason = "read by other threads, outside the core"
 )]
 pub mod view;
-pub mod wish;
 
 use codec::{Decode, Encode};
 use serde::{Deserialize, Serialize};

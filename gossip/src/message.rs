@@ -3,12 +3,12 @@
 use foca::{Codec, Header, Member, State};
 
 use crate::NodeId;
+use crate::change_request::ChangeRequest;
 use crate::codec::{BorrowDecode, Decode, Encode, SwimCodec, decode_datagram, decode_frame};
 use crate::envelope::{HEADER_BYTES, is_sealed};
 use crate::identity::{ClusterId, Identity};
 use crate::repair::BUCKETS_MAX;
 use crate::section::{Delta, Op};
-use crate::wish::Wish;
 
 /// Largest UDP payload. Every IPv6 path carries it in one piece.
 pub const DATAGRAM_BYTES_MAX: usize = 1232;
@@ -105,7 +105,7 @@ pub enum Message {
     /// The sender, with this identity, leaves the cluster.
     Leave(Identity),
     /// A request to the owner of a section.
-    Wish(Wish),
+    ChangeRequest(ChangeRequest),
 }
 
 impl Message {
@@ -122,7 +122,7 @@ impl Message {
             Self::Digest { buckets, .. } => {
                 buckets.len() <= BUCKETS_MAX && buckets.len().is_power_of_two()
             }
-            Self::Leave(_) | Self::Wish(_) => true,
+            Self::Leave(_) | Self::ChangeRequest(_) => true,
         }
     }
 }
@@ -235,9 +235,9 @@ pub enum Frame {
     },
     /// The end of the sender's turn.
     End,
-    /// A wish or a goodbye for a member that datagrams may not reach. It is sent in a pull of its
-    /// own, besides the datagram. So a node that does not know this frame loses nothing by closing
-    /// the stream, and the frame needs no new wire version.
+    /// A change request or a goodbye for a member that datagrams may not reach. It is sent in a
+    /// pull of its own, besides the datagram. So a node that does not know this frame loses nothing
+    /// by closing the stream, and the frame needs no new wire version.
     Message(Message),
 }
 
@@ -274,7 +274,7 @@ pub fn describe(datagram: &[u8]) -> &'static str {
         (None, Some(Message::Pull(_))) => "pull",
         (None, Some(Message::Digest { .. })) => "digest",
         (None, Some(Message::Leave(_))) => "leave",
-        (None, Some(Message::Wish(_))) => "wish",
+        (None, Some(Message::ChangeRequest(_))) => "wish",
         (None, None) => "junk",
     }
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use grapevine_protocol::{Moment, is_ephemeral};
 
 use crate::catalogue::Catalogue;
+use crate::change_request::{Audience, ChangeRequest, What};
 use crate::cluster::ClusterTime;
 use crate::envelope::WIRE_VERSION;
 use crate::producer::{KeyIds, Producer, ProducerRecord};
 use crate::section::{Key, ProducerId, Value};
-use crate::wish::{Audience, What, Wish};
 
 /// Nsqds that registered at this node by nsqlookupd's TCP protocol.
 #[derive(Debug)]
@@ -150,7 +150,7 @@ impl Registrar<'_> {
     /// it, in all sections.
     pub fn delete_registrations(&mut self, topic: &str, channel: Option<&str>) {
         self.catalogue.drop_names(topic, channel, self.now.at);
-        self.wish_everywhere(topic, |_| Some(What::delete(channel)));
+        self.request_everywhere(topic, |_| Some(What::delete(channel)));
     }
 
     /// Deletes the name of a topic or channel wherever it is kept without an nsqd that runs. An
@@ -168,15 +168,15 @@ impl Registrar<'_> {
                 None => Audience::Members,
                 Some(_) => continue,
             };
-            let wish = Wish {
+            let change_request = ChangeRequest {
                 owner,
                 epoch: section.epoch,
                 as_of: section.ver,
                 topic: topic.into(),
                 what: What::delete(channel),
             };
-            if wish.applies_to(section) {
-                self.catalogue.wish(wish, audience, self.now.at);
+            if change_request.applies_to(section) {
+                self.catalogue.change_request(change_request, audience, self.now.at);
             }
         }
     }
@@ -184,16 +184,17 @@ impl Registrar<'_> {
     /// `/topic/tombstone`: hides the producer at `node` (`broadcast_address:http_port`).
     pub fn tombstone(&mut self, topic: &str, node: &str) {
         let wall_ns = self.now.wall_ns;
-        self.wish_everywhere(topic, |producer| {
+        self.request_everywhere(topic, |producer| {
             let (id, record) = producer?;
             (record.producer.node() == node).then_some(What::Tombstone(id, wall_ns))
         });
     }
 
-    /// Carries out a wish on this node's section, and adds one to each other owner of the topic.
+    /// Carries out a change request on this node's section, and adds one to each other owner of the
+    /// topic.
     ///
     /// `what` is called once without a producer, and once for each producer of the owner.
-    fn wish_everywhere(
+    fn request_everywhere(
         &mut self,
         topic: &str,
         what: impl Fn(Option<(ProducerId, &ProducerRecord)>) -> Option<What>,
@@ -210,11 +211,12 @@ impl Registrar<'_> {
             wanted.dedup();
             let (epoch, as_of) = (section.epoch, section.ver);
             for what in wanted {
-                let wish = Wish { owner, epoch, as_of, topic: topic.into(), what };
+                let change_request =
+                    ChangeRequest { owner, epoch, as_of, topic: topic.into(), what };
                 if owner == me {
-                    self.catalogue.fulfil(&wish, self.now.at);
+                    self.catalogue.fulfil(&change_request, self.now.at);
                 } else {
-                    self.catalogue.wish(wish, Audience::Owner, self.now.at);
+                    self.catalogue.change_request(change_request, Audience::Owner, self.now.at);
                 }
             }
         }

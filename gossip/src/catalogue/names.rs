@@ -16,8 +16,8 @@ use grapevine_protocol::{Moment, is_ephemeral};
 
 use super::Catalogue;
 use crate::NodeId;
+use crate::change_request::{Audience, ChangeRequest};
 use crate::section::{Key, Name, ProducerId, Section, Value};
-use crate::wish::{Audience, Wish};
 
 pub use self::stored::{NAMES_FILE_BYTES_MAX, StoredNames, Witness};
 
@@ -180,18 +180,21 @@ impl Catalogue {
 
     /// Applies a deletion that is meant for an owner that is gone. Otherwise this node would show
     /// the deleted names, or keep them for that owner.
-    pub(crate) fn apply_relayed(&mut self, wish: Wish, now: Moment) {
-        for name in self.names.of_topic(&wish.topic) {
+    pub(crate) fn apply_relayed(&mut self, change_request: ChangeRequest, now: Moment) {
+        for name in self.names.of_topic(&change_request.topic) {
             let is_deleted = self.names.source(&name).is_some_and(|source| {
-                (source.owner, source.epoch) == (wish.owner, wish.epoch)
-                    && wish.concerns(&name, source.ver)
+                (source.owner, source.epoch) == (change_request.owner, change_request.epoch)
+                    && change_request.concerns(&name, source.ver)
             });
             if is_deleted {
                 self.drop_name(name, now);
             }
         }
-        if self.replica(wish.owner).is_some_and(|replica| wish.applies_to(&replica.section)) {
-            self.wish(wish, Audience::Nobody, now);
+        if self
+            .replica(change_request.owner)
+            .is_some_and(|replica| change_request.applies_to(&replica.section))
+        {
+            self.change_request(change_request, Audience::Nobody, now);
         }
     }
 
@@ -202,7 +205,8 @@ impl Catalogue {
         let mut found = Vec::new();
         for (key, entry) in section.live().filter(|(key, _)| is_durable(key)) {
             let Some(value) = &entry.value else { continue };
-            let seen = self.wishes.seen_through(owner, section.epoch, key, entry.ver, value);
+            let seen =
+                self.change_requests.seen_through(owner, section.epoch, key, entry.ver, value);
             if seen.is_some() && !self.is_hosted(key, Some(owner)) {
                 found.push((name_of(key), Source { owner, epoch: section.epoch, ver: entry.ver }));
             }

@@ -35,7 +35,7 @@ impl Catalogue {
             for (key, entry) in section.topic(topic) {
                 let Some(value) = entry.value.as_ref() else { continue };
                 let Some(Value::Registered { tombstoned_at_ns }) =
-                    self.wishes.seen_through(owner, section.epoch, key, entry.ver, value)
+                    self.change_requests.seen_through(owner, section.epoch, key, entry.ver, value)
                 else {
                     continue;
                 };

@@ -1,4 +1,4 @@
-//! Datagrams: broadcasts, digests, pulls, wishes and leaving.
+//! Datagrams: broadcasts, digests, pulls, change requests and leaving.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -139,12 +139,12 @@ impl Cluster {
                     self.learn_left(now, identity.node, identity.epoch);
                 }
             }
-            Message::Wish(wish) => {
+            Message::ChangeRequest(change_request) => {
                 let before = self.catalogue.own().ver;
-                if self.catalogue.fulfil(&wish, now) {
+                if self.catalogue.fulfil(&change_request, now) {
                     sometimes!("wish_carried_out");
-                } else if wish.owner != self.boot.node && wish.is_deletion() {
-                    self.catalogue.apply_relayed(wish, now);
+                } else if change_request.owner != self.boot.node && change_request.is_deletion() {
+                    self.catalogue.apply_relayed(change_request, now);
                 }
                 self.own_changed(before, now);
             }

@@ -8,12 +8,12 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::{Cluster, ClusterEvent, Output};
 use crate::NodeId;
+use crate::change_request::Attempt;
 use crate::cluster::ClusterTime;
 use crate::config::Timings;
 use crate::identity::Identity;
 use crate::message::{Message, Purpose};
 use crate::registrar::Registrar;
-use crate::wish::Attempt;
 
 /// Time between two housekeeping ticks.
 const TICK: Duration = Duration::from_secs(1);
@@ -132,8 +132,8 @@ impl Cluster {
         if !self.pulls.is_empty() {
             self.retry_pulls(at);
         }
-        if !self.catalogue.wishes_ref().is_empty() {
-            self.send_wishes(at);
+        if !self.catalogue.change_requests_ref().is_empty() {
+            self.send_change_requests(at);
         }
         if !self.periodic.refusals.is_empty() {
             self.confirm_due(at);
@@ -325,22 +325,22 @@ impl Cluster {
     }
 
     #[inline(never)]
-    fn send_wishes(&mut self, now: Moment) {
+    fn send_change_requests(&mut self, now: Moment) {
         let active = self.membership.active();
-        let due = self.catalogue.wishes().due(now, |owner| active.contains_key(&owner));
-        for (wish, attempt) in due {
+        let due = self.catalogue.change_requests().due(now, |owner| active.contains_key(&owner));
+        for (change_request, attempt) in due {
             let is_late = buggify!("wish_late", self.boot.seed, now.0);
-            let Some(owner) = self.membership.active().get(&wish.owner).copied() else {
+            let Some(owner) = self.membership.active().get(&change_request.owner).copied() else {
                 // The other members keep the names of an owner that is gone.
-                self.tell_all(now, &Message::Wish(wish));
+                self.tell_all(now, &Message::ChangeRequest(change_request));
                 continue;
             };
             if !is_late {
                 sometimes!("wish_sent");
                 if attempt == Attempt::Late || self.membership.paths().lacks_udp_to(owner.node) {
-                    self.send_by_stream(now, owner, Message::Wish(wish.clone()));
+                    self.send_by_stream(now, owner, Message::ChangeRequest(change_request.clone()));
                 }
-                self.send(owner.addr, Message::Wish(wish));
+                self.send(owner.addr, Message::ChangeRequest(change_request));
             }
         }
     }

@@ -107,7 +107,7 @@ pub(super) struct Conn {
 enum Role {
     /// Opened by this node to compare all sections, or to request some.
     Opener(Purpose),
-    /// Opened by this node to deliver wishes or a goodbye.
+    /// Opened by this node to deliver change requests or a goodbye.
     Messenger,
     /// Opened by this node to find out whether a member is alive.
     Probe { identity: Identity, attempt: u32 },
@@ -183,7 +183,8 @@ impl Cluster {
         self.open(conn);
     }
 
-    /// Sends `peer` a wish or a goodbye, if possible by a stream that is still being opened.
+    /// Sends `peer` a change request or a goodbye, if possible by a stream that is still being
+    /// opened.
     pub(super) fn send_by_stream(&mut self, now: Moment, peer: Identity, message: Message) {
         let waiting = self.streams.conns.values_mut().find(|conn| {
             matches!(conn.role, Role::Messenger) && conn.addr == peer.addr && conn.told.is_none()
@@ -342,7 +343,7 @@ impl Cluster {
                 return self.take_part(now, id, owner, part, is_last);
             }
             Frame::End => self.take_end(now, id, peer),
-            Frame::Message(message @ (Message::Wish(_) | Message::Leave(_))) => {
+            Frame::Message(message @ (Message::ChangeRequest(_) | Message::Leave(_))) => {
                 let sender = Sender { node: peer.node, epoch: peer.epoch, counter: 0 };
                 self.handle_message_from(now, sender, message);
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foca::{Codec, Header, Member, Message as Swim, State};
+use grapevine_gossip::change_request::{ChangeRequest, What};
 use grapevine_gossip::cluster::{Boot, Cluster, ClusterTime, ConnId, Input, Output};
 use grapevine_gossip::codec::{SwimCodec, decode_datagram, decode_frame, encode};
 use grapevine_gossip::config::Timings;
@@ -15,7 +16,6 @@ use grapevine_gossip::message::{
 };
 use grapevine_gossip::producer::{KeyIds, ProducerRecord};
 use grapevine_gossip::section::{Delta, Key, Op, Value};
-use grapevine_gossip::wish::{What, Wish};
 use grapevine_gossip::{NodeId, Producer, ProducerId};
 use grapevine_protocol::Moment;
 use proptest::prelude::*;
@@ -45,7 +45,8 @@ fn delta() -> OwnedDelta {
 
 fn messages() -> Vec<Message> {
     let head = Head { owner: NodeId(7), epoch: 300, ver: 3, by_stream: true };
-    let wish = |what| Wish { owner: NodeId(7), epoch: 300, as_of: 3, topic: "t".into(), what };
+    let change_request =
+        |what| ChangeRequest { owner: NodeId(7), epoch: 300, as_of: 3, topic: "t".into(), what };
     vec![
         Message::Deltas(vec![delta()]),
         Message::Heads { heads: vec![head], bucket_count: 2, asks: vec![0, 1] },
@@ -56,9 +57,9 @@ fn messages() -> Vec<Message> {
             cluster: ClusterId(9),
         },
         Message::Leave(identity()),
-        Message::Wish(wish(What::DeleteTopic)),
-        Message::Wish(wish(What::DeleteChannel("c".into()))),
-        Message::Wish(wish(What::Tombstone(ProducerId(1), 9))),
+        Message::ChangeRequest(change_request(What::DeleteTopic)),
+        Message::ChangeRequest(change_request(What::DeleteChannel("c".into()))),
+        Message::ChangeRequest(change_request(What::Tombstone(ProducerId(1), 9))),
     ]
 }
 
@@ -264,7 +265,7 @@ fn a_length_of_gigabytes_is_refused_before_memory_is_taken() {
         assert!(decode_datagram::<Message>(&bytes).is_err());
         assert!(decode_frame::<Frame>(&bytes).is_err());
     }
-    let mut topic = encode(&Message::Wish(Wish {
+    let mut topic = encode(&Message::ChangeRequest(ChangeRequest {
         owner: NodeId(0),
         epoch: 0,
         as_of: 0,

@@ -1,10 +1,10 @@
 //! How much a node may hold.
 
 use grapevine_gossip::catalogue::{DETACHED_KEYS_MAX, INHERITED_MAX};
+use grapevine_gossip::change_request::CHANGE_REQUESTS_MAX;
 use grapevine_gossip::cluster::Sizes;
 use grapevine_gossip::membership::MEMBERS_MAX;
 use grapevine_gossip::section::SECTION_KEYS_MAX;
-use grapevine_gossip::wish::WISHES_MAX;
 
 use super::rules::{BOUNDS, Broken};
 
@@ -17,7 +17,7 @@ pub(super) fn check(sizes: &Sizes, owners: usize) -> Result<(), Broken> {
         ("pulls", sizes.pulls, owners),
         ("members", sizes.members, MEMBERS_MAX),
         ("left", sizes.left, MEMBERS_MAX),
-        ("wishes", sizes.wishes, WISHES_MAX),
+        ("wishes", sizes.change_requests, CHANGE_REQUESTS_MAX),
         // Surplus keys are dropped once a second. Until then one more owner may go down.
         ("detached-keys", sizes.detached_keys, DETACHED_KEYS_MAX + SECTION_KEYS_MAX),
         ("inherited-names", sizes.inherited, INHERITED_MAX),

@@ -37,9 +37,9 @@ impl Answered {
         cluster: &Cluster,
     ) -> Result<(), Violation> {
         let members = cluster.membership().view_hash();
-        // A producer that a wish hides is listed again when the wish ends.
-        let has_wishes = !cluster.catalogue().wishes_ref().is_empty();
-        if members != self.members || has_wishes || self.topics.len() >= ANSWERED_MAX {
+        // A producer that a change request hides is listed again when the change request ends.
+        let has_change_requests = !cluster.catalogue().change_requests_ref().is_empty();
+        if members != self.members || has_change_requests || self.topics.len() >= ANSWERED_MAX {
             self.members = members;
             self.clear();
         }
@@ -47,7 +47,7 @@ impl Answered {
             return Ok(());
         }
         check(node, topic, cluster)?;
-        if !has_wishes {
+        if !has_change_requests {
             self.topics.push(topic.to_owned());
         }
         Ok(())

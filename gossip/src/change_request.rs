@@ -9,13 +9,14 @@ use crate::NodeId;
 use crate::codec::{Decode, Encode};
 use crate::section::{Key, Name, ProducerId, Section, Value};
 
-/// Most wishes kept at once. Beyond it, all wishes of the first topic by name are dropped.
-pub const WISHES_MAX: usize = 8_192;
+/// Most change requests kept at once. Beyond it, all change requests of the first topic by name are
+/// dropped.
+pub const CHANGE_REQUESTS_MAX: usize = 8_192;
 
-/// First pause before a wish is sent again.
+/// First pause before a change request is sent again.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 
-/// Longest pause before a wish is sent again.
+/// Longest pause before a change request is sent again.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// How long an unfulfilled deletion is kept. The section of an owner that is down is kept as long.
@@ -26,14 +27,14 @@ const RELAYS: u32 = 3;
 
 /// A request to an owner to change its registrations of a topic, up to version `as_of`.
 ///
-/// Later registrations stay, so a wish may arrive late or twice without harm.
+/// Later registrations stay, so a change request may arrive late or twice without harm.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
-pub struct Wish {
+pub struct ChangeRequest {
     /// Owner of the section.
     pub owner: NodeId,
     /// Epoch of the section.
     pub epoch: u64,
-    /// Highest version to which the wish applies.
+    /// Highest version to which the change request applies.
     pub as_of: u64,
     /// The topic.
     pub topic: Name,
@@ -41,7 +42,7 @@ pub struct Wish {
     pub what: What,
 }
 
-/// The kinds of [`Wish`].
+/// The kinds of [`ChangeRequest`].
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub enum What {
     /// Drop every registration of the topic.
@@ -59,8 +60,8 @@ impl What {
     }
 }
 
-impl Wish {
-    /// Whether the wish applies to `key`, last written at `ver`.
+impl ChangeRequest {
+    /// Whether the change request applies to `key`, last written at `ver`.
     pub fn concerns(&self, key: &Key, ver: u64) -> bool {
         ver <= self.as_of
             && key.topic == self.topic
@@ -71,7 +72,7 @@ impl Wish {
             }
     }
 
-    /// Whether `section` has a key that the wish would change.
+    /// Whether `section` has a key that the change request would change.
     pub fn applies_to(&self, section: &Section) -> bool {
         self.epoch == section.epoch
             && section.topic(&self.topic).any(|(key, entry)| self.concerns(key, entry.ver))
@@ -96,7 +97,7 @@ impl Wish {
 
 #[derive(Debug)]
 struct Pending {
-    wish: Wish,
+    change_request: ChangeRequest,
     until: Moment,
     next_send: Moment,
     pause: Duration,
@@ -105,7 +106,7 @@ struct Pending {
     audience: Audience,
 }
 
-/// How often a wish has been sent before.
+/// How often a change request has been sent before.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Attempt {
     /// At most once.
@@ -114,7 +115,7 @@ pub enum Attempt {
     Late,
 }
 
-/// The nodes to which a wish is sent.
+/// The nodes to which a change request is sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Audience {
     /// The owner. While it is gone, a deletion also goes to the other members.
@@ -125,37 +126,51 @@ pub enum Audience {
     Nobody,
 }
 
-/// Wishes that the owners' sections do not show yet, by topic.
+/// Change requests that the owners' sections do not show yet, by topic.
 #[derive(Debug, Default)]
-pub struct Wishes {
+pub struct ChangeRequests {
     by_topic: BTreeMap<Name, Vec<Pending>>,
     count: usize,
     /// `/topic/tombstone` ends by itself after this long (`--tombstone-lifetime`).
     pub tombstone_lifetime: Duration,
 }
 
-impl Wishes {
-    /// Adds a wish, due at once. Returns the topic whose wishes were dropped to make room.
-    pub fn add(&mut self, wish: Wish, audience: Audience, now: Moment) -> Option<Name> {
-        let same_topic = self.by_topic.get(&wish.topic).into_iter().flatten();
-        if same_topic.into_iter().any(|pending| pending.wish == wish) {
+impl ChangeRequests {
+    /// Adds a change request, due at once. Returns the topic whose change requests were dropped to
+    /// make room.
+    pub fn add(
+        &mut self,
+        change_request: ChangeRequest,
+        audience: Audience,
+        now: Moment,
+    ) -> Option<Name> {
+        let same_topic = self.by_topic.get(&change_request.topic).into_iter().flatten();
+        if same_topic.into_iter().any(|pending| pending.change_request == change_request) {
             return None;
         }
         let mut dropped = None;
-        if self.count >= WISHES_MAX
+        if self.count >= CHANGE_REQUESTS_MAX
             && let Some((topic, pending)) = self.by_topic.pop_first()
         {
             self.count -= pending.len();
             dropped = Some(topic);
         }
-        let lifetime = match wish.what {
+        let lifetime = match change_request.what {
             What::Tombstone(..) => self.tombstone_lifetime,
             What::DeleteTopic | What::DeleteChannel(_) => DELETION_LIFETIME,
         };
-        let list = self.by_topic.entry(wish.topic.clone()).or_default();
+        let list = self.by_topic.entry(change_request.topic.clone()).or_default();
         let until = now + lifetime;
-        let relays = if wish.is_deletion() && audience != Audience::Nobody { RELAYS } else { 0 };
-        list.push(Pending { wish, until, next_send: now, pause: RETRY_FIRST, relays, audience });
+        let relays =
+            if change_request.is_deletion() && audience != Audience::Nobody { RELAYS } else { 0 };
+        list.push(Pending {
+            change_request,
+            until,
+            next_send: now,
+            pause: RETRY_FIRST,
+            relays,
+            audience,
+        });
         self.count += 1;
         dropped
     }
@@ -165,23 +180,23 @@ impl Wishes {
         self.by_topic.is_empty()
     }
 
-    /// Number of wishes.
+    /// Number of change requests.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// When the next wish is due.
+    /// When the next change request is due.
     pub fn next_send(&self) -> Option<Moment> {
         self.by_topic.values().flatten().map(|pending| pending.next_send).min()
     }
 
-    /// Wishes to send now. Those to owners that are not reachable are retried later; a deletion is
-    /// among them a few times all the same, for the other members.
+    /// Change requests to send now. Those to owners that are not reachable are retried later; a
+    /// deletion is among them a few times all the same, for the other members.
     pub fn due(
         &mut self,
         now: Moment,
         is_reachable: impl Fn(NodeId) -> bool,
-    ) -> Vec<(Wish, Attempt)> {
+    ) -> Vec<(ChangeRequest, Attempt)> {
         let mut due = Vec::new();
         for pending in self.by_topic.values_mut().flatten() {
             if pending.next_send > now {
@@ -189,11 +204,11 @@ impl Wishes {
             }
             let is_late = pending.pause > 2 * RETRY_FIRST;
             let attempt = if is_late { Attempt::Late } else { Attempt::Early };
-            if !is_reachable(pending.wish.owner) {
-                due.extend((pending.relays > 0).then(|| (pending.wish.clone(), attempt)));
+            if !is_reachable(pending.change_request.owner) {
+                due.extend((pending.relays > 0).then(|| (pending.change_request.clone(), attempt)));
                 pending.relays = pending.relays.saturating_sub(1);
             } else if pending.audience == Audience::Owner {
-                due.push((pending.wish.clone(), attempt));
+                due.push((pending.change_request.clone(), attempt));
             } else if pending.pause == RETRY_MAX {
                 // Not earlier: this node may be the last to find out that the owner is down.
                 pending.until = now;
@@ -204,7 +219,7 @@ impl Wishes {
         due
     }
 
-    /// The value of a key with this node's unfulfilled wishes applied.
+    /// The value of a key with this node's unfulfilled change requests applied.
     pub fn seen_through(
         &self,
         owner: NodeId,
@@ -214,24 +229,30 @@ impl Wishes {
         value: &Value,
     ) -> Option<Value> {
         let mut value = value.clone();
-        for Pending { wish, .. } in self.by_topic.get(&key.topic).into_iter().flatten() {
-            if wish.owner == owner && wish.epoch == epoch && wish.concerns(key, ver) {
-                value = wish.effect(&value)?;
+        for Pending { change_request, .. } in self.by_topic.get(&key.topic).into_iter().flatten() {
+            if change_request.owner == owner
+                && change_request.epoch == epoch
+                && change_request.concerns(key, ver)
+            {
+                value = change_request.effect(&value)?;
             }
         }
         Some(value)
     }
 
-    /// Forgets the wishes to `owner` that its section fulfils, and those for another epoch.
+    /// Forgets the change requests to `owner` that its section fulfils, and those for another
+    /// epoch.
     pub fn fulfilled_by(&mut self, owner: NodeId, section: &Section) {
         let before = self.count;
-        self.retain(|pending| pending.wish.owner != owner || pending.wish.applies_to(section));
+        self.retain(|pending| {
+            pending.change_request.owner != owner || pending.change_request.applies_to(section)
+        });
         if self.count < before {
             sometimes!("wish_fulfilled");
         }
     }
 
-    /// Forgets wishes whose time is over; returns their topics.
+    /// Forgets change requests whose time is over; returns their topics.
     pub fn expire(&mut self, now: Moment) -> Vec<Name> {
         let expired = |pending: &Pending| pending.until <= now;
         let topics = self.by_topic.iter().filter(|(_, list)| list.iter().any(expired));
@@ -254,24 +275,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wish_that_is_there_already_drops_no_other() {
-        let wish = |number: usize| Wish {
+    fn a_change_request_that_is_there_already_drops_no_other() {
+        let change_request = |number: usize| ChangeRequest {
             owner: NodeId(1),
             epoch: 1,
             as_of: 1,
             topic: format!("topic{number}").as_str().into(),
             what: What::DeleteTopic,
         };
-        let (mut wishes, now) = (Wishes::default(), Moment(0));
-        for number in 0..WISHES_MAX {
-            assert_eq!(wishes.add(wish(number), Audience::Owner, now), None);
+        let (mut change_requests, now) = (ChangeRequests::default(), Moment(0));
+        for number in 0..CHANGE_REQUESTS_MAX {
+            assert_eq!(change_requests.add(change_request(number), Audience::Owner, now), None);
         }
-        assert_eq!(wishes.add(wish(7), Audience::Owner, now), None);
-        assert_eq!(wishes.len(), WISHES_MAX);
+        assert_eq!(change_requests.add(change_request(7), Audience::Owner, now), None);
+        assert_eq!(change_requests.len(), CHANGE_REQUESTS_MAX);
         assert!(
-            wishes.add(wish(WISHES_MAX), Audience::Owner, now).is_some(),
+            change_requests
+                .add(change_request(CHANGE_REQUESTS_MAX), Audience::Owner, now)
+                .is_some(),
             "a new one needs room"
         );
-        assert_eq!(wishes.len(), WISHES_MAX);
+        assert_eq!(change_requests.len(), CHANGE_REQUESTS_MAX);
     }
 }
