@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
-use grapevine_replication::{Input, Order, REPLICAS_MAX, Subject, Wish};
+use grapevine_replication::{FactorSetting, Input, Order, REPLICAS_MAX, Subject};
 use tracing::{debug, error, warn};
 
 use crate::{Executor, Host};
@@ -15,8 +15,8 @@ use crate::{Executor, Host};
 /// File with one line for each order: topic, subject, time, node, whether it pauses.
 const ORDERS_FILE: &str = "pauses-and-deletions";
 
-/// File with one line for each wish: topic, time, node, number of copies.
-const WISHES_FILE: &str = "replicas-of-topics";
+/// File with one line for each replication factor: topic, time, node, number of copies.
+const FACTORS_FILE: &str = "replicas-of-topics";
 
 const NS_PER_MS: i64 = 1_000_000;
 
@@ -24,7 +24,7 @@ const NS_PER_MS: i64 = 1_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct UnsavedOrders {
     has_orders: AtomicBool,
-    has_wishes: AtomicBool,
+    has_factors: AtomicBool,
 }
 
 impl UnsavedOrders {
@@ -32,8 +32,8 @@ impl UnsavedOrders {
         self.has_orders.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn note_wish(&self) {
-        self.has_wishes.store(true, Ordering::Relaxed);
+    pub(crate) fn note_factor(&self) {
+        self.has_factors.store(true, Ordering::Relaxed);
     }
 }
 
@@ -63,15 +63,15 @@ impl<H: Host> Executor<'_, H> {
     pub fn set_factor(self, topic: &TopicName, replicas: u8) -> bool {
         let (now, node) = (self.host().now(), self.replicas().me());
         let mut replicator = self.host().replicator();
-        let before = replicator.wish(topic).map_or(0, |wish| wish.at);
+        let before = replicator.factor_setting(topic).map_or(0, |factor_setting| factor_setting.at);
         let at = u64::try_from(now.wall / NS_PER_MS).unwrap_or(0).max(before.saturating_add(1));
-        let wish = Wish { at, node, replicas };
-        replicator.handle(now.mono, Input::Wish { topic, wish });
+        let factor_setting = FactorSetting { at, node, replicas };
+        replicator.handle(now.mono, Input::FactorSetting { topic, factor_setting });
         self.host().wake_driver();
-        replicator.wish(topic) == Some(wish)
+        replicator.factor_setting(topic) == Some(factor_setting)
     }
 
-    /// Writes the files that lack new orders or wishes.
+    /// Writes the files that lack new orders or replication factors.
     pub fn save_orders(self) {
         let (host, unsaved) = (self.host(), self.replicas().unsaved_orders());
         if unsaved.has_orders.swap(false, Ordering::Relaxed) {
@@ -84,29 +84,36 @@ impl<H: Host> Executor<'_, H> {
                 debug!(%error, "cannot store the latest pauses and deletions on this node");
             }
         }
-        if unsaved.has_wishes.swap(false, Ordering::Relaxed) {
-            let text = String::from_iter(host.replicator().wishes().map(|(topic, wish)| {
-                format!("{topic} {} {} {}\n", wish.at, wish.node, wish.replicas)
-            }));
-            if let Err(error) = host.replace_file(WISHES_FILE, text.as_bytes(), host.is_fsync()) {
-                unsaved.note_wish();
+        if unsaved.has_factors.swap(false, Ordering::Relaxed) {
+            let text = String::from_iter(host.replicator().factor_settings().map(
+                |(topic, factor_setting)| {
+                    format!(
+                        "{topic} {} {} {}\n",
+                        factor_setting.at, factor_setting.node, factor_setting.replicas
+                    )
+                },
+            ));
+            if let Err(error) = host.replace_file(FACTORS_FILE, text.as_bytes(), host.is_fsync()) {
+                unsaved.note_factor();
                 error!(%error, "cannot save the replication factors of topics; trying again");
             }
         }
     }
 
-    /// Reads the orders and wishes from before this start.
+    /// Reads the orders and replication factors from before this start.
     ///
     /// # Errors
     ///
     /// A file cannot be read.
     pub fn load_orders(self) -> io::Result<()> {
         let read = |file| self.host().read_file(file).map(Option::unwrap_or_default);
-        for line in String::from_utf8_lossy(&read(WISHES_FILE)?).lines() {
-            match parse_wish(line) {
-                Some((topic, wish)) => self.tell(Input::Wish { topic: &topic, wish }),
+        for line in String::from_utf8_lossy(&read(FACTORS_FILE)?).lines() {
+            match parse_factor(line) {
+                Some((topic, factor_setting)) => {
+                    self.tell(Input::FactorSetting { topic: &topic, factor_setting })
+                }
                 None => warn!(
-                    file = WISHES_FILE,
+                    file = FACTORS_FILE,
                     line, "invalid replication factor of a topic; line skipped"
                 ),
             }
@@ -121,11 +128,11 @@ impl<H: Host> Executor<'_, H> {
     }
 }
 
-fn parse_wish(line: &str) -> Option<(TopicName, Wish)> {
+fn parse_factor(line: &str) -> Option<(TopicName, FactorSetting)> {
     let [topic, at, node, replicas] = *line.split(' ').collect::<Vec<_>>() else { return None };
     let node = NodeId(u64::from_str_radix(node, 16).ok()?);
     let replicas = replicas.parse().ok().filter(|&number| number <= REPLICAS_MAX)?;
-    Some((TopicName::new(topic).ok()?, Wish { at: at.parse().ok()?, node, replicas }))
+    Some((TopicName::new(topic).ok()?, FactorSetting { at: at.parse().ok()?, node, replicas }))
 }
 
 fn parse(line: &str) -> Option<(Subject, Order)> {
@@ -152,13 +159,16 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_wish_is_skipped() {
-        let (topic, wish) = parse_wish("orders 17 00000000000000a1 3").unwrap();
-        assert_eq!((&*topic, wish), ("orders", Wish { at: 17, node: NodeId(0xa1), replicas: 3 }));
+    fn a_line_that_is_no_factor_is_skipped() {
+        let (topic, factor_setting) = parse_factor("orders 17 00000000000000a1 3").unwrap();
+        assert_eq!(
+            (&*topic, factor_setting),
+            ("orders", FactorSetting { at: 17, node: NodeId(0xa1), replicas: 3 })
+        );
         let lines =
             ["", "orders", "orders 17 a1", "orders 17 a1 8", "no/name 17 a1 3", "orders 17 a1 3 4"];
         for line in lines {
-            assert_eq!(parse_wish(line), None, "{line}");
+            assert_eq!(parse_factor(line), None, "{line}");
         }
     }
 }

@@ -51,8 +51,8 @@ impl<H: Host> Executor<'_, H> {
             Output::Cease(chapter) => self.cease(&chapter),
             Output::Learned { chapter, channels } => self.hear(&chapter, &channels),
             Output::End(chapter) => self.end(&chapter),
-            Output::Wished { topic, replicas: _ } => {
-                self.replicas().unsaved_orders().note_wish();
+            Output::FactorChanged { topic, replicas: _ } => {
+                self.replicas().unsaved_orders().note_factor();
                 self.host().factor_changed(&topic);
             }
             Output::Ordered => self.replicas().unsaved_orders().note_order(),

@@ -9,7 +9,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Cursor, DamagedSpan, Fingerprint, Ranges, Span, Tries};
 
 use crate::chapter::{Chapter, ChapterState};
-use crate::replicator::order::{Order, Subject, Wish};
+use crate::replicator::order::{FactorSetting, Order, Subject};
 use crate::salvage::{SalvageJob, Salvaged};
 
 /// Periods and limits.
@@ -266,11 +266,11 @@ pub enum Input<'a> {
     /// An operator has paused, resumed or deleted something here, perhaps before this start.
     Order(&'a Subject, Order),
     /// An operator has set the number of copies of a topic, perhaps before this start.
-    Wish {
+    FactorSetting {
         /// The topic.
         topic: &'a TopicName,
         /// The number, with its time and node.
-        wish: Wish,
+        factor_setting: FactorSetting,
     },
     /// This node must deliver the chapter itself, before the messages that it stores from now on.
     /// It asks another server to hand the chapter over.
@@ -429,8 +429,8 @@ pub enum Output {
     /// End a chapter: the next message begins another one. Answer with [`Input::Ended`].
     End(Chapter),
     /// The number of copies of a topic has changed. Store it for the next start, with all other
-    /// [wishes](crate::Replicator::wishes).
-    Wished {
+    /// [replication factors](crate::Replicator::factor_settings).
+    FactorChanged {
         /// The topic.
         topic: TopicName,
         /// Number of nodes that should have each message; 0: as the flags say.

@@ -59,8 +59,8 @@ pub(crate) enum Word<'a> {
     Stored { end: WireCursor },
     /// The sender cannot write. Records before `end` are written.
     Full { end: WireCursor },
-    /// A [`Wish`](crate::Wish) for the topic.
-    Wish { at: u64, node: NodeId, replicas: u8 },
+    /// A [`FactorSetting`](crate::FactorSetting) for the topic.
+    FactorSetting { at: u64, node: NodeId, replicas: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
     Tried { channel: &'a str, tries: Vec<SentTry> },
     /// An [`Order`](crate::Order) about the topic. Only for members that speak version 3.

@@ -34,7 +34,7 @@
 //! | `colocate` | keeping the chapters of an ordered topic on the same replicas |
 //! | `handover` | passing chapters to another node, once consumers have answered |
 //! | `leave` | what a node that leaves must still hand over |
-//! | `wish`, `order` | numbers of copies, pauses and deletions, which all nodes know |
+//! | `order` | numbers of copies, pauses and deletions, which all nodes know |
 //! | `report` | figures for operators |
 
 mod chapter;
@@ -45,8 +45,8 @@ mod salvage;
 
 pub use self::replicator::copy::Role;
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
+pub use self::replicator::order::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICAS_MAX};
 pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
-pub use self::replicator::order::{REPLICAS_MAX, WISHES_MAX, Wish};
 pub use self::replicator::publish::{TooFew, Wanted};
 pub use self::replicator::report::{DamageSummary, Figures, Holding, Report, Summary};
 pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};

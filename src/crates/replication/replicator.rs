@@ -42,7 +42,7 @@ use self::copy::{Copy, Role};
 use self::diverge::Diverged;
 use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
-use self::order::{Orders, Wish};
+use self::order::{FactorSetting, Orders};
 use self::report::Figures;
 use self::saving::Saving;
 use self::ship::Allowance;
@@ -77,7 +77,7 @@ pub struct Replicator {
     active: ActiveSet,
     orders: Orders,
     /// The numbers of copies that operators have set, by topic.
-    wishes: BTreeMap<TopicName, Wish>,
+    factor_settings: BTreeMap<TopicName, FactorSetting>,
     /// The topics with `in_order`.
     ordered_topics: BTreeSet<TopicName>,
     /// Chapters with changes that other nodes may not know yet.
@@ -121,7 +121,7 @@ impl Replicator {
             unsettled: BTreeSet::new(),
             active: ActiveSet::default(),
             orders: Orders::default(),
-            wishes: BTreeMap::new(),
+            factor_settings: BTreeMap::new(),
             ordered_topics: BTreeSet::new(),
             untold: BTreeSet::new(),
             diverged: BTreeMap::new(),
@@ -184,7 +184,9 @@ impl Replicator {
             Input::Deleted(topic) => self.deleted(now, topic),
             Input::Keep(chapter) => self.save(chapter, true),
             Input::Order(subject, order) => self.take_order(subject, order, None),
-            Input::Wish { topic, wish } => self.take_wish(now, topic, wish, None),
+            Input::FactorSetting { topic, factor_setting } => {
+                self.take_factor_setting(now, topic, factor_setting, None)
+            }
             Input::Dead(node) => self.serve_chapters_of(now, node),
             Input::Forget(node) => {
                 self.given_up.insert(node);
@@ -268,7 +270,7 @@ impl Replicator {
         self.given_up.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
         self.announce_revision(node);
-        self.tell_wishes(node);
+        self.tell_factor_settings(node);
         self.tell_orders();
         let concerned = |copy: &Copy| {
             copy.role == Role::Asking

@@ -201,8 +201,8 @@ impl Registry {
             io::Error::new(error.kind(), format!("{}: {error}", self.data_path().dir().display()))
         };
         let has_chapters = self.executor().load_chapters().map_err(in_data_path)?;
-        let has_wishes = self.replication.state.lock().core.wishes().next().is_some();
-        if has_chapters || has_wishes || self.policies.policies().has_copies() {
+        let has_factors = self.replication.state.lock().core.factor_settings().next().is_some();
+        if has_chapters || has_factors || self.policies.policies().has_copies() {
             self.keep_copies();
         }
         Ok(())
@@ -217,8 +217,8 @@ impl Registry {
 
     /// Sets the number of copies of a topic, at every node; 0: as policies and flags say.
     /// Returns `false` if there are too many such topics.
-    pub(crate) fn wish_for_copies(&self, topic: &TopicName, replicas: u8) -> bool {
-        self.keep_copies(); // so that other nodes hear of the wish
+    pub(crate) fn set_replication_factor(&self, topic: &TopicName, replicas: u8) -> bool {
+        self.keep_copies(); // so that other nodes hear of the replication factor
         self.executor().set_factor(topic, replicas)
     }
 
@@ -237,10 +237,14 @@ impl Registry {
     /// Number of nodes that should have the messages of a topic, and the source of the number.
     pub(crate) fn replicas_of(&self, topic: &str) -> (u8, &'static str) {
         let Replication { state, options, .. } = &self.replication;
-        let wish = state.lock().core.wish(topic).filter(|wish| wish.replicas > 0);
-        match (wish, self.policies.policies().replicas(topic)) {
+        let factor_setting = state
+            .lock()
+            .core
+            .factor_setting(topic)
+            .filter(|factor_setting| factor_setting.replicas > 0);
+        match (factor_setting, self.policies.policies().replicas(topic)) {
             _ if is_ephemeral(topic) => (1, "flag"),
-            (Some(wish), _) => (wish.replicas, "request"),
+            (Some(factor_setting), _) => (factor_setting.replicas, "request"),
             (None, Some(replicas)) => (replicas, "policy"),
             (None, None) => (ReplicasRule::replicas_of(&options.replicas, topic), "flag"),
         }

@@ -145,7 +145,7 @@ fn own_routes() -> Routes<Arc<Node>> {
         .probe("/health/report", report::show)
         .post("/members/forget", replicas::forget_member)
         .get("/topic/replicas", replicas::of_topic)
-        .post("/topic/replicas", replicas::wish_for_topic)
+        .post("/topic/replicas", replicas::set_factor)
         .get("/topic/peek", peek::of_topic)
         .for_admins()
         .get("/channel/peek", peek::of_channel)

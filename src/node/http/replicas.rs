@@ -67,7 +67,7 @@ pub(super) async fn forget_member(State(node): State<Arc<Node>>, query: Query) -
 
 /// Number of nodes that should have the messages of a topic.
 #[derive(Debug, Serialize)]
-struct WishDocument {
+struct FactorDocument {
     topic: String,
     replicas: u8,
     min_replicas: u8,
@@ -78,12 +78,12 @@ struct WishDocument {
 /// `GET /topic/replicas?topic=T`.
 pub(super) async fn of_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let topic = topic_name(&query)?;
-    Ok(wish(&node, &topic))
+    Ok(factor_setting(&node, &topic))
 }
 
 /// `POST /topic/replicas?topic=T&n=2`: sets the number at every node. `n=0`: as policies and flags
 /// say.
-pub(super) async fn wish_for_topic(State(node): State<Arc<Node>>, query: Query) -> Outcome {
+pub(super) async fn set_factor(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let topic = topic_name(&query)?;
     let number = query.require("n", "MISSING_ARG_N")?.parse::<u8>().ok();
     let number = number.filter(|&number| number <= REPLICAS_MAX);
@@ -91,16 +91,16 @@ pub(super) async fn wish_for_topic(State(node): State<Arc<Node>>, query: Query) 
     if topic.is_ephemeral() {
         return Err(ApiError::bad_request("TOPIC_IS_EPHEMERAL"));
     }
-    if !node.registry.wish_for_copies(&topic, number) {
+    if !node.registry.set_replication_factor(&topic, number) {
         return Err(ApiError::bad_request("TOO_MANY_TOPICS"));
     }
-    Ok(wish(&node, &topic))
+    Ok(factor_setting(&node, &topic))
 }
 
-fn wish(node: &Node, topic: &TopicName) -> Response {
+fn factor_setting(node: &Node, topic: &TopicName) -> Response {
     let replication = &node.registry.replication;
     let (replicas, by) = node.registry.replicas_of(topic);
-    json(&WishDocument {
+    json(&FactorDocument {
         topic: topic.to_string(),
         replicas,
         min_replicas: replication.wanted(replicas).min,

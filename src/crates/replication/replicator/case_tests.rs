@@ -12,7 +12,8 @@ use grapevine_storage::{BACKLOG, Cursor, Ranges, Span, Tries, Try};
 use super::ship::Allowance;
 use crate::frame::{Frame, Kind, Word};
 use crate::{
-    Chapter, ChapterState, Config, Input, Member, Order, Output, Replicator, Subject, Wanted, Wish,
+    Chapter, ChapterState, Config, FactorSetting, Input, Member, Order, Output, Replicator,
+    Subject, Wanted,
 };
 
 const NOW: Moment = Moment(1_000_000_000);
@@ -275,21 +276,26 @@ fn the_next_server_knows_how_often_messages_were_tried() {
 }
 
 #[test]
-fn every_node_follows_the_greatest_wish_also_one_that_was_away() {
+fn every_node_follows_the_greatest_factor_also_one_that_was_away() {
     let mut pair = Pair::new();
     let topic = pair.chapter.topic.clone();
-    let wish = |at, replicas| Wish { at, node: WRITER, replicas };
-    for (wish, follows) in [(wish(7, 3), 3), (wish(6, 1), 3), (wish(8, 1), 1)] {
-        pair.writer.handle(NOW, Input::Wish { topic: &topic, wish });
+    let factor_setting = |at, replicas| FactorSetting { at, node: WRITER, replicas };
+    for (factor_setting, follows) in
+        [(factor_setting(7, 3), 3), (factor_setting(6, 1), 3), (factor_setting(8, 1), 1)]
+    {
+        pair.writer.handle(NOW, Input::FactorSetting { topic: &topic, factor_setting });
         pair.append(0);
-        assert_eq!(pair.replica.wish(&topic).map(|wish| wish.replicas), Some(follows));
+        assert_eq!(
+            pair.replica.factor_setting(&topic).map(|factor_setting| factor_setting.replicas),
+            Some(follows)
+        );
         assert_eq!(pair.writer.report()[0].replicas, usize::from(follows));
     }
     pair.replica = Replicator::new(REPLICA, 2, Config::default());
     pair.replica.handle(NOW, Input::Opened { node: WRITER, epoch: 1 });
     pair.writer.handle(NOW, Input::Opened { node: REPLICA, epoch: 2 });
     pair.append(0);
-    assert_eq!(pair.replica.wish(&topic), Some(wish(8, 1)));
+    assert_eq!(pair.replica.factor_setting(&topic), Some(factor_setting(8, 1)));
 }
 
 #[test]

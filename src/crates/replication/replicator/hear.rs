@@ -6,7 +6,7 @@ use grapevine_storage::{Cursor, Fingerprint, Span};
 
 use super::Replicator;
 use super::copy::{Copy, Role};
-use super::order::{Order, REPLICAS_MAX, Subject, Wish};
+use super::order::{FactorSetting, Order, REPLICAS_MAX, Subject};
 use super::ship::SPAN_BYTES_MAX;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
@@ -128,11 +128,16 @@ impl Replicator {
                 let subject = Subject::of(chapter.topic, subject).ok_or(FrameError::Name)?;
                 self.take_order(&subject, Order { at, node, is_paused }, Some(from));
             }
-            Word::Wish { replicas, .. } if replicas > REPLICAS_MAX => {
+            Word::FactorSetting { replicas, .. } if replicas > REPLICAS_MAX => {
                 return Err(FrameError::TooLong);
             }
-            Word::Wish { at, node, replicas } => {
-                self.take_wish(now, &chapter.topic, Wish { at, node, replicas }, Some(from));
+            Word::FactorSetting { at, node, replicas } => {
+                self.take_factor_setting(
+                    now,
+                    &chapter.topic,
+                    FactorSetting { at, node, replicas },
+                    Some(from),
+                );
             }
             Word::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: cursor(at), checksum });

@@ -101,7 +101,7 @@ impl Replicator {
             | Input::Diverged { .. }
             | Input::Deleted(_)
             | Input::Order(..)
-            | Input::Wish { .. }
+            | Input::FactorSetting { .. }
             | Input::Wake => {}
         }
     }

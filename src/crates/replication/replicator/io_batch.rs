@@ -55,7 +55,7 @@ impl Output {
             Self::Send { .. }
             | Self::Close { .. }
             | Self::HangUp(_)
-            | Self::Wished { .. }
+            | Self::FactorChanged { .. }
             | Self::Ordered => None,
         }
     }

@@ -151,15 +151,15 @@ impl Replicator {
 /// Most copies of a message. Each one costs a publisher a little more time.
 pub const REPLICAS_MAX: u8 = 7;
 
-/// Most topics with a wish. Each node remembers and passes on all of them.
-pub const WISHES_MAX: usize = 10_000;
+/// Most topics with a replication factor. Each node remembers and passes on all of them.
+pub const FACTOR_SETTINGS_MAX: usize = 10_000;
 
 /// The number of copies that an operator has set for a topic. Every node follows the greater of two
-/// wishes.
+/// replication factors.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Wish {
-    /// Time of the request in milliseconds since 1970, but always later than that of the wish
-    /// before.
+pub struct FactorSetting {
+    /// Time of the request in milliseconds since 1970, but always later than that of the
+    /// replication factor before.
     pub at: u64,
     /// The node that got the request.
     pub node: NodeId,
@@ -168,38 +168,42 @@ pub struct Wish {
 }
 
 impl Replicator {
-    /// The last wish for a topic.
-    pub fn wish(&self, topic: &str) -> Option<Wish> {
-        self.wishes.get(topic).copied()
+    /// The last replication factor for a topic.
+    pub fn factor_setting(&self, topic: &str) -> Option<FactorSetting> {
+        self.factor_settings.get(topic).copied()
     }
 
-    /// All wishes, by topic.
-    pub fn wishes(&self) -> impl Iterator<Item = (&TopicName, &Wish)> {
-        self.wishes.iter()
+    /// All replication factors, by topic.
+    pub fn factor_settings(&self) -> impl Iterator<Item = (&TopicName, &FactorSetting)> {
+        self.factor_settings.iter()
     }
 
-    /// Takes a wish and passes it on, unless a greater one is known or there are too many.
-    pub(super) fn take_wish(
+    /// Takes a replication factor and passes it on, unless a greater one is known or there are too
+    /// many.
+    pub(super) fn take_factor_setting(
         &mut self,
         now: Moment,
         topic: &TopicName,
-        wish: Wish,
+        factor_setting: FactorSetting,
         from: Option<NodeId>,
     ) {
-        let known = self.wishes.get(topic);
+        let known = self.factor_settings.get(topic);
         let is_refused = match known {
-            Some(known) => *known >= wish,
-            None => self.wishes.len() >= WISHES_MAX,
+            Some(known) => *known >= factor_setting,
+            None => self.factor_settings.len() >= FACTOR_SETTINGS_MAX,
         };
         if is_refused {
             return;
         }
-        self.wishes.insert(topic.clone(), wish);
+        self.factor_settings.insert(topic.clone(), factor_setting);
         let others = self.streams.keys().copied().filter(|&node| Some(node) != from);
         for node in Vec::from_iter(others) {
-            self.send_wish(node, topic, wish);
+            self.send_factor_setting(node, topic, factor_setting);
         }
-        self.outputs.push_back(Output::Wished { topic: topic.clone(), replicas: wish.replicas });
+        self.outputs.push_back(Output::FactorChanged {
+            topic: topic.clone(),
+            replicas: factor_setting.replicas,
+        });
         // The number of existing copies changes too.
         let of_topic = self.copies.iter_mut().filter(|(chapter, _)| chapter.topic == *topic);
         for (chapter, copy) in of_topic {
@@ -208,25 +212,38 @@ impl Replicator {
         }
     }
 
-    /// Sends all wishes to a node that may have been away.
-    pub(super) fn tell_wishes(&mut self, to: NodeId) {
-        let wishes = self.wishes.iter().map(|(topic, wish)| (topic.clone(), *wish));
-        for (topic, wish) in Vec::from_iter(wishes) {
-            self.send_wish(to, &topic, wish);
+    /// Sends all replication factors to a node that may have been away.
+    pub(super) fn tell_factor_settings(&mut self, to: NodeId) {
+        let factor_settings = self
+            .factor_settings
+            .iter()
+            .map(|(topic, factor_setting)| (topic.clone(), *factor_setting));
+        for (topic, factor_setting) in Vec::from_iter(factor_settings) {
+            self.send_factor_setting(to, &topic, factor_setting);
         }
     }
 
-    fn send_wish(&mut self, to: NodeId, topic: &TopicName, wish: Wish) {
-        let Wish { at, node, replicas } = wish;
+    fn send_factor_setting(
+        &mut self,
+        to: NodeId,
+        topic: &TopicName,
+        factor_setting: FactorSetting,
+    ) {
+        let FactorSetting { at, node, replicas } = factor_setting;
         // Each frame names a chapter. Here only its topic counts.
         let chapter = Chapter { topic: topic.clone(), writer: node, epoch: 0, number: 0 };
-        self.send(to, &chapter, Word::Wish { at, node, replicas });
+        self.send(to, &chapter, Word::FactorSetting { at, node, replicas });
     }
 
     /// Number of nodes that should have a chapter.
     pub(super) fn replicas_of(&self, chapter: &Chapter, copy: &Copy) -> usize {
-        let wish = self.wishes.get(&chapter.topic).filter(|wish| wish.replicas > 0);
-        usize::from(wish.map_or(copy.state.replicas, |wish| wish.replicas))
+        let factor_setting = self
+            .factor_settings
+            .get(&chapter.topic)
+            .filter(|factor_setting| factor_setting.replicas > 0);
+        usize::from(
+            factor_setting.map_or(copy.state.replicas, |factor_setting| factor_setting.replicas),
+        )
     }
 }
 

@@ -40,8 +40,12 @@ impl Copies {
 
     /// The replication factor of a topic: as an operator has asked, or as the flags say.
     pub(crate) fn wanted(&self, topic: &TopicName) -> Wanted {
-        let wish = self.replicator().wish(topic).filter(|wish| wish.replicas > 0);
-        let replicas = wish.map_or(self.wanted.replicas, |wish| wish.replicas);
+        let factor_setting = self
+            .replicator()
+            .factor_setting(topic)
+            .filter(|factor_setting| factor_setting.replicas > 0);
+        let replicas =
+            factor_setting.map_or(self.wanted.replicas, |factor_setting| factor_setting.replicas);
         Wanted { replicas, min: self.wanted.min.min(replicas) }
     }
 }

@@ -216,7 +216,7 @@ impl World {
             | Output::Compare { .. }
             | Output::Resume(_)
             | Output::HangUp(_)
-            | Output::Wished { .. }
+            | Output::FactorChanged { .. }
             | Output::Ordered
             | Output::Salvage(_) => Ok(()),
         }
