@@ -11,14 +11,14 @@ use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Cursor, Disk, Log, PartId, Ranges, Record, SavedMessage};
-use grapevine_storage::{TRIES_MAX, Tries};
+use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts};
 
 use crate::KnownPart;
 use crate::take_over::Resting;
 
-/// Most messages that a channel holds this way: those with tries, and as many behind busy keys.
-/// Later ones stay unread, and get their tries when they are read.
-const HELD_MAX: usize = 2 * TRIES_MAX;
+/// Most messages that a channel holds this way: those with attempts, and as many behind busy keys.
+/// Later ones stay unread, and get their attempts when they are read.
+const HELD_MAX: usize = 2 * PRIOR_ATTEMPTS_MAX;
 
 /// How far each channel had got in one part.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(crate) struct Progress {
 struct Search<'a> {
     name: &'a ChannelName,
     finished: &'a Ranges,
-    tries: Option<&'a Tries>,
+    prior_attempts: Option<&'a PriorAttempts>,
     /// The records from `from` up to `until` may move the position.
     from: u64,
     until: u64,
@@ -53,7 +53,9 @@ impl Search<'_> {
             self.next_unfinished = self.finished.first_missing(seq);
         }
         let is_unfinished = seq == self.next_unfinished;
-        if !is_unfinished || self.tries.is_some_and(|tries| tries.contains_key(&seq)) {
+        if !is_unfinished
+            || self.prior_attempts.is_some_and(|prior_attempts| prior_attempts.contains_key(&seq))
+        {
             self.position = Some(record.next);
         }
         self.unfinished += usize::from(is_unfinished);
@@ -75,10 +77,13 @@ impl Progress {
         mutant!(K10, return Ok(Self::default()));
         let (mut searches, mut first) = (Vec::new(), log.end());
         for (name, finished) in known.channels.iter().filter(|(name, _)| !name.is_ephemeral()) {
-            let (tries, start) = (known.tries.get(name), start_of(name, finished));
-            let last_try = tries.and_then(|tries| tries.keys().next_back()).map(|seq| seq + 1);
+            let (prior_attempts, start) =
+                (known.prior_attempts.get(name), start_of(name, finished));
+            let last_attempt = prior_attempts
+                .and_then(|prior_attempts| prior_attempts.keys().next_back())
+                .map(|seq| seq + 1);
             let last_finished = finished.iter().last().map(|(_, until)| until);
-            let until = last_try.max(last_finished).unwrap_or(0).min(log.end().seq);
+            let until = last_attempt.max(last_finished).unwrap_or(0).min(log.end().seq);
             let (from, next_unfinished) = (start.seq, finished.first_missing(start.seq));
             if from < until && next_unfinished < log.end().seq {
                 first = first.min(start);
@@ -86,7 +91,7 @@ impl Progress {
                 searches.push(Search {
                     name,
                     finished,
-                    tries,
+                    prior_attempts,
                     from,
                     until,
                     next_unfinished,

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{BACKLOG, Cursor, Disk, PartId, PartName, Ranges, SavedPart, Tries};
+use grapevine_storage::{
+    BACKLOG, Cursor, Disk, PartId, PartName, PriorAttempts, Ranges, SavedPart,
+};
 
 use crate::copies::PartNews;
 use crate::handover::Handover;
@@ -29,7 +31,7 @@ pub enum Role {
 #[derive(Debug, Default)]
 pub(crate) struct ListedChannel {
     pub(crate) finished: Ranges,
-    pub(crate) tries: Tries,
+    pub(crate) prior_attempts: PriorAttempts,
 }
 
 /// The state of a part with copies.
@@ -217,10 +219,17 @@ impl Copied {
     }
 
     /// Notes the news of a channel, if it is listed.
-    pub(crate) fn note(&mut self, channel: &ChannelName, done: Ranges, tries: Tries) {
+    pub(crate) fn note(
+        &mut self,
+        channel: &ChannelName,
+        done: Ranges,
+        prior_attempts: PriorAttempts,
+    ) {
         if self.is_listed(channel) {
             self.news.finished.extend((!done.is_empty()).then(|| (channel.clone(), done)));
-            self.news.tried.extend((!tries.is_empty()).then(|| (channel.clone(), tries)));
+            self.news
+                .tried
+                .extend((!prior_attempts.is_empty()).then(|| (channel.clone(), prior_attempts)));
         }
     }
 
@@ -259,9 +268,9 @@ impl<D: Disk> Part<D> {
             Some(end) if end >= from => {}
             Some(end) => channel.skip(id, end.seq, from),
             None => {
-                let ListedChannel { finished, tries } = copied.take_known(name);
+                let ListedChannel { finished, prior_attempts } = copied.take_known(name);
                 let mut reading = Reading::new(age, from);
-                (reading.elsewhere, reading.tries) = (finished, tries);
+                (reading.elsewhere, reading.prior_attempts) = (finished, prior_attempts);
                 channel.set_reading(id, reading);
             }
         }

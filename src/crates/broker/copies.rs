@@ -8,7 +8,7 @@ use std::io;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    Batch, Cursor, DamagedSpan, Disk, Log, PartId, PartName, Ranges, Span, Tries, Try,
+    Attempt, Batch, Cursor, DamagedSpan, Disk, Log, PartId, PartName, PriorAttempts, Ranges, Span,
 };
 
 use crate::clock::Now;
@@ -299,7 +299,8 @@ impl<D: Disk> Topic<D> {
             let Some(channel) = channel else { continue };
             // A search for deferred publishes would read the whole part under the lock.
             let (known, mut reading) = (copied.take_known(&name), Reading::new(age, start));
-            (reading.end, reading.deferred_from, reading.tries) = (released, released, known.tries);
+            (reading.end, reading.deferred_from, reading.prior_attempts) =
+                (released, released, known.prior_attempts);
             reading.finish_elsewhere(&known.finished);
             reading.is_handed_over = copied.is_suspended;
             channel.add_released(id, reading, wakes);
@@ -396,7 +397,7 @@ pub struct PartNews {
     /// that the part never seems finished while one of them needs it.
     pub finished: Vec<(ChannelName, Ranges)>,
     /// New deliveries and delays of unfinished messages.
-    pub tried: Vec<(ChannelName, Tries)>,
+    pub tried: Vec<(ChannelName, PriorAttempts)>,
     /// Whether only the part's state has some of this, so that it must be saved at once.
     pub must_save: bool,
     /// All damage in its log that is not repaired, if that has changed.
@@ -409,7 +410,7 @@ pub struct PartNews {
 #[derive(Debug, Default)]
 pub(crate) struct News {
     pub(crate) finished: Vec<(PartId, u64, u64)>,
-    pub(crate) tried: Vec<(PartId, u64, Try)>,
+    pub(crate) tried: Vec<(PartId, u64, Attempt)>,
 }
 
 impl News {
@@ -434,7 +435,7 @@ impl News {
     /// Notes the attempts of a message. `due`: the end of its delay, or 0.
     pub(crate) fn tried(&mut self, held: &Held, due: i64) {
         if held.part.has_copies() && held.attempts > 0 {
-            self.tried.push((held.part, held.cursor.seq, Try { attempts: held.attempts, due }));
+            self.tried.push((held.part, held.cursor.seq, Attempt { attempts: held.attempts, due }));
         }
     }
 }
@@ -451,9 +452,9 @@ impl<D: Disk> Topic<D> {
                 mutant!(K09, return Ranges::new());
                 self.parts.get(id).map(|part| part.log.skipped()).unwrap_or_default()
             };
-            for (id, (done, tries)) in channel.take_news(skipped) {
+            for (id, (done, prior_attempts)) in channel.take_news(skipped) {
                 if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
-                    copied.note(name, done, tries);
+                    copied.note(name, done, prior_attempts);
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use grapevine_storage::{Cursor, Jump, PartId, Ranges, SavedReading, Tries};
+use grapevine_storage::{Cursor, Jump, PartId, PriorAttempts, Ranges, SavedReading};
 
 use crate::bounds::{Oldest, Waiting};
 use crate::part::Age;
@@ -26,7 +26,7 @@ pub(crate) struct Reading {
     /// Messages that are finished at other nodes.
     pub(crate) elsewhere: Ranges,
     /// Deliveries at other nodes, of messages at or above `next`.
-    pub(crate) tries: Tries,
+    pub(crate) prior_attempts: PriorAttempts,
     /// The copies were told that all records below this one are finished.
     pub(crate) told: u64,
     /// Whether the channel has met damage in the part, and waits for its repair.
@@ -91,7 +91,7 @@ impl Reading {
     pub(crate) fn skip_all(&mut self) {
         (self.next, self.deferred_ahead) = (self.end, 0);
         self.jumps.clear();
-        self.tries.clear();
+        self.prior_attempts.clear();
     }
 
     /// Notes messages that are finished at other nodes.

@@ -9,8 +9,8 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, Cursor, Disk, Found, Log, PartId, PartName, Ranges, SavedMessage, SavedPart,
-    SavedReading, Tries,
+    BACKLOG, Cursor, Disk, Found, Log, PartId, PartName, PriorAttempts, Ranges, SavedMessage,
+    SavedPart, SavedReading,
 };
 
 use crate::catch_up::Progress;
@@ -28,7 +28,7 @@ pub struct KnownPart {
     /// See [`NewPart::is_early`](crate::NewPart::is_early).
     pub is_early: bool,
     /// Earlier deliveries of unfinished messages.
-    pub tries: BTreeMap<ChannelName, Tries>,
+    pub prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
 }
 
 impl KnownPart {
@@ -283,7 +283,7 @@ impl<D: Disk> Topic<D> {
         for (name, channel) in &mut self.channels {
             let saved_end = channel.resting(id).map(|saved| saved.reading.known_end);
             if saved_end.is_some() || copied.is_listed(name) {
-                let ListedChannel { finished, tries } = copied.take_known(name);
+                let ListedChannel { finished, prior_attempts } = copied.take_known(name);
                 let first = first_unfinished(&places, &finished, from, start..end).min(released);
                 let fresh = SavedReading { next: first, known_end: first, ..Default::default() };
                 let fresh = Resting { reading: fresh, held: Vec::new() };
@@ -293,7 +293,7 @@ impl<D: Disk> Topic<D> {
                     saved.reading.deferred_ahead = ahead.count() as u64;
                 }
                 let mut reading = Reading::new(age, released);
-                (reading.elsewhere, reading.tries) = (finished, tries);
+                (reading.elsewhere, reading.prior_attempts) = (finished, prior_attempts);
                 reading.deferred_from =
                     if saved_end.unwrap_or(first) < from { from } else { start };
                 channel.add_part((id, &part.log), (reading, saved), &deferred, (now, wakes));
@@ -311,15 +311,15 @@ impl<D: Disk> Topic<D> {
 /// The state of a part that is added. `released`: where its backlog begins, if it may have any.
 fn copied(
     name: PartName,
-    KnownPart { channels, mut tries, .. }: KnownPart,
+    KnownPart { channels, mut prior_attempts, .. }: KnownPart,
     saved: Option<SavedPart>,
     released: Option<u64>,
     end: u64,
 ) -> Copied {
     let real = channels.into_iter().filter(|(name, _)| !name.is_ephemeral());
     let listed = real.map(|(name, finished)| {
-        let tries = tries.remove(&name).unwrap_or_default();
-        (name, ListedChannel { finished, tries })
+        let prior_attempts = prior_attempts.remove(&name).unwrap_or_default();
+        (name, ListedChannel { finished, prior_attempts })
     });
     let mut copied = Copied::found(name, listed.collect(), released.is_some());
     let saved = saved.unwrap_or_default();

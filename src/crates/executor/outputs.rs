@@ -43,8 +43,8 @@ impl<H: Host> Executor<'_, H> {
             Output::Salvage(job) => self.salvage(&job),
             Output::Remove(chapter) => self.remove(&chapter),
             Output::Forget(chapter) => self.forget(&chapter),
-            Output::Serve { chapter, channels, is_early, tries } => {
-                self.serve(&chapter, KnownPart { channels, is_early, tries });
+            Output::Serve { chapter, channels, is_early, prior_attempts } => {
+                self.serve(&chapter, KnownPart { channels, is_early, prior_attempts });
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
             Output::Resume(chapter) => self.set_suspended(&chapter, false),

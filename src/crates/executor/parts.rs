@@ -41,8 +41,8 @@ impl<H: Host> Executor<'_, H> {
             for (channel, done) in &finished {
                 replicator.handle(now, Input::Finished { chapter, channel, done });
             }
-            for (channel, tries) in tried {
-                replicator.handle(now, Input::Tried { chapter, channel: &channel, tries });
+            for (channel, prior_attempts) in tried {
+                replicator.handle(now, Input::Tried { chapter, channel: &channel, prior_attempts });
             }
             if must_save {
                 replicator.handle(now, Input::Keep(chapter));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Cursor, DamagedSpan, Fingerprint, Ranges, Span, Tries};
+use grapevine_storage::{Cursor, DamagedSpan, Fingerprint, PriorAttempts, Ranges, Span};
 
 use crate::chapter::{Chapter, ChapterState};
 use crate::replicator::order::{FactorSetting, Order, Subject};
@@ -256,8 +256,8 @@ pub enum Input<'a> {
         chapter: &'a Chapter,
         /// The channel.
         channel: &'a ChannelName,
-        /// The tries.
-        tries: Tries,
+        /// The attempts.
+        prior_attempts: PriorAttempts,
     },
     /// A topic was deleted here, with the chapters of it that this node serves.
     Deleted(&'a TopicName),
@@ -410,7 +410,7 @@ pub enum Output {
         /// See [`ChapterState::is_early`].
         is_early: bool,
         /// Earlier deliveries of unfinished messages.
-        tries: BTreeMap<ChannelName, Tries>,
+        prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
     },
     /// Deliver no more of a chapter, before a handover. Answer with [`Input::Answered`] when
     /// consumers have answered all its messages.

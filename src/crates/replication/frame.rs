@@ -62,7 +62,7 @@ pub(crate) enum Word<'a> {
     /// A [`FactorSetting`](crate::FactorSetting) for the topic.
     FactorSetting { at: u64, node: NodeId, replicas: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
-    Tried { channel: &'a str, tries: Vec<SentTry> },
+    Tried { channel: &'a str, prior_attempts: Vec<SentTry> },
     /// An [`Order`](crate::Order) about the topic. Only for members that speak version 3.
     Order { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
     // All further kinds are only for nodes that have announced [`REVISION`].

@@ -180,7 +180,9 @@ impl Replicator {
             }
             Input::Served(chapter) => self.served(chapter),
             Input::Finished { chapter, channel, done } => self.finish(now, chapter, channel, done),
-            Input::Tried { chapter, channel, tries } => self.tried(chapter, channel, tries),
+            Input::Tried { chapter, channel, prior_attempts } => {
+                self.tried(chapter, channel, prior_attempts)
+            }
             Input::Deleted(topic) => self.deleted(now, topic),
             Input::Keep(chapter) => self.save(chapter, true),
             Input::Order(subject, order) => self.take_order(subject, order, None),
@@ -388,7 +390,7 @@ impl Replicator {
         let before = (copy.state.holders.len(), copy.state.channels.len());
         let Some(channels) = copy.learn(news, from) else { return };
         copy.hurry(now);
-        copy.forget_tries(&channels);
+        copy.forget_attempts(&channels);
         // A forgotten holder would bring the chapter back, and a deleted channel its messages. A
         // forgotten channel would lose its messages.
         let all = Ranges::all();

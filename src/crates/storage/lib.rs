@@ -19,7 +19,6 @@
 //! | `rewrite` | [`Rewrite`]: writing again what a failed sync may have lost |
 //! | `run` | records in memory, and reading them |
 //! | `ranges` | [`Ranges`]: sets of records that are finished |
-//! | `tries` | [`Try`]: how often an unfinished message was delivered |
 //! | `tail`, `blocks` | what is kept in memory: the recent tail, and read-ahead of older data |
 //! | `budget` | [`CacheBudget`]: the node-wide bound on both |
 //! | `part` | [`PartId`], [`PartName`]: the logs of one topic |
@@ -78,7 +77,7 @@ mod topic_folders;
 mod waiting;
 
 pub use self::log::{LogOptions, Mode};
-pub use self::saved::{TRIES_MAX, Tries, Try};
+pub use self::saved::{Attempt, PRIOR_ATTEMPTS_MAX, PriorAttempts};
 pub use backlog_mark::{read_backlog_mark, write_backlog_mark};
 pub use batch::{Batch, BatchedMessage};
 pub use budget::CacheBudget;

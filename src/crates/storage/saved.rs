@@ -293,7 +293,7 @@ pub struct Flaw {
 
 /// Most messages of a channel in one part whose tries other nodes get. The other messages lose
 /// their attempts or delay in a takeover.
-pub const TRIES_MAX: usize = 100_000;
+pub const PRIOR_ATTEMPTS_MAX: usize = 100_000;
 
 /// Smallest difference of two due times, in nanoseconds, that makes one of them later. A node
 /// computes them from two clocks each time, so they vary slightly.
@@ -301,7 +301,7 @@ const DUE_TOLERANCE: i64 = 1_000_000_000;
 
 /// Earlier deliveries of an unfinished message.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Try {
+pub struct Attempt {
     /// Number of deliveries.
     pub attempts: u16,
     /// When the message may be delivered again, in nanoseconds since 1970; 0: no delay.
@@ -309,9 +309,9 @@ pub struct Try {
 }
 
 /// Tries by the number of the record.
-pub type Tries = BTreeMap<u64, Try>;
+pub type PriorAttempts = BTreeMap<u64, Attempt>;
 
-impl Try {
+impl Attempt {
     /// Whether this try is newer than `other`.
     pub fn is_after(&self, other: Option<&Self>) -> bool {
         other.is_none_or(|other| {
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_later_try_is_one_more_delivery_or_a_longer_delay() {
-        let a_try = |attempts, due| Try { attempts, due };
+        let a_try = |attempts, due| Attempt { attempts, due };
         let known = a_try(2, 10 * DUE_TOLERANCE);
         assert!(known.is_after(None));
         assert!(a_try(3, 0).is_after(Some(&known)));

@@ -274,7 +274,7 @@ impl Channel {
                     return ControlFlow::Continue(());
                 }
                 // So do those that a consumer has had.
-                if let Some(tried) = reading.tries.remove(&record.cursor.seq) {
+                if let Some(tried) = reading.prior_attempts.remove(&record.cursor.seq) {
                     let held = Held {
                         attempts: tried.attempts,
                         turn: Turn::Has,
@@ -477,8 +477,8 @@ impl Filling<'_> {
                 .saturating_sub((record.next.offset - record.cursor.offset) as usize);
             return;
         }
-        let has_tries = !reading.tries.is_empty();
-        let tried = has_tries.then(|| reading.tries.remove(&record.cursor.seq));
+        let has_prior_attempts = !reading.prior_attempts.is_empty();
+        let tried = has_prior_attempts.then(|| reading.prior_attempts.remove(&record.cursor.seq));
         let tried = tried.flatten().unwrap_or_default();
         let body = self.keeps_bodies.then(|| record.body.into());
         let held =
@@ -491,7 +491,7 @@ impl Filling<'_> {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
             return channel.defer(held, self.now.due(tried.due, record.timestamp));
         }
-        if has_tries && channel.has_no_attempt_left(&held) {
+        if has_prior_attempts && channel.has_no_attempt_left(&held) {
             // Its attempts were made at another node.
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
             return channel.set_aside(held);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Cursor, Disk, Log, PartId, Ranges, Record, Tries};
+use grapevine_storage::{Cursor, Disk, Log, PartId, PriorAttempts, Ranges, Record};
 
 use super::Channel;
 use crate::Wakes;
@@ -57,7 +57,7 @@ impl Channel {
         if reading.elsewhere.contains(held.cursor.seq) {
             return;
         }
-        if let Some(tried) = reading.tries.remove(&held.cursor.seq) {
+        if let Some(tried) = reading.prior_attempts.remove(&held.cursor.seq) {
             (held.attempts, due) = (tried.attempts, now.due(tried.due, held.timestamp));
             held.turn = Turn::Has;
         }
@@ -164,12 +164,12 @@ impl Channel {
         self.drop_waiting(|held| held.part == part);
     }
 
-    /// Takes the finished records and the tries that the copies do not know, by part.
+    /// Takes the finished records and the attempts that the copies do not know, by part.
     /// `skipped`: the damaged records of a part that readers skip.
     pub(crate) fn take_news(
         &mut self,
         skipped: impl Fn(PartId) -> Ranges,
-    ) -> BTreeMap<PartId, (Ranges, Tries)> {
+    ) -> BTreeMap<PartId, (Ranges, PriorAttempts)> {
         let News { mut finished, tried } = std::mem::take(&mut self.held.news);
         // All before the first unfinished message is finished, except for what nobody could read.
         let behind = self.readings.iter().filter(|(part, it)| {
@@ -184,14 +184,14 @@ impl Channel {
             });
         }
         finished.sort_unstable();
-        let mut all = BTreeMap::<PartId, (Ranges, Tries)>::new();
+        let mut all = BTreeMap::<PartId, (Ranges, PriorAttempts)>::new();
         for (part, from, until) in finished {
             all.entry(part).or_default().0.insert(from, until);
         }
         for (part, seq, tried) in tried {
-            let (done, tries) = all.entry(part).or_default();
+            let (done, prior_attempts) = all.entry(part).or_default();
             if !done.contains(seq) {
-                tries.insert(seq, tried);
+                prior_attempts.insert(seq, tried);
             }
         }
         all

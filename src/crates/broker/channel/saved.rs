@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_storage::{ChannelEntry, Disk, Log, PartId, SavedChannel, SavedMessage, Try};
+use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, PartId, SavedChannel, SavedMessage};
 
 use super::Channel;
 use crate::checkpoint::remembered;
@@ -224,8 +224,8 @@ impl Channel {
             }
             // `elsewhere` counts the deferred publishes that are finished.
             reading.deferred_ahead += u64::from(!finished.is_empty() && seq >= reading.next.seq);
-            let tried = reading.tries.remove(&seq).unwrap_or_default();
-            if tried.is_after(Some(&Try { attempts: held.attempts, due: held.deliver_at })) {
+            let tried = reading.prior_attempts.remove(&seq).unwrap_or_default();
+            if tried.is_after(Some(&Attempt { attempts: held.attempts, due: held.deliver_at })) {
                 // Other nodes are not told when a delay is over.
                 let deliver_at = if tried.due > now.wall { tried.due } else { 0 };
                 (held.attempts, held.deliver_at) = (tried.attempts, deliver_at);
@@ -238,7 +238,7 @@ impl Channel {
                 self.defer_publish(&mut reading, publish, now);
             }
         }
-        reading.tries = reading.tries.split_off(&reading.next.seq);
+        reading.prior_attempts = reading.prior_attempts.split_off(&reading.next.seq);
         self.readings.put(id, reading);
     }
 

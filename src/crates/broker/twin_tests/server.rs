@@ -122,8 +122,8 @@ impl Server {
             for (channel, done) in news.finished {
                 part.known.channels.entry(channel).or_default().union(&done);
             }
-            for (channel, tries) in news.tried {
-                part.known.tries.entry(channel).or_default().extend(tries);
+            for (channel, prior_attempts) in news.tried {
+                part.known.prior_attempts.entry(channel).or_default().extend(prior_attempts);
             }
         }
     }

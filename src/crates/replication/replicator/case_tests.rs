@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, plant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{BACKLOG, Cursor, Ranges, Span, Tries, Try};
+use grapevine_storage::{Attempt, BACKLOG, Cursor, PriorAttempts, Ranges, Span};
 
 use super::ship::Allowance;
 use crate::frame::{Frame, Kind, Word};
@@ -257,9 +257,9 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
 fn the_next_server_knows_how_often_messages_were_tried() {
     let mut pair = Pair::with_records(3);
     let channel = ChannelName::new("c").unwrap();
-    let tries = Tries::from([(1, Try { attempts: 4, due: 0 })]);
-    let (chapter, told) = (&pair.chapter, tries.clone());
-    pair.writer.handle(NOW, Input::Tried { chapter, channel: &channel, tries: told });
+    let prior_attempts = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
+    let (chapter, told) = (&pair.chapter, prior_attempts.clone());
+    pair.writer.handle(NOW, Input::Tried { chapter, channel: &channel, prior_attempts: told });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::Wake);
     pair.append(3);
 
@@ -268,11 +268,11 @@ fn the_next_server_knows_how_often_messages_were_tried() {
     let served = (0..60).find_map(|second| {
         pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
         std::iter::from_fn(|| pair.replica.poll()).find_map(|output| match output {
-            Output::Serve { tries, .. } => Some(tries),
+            Output::Serve { prior_attempts, .. } => Some(prior_attempts),
             _ => None,
         })
     });
-    assert_eq!(served.unwrap()[&channel], tries);
+    assert_eq!(served.unwrap()[&channel], prior_attempts);
 }
 
 #[test]

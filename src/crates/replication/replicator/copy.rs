@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Cursor, Fingerprint, Ranges, Tries};
+use grapevine_storage::{Cursor, Fingerprint, PriorAttempts, Ranges};
 
 use super::damage::Damage;
 use super::handover::Handover;
@@ -95,7 +95,7 @@ pub(super) struct Copy {
     /// Whether the holders were asked again, after all of them had reported that they need nothing.
     pub(super) is_asked_again: bool,
     /// Earlier deliveries of unfinished messages, as far as this node knows.
-    pub(super) tries: BTreeMap<ChannelName, Tries>,
+    pub(super) prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
 }
 
 /// What another node has reported about its copy, and what was sent to it.
@@ -121,7 +121,7 @@ pub(super) struct Peer {
     /// Whether it did not take the last records. The next round sends them again.
     pub(super) has_refused: bool,
     /// Whether the node knows earlier deliveries. Then it gets only new ones.
-    pub(super) knows_tries: bool,
+    pub(super) knows_attempts: bool,
     /// Whether the node was sent this copy's last record, or need not get it.
     pub(super) is_compared: bool,
     /// Whether the node has got the records on this stream as this process wrote them.
@@ -168,7 +168,7 @@ impl Copy {
             ask_every: Duration::ZERO,
             peers: BTreeMap::new(),
             is_asked_again: false,
-            tries: BTreeMap::new(),
+            prior_attempts: BTreeMap::new(),
         }
     }
 

@@ -264,7 +264,7 @@ impl Replicator {
             return;
         };
         let claim = Claim { term: copy.state.claim.term + 1, node, epoch: stream.epoch };
-        self.tell_tries(chapter);
+        self.tell_attempts(chapter);
         self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
         self.yield_to(now, chapter, Role::Holder);
         self.say(now, node, chapter, Kind::Tell);

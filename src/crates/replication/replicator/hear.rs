@@ -123,7 +123,9 @@ impl Replicator {
                 stream.full_at = Some(now);
                 self.has_stored(now, heard, &chapter, end);
             }
-            Word::Tried { channel, tries } => self.hear_tries(&chapter, channel, tries)?,
+            Word::Tried { channel, prior_attempts } => {
+                self.hear_attempts(&chapter, channel, prior_attempts)?
+            }
             Word::Order { at, node, subject, is_paused } => {
                 let subject = Subject::of(chapter.topic, subject).ok_or(FrameError::Name)?;
                 self.take_order(&subject, Order { at, node, is_paused }, Some(from));

@@ -52,7 +52,7 @@ impl Replicator {
         let others = copy.state.holders.iter().copied().filter(|&node| node != self.me).collect();
         self.ask(now, chapter, &others);
         self.ship_to_all(now, chapter);
-        self.tell_tries(chapter);
+        self.tell_attempts(chapter);
         self.hand_over(now, chapter);
         self.drop_others(now, chapter);
     }

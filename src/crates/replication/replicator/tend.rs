@@ -198,8 +198,8 @@ impl Replicator {
         {
             copy.is_given = true;
             let (channels, is_early) = (copy.state.channels.clone(), copy.state.is_early);
-            let (chapter, tries) = (chapter.clone(), copy.tries.clone());
-            self.outputs.push_back(Output::Serve { chapter, channels, is_early, tries });
+            let (chapter, prior_attempts) = (chapter.clone(), copy.prior_attempts.clone());
+            self.outputs.push_back(Output::Serve { chapter, channels, is_early, prior_attempts });
         }
     }
 

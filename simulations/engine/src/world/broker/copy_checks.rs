@@ -133,7 +133,7 @@ impl World<'_> {
         index: usize,
         served: &Output,
     ) -> Result {
-        let (Output::Serve { chapter, tries, is_early: false, .. }, Some(shell)) =
+        let (Output::Serve { chapter, prior_attempts, is_early: false, .. }, Some(shell)) =
             (served, &b.hosts[index].shell)
         else {
             return Ok(());
@@ -145,11 +145,14 @@ impl World<'_> {
         };
         let finished = shell.finished(chapter).unwrap_or_default();
         for stats in shell.counts(topic, now) {
-            let Some((tries, done)) = tries.get(&stats.name).zip(finished.get(&stats.name)) else {
+            let Some((prior_attempts, done)) =
+                prior_attempts.get(&stats.name).zip(finished.get(&stats.name))
+            else {
                 continue;
             };
-            let delayed =
-                tries.range(..end).filter(|(seq, it)| it.due > now.wall && !done.contains(**seq));
+            let delayed = prior_attempts
+                .range(..end)
+                .filter(|(seq, it)| it.due > now.wall && !done.contains(**seq));
             let delayed = delayed.count() as u64;
             if stats.deferred_count < delayed {
                 let (name, deferred) = (stats.name, stats.deferred_count);

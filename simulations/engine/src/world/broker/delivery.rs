@@ -11,8 +11,8 @@ use crate::world::{STANDSTILL, World};
 /// Longest time between two polls of `/lookup`. Real clients take a minute, but runs are short.
 const POLL_SECONDS: f64 = 4.0;
 
-/// Pause before a consumer retries a node that was down. After `TRIES_MAX` attempts only a new poll
-/// can name the node again.
+/// Pause before a consumer retries a node that was down. After `TRIES_MAX` attempts only a
+/// new poll can name the node again.
 const RECONNECT: Duration = Duration::from_secs(1);
 const TRIES_MAX: u32 = 5;
 
@@ -69,13 +69,15 @@ impl World<'_> {
         index: usize,
     ) -> Result {
         let consumer = &mut b.clients.consumers[number as usize];
-        let Some(Link::Trying(tries)) = consumer.links.get_mut(&index) else { return Ok(()) };
+        let Some(Link::Trying(prior_attempts)) = consumer.links.get_mut(&index) else {
+            return Ok(());
+        };
         let accepts = b.hosts[index].shell.as_ref().is_some_and(|shell| !shell.is_exiting);
         if accepts && self.nodes[index].is_up() {
             return self.subscribe(b, number, index);
         }
-        *tries += 1;
-        if *tries >= TRIES_MAX {
+        *prior_attempts += 1;
+        if *prior_attempts >= TRIES_MAX {
             consumer.links.remove(&index);
             return Ok(());
         }
