@@ -319,7 +319,7 @@ fn attempts_beyond_the_limit_start_over_and_no_message_is_lost() {
 
     let data_path = DataPath::open(folder.path()).unwrap();
     let (_, mut found) = Journal::open(data_path.topic_dir("t").disk()).unwrap();
-    let entries = found.channels.remove("c").unwrap().state.unwrap().held;
+    let entries = found.channels.remove("c").unwrap().state.unwrap().pending;
     assert_eq!(entries.len(), ATTEMPTS_MAX);
     assert!(entries.iter().all(|entry| entry.attempts == 2));
     let stats = load(&data_path, "t").0.stats(Clock::start().now(), &|_| true);

@@ -118,7 +118,7 @@ impl Written {
             known_end: released,
         };
         let readings = [(PartId::OWN, reading)].into();
-        SavedChannel { is_paused: self.is_paused, readings, held: self.entries }
+        SavedChannel { is_paused: self.is_paused, readings, pending: self.entries }
     }
 }
 

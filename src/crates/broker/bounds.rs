@@ -102,7 +102,7 @@ impl<D: Disk> Topic<D> {
             let was_ordered = channel.is_ordered();
             channel.set_rules(policies.rules(&self.name, Some(name)), &self.settings, is_held_up);
             if channel.is_ordered() && (has_new_key || !was_ordered) {
-                channel.check_held_keys(&self.bounds.keys);
+                channel.check_pending_keys(&self.bounds.keys);
             }
             is_used |= channel.rules().is_bounded();
             self.freed.extend((was_ordered || channel.is_ordered()).then(|| name.clone()));
@@ -476,11 +476,12 @@ mod tests {
             consumer(&mut topic, "c", BY, 3);
             publish_numbers(&mut topic, &ids, 10..14);
             publish(&mut topic, &ids, &["99"], later(NOW, MINUTE).wall);
-            let (mut held, limits) = (Vec::new(), PullLimits { messages_max: 3, bytes_max: 1_000 });
-            let mut deliver = |message: Delivery<'_>| held.push(message.id);
+            let (mut pending, limits) =
+                (Vec::new(), PullLimits { messages_max: 3, bytes_max: 1_000 });
+            let mut deliver = |message: Delivery<'_>| pending.push(message.id);
             topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
             publish_numbers(&mut topic, &ids, 20..50);
-            for &id in &held {
+            for &id in &pending {
                 topic
                     .requeue("c", BY, id, Duration::ZERO, NOW, &mut Wakes::default())
                     .expect("in flight");

@@ -18,7 +18,7 @@ use crate::take_over::Resting;
 
 /// Most messages that a channel holds this way: those with attempts, and as many behind busy keys.
 /// Later ones stay unread, and get their attempts when they are read.
-const HELD_MAX: usize = 2 * PRIOR_ATTEMPTS_MAX;
+const PENDING_MAX: usize = 2 * PRIOR_ATTEMPTS_MAX;
 
 /// How far each channel had got in one part.
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl Search<'_> {
             self.position = Some(record.next);
         }
         self.unfinished += usize::from(is_unfinished);
-        if self.unfinished >= HELD_MAX {
+        if self.unfinished >= PENDING_MAX {
             self.until = seq;
         }
         is_unfinished
@@ -136,7 +136,7 @@ impl Progress {
         let Some(&to) = position.filter(|_| saved.reading.jumps.is_empty()) else { return false };
         let first = self.unfinished.partition_point(|it| it.cursor < from);
         let passed = self.unfinished[first..].iter().take_while(|it| it.cursor < to);
-        saved.held.extend(passed.map(|message| SavedMessage { part: id, ..*message }));
+        saved.pending.extend(passed.map(|message| SavedMessage { part: id, ..*message }));
         saved.reading.next = to;
         true
     }

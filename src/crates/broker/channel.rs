@@ -21,10 +21,10 @@ use crate::bounds::Dropped;
 use crate::clock::{Due, Now, Stamp};
 use crate::consumers::Consumers;
 use crate::gauge::{Gauge, first_at};
-use crate::holdings::Holdings;
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
 use crate::lines::Lines;
 use crate::part::Parts;
+use crate::pending_messages::PendingMessages;
 use crate::reading::Readings;
 use crate::stats::Latency;
 use crate::take_over::Resting;
@@ -46,12 +46,12 @@ pub(crate) struct Counters {
 /// A reader of the topic's parts.
 ///
 /// Every released message is in exactly one place: ahead of a reading (not yet handed out), in
-/// `held`, or finished. A release puts deferred publishes into `held`. A reading skips them when it
-/// reaches them.
+/// `pending`, or finished. A release puts deferred publishes into `pending`. A reading skips them
+/// when it reaches them.
 pub struct Channel {
     readings: Readings,
     /// Messages in flight, deferred or ready again.
-    held: Holdings,
+    pending: PendingMessages,
     /// Its saved state in parts that the topic does not deliver yet.
     resting: BTreeMap<PartId, Resting>,
     /// Moved messages that a replay may meet in their old places too: whether they have copies, and
@@ -70,7 +70,7 @@ pub struct Channel {
     is_dirty: bool,
     /// Whether it has got messages since the last checkpoint.
     has_grown: bool,
-    /// Not later than the first deadline in `held`.
+    /// Not later than the first deadline in `pending`.
     next_due: Moment,
     counters: Counters,
     latency: Option<Latency>,
@@ -81,7 +81,7 @@ impl Channel {
     pub(crate) fn new(next: Cursor, settings: &Settings, now: Now) -> Self {
         Self {
             readings: Readings::new(next),
-            held: Holdings::default(),
+            pending: PendingMessages::default(),
             resting: BTreeMap::new(),
             side_ids: BTreeSet::new(),
             is_turn_of_new: false,
@@ -102,8 +102,8 @@ impl Channel {
         &self.readings
     }
 
-    pub(crate) const fn held(&self) -> &Holdings {
-        &self.held
+    pub(crate) const fn pending(&self) -> &PendingMessages {
+        &self.pending
     }
 
     pub(crate) const fn consumers(&self) -> &Consumers {
@@ -131,20 +131,20 @@ impl Channel {
     /// Whether consumers have messages, or can get some before `end`.
     pub(crate) fn has_work_until(&self, end: Moment) -> bool {
         let has_work = self.unfinished()
-            > (self.held.deferred_len() + self.held.behind_len()) as u64
+            > (self.pending.deferred_len() + self.pending.behind_len()) as u64
             || self.has_free_key()
-            || self.held.next_due().is_some_and(|due| due < end);
+            || self.pending.next_due().is_some_and(|due| due < end);
         has_work && !self.is_paused && self.consumers.len() > 0
     }
 
     /// Messages waiting: not yet handed out, or ready again.
     pub(crate) fn depth(&self) -> u64 {
-        self.readings.depth() + (self.held.ready_len() + self.held.behind_len()) as u64
+        self.readings.depth() + (self.pending.ready_len() + self.pending.behind_len()) as u64
     }
 
     /// Messages that wait, are in flight or deferred.
     pub(crate) fn unfinished(&self) -> u64 {
-        self.readings.depth() + self.held.len() as u64
+        self.readings.depth() + self.pending.len() as u64
     }
 
     /// As [`depth`](Self::depth), but at least 1 while a log has unread messages.
@@ -161,18 +161,21 @@ impl Channel {
 
     /// The lowest position in a part that this channel holds, or `next` if that is lower.
     pub(crate) fn floor(&self, part: PartId, next: Cursor) -> Cursor {
-        self.held.places().floor(part).map_or(next, |floor| floor.min(next))
+        self.pending.places().floor(part).map_or(next, |floor| floor.min(next))
     }
 
     /// Puts a message into the deferred set.
-    pub(crate) fn defer(&mut self, held: Held, due: Due) {
+    pub(crate) fn defer(&mut self, pending: PendingMessage, due: Due) {
         self.next_due = self.next_due.min(due.moment());
-        self.held.add_deferred(held, due);
+        self.pending.add_deferred(pending, due);
     }
 
     /// Forgets messages that are ready again or deferred. The copies are not told. Returns them.
-    pub(crate) fn drop_waiting(&mut self, is_dropped: impl Fn(&Held) -> bool) -> Vec<Held> {
-        let dropped = self.held.take_waiting(is_dropped);
+    pub(crate) fn drop_waiting(
+        &mut self,
+        is_dropped: impl Fn(&PendingMessage) -> bool,
+    ) -> Vec<PendingMessage> {
+        let dropped = self.pending.take_waiting(is_dropped);
         self.is_dirty |= !dropped.is_empty();
         dropped
     }
@@ -184,13 +187,13 @@ impl Channel {
         id: u64,
         now: Now,
     ) -> Result<(), Unanswered> {
-        let held = self.held.take(id, consumer)?;
-        self.held.news.finish_one(&held);
-        self.consumers.finished(consumer, self.held.in_flight());
+        let pending = self.pending.take(id, consumer)?;
+        self.pending.news.finish_one(&pending);
+        self.consumers.finished(consumer, self.pending.in_flight());
         self.counters.finishes += 1;
         self.is_dirty = true;
         if let Some(latency) = &mut self.latency {
-            latency.record(now.wall - held.timestamp, now.mono);
+            latency.record(now.wall - pending.timestamp, now.mono);
         }
         Ok(())
     }
@@ -205,12 +208,12 @@ impl Channel {
         wakes: &mut Wakes,
     ) -> Result<(), Unanswered> {
         if delay.is_zero() {
-            self.held.give_back(id, consumer)?;
+            self.pending.give_back(id, consumer)?;
         } else {
-            let held = self.held.take(id, consumer)?;
-            self.defer(order::requeued(held), now.after(delay));
+            let pending = self.pending.take(id, consumer)?;
+            self.defer(order::requeued(pending), now.after(delay));
         }
-        self.consumers.requeued(consumer, self.held.in_flight());
+        self.consumers.requeued(consumer, self.pending.in_flight());
         self.counters.requeues += 1;
         self.is_dirty = true;
         if delay.is_zero() {
@@ -228,7 +231,7 @@ impl Channel {
         now: Now,
         timeouts: (Option<Duration>, Duration),
     ) -> Result<(), Unanswered> {
-        let entry = self.held.owned(id, consumer)?;
+        let entry = self.pending.owned(id, consumer)?;
         let deadline = self.consumers.touch(entry, now, timeouts).ok_or(Unanswered::NotInFlight)?;
         self.next_due = self.next_due.min(deadline);
         Ok(())
@@ -239,10 +242,10 @@ impl Channel {
         if self.next_due > now.mono {
             return;
         }
-        let (timed_out, next_due) = self.consumers.expire(&mut self.held, now, wakes);
+        let (timed_out, next_due) = self.consumers.expire(&mut self.pending, now, wakes);
         self.counters.timeouts += timed_out;
-        let ready = timed_out + self.held.end_delays(now.mono);
-        self.next_due = self.held.next_due().map_or(next_due, |due| due.min(next_due));
+        let ready = timed_out + self.pending.end_delays(now.mono);
+        self.next_due = self.pending.next_due().map_or(next_due, |due| due.min(next_due));
         if ready > 0 {
             self.is_dirty = true;
             self.wake_for(ready, wakes);
@@ -298,7 +301,7 @@ impl Channel {
     ///
     /// nsqd lets them time out, which only delays them.
     pub(crate) fn remove_consumer(&mut self, id: ConsumerId, wakes: &mut Wakes) -> bool {
-        let Some(returned) = self.consumers.remove(id, &mut self.held) else { return false };
+        let Some(returned) = self.consumers.remove(id, &mut self.pending) else { return false };
         self.is_dirty |= returned > 0;
         self.wake_for(returned, wakes);
         true
@@ -309,15 +312,15 @@ impl Channel {
         for part in self.readings.parts() {
             self.readings.change(part, |reading| {
                 reading.skip_all();
-                self.held.news.finish(part, 0, reading.end.seq);
+                self.pending.news.finish(part, 0, reading.end.seq);
             });
         }
-        self.clear_held(wakes);
+        self.clear_pending(wakes);
     }
 
     /// Forgets all messages that it holds. Consumers have room again.
-    pub(crate) fn clear_held(&mut self, wakes: &mut Wakes) {
-        self.held.clear();
+    pub(crate) fn clear_pending(&mut self, wakes: &mut Wakes) {
+        self.pending.clear();
         self.dying.clear();
         self.next_due = Moment::MAX;
         self.is_dirty = true;
@@ -326,8 +329,8 @@ impl Channel {
 
     /// Moves the ends of all delays after a step of the wall clock.
     pub(crate) fn clock_was_set(&mut self, now: Now) {
-        self.held.clock_was_set(now);
-        if let Some(due) = self.held.next_due() {
+        self.pending.clock_was_set(now);
+        if let Some(due) = self.pending.next_due() {
             self.write_whole();
             self.next_due = self.next_due.min(due);
         }
@@ -340,8 +343,8 @@ impl Channel {
             name: name.clone(),
             depth: self.depth(),
             backend_depth: self.depth().saturating_sub(memory_max),
-            in_flight_count: self.held.in_flight().len() as u64,
-            deferred_count: self.held.deferred_len() as u64,
+            in_flight_count: self.pending.in_flight().len() as u64,
+            deferred_count: self.pending.deferred_len() as u64,
             message_count: self.counters.messages,
             requeue_count: self.counters.requeues,
             timeout_count: self.counters.timeouts,
@@ -357,18 +360,19 @@ impl Channel {
     /// The figures of a [`Gauge`] that the channel has alone.
     pub(crate) fn gauge(&self) -> Gauge {
         let copied = self.readings.iter().filter(|(part, _)| part.has_copies());
-        let copied = copied.map(|(part, reading)| reading.depth() + self.held.places().len(part));
+        let copied =
+            copied.map(|(part, reading)| reading.depth() + self.pending.places().len(part));
         Gauge {
             waiting: self.depth(),
-            in_flight: self.held.in_flight().len() as u64,
-            deferred: self.held.deferred_len() as u64,
+            in_flight: self.pending.in_flight().len() as u64,
+            deferred: self.pending.deferred_len() as u64,
             without_copies: self.unfinished().saturating_sub(copied.sum()),
             consumers: self.consumers.len() as u64,
             received: self.counters.messages,
             finished: self.counters.finishes,
             overflowed: self.counters.dropped.overflow,
-            failing: self.held.failing(),
-            behind: self.held.behind_len() as u64,
+            failing: self.pending.failing(),
+            behind: self.pending.behind_len() as u64,
             is_paused: self.is_paused,
             ..Gauge::default()
         }
@@ -381,9 +385,12 @@ impl Channel {
             let log = &mut parts.get_mut(id)?.log;
             self.readings.change(id, |it| first_at(log, it.next, &mut it.oldest))?
         });
-        let again =
-            self.held.first_ready().into_iter().chain(self.held.lines().and_then(Lines::oldest));
-        let again = again.map(|held| (held.id, held.timestamp));
+        let again = self
+            .pending
+            .first_ready()
+            .into_iter()
+            .chain(self.pending.lines().and_then(Lines::oldest));
+        let again = again.map(|pending| (pending.id, pending.timestamp));
         new.into_iter().chain(again).min_by_key(|(_, published)| *published)
     }
 
@@ -395,12 +402,14 @@ impl Channel {
     /// Checks that each message is in exactly one place. Debug builds do that at each checkpoint.
     fn assert_one_place(&self) {
         let with_consumers: u64 = self.consumers.stats().map(|(_, it)| it.in_flight_count).sum();
-        let in_flight = self.held.in_flight().len() as u64;
+        let in_flight = self.pending.in_flight().len() as u64;
         assert_eq!(with_consumers + self.dying.len() as u64, in_flight, "each has one owner");
-        let records = BTreeSet::from_iter(self.held.iter().map(|(_, it)| (it.part, it.cursor.seq)));
-        assert_eq!(records.len(), self.held.len(), "no record is held twice");
-        if let Some(lines) = self.held.lines() {
-            let turns = self.held.iter().filter(|(_, it)| it.turn == crate::in_flight::Turn::Has);
+        let records =
+            BTreeSet::from_iter(self.pending.iter().map(|(_, it)| (it.part, it.cursor.seq)));
+        assert_eq!(records.len(), self.pending.len(), "no record is held twice");
+        if let Some(lines) = self.pending.lines() {
+            let turns =
+                self.pending.iter().filter(|(_, it)| it.turn == crate::in_flight::Turn::Has);
             let mut keys = BTreeMap::<u32, u32>::new();
             turns.for_each(|(_, it)| *keys.entry(lines.line_of(it.key)).or_default() += 1);
             assert!(keys.iter().all(|(key, turns)| lines.turns(*key) == *turns), "turns add up");

@@ -9,7 +9,7 @@ use grapevine_storage::{Cursor, Disk, Frame, PartId, SavedMessage, SavedPart, Sa
 use crate::Channel;
 use crate::clock::{Due, Now};
 use crate::copied::Role;
-use crate::in_flight::{Held, Turn};
+use crate::in_flight::{PendingMessage, Turn};
 use crate::part::Part;
 use crate::topic::Topic;
 
@@ -63,7 +63,7 @@ impl<D: Disk> Topic<D> {
         if own.backlog() == 0 {
             return None;
         }
-        let until = own.deferred.first().map_or(own.log.end(), |publish| publish.held.cursor);
+        let until = own.deferred.first().map_or(own.log.end(), |publish| publish.pending.cursor);
         let mut segments = own.log.segments().into_iter();
         let next = segments.rfind(|it| it.first <= until && it.first < it.end)?;
         (own.released < next.first).then_some(own.released..next.first)
@@ -170,13 +170,13 @@ impl<D: Disk> Part<D> {
     }
 }
 
-pub(crate) fn remembered(due: Option<Due>, held: &Held, now: Now) -> SavedMessage {
+pub(crate) fn remembered(due: Option<Due>, pending: &PendingMessage, now: Now) -> SavedMessage {
     // Such a message has its key's turn and only waits for its part. Saved with a delay, it would
     // come back as a deferred publish, which later messages pass.
-    let due = due.filter(|_| held.turn != Turn::Has || held.attempts > 0);
+    let due = due.filter(|_| pending.turn != Turn::Has || pending.attempts > 0);
     let (timestamp, deliver_at) =
-        due.map_or((held.timestamp, 0), |due| due.stored(held.timestamp, now));
-    let Held { part, cursor, id, attempts, .. } = *held;
+        due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));
+    let PendingMessage { part, cursor, id, attempts, .. } = *pending;
     SavedMessage { part, cursor, id, attempts, timestamp, deliver_at }
 }
 
@@ -244,9 +244,9 @@ impl Changes {
     }
 
     /// Records that a message leaves its place or changes, if the journal has it.
-    pub(crate) fn leave(&mut self, held: &mut Held) {
-        if std::mem::take(&mut held.is_saved) && self.is_noting {
-            self.left.push((held.part, held.cursor.seq));
+    pub(crate) fn leave(&mut self, pending: &mut PendingMessage) {
+        if std::mem::take(&mut pending.is_saved) && self.is_noting {
+            self.left.push((pending.part, pending.cursor.seq));
         }
     }
 

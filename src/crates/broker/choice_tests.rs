@@ -130,19 +130,19 @@ fn a_message_requeued_is_offered_near_first_and_counted_again() {
 fn taker_after(happen: fn(&mut Topic<MemoryDisk>, u64, &mut Wakes), after: Duration) -> ConsumerId {
     let mut topic = topic_named("t", &MemoryDisk::default(), 100);
     channel(&mut topic, "c");
-    let mut held = 0;
+    let mut pending = 0;
     let mut wakes = Wakes::default();
     for (id, locality) in [(FAR, Locality::Global), (NEAR, Locality::Zone)] {
         subscribe(&mut topic, Wanted::at(id, locality)).expect("subscribes");
         topic.set_ready("c", id, 2);
         if id == FAR {
             publish(&mut topic, &IdSource::new(1, 0), &["a"], 0);
-            let mut deliver = |message: Delivery<'_>| held = message.id;
+            let mut deliver = |message: Delivery<'_>| pending = message.id;
             topic.pull("c", FAR, LIMITS, NOW, &mut wakes, &mut deliver).expect("reads");
         }
         assert!(topic.park("c", id, NOW, &mut wakes));
     }
-    happen(&mut topic, held, &mut wakes);
+    happen(&mut topic, pending, &mut wakes);
     let now = later(NOW, after);
     // The far one is at work at this moment, and asks first.
     for id in [FAR, NEAR] {

@@ -9,8 +9,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::clock::Now;
-use crate::holdings::Holdings;
 use crate::in_flight::{InFlight, InFlightEntry};
+use crate::pending_messages::PendingMessages;
 use crate::steps::step;
 use crate::{ConsumerStats, Wakes};
 
@@ -34,10 +34,11 @@ impl Consumers {
     }
 
     /// Removes a consumer, whose messages are ready again. Returns how many others to wake.
-    pub(crate) fn remove(&mut self, id: ConsumerId, held: &mut Holdings) -> Option<u64> {
+    pub(crate) fn remove(&mut self, id: ConsumerId, pending: &mut PendingMessages) -> Option<u64> {
         let mut consumer = self.consumers.remove(&id)?;
         self.listeners.remove(&id);
-        let returned = consumer.held_ids().filter(|&it| held.give_back(it, id).is_ok()).count();
+        let returned =
+            consumer.pending_ids().filter(|&it| pending.give_back(it, id).is_ok()).count();
         debug_assert_eq!(returned as u64, consumer.in_flight, "each message has a deadline");
         self.deadlines.forget(&mut consumer);
         // It may have been woken for a message that another must take.
@@ -223,7 +224,7 @@ impl Consumers {
         now: Now,
         (timeout, timeout_max): (Option<Duration>, Duration),
     ) -> Option<Moment> {
-        let (owner, id) = (self.consumers.get_mut(&entry.consumer)?, entry.held.id);
+        let (owner, id) = (self.consumers.get_mut(&entry.consumer)?, entry.pending.id);
         // Frequent TOUCHes must not pile up.
         owner.touched.remove(&(entry.deadline, id));
         let timeout = timeout.unwrap_or(owner.msg_timeout);
@@ -236,13 +237,13 @@ impl Consumers {
     /// Makes ready the messages that timed out. Returns their number, and the next deadline.
     pub(crate) fn expire(
         &mut self,
-        held: &mut Holdings,
+        pending: &mut PendingMessages,
         now: Now,
         wakes: &mut Wakes,
     ) -> (u64, Moment) {
         let mut ready = 0;
         while let Some(id) = self.deadlines.take_due(now.mono) {
-            ready += self.expire_consumer(id, held, now, wakes);
+            ready += self.expire_consumer(id, pending, now, wakes);
         }
         (ready, self.deadlines.0.first().map_or(Moment::MAX, |(due, _)| *due))
     }
@@ -251,7 +252,7 @@ impl Consumers {
     fn expire_consumer(
         &mut self,
         id: ConsumerId,
-        held: &mut Holdings,
+        pending: &mut PendingMessages,
         now: Now,
         wakes: &mut Wakes,
     ) -> u64 {
@@ -259,7 +260,7 @@ impl Consumers {
         self.deadlines.forget(consumer);
         let mut ready = 0;
         while let Some((deadline, message)) = consumer.next_due(now.mono) {
-            if held.time_out(message, id, deadline) {
+            if pending.time_out(message, id, deadline) {
                 consumer.in_flight -= 1;
                 ready += 1;
             }
@@ -273,7 +274,7 @@ impl Consumers {
                 Standing::Waiting { .. } | Standing::Woken { .. } => {}
             }
         }
-        if let Some(deadline) = consumer.earliest_deadline(held.in_flight()) {
+        if let Some(deadline) = consumer.earliest_deadline(pending.in_flight()) {
             self.deadlines.note(consumer, deadline);
         }
         ready
@@ -428,7 +429,7 @@ impl Consumer {
     }
 
     /// Takes out the ids it may hold, in the order of delivery. Some were answered long ago.
-    fn held_ids(&mut self) -> impl Iterator<Item = u64> {
+    fn pending_ids(&mut self) -> impl Iterator<Item = u64> {
         let touched = std::mem::take(&mut self.touched).into_iter().map(|due| due.1);
         std::mem::take(&mut self.deadlines).into_iter().map(|due| due.1).chain(touched)
     }

@@ -14,7 +14,7 @@ use grapevine_storage::{
 use crate::clock::Now;
 use crate::copied::{Copied, Role};
 use crate::handover::Handover;
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
 use crate::part::{DeferredPublish, Part};
 use crate::reading::Reading;
 use crate::topic::{PublishError, Wakes};
@@ -206,7 +206,8 @@ impl<D: Disk> Topic<D> {
     pub fn unfinished_in(&self, name: PartName) -> u64 {
         let Some(id) = self.parts.id_of(name) else { return 0 };
         let of_channels = self.channels.values().map(|channel| {
-            channel.readings().get(id).map_or(0, Reading::depth) + channel.held().places().len(id)
+            channel.readings().get(id).map_or(0, Reading::depth)
+                + channel.pending().places().len(id)
         });
         of_channels.max().unwrap_or(0) + self.parts.get(id).map_or(0, Part::backlog)
     }
@@ -428,14 +429,18 @@ impl News {
 
     /// Notes that a message is finished in its place.
     #[inline] // for each FIN
-    pub(crate) fn finish_one(&mut self, held: &Held) {
-        self.finish(held.part, held.cursor.seq, held.cursor.seq + 1);
+    pub(crate) fn finish_one(&mut self, pending: &PendingMessage) {
+        self.finish(pending.part, pending.cursor.seq, pending.cursor.seq + 1);
     }
 
     /// Notes the attempts of a message. `due`: the end of its delay, or 0.
-    pub(crate) fn tried(&mut self, held: &Held, due: i64) {
-        if held.part.has_copies() && held.attempts > 0 {
-            self.tried.push((held.part, held.cursor.seq, Attempt { attempts: held.attempts, due }));
+    pub(crate) fn tried(&mut self, pending: &PendingMessage, due: i64) {
+        if pending.part.has_copies() && pending.attempts > 0 {
+            self.tried.push((
+                pending.part,
+                pending.cursor.seq,
+                Attempt { attempts: pending.attempts, due },
+            ));
         }
     }
 }

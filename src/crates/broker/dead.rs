@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Cursor, Disk, PartId, Record};
 
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
 use crate::topic::Topic;
 use crate::{ConsumerId, Wakes};
 
@@ -89,14 +89,15 @@ impl<D: Disk> Topic<D> {
         let (mut letters, mut bytes) = (Vec::new(), 0);
         self.drop_letters_of_ephemeral_channels();
         for (name, channel) in &mut self.channels {
-            for held in Vec::from_iter(channel.dying().take(LETTERS_MAX).cloned()) {
+            for pending in Vec::from_iter(channel.dying().take(LETTERS_MAX).cloned()) {
                 if letters.len() == LETTERS_MAX || bytes > LETTER_BYTES_MAX {
                     return Ok(letters);
                 }
-                let Held { id, attempts, timestamp, .. } = held;
+                let PendingMessage { id, attempts, timestamp, .. } = pending;
                 let mut body = None;
-                self.parts
-                    .keyed_body_of(&held, &mut |found, key| body = Some((found.to_vec(), key)))?;
+                self.parts.keyed_body_of(&pending, &mut |found, key| {
+                    body = Some((found.to_vec(), key))
+                })?;
                 let is_given_up = channel.rules().max_attempts.is_none_or(|max| attempts < max);
                 match body {
                     Some((body, key)) => {
@@ -112,7 +113,7 @@ impl<D: Disk> Topic<D> {
                             is_given_up,
                         });
                     }
-                    None if self.parts.may_repair(&held) => {}
+                    None if self.parts.may_repair(&pending) => {}
                     // The record is damaged, so the message could not be delivered either.
                     None => {
                         channel.bury(id);
@@ -128,7 +129,7 @@ impl<D: Disk> Topic<D> {
     fn drop_letters_of_ephemeral_channels(&mut self) {
         for (name, channel) in self.channels.iter_mut().filter(|(name, _)| name.is_ephemeral()) {
             loop {
-                let ids = Vec::from_iter(channel.dying().map(|held| held.id));
+                let ids = Vec::from_iter(channel.dying().map(|pending| pending.id));
                 if ids.is_empty() {
                     break;
                 }

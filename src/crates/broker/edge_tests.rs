@@ -336,9 +336,9 @@ fn ids_of_messages_that_were_moved_are_known_although_the_log_is_lost() {
     let checkpoint = topic.checkpoint(NOW, true);
 
     let recovered = recover(&MemoryDisk::default(), Some(&side_disk), &checkpoint);
-    assert_eq!(recovered.highest_held_id(), late);
+    assert_eq!(recovered.highest_pending_id(), late);
     let ids = IdSource::new(1, 0);
-    ids.raise(recovered.highest_held_id());
+    ids.raise(recovered.highest_pending_id());
     assert!(ids.reserve(1, 0) > late, "also if the clock shows an earlier time");
 }
 

@@ -23,7 +23,7 @@ pub enum Unanswered {
 
 /// An unfinished message: its place in a log, and its number of deliveries.
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
+pub(crate) struct PendingMessage {
     /// The part that has its record.
     pub(crate) part: PartId,
     /// Its place there.
@@ -57,7 +57,7 @@ pub(crate) enum Turn {
     Fresh,
 }
 
-impl Held {
+impl PendingMessage {
     /// A message that no consumer has had.
     #[inline] // for each delivery
     pub(crate) fn new(part: PartId, record: &Record<'_>) -> Self {
@@ -102,7 +102,7 @@ impl Held {
 /// One message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct InFlightEntry {
-    pub(crate) held: Held,
+    pub(crate) pending: PendingMessage,
     pub(crate) consumer: ConsumerId,
     pub(crate) delivered_at: Moment,
     pub(crate) deadline: Moment,
@@ -122,7 +122,7 @@ impl InFlight {
     }
 
     pub(crate) fn insert(&mut self, entry: InFlightEntry) {
-        let before = self.entries.insert(entry.held.id, entry);
+        let before = self.entries.insert(entry.pending.id, entry);
         debug_assert!(before.is_none(), "a message was in flight twice");
     }
 
@@ -176,17 +176,17 @@ impl InFlight {
     /// Every entry, ordered by id, so that nothing depends on the hash.
     pub(crate) fn sorted(&self) -> Vec<&InFlightEntry> {
         let mut all: Vec<_> = self.entries.values().collect();
-        all.sort_unstable_by_key(|entry| entry.held.id);
+        all.sort_unstable_by_key(|entry| entry.pending.id);
         all
     }
 
     /// Applies `change` to every message.
-    pub(crate) fn for_each_held(&mut self, mut change: impl FnMut(&mut Held)) {
-        self.entries.values_mut().for_each(|entry| change(&mut entry.held));
+    pub(crate) fn for_each_pending(&mut self, mut change: impl FnMut(&mut PendingMessage)) {
+        self.entries.values_mut().for_each(|entry| change(&mut entry.pending));
     }
 
-    pub(crate) fn held_mut(&mut self, id: u64) -> Option<&mut Held> {
-        self.entries.get_mut(&id).map(|entry| &mut entry.held)
+    pub(crate) fn pending_mut(&mut self, id: u64) -> Option<&mut PendingMessage> {
+        self.entries.get_mut(&id).map(|entry| &mut entry.pending)
     }
 
     pub(crate) fn clear(&mut self) {

@@ -1,7 +1,8 @@
 //! The messages of a channel with `in_order`, by key.
 //!
 //! One message of a key *has the turn*: it is in flight, or will be again. The others stand in the
-//! key's line, by id. [`Holdings`](crate::holdings::Holdings) moves messages in and out.
+//! key's line, by id. [`PendingMessages`](crate::pending_messages::PendingMessages) moves messages
+//! in and out.
 //!
 //! A message from before a change of the policy `key` may belong to any key. While there is one,
 //! all messages share one line.
@@ -13,7 +14,7 @@ use grapevine_storage::PartId;
 use rustc_hash::FxHashMap;
 
 use crate::bounds::Waiting;
-use crate::in_flight::{Held, Turn};
+use crate::in_flight::{PendingMessage, Turn};
 
 /// The key of a message from the journal, until its record is read.
 pub(crate) const UNKNOWN_KEY: u32 = 0;
@@ -51,7 +52,7 @@ struct Line {
     holder: (u64, u16),
     /// Whether `free` has the key.
     is_listed: bool,
-    waiting: VecDeque<Held>,
+    waiting: VecDeque<PendingMessage>,
 }
 
 impl Line {
@@ -134,9 +135,9 @@ impl Lines {
         let merged = self.by_key.remove(&NO_KEY).unwrap_or_default();
         self.merged_until = None;
         self.free.clear();
-        for held in merged.waiting {
-            self.forget(&held);
-            self.push(held);
+        for pending in merged.waiting {
+            self.forget(&pending);
+            self.push(pending);
         }
     }
 
@@ -151,9 +152,9 @@ impl Lines {
     }
 
     #[inline(never)] // channels without the policy pay for code in their way
-    pub(crate) fn begin_turn(&mut self, held: &Held) {
-        let line = self.by_key.entry(self.line_of(held.key)).or_default();
-        (line.turns, line.holder) = (line.turns + 1, (held.id, held.attempts));
+    pub(crate) fn begin_turn(&mut self, pending: &PendingMessage) {
+        let line = self.by_key.entry(self.line_of(pending.key)).or_default();
+        (line.turns, line.holder) = (line.turns + 1, (pending.id, pending.attempts));
         self.turns += 1;
     }
 
@@ -182,14 +183,14 @@ impl Lines {
     }
 
     /// Puts a message into the line of its key.
-    pub(crate) fn push(&mut self, held: Held) {
-        (self.len, self.fresh) = (self.len + 1, self.fresh.and(held.counted()));
-        self.passed += usize::from(matches!(held.turn, Turn::Passed | Turn::Fresh));
-        let key = self.line_of(held.key);
+    pub(crate) fn push(&mut self, pending: PendingMessage) {
+        (self.len, self.fresh) = (self.len + 1, self.fresh.and(pending.counted()));
+        self.passed += usize::from(matches!(pending.turn, Turn::Passed | Turn::Fresh));
+        let key = self.line_of(pending.key);
         let line = self.by_key.entry(key).or_default();
-        match line.waiting.back().is_none_or(|last| last.id < held.id) {
-            true => line.waiting.push_back(held),
-            false => line.waiting.insert(line.place_of(held.id, held.part), held),
+        match line.waiting.back().is_none_or(|last| last.id < pending.id) {
+            true => line.waiting.push_back(pending),
+            false => line.waiting.insert(line.place_of(pending.id, pending.part), pending),
         }
         if line.gets_free(key) {
             self.free.push_back(key);
@@ -199,22 +200,25 @@ impl Lines {
     /// Takes the first message of a free key. `is_due` may leave it for [`look_again`].
     ///
     /// [`look_again`]: Self::look_again
-    pub(crate) fn take_free(&mut self, mut is_due: impl FnMut(&Held) -> bool) -> Option<Held> {
+    pub(crate) fn take_free(
+        &mut self,
+        mut is_due: impl FnMut(&PendingMessage) -> bool,
+    ) -> Option<PendingMessage> {
         self.split_if_due();
         while let Some(key) = self.free.pop_front() {
             let Some(line) = self.by_key.get_mut(&key) else { continue };
             line.is_listed = false;
             if line.turns == 0
-                && let Some(mut held) = line.waiting.pop_front_if(|first| is_due(first))
+                && let Some(mut pending) = line.waiting.pop_front_if(|first| is_due(first))
             {
                 if line.waiting.capacity() > 4 * line.waiting.len() + 16 {
                     line.waiting.shrink_to(2 * line.waiting.len());
                 }
-                (line.turns, line.holder) = (1, (held.id, held.attempts));
+                (line.turns, line.holder) = (1, (pending.id, pending.attempts));
                 self.turns += 1;
-                self.forget(&held);
-                held.turn = Turn::Has;
-                return Some(held);
+                self.forget(&pending);
+                pending.turn = Turn::Has;
+                return Some(pending);
             }
         }
         None
@@ -224,23 +228,26 @@ impl Lines {
     pub(crate) fn take_first(
         &mut self,
         key: u32,
-        is_taken: impl Fn(&Held) -> bool,
-    ) -> Option<Held> {
-        let held = self.change(key, |line| line.waiting.pop_front_if(|it| is_taken(it)))??;
-        self.forget(&held);
-        Some(held)
+        is_taken: impl Fn(&PendingMessage) -> bool,
+    ) -> Option<PendingMessage> {
+        let pending = self.change(key, |line| line.waiting.pop_front_if(|it| is_taken(it)))??;
+        self.forget(&pending);
+        Some(pending)
     }
 
     /// Takes one message out of its line.
-    pub(crate) fn take(&mut self, key: u32, id: u64, part: PartId) -> Option<Held> {
+    pub(crate) fn take(&mut self, key: u32, id: u64, part: PartId) -> Option<PendingMessage> {
         self.get_mut(key, id, part)?;
-        let held = self.change(key, |line| line.waiting.remove(line.place_of(id, part)))??;
-        self.forget(&held);
-        Some(held)
+        let pending = self.change(key, |line| line.waiting.remove(line.place_of(id, part)))??;
+        self.forget(&pending);
+        Some(pending)
     }
 
     /// Takes out the messages that `is_taken` selects.
-    pub(crate) fn take_all(&mut self, is_taken: impl Fn(&Held) -> bool) -> Vec<Held> {
+    pub(crate) fn take_all(
+        &mut self,
+        is_taken: impl Fn(&PendingMessage) -> bool,
+    ) -> Vec<PendingMessage> {
         let mut taken = Vec::new();
         for key in self.keys() {
             self.change(key, |line| {
@@ -252,16 +259,21 @@ impl Lines {
                 }
             });
         }
-        taken.iter().for_each(|held| self.forget(held));
+        taken.iter().for_each(|pending| self.forget(pending));
         taken
     }
 
-    fn forget(&mut self, held: &Held) {
-        (self.len, self.fresh) = (self.len - 1, self.fresh.without(held.counted()));
-        self.passed -= usize::from(matches!(held.turn, Turn::Passed | Turn::Fresh));
+    fn forget(&mut self, pending: &PendingMessage) {
+        (self.len, self.fresh) = (self.len - 1, self.fresh.without(pending.counted()));
+        self.passed -= usize::from(matches!(pending.turn, Turn::Passed | Turn::Fresh));
     }
 
-    pub(crate) fn get_mut(&mut self, key: u32, id: u64, part: PartId) -> Option<&mut Held> {
+    pub(crate) fn get_mut(
+        &mut self,
+        key: u32,
+        id: u64,
+        part: PartId,
+    ) -> Option<&mut PendingMessage> {
         let line = self.by_key.get_mut(&self.line_of(key))?;
         let place = line.place_of(id, part);
         line.waiting.get_mut(place).filter(|it| (it.id, it.part) == (id, part))
@@ -276,16 +288,16 @@ impl Lines {
     }
 
     /// All messages in lines.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Held> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &PendingMessage> {
         self.keys().into_iter().flat_map(|key| &self.by_key[&key].waiting)
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Held> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut PendingMessage> {
         self.by_key.values_mut().flat_map(|line| &mut line.waiting)
     }
 
     /// The message that was published first.
-    pub(crate) fn oldest(&self) -> Option<&Held> {
+    pub(crate) fn oldest(&self) -> Option<&PendingMessage> {
         self.by_key
             .values()
             .filter_map(|line| line.waiting.front())
@@ -294,7 +306,7 @@ impl Lines {
 
     /// Lines behind a message with the turn: its id and attempts, the length, and the first that
     /// waits. Those behind a second attempt come first, then the longest.
-    pub(crate) fn longest(&self, count: usize) -> Vec<((u64, u16), usize, &Held)> {
+    pub(crate) fn longest(&self, count: usize) -> Vec<((u64, u16), usize, &PendingMessage)> {
         let busy = self.by_key.values().filter(|line| line.turns > 0);
         let mut all = Vec::from_iter(
             busy.filter_map(|it| Some((it.holder, it.waiting.len(), it.waiting.front()?))),

@@ -247,10 +247,12 @@ impl World {
             return;
         }
         let plain = |mut state: SavedChannel| {
-            for held in state.held.iter_mut().filter(|held| held.deliver_at <= self.now.wall) {
-                held.deliver_at = 0; // ready in both cases
+            for pending in
+                state.pending.iter_mut().filter(|pending| pending.deliver_at <= self.now.wall)
+            {
+                pending.deliver_at = 0; // ready in both cases
             }
-            state.held.sort_by_key(|held| held.id);
+            state.pending.sort_by_key(|pending| pending.id);
             for reading in state.readings.values_mut() {
                 reading.jumps.retain(|jump| jump.at > reading.next.seq);
             }
@@ -415,13 +417,13 @@ fn step_once(
                 world.topic.save_channel(&channel_name(channel), now, &Owner);
             }
             if let Some(owed) = world.channels.get_mut(&channel) {
-                let held: Vec<_> = owed
+                let pending: Vec<_> = owed
                     .in_flight
                     .iter()
-                    .filter(|(_, held)| held.0 == consumer)
+                    .filter(|(_, pending)| pending.0 == consumer)
                     .map(|(n, h)| (*n, h.1))
                     .collect();
-                for (number, attempts) in held {
+                for (number, attempts) in pending {
                     owed.in_flight.remove(&number);
                     owed.waiting.insert(number, (attempts, 0));
                 }

@@ -12,7 +12,7 @@ use grapevine_storage::{Batch, Cursor, Disk, Log, PartId, Ranges, Record, Segmen
 
 use crate::copied::Role;
 use crate::copies::{Copier, Stored};
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
 use crate::part::Part;
 use crate::reading::Reading;
 use crate::topic::{PublishError, Wakes};
@@ -201,7 +201,7 @@ impl<D: Disk> Topic<D> {
         let (first, mut all) = (part.log.append(&mut batch, 0, 0, 0)?, Vec::new());
         let end = part.log.end();
         part.log.read(first, end.seq, &mut |record: Record<'_>| {
-            all.push(Held::new(id, &record));
+            all.push(PendingMessage::new(id, &record));
             ControlFlow::Continue(())
         })?;
         self.pass_side(id, |name| {
@@ -226,7 +226,7 @@ impl<D: Disk> Topic<D> {
         let (with_copies, is_ordered) = (copier.is_some(), self.is_ordered());
         let has_lasting = self.channels.keys().any(|name| !name.is_ephemeral());
         let has_copies = |part: &Part<D>| has_lasting && part.role() == Some(Role::Given);
-        let (mut cargo, mut held) = (Cargo::default(), None);
+        let (mut cargo, mut pending) = (Cargo::default(), None);
         let copied = self.parts.oldest_first(|id, _| id.has_copies());
         let too_many = &copied[..copied.len().saturating_sub(PARTS_MAX)];
         let mut newer: usize = copied.iter().map(|&id| self.segments(id).len()).sum();
@@ -253,7 +253,7 @@ impl<D: Disk> Topic<D> {
             if let Some(kept) = part.retention.from {
                 old.retain(|segment| segment.end <= kept); // retention keeps the others anyway
             }
-            self.gather_from(id, (&old, is_forced), &mut held, &mut cargo)?;
+            self.gather_from(id, (&old, is_forced), &mut pending, &mut cargo)?;
         }
         Ok(cargo)
     }
@@ -263,12 +263,12 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Reads from `segments` in order, up to the first that has too many unfinished messages.
-    /// `held`: the places of all unfinished messages, once they are needed.
+    /// `pending`: the places of all unfinished messages, once they are needed.
     fn gather_from(
         &mut self,
         id: PartId,
         (segments, is_forced): (&[SegmentInfo], bool),
-        held: &mut Option<Vec<Spot>>,
+        pending: &mut Option<Vec<Spot>>,
         cargo: &mut Cargo,
     ) -> io::Result<()> {
         for (segment, movable) in segments.iter().zip(self.movable_bytes(id, segments)) {
@@ -284,8 +284,8 @@ impl<D: Disk> Topic<D> {
             if left == 0 || is_refused || is_too_many(least, segment, movable) {
                 break;
             }
-            let held = held.get_or_insert_with(|| spots(self.channels.values()));
-            let wanted = &held[held.partition_point(|spot| *spot < (id, segment.first))..];
+            let pending = pending.get_or_insert_with(|| spots(self.channels.values()));
+            let wanted = &pending[pending.partition_point(|spot| *spot < (id, segment.first))..];
             let wanted = &wanted[..wanted.partition_point(|spot| *spot < (id, segment.end))];
             if is_too_many(wanted.len() as u64, segment, movable) {
                 break;
@@ -317,8 +317,8 @@ impl<D: Disk> Topic<D> {
         let (mut movable, mut spare) = (Vec::with_capacity(segments.len()), 0);
         for segment in segments.iter().rev() {
             let most = segment.bytes / LIVE_BYTES_DIVISOR + spare;
-            let held = self.counts(id, segment).map(|(_, most)| most).max();
-            spare = most.saturating_sub(bytes_of(held.unwrap_or(0), segment));
+            let pending = self.counts(id, segment).map(|(_, most)| most).max();
+            spare = most.saturating_sub(bytes_of(pending.unwrap_or(0), segment));
             movable.push(most);
         }
         movable.reverse();
@@ -328,7 +328,7 @@ impl<D: Disk> Topic<D> {
     /// For each channel: lower and upper bound for the number of its messages in `segment`.
     fn counts(&self, id: PartId, segment: &SegmentInfo) -> impl Iterator<Item = (u64, u64)> {
         let (first, end) = (segment.first, segment.end);
-        self.channels.values().map(move |channel| channel.held().places().count(id, first, end))
+        self.channels.values().map(move |channel| channel.pending().places().count(id, first, end))
     }
 
     /// Appends records to a side part. Returns the new places of those before the first error.
@@ -354,9 +354,9 @@ impl<D: Disk> Topic<D> {
         self.pass_side(to, |name| needed.remove(name).unwrap_or_default());
     }
 
-    /// Lets all channels pass the new records of a side part. `held`: the seqs that a channel
+    /// Lets all channels pass the new records of a side part. `pending`: the seqs that a channel
     /// holds. The others are finished for it.
-    fn pass_side(&mut self, id: PartId, mut held: impl FnMut(&str) -> Vec<u64>) {
+    fn pass_side(&mut self, id: PartId, mut pending: impl FnMut(&str) -> Vec<u64>) {
         let Some(part) = self.parts.get_mut(id) else { return };
         let (age, end) = (part.age(), part.log.end());
         let from = std::mem::replace(&mut part.released, end);
@@ -365,9 +365,9 @@ impl<D: Disk> Topic<D> {
             return;
         }
         for (name, channel) in &mut self.channels {
-            let (mut held, mut first) = (held(name), from.seq);
-            held.sort_unstable();
-            for seq in held.into_iter().chain([end.seq]) {
+            let (mut pending, mut first) = (pending(name), from.seq);
+            pending.sort_unstable();
+            for seq in pending.into_iter().chain([end.seq]) {
                 channel.needs_not(id, first, seq);
                 first = seq + 1;
             }

@@ -60,7 +60,7 @@ pub(crate) fn blocked<D: Disk>(
     parts: &mut Parts<D>,
     marker: &Option<Arc<Marker>>,
 ) -> Vec<Blocked> {
-    let longest = channel.held().lines().map(|lines| lines.longest(BLOCKED_MAX));
+    let longest = channel.pending().lines().map(|lines| lines.longest(BLOCKED_MAX));
     let all = longest.into_iter().flatten().map(|((id, attempts), behind, first)| {
         let mut key = String::new();
         if let Some((marker, pointer)) =

@@ -10,7 +10,7 @@ use grapevine_storage::{Cursor, Disk, Lock, Log, PartId, PartName, Record};
 use crate::bounds::Oldest;
 use crate::clock::{Due, Now};
 use crate::copied::{Copied, Role};
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
 use crate::lines::NO_KEY;
 use crate::moving::Emptying;
 use crate::retention::Retention;
@@ -175,44 +175,44 @@ impl<D: Disk> Parts<D> {
     }
 
     /// Whether another node may repair the record of a message, if that is damaged.
-    pub(crate) fn may_repair(&self, held: &Held) -> bool {
+    pub(crate) fn may_repair(&self, pending: &PendingMessage) -> bool {
         mutant!(K09, return false);
-        self.get(held.part).is_some_and(|part| part.log.awaits_repair(held.cursor))
+        self.get(pending.part).is_some_and(|part| part.log.awaits_repair(pending.cursor))
     }
 
     /// Whether readers wait for the repair of a message's record.
-    pub(crate) fn waits_at(&self, held: &Held) -> bool {
-        self.get(held.part).is_some_and(|part| part.log.waits_at(held.cursor))
+    pub(crate) fn waits_at(&self, pending: &PendingMessage) -> bool {
+        self.get(pending.part).is_some_and(|part| part.log.waits_at(pending.cursor))
     }
 
-    /// Passes the body of a held message to `visit`. Returns `false` if its record is damaged.
+    /// Passes the body of a pending message to `visit`. Returns `false` if its record is damaged.
     pub(crate) fn body_of(
         &mut self,
-        held: &Held,
+        pending: &PendingMessage,
         visit: &mut dyn FnMut(&[u8]),
     ) -> io::Result<bool> {
-        self.keyed_body_of(held, &mut |body, _| visit(body))
+        self.keyed_body_of(pending, &mut |body, _| visit(body))
     }
 
     /// The same, with the message's key.
     pub(crate) fn keyed_body_of(
         &mut self,
-        held: &Held,
+        pending: &PendingMessage,
         visit: &mut dyn FnMut(&[u8], Option<u32>),
     ) -> io::Result<bool> {
-        if let Some(body) = &held.body {
-            visit(body, Some(held.key).filter(|key| *key > NO_KEY));
+        if let Some(body) = &pending.body {
+            visit(body, Some(pending.key).filter(|key| *key > NO_KEY));
             return Ok(true);
         }
-        let Some(part) = self.get_mut(held.part) else { return Ok(false) };
-        part.log.read_one(held.cursor, &mut |record| visit(record.body, record.marks().key))
+        let Some(part) = self.get_mut(pending.part) else { return Ok(false) };
+        part.log.read_one(pending.cursor, &mut |record| visit(record.body, record.marks().key))
     }
 }
 
 /// A deferred publish on its way to the channels.
 #[derive(Clone, Debug)]
 pub(crate) struct DeferredPublish {
-    pub(crate) held: Held,
+    pub(crate) pending: PendingMessage,
     pub(crate) due: Due,
 }
 
@@ -220,7 +220,8 @@ impl DeferredPublish {
     /// `None`: the record is not deferred.
     pub(crate) fn of(part: PartId, record: &Record<'_>, now: Now) -> Option<Self> {
         let due = || now.due(record.deliver_at, record.timestamp);
-        (record.deliver_at != 0).then(|| Self { held: Held::new(part, record), due: due() })
+        (record.deliver_at != 0)
+            .then(|| Self { pending: PendingMessage::new(part, record), due: due() })
     }
 
     /// All from `first` to the end of a log.

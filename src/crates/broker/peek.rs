@@ -8,8 +8,8 @@ use grapevine_storage::{Disk, Log, Record};
 use crate::ConsumerId;
 use crate::checkpoint::Slot;
 use crate::clock::Now;
-use crate::holdings::Holdings;
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
+use crate::pending_messages::PendingMessages;
 use crate::reading::Reading;
 use crate::topic::Topic;
 
@@ -96,12 +96,12 @@ impl<D: Disk> Topic<D> {
             return Ok(None);
         };
         let (mut all, mut bytes_left) = (Vec::new(), READ_BYTES_MAX);
-        for (held, seen) in held_in(channel.held(), state, now) {
+        for (pending, seen) in pending_in(channel.pending(), state, now) {
             if all.len() >= limits.messages_max || bytes_left == 0 {
                 break;
             }
             // A damaged record cannot be delivered, so it is not shown.
-            self.parts.body_of(held, &mut |body| match wants(held.id, body) {
+            self.parts.body_of(pending, &mut |body| match wants(pending.id, body) {
                 true => all.push(seen.clone().with_body(body, limits)),
                 false => bytes_left = bytes_left.saturating_sub(body.len() + HELD_BYTES),
             })?;
@@ -148,7 +148,7 @@ impl<D: Disk> Topic<D> {
             let Some(part) = self.parts.get_mut(id) else { continue };
             let first = match state {
                 MessageState::Waiting => Some(part.released),
-                MessageState::Deferred => part.deferred.first().map(|it| it.held.cursor),
+                MessageState::Deferred => part.deferred.first().map(|it| it.pending.cursor),
                 MessageState::InFlight => None,
             };
             let Some(first) = first else { continue };
@@ -229,15 +229,19 @@ impl Seen {
 }
 
 /// The messages that the channel holds in `state`, without their bodies.
-fn held_in(all: &Holdings, state: MessageState, now: Now) -> impl Iterator<Item = (&Held, Seen)> {
+fn pending_in(
+    all: &PendingMessages,
+    state: MessageState,
+    now: Now,
+) -> impl Iterator<Item = (&PendingMessage, Seen)> {
     let in_state = all.iter().filter(move |(place, _)| match place {
         Slot::Ready(_) | Slot::Behind(..) => state == MessageState::Waiting,
         Slot::InFlight(_) => state == MessageState::InFlight,
         Slot::Deferred(..) => state == MessageState::Deferred,
     });
-    in_state.map(move |(place, held)| {
-        let mut seen = Seen::of(held.id, held.timestamp);
-        seen.attempts = held.attempts;
+    in_state.map(move |(place, pending)| {
+        let mut seen = Seen::of(pending.id, pending.timestamp);
+        seen.attempts = pending.attempts;
         match place {
             Slot::Ready(_) | Slot::Behind(..) => {}
             Slot::Deferred(due, ..) => seen.due = now.wall_of(due),
@@ -247,7 +251,7 @@ fn held_in(all: &Holdings, state: MessageState, now: Now) -> impl Iterator<Item 
                 seen.consumer = entry.map(|entry| entry.consumer);
             }
         }
-        (held, seen)
+        (pending, seen)
     })
 }
 

@@ -13,7 +13,7 @@ use grapevine_storage::{
 
 use crate::Channel;
 use crate::clock::Now;
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
 use crate::part::DeferredPublish;
 use crate::topic::{Settings, Topic};
 
@@ -61,7 +61,8 @@ impl<D: Disk> Topic<D> {
         let mut deferred =
             DeferredPublish::all_in(PartId::OWN, &mut own.log, from..skipped.start, now)?;
         deferred.extend(DeferredPublish::all_in(PartId::OWN, &mut own.log, skipped.end..end, now)?);
-        own.deferred = deferred.split_off(deferred.partition_point(|it| it.held.cursor < released));
+        own.deferred =
+            deferred.split_off(deferred.partition_point(|it| it.pending.cursor < released));
         own.released = released;
         topic.resting = found.parts;
 
@@ -84,9 +85,9 @@ impl<D: Disk> Topic<D> {
 
     /// The highest message id that a channel holds. New ids must be above it, or a consumer could
     /// finish one message by the id of another. After a power loss the log may end below it.
-    pub fn highest_held_id(&self) -> u64 {
-        let held = self.channels.values().flat_map(|channel| channel.held().iter());
-        held.map(|(_, held)| held.id).max().unwrap_or(0)
+    pub fn highest_pending_id(&self) -> u64 {
+        let pending = self.channels.values().flat_map(|channel| channel.pending().iter());
+        pending.map(|(_, pending)| pending.id).max().unwrap_or(0)
     }
 
     /// The messages from `from` on in the side log that are in no older place any more. No saved
@@ -123,9 +124,9 @@ impl<D: Disk> Topic<D> {
     /// is no channel that could hold them.
     fn bring_back_moved(&mut self) -> io::Result<()> {
         for moved in self.only_in_side(Cursor::default())? {
-            let (held, mut batch) = (Held::saved(&moved), Batch::new());
+            let (pending, mut batch) = (PendingMessage::saved(&moved), Batch::new());
             let stamp = (moved.id, moved.timestamp);
-            self.parts.keyed_body_of(&held, &mut |body, key| {
+            self.parts.keyed_body_of(&pending, &mut |body, key| {
                 batch.push_keyed(body, stamp, moved.deliver_at, key)
             })?;
             self.parts.own.log.append(&mut batch, 0, 0, 0)?;
@@ -137,14 +138,16 @@ impl<D: Disk> Topic<D> {
 /// Drops the messages that lost power has taken from the end of the own log.
 fn forget_from(state: &mut SavedChannel, end: Cursor) {
     let Some(reading) = state.readings.get_mut(&PartId::OWN) else { return };
-    for lost in state.held.extract_if(.., |held| held.part == PartId::OWN && held.cursor >= end) {
+    for lost in
+        state.pending.extract_if(.., |pending| pending.part == PartId::OWN && pending.cursor >= end)
+    {
         let is_ahead = lost.cursor >= reading.next;
         reading.deferred_ahead = reading.deferred_ahead.saturating_sub(u64::from(is_ahead));
     }
 }
 
-pub(crate) fn is_in<D: Disk>(log: &Log<D>, held: &SavedMessage) -> bool {
-    (log.start().offset..log.end().offset).contains(&held.cursor.offset)
+pub(crate) fn is_in<D: Disk>(log: &Log<D>, pending: &SavedMessage) -> bool {
+    (log.start().offset..log.end().offset).contains(&pending.cursor.offset)
 }
 
 /// Messages lost with a file.
@@ -168,39 +171,40 @@ pub fn missing<D: Disk>(
     found: &Found,
 ) -> io::Result<Vec<Missing>> {
     let states = found.channels.values().filter_map(|channel| channel.state.as_ref());
-    let known = states.filter_map(|it| Some((it.readings.get(&PartId::OWN)?, &it.held[..])));
+    let known = states.filter_map(|it| Some((it.readings.get(&PartId::OWN)?, &it.pending[..])));
     let known: Vec<_> = known.collect();
     let released = found.topic.map(|topic| topic.released).filter(|_| found.channels.is_empty());
     let firsts =
-        known.iter().map(|(it, held)| places(held, PartId::OWN).fold(it.next, Cursor::min));
+        known.iter().map(|(it, pending)| places(pending, PartId::OWN).fold(it.next, Cursor::min));
     let wanted = firsts.chain(released).min();
     let ends = known.iter().map(|(reading, _)| reading.known_end.max(reading.next));
     let end = ends.chain(released).fold(log.end(), Cursor::max);
     let mut all = Vec::new();
     for gap in log.gaps(wanted.unwrap_or(end), end)? {
-        let lacks = known.iter().map(|(reading, held)| lacks(reading, held, &gap));
+        let lacks = known.iter().map(|(reading, pending)| lacks(reading, pending, &gap));
         let backlog = released.map(|released| gap.until.saturating_sub(gap.from.max(released.seq)));
         let messages = lacks.chain(backlog).max().unwrap_or(0);
         all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
     }
-    let moved = known.iter().flat_map(|(_, held)| places(held, PartId::SIDE));
+    let moved = known.iter().flat_map(|(_, pending)| places(pending, PartId::SIDE));
     let lost = moved.filter(|&cursor| !side.is_some_and(|side| side.holds(cursor)));
     let messages = BTreeSet::from_iter(lost).len() as u64;
     all.extend((messages > 0).then(|| Missing { file: "the side log".to_owned(), messages }));
     Ok(all)
 }
 
-fn places(held: &[SavedMessage], part: PartId) -> impl Iterator<Item = Cursor> {
-    held.iter().filter(move |held| held.part == part).map(|held| held.cursor)
+fn places(pending: &[SavedMessage], part: PartId) -> impl Iterator<Item = Cursor> {
+    pending.iter().filter(move |pending| pending.part == part).map(|pending| pending.cursor)
 }
 
 /// Messages within the gap that the channel has not finished.
-fn lacks(reading: &SavedReading, held: &[SavedMessage], gap: &Gap) -> u64 {
+fn lacks(reading: &SavedReading, pending: &[SavedMessage], gap: &Gap) -> u64 {
     let next = reading.next.seq;
     let (from, until) = (gap.from.max(next), gap.until);
     let jumps = reading.jumps.iter();
     let skipped = jumps.map(|jump| jump.to.seq.min(until).saturating_sub(jump.at.max(from)));
     let ahead = until.saturating_sub(from).saturating_sub(skipped.sum());
-    let held = places(held, PartId::OWN).filter(|it| (gap.from..until.min(next)).contains(&it.seq));
-    ahead + held.count() as u64
+    let pending =
+        places(pending, PartId::OWN).filter(|it| (gap.from..until.min(next)).contains(&it.seq));
+    ahead + pending.count() as u64
 }

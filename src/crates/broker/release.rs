@@ -38,14 +38,14 @@ impl<D: Disk> Topic<D> {
             if name.is_ephemeral() || self.name.is_ephemeral() {
                 // It may have read dead letters before their release (see `watchers`).
                 from = channel.readings().get(id).map_or(from, |reading| reading.end.max(from));
-                deferred = &deferred[deferred.partition_point(|it| it.held.cursor < from)..];
+                deferred = &deferred[deferred.partition_point(|it| it.pending.cursor < from)..];
                 // With a queue of 0 only waiting consumers get messages, as in nsqd.
                 let room = self.settings.mem_queue_size.max(channel.waiting_room());
                 let mut room = room.saturating_sub(channel.depth());
                 // Deferred messages take no room in the queue.
                 deferred
                     .iter()
-                    .for_each(|it| room += u64::from(it.held.cursor.seq < from.seq + room));
+                    .for_each(|it| room += u64::from(it.pending.cursor.seq < from.seq + room));
                 kept = room.min(to.seq.saturating_sub(from.seq));
             }
             channel.receive(id, (from, to), kept, deferred, now);
@@ -65,7 +65,7 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn drop_backlog(&mut self, id: PartId, to: Cursor) {
         let Some(part) = self.parts.get_mut(id).filter(|part| part.released < to) else { return };
         let from = std::mem::replace(&mut part.released, to);
-        part.deferred.retain(|publish| publish.held.cursor >= to);
+        part.deferred.retain(|publish| publish.pending.cursor >= to);
         for channel in self.channels.values_mut() {
             // An ephemeral channel may have read dead letters before their release.
             let next = channel.readings().get(id).map_or(from, |reading| reading.next.max(from));

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, Log, PartId, PartName, Ranges, Span};
 
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
 use crate::part::DeferredPublish;
 use crate::{Now, Topic, Wakes};
 
@@ -46,15 +46,15 @@ impl<D: Disk> Topic<D> {
         span.visit(bytes, &mut |record| {
             if repaired.iter().any(|it| (it.first..it.end).contains(&record.cursor)) {
                 let due = now.due(record.deliver_at, record.timestamp);
-                let held = Held::new(id, &record);
-                messages.push((DeferredPublish { held, due }, record.deliver_at != 0));
+                let pending = PendingMessage::new(id, &record);
+                messages.push((DeferredPublish { pending, due }, record.deliver_at != 0));
             }
             ControlFlow::Continue(())
         });
-        let unreleased = messages.iter().filter(|(it, _)| it.held.cursor >= part.released);
+        let unreleased = messages.iter().filter(|(it, _)| it.pending.cursor >= part.released);
         for (publish, _) in unreleased.filter(|(_, is_deferred)| *is_deferred) {
             let found =
-                part.deferred.binary_search_by_key(&publish.held.cursor, |it| it.held.cursor);
+                part.deferred.binary_search_by_key(&publish.pending.cursor, |it| it.pending.cursor);
             if let Err(at) = found {
                 part.deferred.insert(at, publish.clone());
             }

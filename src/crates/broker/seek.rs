@@ -14,7 +14,7 @@ use grapevine_storage::{Cursor, Disk, PartId, Ranges, Record};
 use crate::Channel;
 use crate::clock::{Now, Stamp};
 use crate::copied::Role;
-use crate::in_flight::Held;
+use crate::in_flight::PendingMessage;
 use crate::part::Part;
 use crate::reading::Reading;
 use crate::topic::{Topic, Wakes};
@@ -166,12 +166,12 @@ impl<D: Disk> Topic<D> {
             }
             (waiting, dropped) = (waiting + step.end.seq - step.to.seq, dropped + passed);
         }
-        for (_, held) in channel.held().iter() {
-            let step = steps.get(&held.part);
-            match steps.is_empty() || seek.keeps(held, step) {
+        for (_, pending) in channel.pending().iter() {
+            let step = steps.get(&pending.part);
+            match steps.is_empty() || seek.keeps(pending, step) {
                 true => waiting += 1,
                 false => {
-                    dropped += u64::from(step.is_none_or(|it| held.cursor < it.to.min(it.next)))
+                    dropped += u64::from(step.is_none_or(|it| pending.cursor < it.to.min(it.next)))
                 }
             }
         }
@@ -198,7 +198,7 @@ impl<D: Disk> Topic<D> {
                 channel.go_to(id, Reading::new(age, step.end), step);
                 channel.needs_not(id, 0, if seek.drops { step.to.seq } else { 0 });
             }
-            channel.keep_held(|held| seek.keeps(held, steps.get(&held.part)), wakes);
+            channel.keep_pending(|pending| seek.keeps(pending, steps.get(&pending.part)), wakes);
             channel.expire(now, wakes);
             self.next_due = self.next_due.min(channel.next_due());
         }
@@ -222,10 +222,10 @@ impl<D: Disk> Topic<D> {
 impl Seek {
     /// Whether a channel keeps holding a message. `step`: its move in the part of the message.
     /// Later ones are read again.
-    fn keeps(&self, held: &Held, step: Option<&Step>) -> bool {
+    fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match step {
-            Some(step) => !self.drops && held.cursor < step.to,
-            None => !(self.drops && self.target.is_after((held.id, held.timestamp))),
+            Some(step) => !self.drops && pending.cursor < step.to,
+            None => !(self.drops && self.target.is_after((pending.id, pending.timestamp))),
         }
     }
 }

@@ -117,7 +117,7 @@ impl<D: Disk> StoredTopic<D> {
         // With replicas the own log is empty, so that says nothing about the channels.
         let lacks_channels = found.topic.is_none();
         let core = Topic::recover(name, log, side, found, settings, now)?;
-        let highest_id = recovery.highest_id.max(core.highest_held_id());
+        let highest_id = recovery.highest_id.max(core.highest_pending_id());
         let topic = Self::new(core, Some((journal, files.side)), options);
         topic.lacks_channels.store(lacks_channels, std::sync::atomic::Ordering::Relaxed);
         Ok((topic, highest_id))
@@ -564,7 +564,7 @@ fn remove_segments<D: Disk>(forgotten: &Forgotten<D>, owner: &dyn TopicOwner) {
 #[cfg(feature = "mutants")]
 fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
     let mut frame = frame.clone();
-    mutant!(Y02, frame.channels.iter_mut().for_each(|(_, entry)| entry.state.held.clear()));
+    mutant!(Y02, frame.channels.iter_mut().for_each(|(_, entry)| entry.state.pending.clear()));
     mutant!(Y09 && !is_whole, frame.channels.retain(|(name, _)| frame.created.contains(name)));
     frame
 }

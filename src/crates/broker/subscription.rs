@@ -159,7 +159,7 @@ impl<D: Disk> Topic<D> {
 
     /// The number of deliveries of a message that is in flight.
     pub fn attempts(&self, channel: &str, id: u64) -> Option<u16> {
-        Some(self.channels.get(channel)?.held().in_flight().get(id)?.held.attempts)
+        Some(self.channels.get(channel)?.pending().in_flight().get(id)?.pending.attempts)
     }
 
     fn channel(&mut self, channel: &str) -> Result<&mut Channel, Unanswered> {

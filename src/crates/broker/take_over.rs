@@ -59,7 +59,7 @@ impl KnownPart {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Resting {
     pub(crate) reading: SavedReading,
-    pub(crate) held: Vec<SavedMessage>,
+    pub(crate) pending: Vec<SavedMessage>,
 }
 
 /// A part whose log was searched, outside the topic's lock.
@@ -182,8 +182,8 @@ impl<D: Disk> Topic<D> {
             };
             let reading = state.readings.remove(&PartId::OWN).unwrap_or_default();
             released = released.max(reading.known_end);
-            state.held.iter_mut().for_each(|held| held.part = id);
-            channel.set_resting(id, Some(Resting { reading, held: state.held }));
+            state.pending.iter_mut().for_each(|pending| pending.part = id);
+            channel.set_resting(id, Some(Resting { reading, pending: state.pending }));
         }
         let backlog_from = (topic.is_paused || !has_channels).then_some(released);
         self.resting.insert(id, SavedPart { name, backlog_from, ..SavedPart::default() });
@@ -258,7 +258,7 @@ impl<D: Disk> Topic<D> {
         let id = self.resting_id(name).unwrap_or_else(|| self.next_part_id(false));
         let saved = self.resting.remove(&id);
         self.stop_awaiting(name);
-        searched.deferred.iter_mut().for_each(|publish| publish.held.part = id);
+        searched.deferred.iter_mut().for_each(|publish| publish.pending.part = id);
         let Searched { mut log, from, mut deferred, places, progress } = searched;
         let (start, end) = (log.start(), log.end());
         let told = place_of(&places, known.backlog_from(), start..end);
@@ -272,7 +272,7 @@ impl<D: Disk> Topic<D> {
         log.set_replicated(copied.role != Role::Alone);
         let mut part = Part::new(log, released, Some(copied));
         part.deferred =
-            deferred.split_off(deferred.partition_point(|it| it.held.cursor < released));
+            deferred.split_off(deferred.partition_point(|it| it.pending.cursor < released));
         self.parts.insert(id, part);
         self.has_new_parts = true;
 
@@ -286,10 +286,10 @@ impl<D: Disk> Topic<D> {
                 let ListedChannel { finished, prior_attempts } = copied.take_known(name);
                 let first = first_unfinished(&places, &finished, from, start..end).min(released);
                 let fresh = SavedReading { next: first, known_end: first, ..Default::default() };
-                let fresh = Resting { reading: fresh, held: Vec::new() };
+                let fresh = Resting { reading: fresh, pending: Vec::new() };
                 let mut saved = channel.resting(id).cloned().unwrap_or(fresh);
                 if progress.advance((name, id), &mut saved, released) {
-                    let ahead = saved.held.iter().filter(|it| it.cursor >= saved.reading.next);
+                    let ahead = saved.pending.iter().filter(|it| it.cursor >= saved.reading.next);
                     saved.reading.deferred_ahead = ahead.count() as u64;
                 }
                 let mut reading = Reading::new(age, released);

@@ -10,7 +10,7 @@ use grapevine_storage::{Batch, Cursor, Damage, Disk, Log, PartId, PartName, Save
 use crate::bounds::Bounds;
 use crate::checkpoint::WHOLE_BYTES_MAX;
 use crate::clock::{ClockSteps, Now};
-use crate::in_flight::{Held, Turn};
+use crate::in_flight::{PendingMessage, Turn};
 use crate::lines::NO_KEY;
 use crate::moving::Move;
 use crate::once::Once;
@@ -460,7 +460,7 @@ fn deferred(
 ) -> impl Iterator<Item = DeferredPublish> {
     batch.deferred().map(move |message| {
         let seq = first.seq + message.index as u64;
-        let held = Held {
+        let pending = PendingMessage {
             part,
             cursor: Cursor { seq, offset: first.offset + message.offset as u64 },
             id: message.id,
@@ -472,6 +472,6 @@ fn deferred(
             turn: Turn::Waits,
             bytes: 0,
         };
-        DeferredPublish { held, due: now.due(message.deliver_at, message.timestamp) }
+        DeferredPublish { pending, due: now.due(message.deliver_at, message.timestamp) }
     })
 }

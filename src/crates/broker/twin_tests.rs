@@ -115,12 +115,12 @@ struct Twin {
     now: Now,
     published: u64,
     /// For each channel with a consumer: the ids of its messages in flight, by their numbers.
-    held: BTreeMap<&'static str, BTreeMap<u64, u64>>,
+    pending: BTreeMap<&'static str, BTreeMap<u64, u64>>,
 }
 
 impl Twin {
     fn new(server: Server, now: Now) -> Self {
-        Self { server, now, published: 0, held: BTreeMap::new() }
+        Self { server, now, published: 0, pending: BTreeMap::new() }
     }
 
     /// Takes a step. Returns the deliveries.
@@ -139,7 +139,7 @@ impl Twin {
             }
             Step::Delete(channel) => {
                 server.lock().delete_channel(channel);
-                self.held.remove(channel);
+                self.pending.remove(channel);
             }
             Step::Pull { channel, rdy } => return self.pull(channel, rdy),
             Step::Finish { channel, pick, count } => {
@@ -155,7 +155,7 @@ impl Twin {
             }
             Step::Leave(channel) => {
                 server.lock().unsubscribe(channel, BY, wakes);
-                self.held.remove(channel);
+                self.pending.remove(channel);
             }
             Step::Pass { ms } => {
                 self.now = later(now, Duration::from_millis(ms));
@@ -176,7 +176,7 @@ impl Twin {
             }
             Step::Restart => {
                 server.restart(now);
-                self.held.clear();
+                self.pending.clear();
             }
             Step::EndParts => server.lock().end_parts(),
             Step::Forget => {
@@ -204,7 +204,7 @@ impl Twin {
         if !topic.has_channel(channel) {
             return got;
         }
-        let held = self.held.entry(channel).or_insert_with(|| {
+        let pending = self.pending.entry(channel).or_insert_with(|| {
             consumer(&mut topic, channel, BY, 0);
             BTreeMap::new()
         });
@@ -212,7 +212,7 @@ impl Twin {
         let limits = PullLimits { messages_max: 1_000, bytes_max: 1 << 20 };
         let mut deliver = |message: crate::Delivery<'_>| {
             let number = u64::from_be_bytes(message.body.try_into().expect("eight bytes"));
-            held.insert(number, message.id);
+            pending.insert(number, message.id);
             got.push((number, message.attempts));
         };
         let wakes = &mut Wakes::default();
@@ -226,9 +226,9 @@ impl Twin {
 
     /// Takes the ids of some messages in flight.
     fn pick(&mut self, channel: &str, pick: usize, count: usize) -> Vec<u64> {
-        let Some(held) = self.held.get_mut(channel) else { return Vec::new() };
-        let picked = held.keys().copied().skip(pick % held.len().clamp(1, 4)).take(count);
-        Vec::from_iter(picked).iter().filter_map(|number| held.remove(number)).collect()
+        let Some(pending) = self.pending.get_mut(channel) else { return Vec::new() };
+        let picked = pending.keys().copied().skip(pick % pending.len().clamp(1, 4)).take(count);
+        Vec::from_iter(picked).iter().filter_map(|number| pending.remove(number)).collect()
     }
 
     /// The figures of `/stats` that do not say where messages are stored.

@@ -54,8 +54,8 @@ fn consumers_that_leave_together_cost_as_much_as_one_by_one() {
         for _ in 0..count / 10 {
             publish(&mut topic, &ids, &["a"], 0);
         }
-        let held: u64 = (0..count / 2).map(|id| pull(&mut topic, "c", id, NOW)).sum();
-        assert!(held > 0);
+        let pending: u64 = (0..count / 2).map(|id| pull(&mut topic, "c", id, NOW)).sum();
+        assert!(pending > 0);
         for id in (0..count).rev() {
             topic.unsubscribe("c", ConsumerId(id), &mut Wakes::default());
         }
@@ -84,7 +84,7 @@ fn timeouts_one_by_one_do_not_look_at_the_others() {
         }
         for id in 0..count {
             topic.expire(later(NOW, MINUTE + Duration::from_millis(id)), &mut Wakes::default());
-            assert_eq!(topic.channels["c"].held().in_flight().len() as u64, count - id - 1);
+            assert_eq!(topic.channels["c"].pending().in_flight().len() as u64, count - id - 1);
         }
     });
 }
@@ -107,7 +107,7 @@ fn changed(topic: &mut Topic<MemoryDisk>, now: Now) -> usize {
     let checkpoint = topic.checkpoint(now, false);
     topic.checkpointed(&checkpoint, true);
     let entry = &checkpoint.frame.expect("it has changes").channels[0].1;
-    entry.left.as_ref().expect("it is not whole").len() + entry.state.held.len()
+    entry.left.as_ref().expect("it is not whole").len() + entry.state.pending.len()
 }
 
 #[test]
@@ -121,9 +121,9 @@ fn a_checkpoint_names_as_many_messages_as_have_changed() {
     let limits = PullLimits { messages_max: u64::MAX, bytes_max: usize::MAX };
     let by = ConsumerId(0);
     topic.set_ready("c", by, HELD as u64);
-    let mut held = Vec::new();
-    while held.len() < HELD {
-        let deliver = &mut |message: crate::Delivery<'_>| held.push(message.id);
+    let mut pending = Vec::new();
+    while pending.len() < HELD {
+        let deliver = &mut |message: crate::Delivery<'_>| pending.push(message.id);
         topic.pull("c", by, limits, NOW, &mut Wakes::default(), deliver).expect("reads");
     }
     let first = topic.checkpoint(NOW, false);
@@ -131,11 +131,11 @@ fn a_checkpoint_names_as_many_messages_as_have_changed() {
     topic.checkpointed(&first, true);
 
     // Finished and requeued out of order, and some new ones.
-    for &id in held.iter().step_by(1_000) {
+    for &id in pending.iter().step_by(1_000) {
         topic.finish("c", by, id, NOW).expect("held");
     }
     assert_eq!(changed(&mut topic, NOW), 20);
-    for &id in held.iter().skip(7).step_by(1_000) {
+    for &id in pending.iter().skip(7).step_by(1_000) {
         topic.requeue("c", by, id, MINUTE, NOW, &mut Wakes::default()).expect("held");
     }
     publish(&mut topic, &ids, &["deferred"; 5], due);

@@ -84,7 +84,7 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
 
 /// Writes the state of a topic, or of one part with copies. Call [`sync`] afterwards.
 ///
-/// Of the channels it writes the reading of `part` and its held messages. For the own log these
+/// Of the channels it writes the reading of `part` and its pending messages. For the own log these
 /// include the messages in the side log.
 ///
 /// # Errors
@@ -133,9 +133,9 @@ pub fn finished(state: &SavedChannel) -> Ranges {
     let Some(reading) = state.readings.get(&PartId::OWN) else { return Ranges::new() };
     let jumps = reading.jumps.iter().map(|jump| (jump.at, jump.to.seq));
     let passed: Ranges = jumps.chain([(0, reading.next.seq)]).collect();
-    let mut held = Vec::from_iter(state.held.iter().map(|held| held.cursor.seq));
-    held.sort_unstable();
-    passed.without(&held.into_iter().map(|seq| (seq, seq + 1)).collect())
+    let mut pending = Vec::from_iter(state.pending.iter().map(|pending| pending.cursor.seq));
+    pending.sort_unstable();
+    passed.without(&pending.into_iter().map(|seq| (seq, seq + 1)).collect())
 }
 
 /// Returns what was decoded, or lists the flaw.
@@ -160,11 +160,11 @@ fn encode_channel(state: &SavedChannel, part: PartId) -> Option<Vec<u8>> {
     out.u64(reading.deferred_ahead);
     out.list(reading.jumps.iter(), |out, jump| jump.encode(out));
     let is_of_part = |of: PartId| of == part || (of, part) == (PartId::SIDE, PartId::OWN);
-    let held = Vec::from_iter(state.held.iter().filter(|held| is_of_part(held.part)));
-    out.list(held.iter(), |out, held| {
-        out.cursor(held.cursor);
-        out.bool(held.part == PartId::SIDE);
-        held.encode_figures(out);
+    let pending = Vec::from_iter(state.pending.iter().filter(|pending| is_of_part(pending.part)));
+    out.list(pending.iter(), |out, pending| {
+        out.cursor(pending.cursor);
+        out.bool(pending.part == PartId::SIDE);
+        pending.encode_figures(out);
     });
     Some(out.seal())
 }
@@ -173,12 +173,12 @@ fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
     let input = &mut Decoder::sealed(bytes, CHANNEL_MAGIC)?;
     let (is_paused, next, known_end) = (input.bool()?, input.cursor()?, input.cursor()?);
     let (deferred_ahead, jumps) = (input.u64()?, Jump::decode_all(input)?);
-    let held = decode_held(input)?;
+    let pending = decode_pending(input)?;
     let readings = [(PartId::OWN, SavedReading { next, known_end, deferred_ahead, jumps })].into();
-    input.finish().map(|()| SavedChannel { is_paused, readings, held })
+    input.finish().map(|()| SavedChannel { is_paused, readings, pending })
 }
 
-fn decode_held(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeError> {
+fn decode_pending(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeError> {
     input.list(MESSAGE_BYTES, |input| {
         let cursor = input.cursor()?;
         let part = if input.bool()? { PartId::SIDE } else { PartId::OWN };
@@ -194,7 +194,8 @@ fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result
     if (header.u64()?, header.u32()?) != (whole.len() as u64, last_crc(whole)) {
         return Ok(());
     }
-    let mut held = BTreeMap::from_iter(state.held.drain(..).map(|held| (held.id, held)));
+    let mut pending =
+        BTreeMap::from_iter(state.pending.drain(..).map(|pending| (pending.id, pending)));
     let reading = state.readings.entry(PartId::OWN).or_default();
     let mut apply_all = || {
         while let Some((frame, after)) = rest.split_first_chunk::<12>() {
@@ -206,18 +207,18 @@ fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result
             }
             let input = &mut Decoder::new(content);
             let places = (input.cursor()?, input.cursor()?, input.u64()?);
-            let (gone, new) = (input.list(8, Decoder::u64)?, decode_held(input)?);
+            let (gone, new) = (input.list(8, Decoder::u64)?, decode_pending(input)?);
             (reading.next, reading.known_end, reading.deferred_ahead) = places;
             for id in &gone {
-                held.remove(id);
+                pending.remove(id);
             }
-            held.extend(new.into_iter().map(|new| (new.id, new)));
+            pending.extend(new.into_iter().map(|new| (new.id, new)));
             rest = after;
         }
         Decoder::new(rest).finish()
     };
     let applied = apply_all();
-    state.held = held.into_values().collect();
+    state.pending = pending.into_values().collect();
     applied
 }
 
@@ -229,9 +230,9 @@ mod tests {
     fn channel() -> SavedChannel {
         let jumps = vec![Jump { at: 9, to: Cursor { seq: 12, offset: 600 } }];
         let reading = SavedReading { jumps, deferred_ahead: 2, ..SavedReading::default() };
-        let held = |part| SavedMessage { part, id: 7, attempts: 3, ..SavedMessage::default() };
-        let held = vec![held(PartId::OWN), held(PartId::SIDE)];
-        SavedChannel { is_paused: true, readings: [(PartId::OWN, reading)].into(), held }
+        let pending = |part| SavedMessage { part, id: 7, attempts: 3, ..SavedMessage::default() };
+        let pending = vec![pending(PartId::OWN), pending(PartId::SIDE)];
+        SavedChannel { is_paused: true, readings: [(PartId::OWN, reading)].into(), pending }
     }
 
     fn written() -> MemoryDisk {

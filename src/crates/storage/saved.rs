@@ -78,13 +78,13 @@ pub struct SavedChannel {
     /// How far it has read each part.
     pub readings: BTreeMap<PartId, SavedReading>,
     /// The messages that it holds.
-    pub held: Vec<SavedMessage>,
+    pub pending: Vec<SavedMessage>,
 }
 
 /// A channel in a frame.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ChannelEntry {
-    /// Its state. With `left`, it has only the held messages that are new or have changed.
+    /// Its state. With `left`, it has only the pending messages that are new or have changed.
     pub state: SavedChannel,
     /// The parts and seqs of messages that are finished or have changed. `None`: `state` is whole.
     pub left: Option<Vec<(PartId, u64)>>,
@@ -115,10 +115,10 @@ const PART_BYTES: usize = 50;
 const NAME_BYTES: usize = 2;
 
 impl ChannelEntry {
-    /// About its size in a frame, from the numbers of readings, jumps and held messages.
-    pub const fn bytes(readings: usize, jumps: usize, held: usize) -> u64 {
+    /// About its size in a frame, from the numbers of readings, jumps and pending messages.
+    pub const fn bytes(readings: usize, jumps: usize, pending: usize) -> u64 {
         let places = readings * READING_BYTES + jumps * JUMP_BYTES;
-        (CHANNEL_BYTES + places + held * MESSAGE_BYTES) as u64
+        (CHANNEL_BYTES + places + pending * MESSAGE_BYTES) as u64
     }
 
     fn encode(&self, out: &mut Encoder) {
@@ -130,10 +130,10 @@ impl ChannelEntry {
             out.u64(reading.deferred_ahead);
             out.list(reading.jumps.iter(), |out, jump| jump.encode(out));
         });
-        out.list(self.state.held.iter(), |out, held| {
-            out.u32(held.part.0);
-            out.cursor(held.cursor);
-            held.encode_figures(out);
+        out.list(self.state.pending.iter(), |out, pending| {
+            out.u32(pending.part.0);
+            out.cursor(pending.cursor);
+            pending.encode_figures(out);
         });
         out.bool(self.left.is_some());
         out.list(self.left.as_deref().unwrap_or_default().iter(), |out, (part, seq)| {
@@ -149,13 +149,13 @@ impl ChannelEntry {
             let (deferred_ahead, jumps) = (input.u64()?, Jump::decode_all(input)?);
             Ok((part, SavedReading { next, known_end, deferred_ahead, jumps }))
         })?;
-        let held = input.list(MESSAGE_BYTES, |input| {
+        let pending = input.list(MESSAGE_BYTES, |input| {
             let (part, cursor) = (PartId(input.u32()?), input.cursor()?);
             SavedMessage::decode_figures(part, cursor, input)
         })?;
         let has_left = input.bool()?;
         let left = input.list(LEFT_BYTES, |input| Ok((PartId(input.u32()?), input.u64()?)))?;
-        let state = SavedChannel { is_paused, readings: readings.into_iter().collect(), held };
+        let state = SavedChannel { is_paused, readings: readings.into_iter().collect(), pending };
         Ok(Self { state, left: has_left.then_some(left) })
     }
 }

@@ -12,7 +12,7 @@ use crate::bounds::Cut;
 use crate::clock::{ClockSteps, Now};
 use crate::consumers::Consumer;
 use crate::dead::{LETTERS_MAX, NO_CONSUMER};
-use crate::in_flight::{Held, InFlightEntry, Turn};
+use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::order::KeyCheck;
 use crate::part::Parts;
 use crate::reading::Reading;
@@ -93,7 +93,7 @@ impl Channel {
             self.wake_for(left, wakes);
         }
         let has_more = is_ready && self.consumers.has_share(rank, left);
-        if self.held.ready_len() == 0 {
+        if self.pending.ready_len() == 0 {
             self.consumers.restore_ranks();
         }
         Ok(Pulled { count, fresh, has_more, is_ready })
@@ -102,29 +102,32 @@ impl Channel {
     /// Whether a message with this id is in flight.
     fn is_in_flight(&self, id: u64) -> bool {
         mutant!(K06, return false);
-        self.held.in_flight().get(id).is_some()
+        self.pending.in_flight().get(id).is_some()
     }
 
     /// Rule K6: an id is in flight once, since answers name a message by its id alone.
     #[cold]
-    fn defer_twin(&mut self, held: Held, now: Now) {
-        self.defer(held, now.after(TWIN_DELAY));
+    fn defer_twin(&mut self, pending: PendingMessage, now: Now) {
+        self.defer(pending, now.after(TWIN_DELAY));
     }
 
     /// Whether a message is still held, although another node delivers it or has finished it.
-    pub(super) fn is_elsewhere(&self, held: &Held) -> bool {
-        held.part.has_copies()
-            && self.readings.get(held.part).is_none_or(|it| it.elsewhere.contains(held.cursor.seq))
+    pub(super) fn is_elsewhere(&self, pending: &PendingMessage) -> bool {
+        pending.part.has_copies()
+            && self
+                .readings
+                .get(pending.part)
+                .is_none_or(|it| it.elsewhere.contains(pending.cursor.seq))
     }
 
     /// Registers a delivery; the message is now in flight.
-    fn start(&mut self, mut held: Held, consumer: &mut Consumer, now: Now) -> u16 {
-        held.attempts = held.attempts.wrapping_add(1);
-        let attempts = held.attempts;
-        let deadline = self.consumers.delivered(consumer, held.id, now);
+    fn start(&mut self, mut pending: PendingMessage, consumer: &mut Consumer, now: Now) -> u16 {
+        pending.attempts = pending.attempts.wrapping_add(1);
+        let attempts = pending.attempts;
+        let deadline = self.consumers.delivered(consumer, pending.id, now);
         self.next_due = self.next_due.min(deadline);
-        self.held.add_in_flight(InFlightEntry {
-            held,
+        self.pending.add_in_flight(InFlightEntry {
+            pending,
             consumer: consumer.id(),
             delivered_at: now.mono,
             deadline,
@@ -162,45 +165,48 @@ impl Channel {
         if record.cursor >= reading.deferred_from {
             // The deferred set has had this message since its release.
             reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
-            self.held.look_again(Held::new(part, record).key);
+            self.pending.look_again(PendingMessage::new(part, record).key);
             return true;
         }
         if record.deliver_at <= now.wall {
             return false;
         }
-        self.defer(Held::new(part, record), now.due(record.deliver_at, record.timestamp));
+        self.defer(PendingMessage::new(part, record), now.due(record.deliver_at, record.timestamp));
         true
     }
 
     /// Sets aside the messages that have had all their deliveries. Returns all that are aside.
-    pub(crate) fn dying(&mut self) -> impl Iterator<Item = &Held> {
+    pub(crate) fn dying(&mut self) -> impl Iterator<Item = &PendingMessage> {
         while self.dying.len() < LETTERS_MAX && self.sets_aside() {}
-        self.dying.iter().filter_map(|&id| Some(&self.held.in_flight().get(id)?.held))
+        self.dying.iter().filter_map(|&id| Some(&self.pending.in_flight().get(id)?.pending))
     }
 
-    fn has_no_attempt_left(&self, held: &Held) -> bool {
-        let is_used_up = self.rules.max_attempts.is_some_and(|max| held.attempts >= max);
-        is_used_up && !self.is_in_flight(held.id)
+    fn has_no_attempt_left(&self, pending: &PendingMessage) -> bool {
+        let is_used_up = self.rules.max_attempts.is_some_and(|max| pending.attempts >= max);
+        is_used_up && !self.is_in_flight(pending.id)
     }
 
     /// Sets the first ready message aside if it has had all its deliveries. Returns whether it did.
     fn sets_aside(&mut self) -> bool {
         mutant!(P05, return false);
-        let first = self.held.first_ready().filter(|held| self.has_no_attempt_left(held));
-        if first.is_none_or(|held| self.is_elsewhere(held)) {
+        let first = self.pending.first_ready().filter(|pending| self.has_no_attempt_left(pending));
+        if first.is_none_or(|pending| self.is_elsewhere(pending)) {
             return false;
         }
-        self.held.take_ready().map(|held| self.set_aside(held)).is_some()
+        self.pending.take_ready().map(|pending| self.set_aside(pending)).is_some()
     }
 
     /// Keeps a message until it is stored as a dead letter. Its key stays busy for so long.
-    pub(super) fn set_aside(&mut self, held: Held) {
+    pub(super) fn set_aside(&mut self, pending: PendingMessage) {
         #[cfg(feature = "mutants")]
-        let held =
-            if grapevine_gossip::mutant!(P08) { Held { turn: Turn::Waits, ..held } } else { held };
-        self.dying.insert(held.id);
-        self.held.add_in_flight(InFlightEntry {
-            held,
+        let pending = if grapevine_gossip::mutant!(P08) {
+            PendingMessage { turn: Turn::Waits, ..pending }
+        } else {
+            pending
+        };
+        self.dying.insert(pending.id);
+        self.pending.add_in_flight(InFlightEntry {
+            pending,
             consumer: NO_CONSUMER,
             delivered_at: Moment::default(),
             deadline: Moment::MAX,
@@ -211,8 +217,8 @@ impl Channel {
     /// Finishes a message that was set aside.
     pub(crate) fn bury(&mut self, id: u64) {
         self.dying.remove(&id);
-        if let Ok(held) = self.held.take(id, NO_CONSUMER) {
-            self.held.news.finish_one(&held);
+        if let Ok(pending) = self.pending.take(id, NO_CONSUMER) {
+            self.pending.news.finish_one(&pending);
             self.counters.dead += 1;
             self.is_dirty = true;
         }
@@ -275,14 +281,14 @@ impl Channel {
                 }
                 // So do those that a consumer has had.
                 if let Some(tried) = reading.prior_attempts.remove(&record.cursor.seq) {
-                    let held = Held {
+                    let pending = PendingMessage {
                         attempts: tried.attempts,
                         turn: Turn::Has,
-                        ..Held::new(id, &record)
+                        ..PendingMessage::new(id, &record)
                     };
-                    self.defer(held, cut.now.due(tried.due, record.timestamp));
+                    self.defer(pending, cut.now.due(tried.due, record.timestamp));
                 } else {
-                    self.held.news.finish(id, record.cursor.seq, record.next.seq);
+                    self.pending.news.finish(id, record.cursor.seq, record.next.seq);
                     if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
                 }
                 ControlFlow::Continue(())
@@ -310,7 +316,7 @@ impl Filling<'_> {
     ) -> io::Result<()> {
         channel.is_turn_of_new = !channel.is_turn_of_new;
         let all = self.left;
-        if channel.held.ready_len() > 0 {
+        if channel.pending.ready_len() > 0 {
             let half = if channel.is_turn_of_new { all / 2 } else { all.div_ceil(2) };
             if channel.is_turn_of_new {
                 self.fill_new(channel, parts, all - half, deliver)?;
@@ -378,7 +384,7 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
         let stop_at = self.left.saturating_sub(count);
-        while self.wants_more() && self.left > stop_at && channel.held.ready_len() > 0 {
+        while self.wants_more() && self.left > stop_at && channel.pending.ready_len() > 0 {
             channel.is_dirty = true;
             self.redeliver(channel, parts, deliver)?;
         }
@@ -481,44 +487,49 @@ impl Filling<'_> {
         let tried = has_prior_attempts.then(|| reading.prior_attempts.remove(&record.cursor.seq));
         let tried = tried.flatten().unwrap_or_default();
         let body = self.keeps_bodies.then(|| record.body.into());
-        let held =
-            Held { attempts: tried.attempts, body, turn: Turn::Has, ..Held::new(part, record) };
-        if channel.is_ordered() && channel.must_wait(&held, record, self.keys) {
-            self.bytes_left = self.bytes_left.saturating_sub(held.bytes as usize);
-            return channel.pass(held, record.deliver_at == 0 && record.cursor >= reading.new_from);
+        let pending = PendingMessage {
+            attempts: tried.attempts,
+            body,
+            turn: Turn::Has,
+            ..PendingMessage::new(part, record)
+        };
+        if channel.is_ordered() && channel.must_wait(&pending, record, self.keys) {
+            self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
+            return channel
+                .pass(pending, record.deliver_at == 0 && record.cursor >= reading.new_from);
         }
         if tried.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
-            return channel.defer(held, self.now.due(tried.due, record.timestamp));
+            return channel.defer(pending, self.now.due(tried.due, record.timestamp));
         }
-        if has_prior_attempts && channel.has_no_attempt_left(&held) {
+        if has_prior_attempts && channel.has_no_attempt_left(&pending) {
             // Its attempts were made at another node.
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
-            return channel.set_aside(held);
+            return channel.set_aside(pending);
         }
-        self.take(channel, held, record.body, deliver);
+        self.take(channel, pending, record.body, deliver);
     }
 
     fn take(
         &mut self,
         channel: &mut Channel,
-        held: Held,
+        pending: PendingMessage,
         body: &[u8],
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
-        if self.has_twins && channel.is_in_flight(held.id) {
+        if self.has_twins && channel.is_in_flight(pending.id) {
             self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
-            return channel.defer_twin(held, self.now);
+            return channel.defer_twin(pending, self.now);
         }
         channel.counters.deliveries[self.consumer.locality() as usize] += 1;
         if self.consumer.samples_out() {
-            channel.held.news.finish_one(&held);
+            channel.pending.news.finish_one(&pending);
             // Its bytes count too, so that a pull that drops every message ends.
             self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
             return;
         }
-        let (timestamp, id) = (held.timestamp, held.id);
-        let attempts = channel.start(held, self.consumer, self.now);
+        let (timestamp, id) = (pending.timestamp, pending.id);
+        let attempts = channel.start(pending, self.consumer, self.now);
         self.count += 1;
         self.left -= 1;
         self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
@@ -536,29 +547,29 @@ impl Filling<'_> {
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
             return Ok(());
         }
-        let Some(held) = channel.held.first_ready().cloned() else {
+        let Some(pending) = channel.pending.first_ready().cloned() else {
             return Ok(());
         };
-        if held.body.is_none() && channel.is_elsewhere(&held) {
-            channel.held.take_ready();
+        if pending.body.is_none() && channel.is_elsewhere(&pending) {
+            channel.pending.take_ready();
             return Ok(());
         }
-        let is_handed_over = channel.readings.is_handed_over(held.part);
+        let is_handed_over = channel.readings.is_handed_over(pending.part);
         if !is_handed_over
-            && parts.body_of(&held, &mut |body| self.take_ready(channel, body, deliver))?
+            && parts.body_of(&pending, &mut |body| self.take_ready(channel, body, deliver))?
         {
             return Ok(());
         }
-        let Some(held) = channel.held.take_ready() else { return Ok(()) };
-        if is_handed_over || parts.may_repair(&held) {
+        let Some(pending) = channel.pending.take_ready() else { return Ok(()) };
+        if is_handed_over || parts.may_repair(&pending) {
             // Readers skip damage that no node in reach can repair, so its key goes on too.
-            let keeps_key = is_handed_over || parts.waits_at(&held);
-            let turn = if keeps_key { held.turn } else { Turn::Waits };
+            let keeps_key = is_handed_over || parts.waits_at(&pending);
+            let turn = if keeps_key { pending.turn } else { Turn::Waits };
             self.bytes_left = self.bytes_left.saturating_sub(SET_ASIDE_BYTES);
-            channel.defer(Held { turn, ..held }, self.now.after(STALLED_DELAY));
+            channel.defer(PendingMessage { turn, ..pending }, self.now.after(STALLED_DELAY));
         } else {
             // The record was damaged after its delivery, so it cannot be delivered again.
-            channel.held.news.finish_one(&held);
+            channel.pending.news.finish_one(&pending);
         }
         Ok(())
     }
@@ -570,8 +581,8 @@ impl Filling<'_> {
         body: &[u8],
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
-        if let Some(held) = channel.held.take_ready() {
-            self.take(channel, held, body, deliver);
+        if let Some(pending) = channel.pending.take_ready() {
+            self.take(channel, pending, body, deliver);
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::bounds::{Cut, Waiting};
 use crate::checkpoint::Slot;
 use crate::clock::Now;
 use crate::gauge::first_at;
-use crate::in_flight::{Held, Turn};
+use crate::in_flight::{PendingMessage, Turn};
 use crate::lines::{Lines, UNKNOWN_KEY, UNREADABLE_KEY};
 use crate::order::KeyCheck;
 use crate::part::Parts;
@@ -46,9 +46,9 @@ impl Drop for Order {
 }
 
 /// A message that is requeued with a delay. It keeps its turn.
-pub(super) fn requeued(held: Held) -> Held {
-    mutant!(P06, return Held { turn: Turn::Waits, ..held });
-    held
+pub(super) fn requeued(pending: PendingMessage) -> PendingMessage {
+    mutant!(P06, return PendingMessage { turn: Turn::Waits, ..pending });
+    pending
 }
 
 impl Channel {
@@ -56,7 +56,7 @@ impl Channel {
     pub(crate) fn set_rules(&mut self, rules: Rules, settings: &Settings, is_held_up: bool) {
         let is_ordered = rules.in_order == Some(true);
         self.rules = rules;
-        self.held.set_ordered(is_ordered);
+        self.pending.set_ordered(is_ordered);
         let limits = settings.order.clone();
         self.order = is_ordered
             .then(|| Box::new(Order { limits, counted: 0, is_held_up, unknown: Vec::new() }));
@@ -65,11 +65,12 @@ impl Channel {
 
     /// Lets no message pass those that the channel holds with the key of another pointer. Call it
     /// when the pointer has changed, and when the order begins.
-    pub(crate) fn check_held_keys(&mut self, keys: &KeyCheck) {
-        let known = self.held.iter().map(|(_, held)| held).filter(|it| it.key != UNKNOWN_KEY);
+    pub(crate) fn check_pending_keys(&mut self, keys: &KeyCheck) {
+        let known =
+            self.pending.iter().map(|(_, pending)| pending).filter(|it| it.key != UNKNOWN_KEY);
         let outdated = known.filter(|it| keys.may_be_outdated(it.id, it.timestamp));
         if let Some(newest) = outdated.map(|it| it.id).max() {
-            self.held.merge_lines_until(newest);
+            self.pending.merge_lines_until(newest);
         }
     }
 
@@ -79,13 +80,13 @@ impl Channel {
 
     /// The messages that bounds count.
     pub(crate) fn bounded(&self) -> Waiting {
-        self.readings.unread().and(self.held.lines().map(Lines::fresh).unwrap_or_default())
+        self.readings.unread().and(self.pending.lines().map(Lines::fresh).unwrap_or_default())
     }
 
     /// Brings the node's count of messages in lines up to date.
     pub(super) fn count_behind(&mut self) {
         if let Some(order) = &mut self.order {
-            order.count(self.held.lines().map_or(0, Lines::passed) as u64);
+            order.count(self.pending.lines().map_or(0, Lines::passed) as u64);
         }
     }
 
@@ -97,7 +98,7 @@ impl Channel {
     /// A line that all keys share takes only one message, since none could pass another there.
     #[inline(never)]
     pub(crate) fn reads_no_further(&self) -> bool {
-        let lines = self.held.lines().filter(|lines| !lines.wait_for_reading());
+        let lines = self.pending.lines().filter(|lines| !lines.wait_for_reading());
         let behind = lines.map_or(0, Lines::passed) as u64;
         let is_merged = behind > 0 && lines.is_some_and(Lines::is_merged);
         let is_at_bound = self.order.as_ref().is_some_and(|order| {
@@ -111,8 +112,9 @@ impl Channel {
     /// Whether the channel holds messages of a part, and has not read all that their writer has
     /// published before. That happens after a failover. No line may go on until it has.
     pub(super) fn lacks_older_messages(&self) -> bool {
-        let is_held = |part: PartId| !part.is_side() && self.held.places().floor(part).is_some();
-        self.readings.has_unread_before(is_held)
+        let is_pending =
+            |part: PartId| !part.is_side() && self.pending.places().floor(part).is_some();
+        self.readings.has_unread_before(is_pending)
     }
 
     /// Whether messages that the channel cannot read now may be older than those that it can.
@@ -121,7 +123,7 @@ impl Channel {
     }
 
     pub(super) fn waiting_in_order(&self) -> u64 {
-        let Some((order, lines)) = self.order.as_ref().zip(self.held.lines()) else { return 0 };
+        let Some((order, lines)) = self.order.as_ref().zip(self.pending.lines()) else { return 0 };
         let may_read = self.readings.first_readable().is_some() && !self.reads_no_further();
         let readable = self.readings.depth() - self.readings.stalled_depth();
         let unread = if may_read { readable.max(1) } else { 0 };
@@ -129,25 +131,33 @@ impl Channel {
         match order.is_held_up || self.waits_for_part() {
             true => 0,
             false => {
-                unread + (self.held.ready_len() + lines.free_len()) as u64 + u64::from(has_chores)
+                unread
+                    + (self.pending.ready_len() + lines.free_len()) as u64
+                    + u64::from(has_chores)
             }
         }
     }
 
     /// Whether a message that was just read goes into a line.
     #[inline(never)]
-    pub(super) fn must_wait(&mut self, held: &Held, record: &Record<'_>, keys: &KeyCheck) -> bool {
+    pub(super) fn must_wait(
+        &mut self,
+        pending: &PendingMessage,
+        record: &Record<'_>,
+        keys: &KeyCheck,
+    ) -> bool {
         if keys.is_outdated(record) {
-            self.held.merge_lines_until(held.id);
+            self.pending.merge_lines_until(pending.id);
         }
-        held.part.is_side() || self.held.lines().is_some_and(|lines| lines.is_busy(held.key))
+        pending.part.is_side()
+            || self.pending.lines().is_some_and(|lines| lines.is_busy(pending.key))
     }
 
     /// Puts it there. `is_new`: it is neither deferred nor replayed.
     #[inline(never)]
-    pub(super) fn pass(&mut self, held: Held, is_new: bool) {
-        let turn = if is_new && !held.part.is_side() { Turn::Fresh } else { Turn::Passed };
-        self.held.add_behind(Held { turn, ..held });
+    pub(super) fn pass(&mut self, pending: PendingMessage, is_new: bool) {
+        let turn = if is_new && !pending.part.is_side() { Turn::Fresh } else { Turn::Passed };
+        self.pending.add_behind(PendingMessage { turn, ..pending });
     }
 
     /// Whether a key has become free, and no pull has seen that yet.
@@ -195,21 +205,21 @@ impl Channel {
             let Some(order) = self.order.as_mut().filter(|it| !it.is_held_up && may_go_on) else {
                 break;
             };
-            let Some(lines) = self.held.lines().filter(|it| it.is_busy(UNKNOWN_KEY)) else {
+            let Some(lines) = self.pending.lines().filter(|it| it.is_busy(UNKNOWN_KEY)) else {
                 return Ok(true);
             };
             if lines.turns(UNKNOWN_KEY) > 0 {
                 if order.unknown.is_empty() {
-                    order.unknown = self.held.unknown_turns();
+                    order.unknown = self.pending.unknown_turns();
                 }
                 let Some(place) = order.unknown.pop() else { break };
-                let Some(held) = self.held.get_mut(place).cloned() else { continue };
-                let key = self.with_key(parts, keys, held)?.key;
-                self.held.set_key(place, key);
-            } else if let Some(held) = self.held.take_behind(UNKNOWN_KEY, |_| true) {
+                let Some(pending) = self.pending.get_mut(place).cloned() else { continue };
+                let key = self.with_key(parts, keys, pending)?.key;
+                self.pending.set_key(place, key);
+            } else if let Some(pending) = self.pending.take_behind(UNKNOWN_KEY, |_| true) {
                 self.is_dirty = true;
-                let read = self.with_key(parts, keys, held.clone());
-                self.held.add_behind(read.as_ref().map_or(held, Held::clone));
+                let read = self.with_key(parts, keys, pending.clone());
+                self.pending.add_behind(read.as_ref().map_or(pending, PendingMessage::clone));
                 read?;
             }
         }
@@ -222,25 +232,25 @@ impl Channel {
         &mut self,
         parts: &mut Parts<D>,
         keys: &KeyCheck,
-        mut held: Held,
-    ) -> io::Result<Held> {
-        held.key = UNREADABLE_KEY;
-        let Some(part) = parts.get_mut(held.part) else { return Ok(held) };
-        let is_read = part.log.read_one(held.cursor, &mut |record: Record<'_>| {
-            let Held { key, bytes, .. } = Held::new(held.part, &record);
-            (held.key, held.bytes) = (key, bytes);
-            if held.attempts == 0 && record.deliver_at == 0 {
+        mut pending: PendingMessage,
+    ) -> io::Result<PendingMessage> {
+        pending.key = UNREADABLE_KEY;
+        let Some(part) = parts.get_mut(pending.part) else { return Ok(pending) };
+        let is_read = part.log.read_one(pending.cursor, &mut |record: Record<'_>| {
+            let PendingMessage { key, bytes, .. } = PendingMessage::new(pending.part, &record);
+            (pending.key, pending.bytes) = (key, bytes);
+            if pending.attempts == 0 && record.deliver_at == 0 {
                 // A side part also has letters that were given back, and these do not expire.
-                held.turn = if held.part.is_side() { Turn::Passed } else { Turn::Fresh };
+                pending.turn = if pending.part.is_side() { Turn::Passed } else { Turn::Fresh };
             }
             if keys.is_outdated(&record) {
-                self.held.merge_lines_until(held.id);
+                self.pending.merge_lines_until(pending.id);
             }
         })?;
-        if !is_read && part.log.waits_at(held.cursor) && self.wait_for_repair(held.part) {
-            held.key = UNKNOWN_KEY;
+        if !is_read && part.log.waits_at(pending.cursor) && self.wait_for_repair(pending.part) {
+            pending.key = UNKNOWN_KEY;
         }
-        Ok(held)
+        Ok(pending)
     }
 
     /// Puts the first ready message into the line of its real key, if its record has been repaired
@@ -250,14 +260,14 @@ impl Channel {
         parts: &mut Parts<D>,
         keys: &KeyCheck,
     ) -> io::Result<bool> {
-        let first = self.held.first_ready().filter(|held| held.key == UNREADABLE_KEY);
-        let Some(held) = first.filter(|_| self.is_ordered()).cloned() else { return Ok(false) };
-        let held = self.with_key(parts, keys, held)?;
-        if held.key == UNREADABLE_KEY {
+        let first = self.pending.first_ready().filter(|pending| pending.key == UNREADABLE_KEY);
+        let Some(pending) = first.filter(|_| self.is_ordered()).cloned() else { return Ok(false) };
+        let pending = self.with_key(parts, keys, pending)?;
+        if pending.key == UNREADABLE_KEY {
             return Ok(false);
         }
-        self.held.take_ready();
-        self.held.add_behind(held);
+        self.pending.take_ready();
+        self.pending.add_behind(pending);
         Ok(true)
     }
 
@@ -265,12 +275,13 @@ impl Channel {
     /// are too old by `cut` go instead.
     pub(super) fn give_turn(&mut self, cut: &Cut<'_>) -> bool {
         let (readings, mut expired) = (&self.readings, Vec::new());
-        let has_given = self.held.give_turn(|held| {
+        let has_given = self.pending.give_turn(|pending| {
             // A deferred publish must not pass older messages that are not read yet.
-            let is_ahead =
-                readings.get(held.part).is_some_and(|it| held.cursor >= it.next && it.has_unread());
-            let is_expired = is_expired(held, cut);
-            expired.extend(is_expired.then_some(held.key));
+            let is_ahead = readings
+                .get(pending.part)
+                .is_some_and(|it| pending.cursor >= it.next && it.has_unread());
+            let is_expired = is_expired(pending, cut);
+            expired.extend(is_expired.then_some(pending.key));
             !is_ahead && !is_expired
         });
         expired.into_iter().for_each(|key| self.drop_expired(key, cut));
@@ -278,8 +289,9 @@ impl Channel {
     }
 
     fn drop_expired(&mut self, key: u32, cut: &Cut<'_>) {
-        while let Some(held) = self.held.take_behind(key, |held| is_expired(held, cut)) {
-            self.held.news.finish_one(&held);
+        while let Some(pending) = self.pending.take_behind(key, |pending| is_expired(pending, cut))
+        {
+            self.pending.news.finish_one(&pending);
             self.counters.dropped.expired += 1;
             self.is_dirty = true;
         }
@@ -288,7 +300,7 @@ impl Channel {
     /// Drops the messages in lines that are too old, and lets every free key go on.
     pub(crate) fn sweep_lines(&mut self, now: Now, settings: &Settings) {
         let cut = Cut::by_age(self.rules, now, &settings.clock_steps);
-        for key in self.held.lines().map(Lines::keys).unwrap_or_default() {
+        for key in self.pending.lines().map(Lines::keys).unwrap_or_default() {
             self.drop_expired(key, &cut);
         }
         self.count_behind();
@@ -297,26 +309,26 @@ impl Channel {
     /// Sets a message aside as a dead letter, wherever the channel holds it. Returns whether it has
     /// such a message.
     pub(crate) fn give_up(&mut self, id: u64, wakes: &mut Wakes) -> bool {
-        let held = match self.held.in_flight().get(id).map(|entry| entry.consumer) {
+        let pending = match self.pending.in_flight().get(id).map(|entry| entry.consumer) {
             _ if self.dying.contains(&id) => return true,
             Some(by) => {
-                let taken = self.held.take(id, by);
-                self.consumers.withdrawn(by, self.held.in_flight(), wakes);
+                let taken = self.pending.take(id, by);
+                self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
                 taken.ok()
             }
             None => {
                 let first = self
-                    .held
+                    .pending
                     .iter()
                     .find(|(_, it)| it.id == id)
                     .map(|(_, it)| (it.part, it.cursor));
-                self.held.take_waiting(|it| Some((it.part, it.cursor)) == first).pop()
+                self.pending.take_waiting(|it| Some((it.part, it.cursor)) == first).pop()
             }
         };
-        held.map(|held| self.set_aside(held)).is_some()
+        pending.map(|pending| self.set_aside(pending)).is_some()
     }
 }
 
-fn is_expired(held: &Held, cut: &Cut<'_>) -> bool {
-    held.turn == Turn::Fresh && cut.is_expired((held.id, held.timestamp))
+fn is_expired(pending: &PendingMessage, cut: &Cut<'_>) -> bool {
+    pending.turn == Turn::Fresh && cut.is_expired((pending.id, pending.timestamp))
 }

@@ -10,7 +10,7 @@ use super::Channel;
 use crate::Wakes;
 use crate::clock::Now;
 use crate::copies::News;
-use crate::in_flight::{Held, Turn};
+use crate::in_flight::{PendingMessage, Turn};
 use crate::moving::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
 use crate::part::DeferredPublish;
 use crate::reading::Reading;
@@ -39,7 +39,7 @@ impl Channel {
             self.readings.change(part, extend);
         } else if let Some(mut reading) = self.readings.take(part) {
             extend(&mut reading);
-            for publish in deferred.iter().filter(|publish| publish.held.cursor.seq < until) {
+            for publish in deferred.iter().filter(|publish| publish.pending.cursor.seq < until) {
                 self.defer_publish(&mut reading, publish, now);
             }
             self.readings.put(part, reading);
@@ -53,16 +53,16 @@ impl Channel {
         publish: &DeferredPublish,
         now: Now,
     ) {
-        let (mut held, mut due) = (publish.held.clone(), publish.due.after_step(now));
-        if reading.elsewhere.contains(held.cursor.seq) {
+        let (mut pending, mut due) = (publish.pending.clone(), publish.due.after_step(now));
+        if reading.elsewhere.contains(pending.cursor.seq) {
             return;
         }
-        if let Some(tried) = reading.prior_attempts.remove(&held.cursor.seq) {
-            (held.attempts, due) = (tried.attempts, now.due(tried.due, held.timestamp));
-            held.turn = Turn::Has;
+        if let Some(tried) = reading.prior_attempts.remove(&pending.cursor.seq) {
+            (pending.attempts, due) = (tried.attempts, now.due(tried.due, pending.timestamp));
+            pending.turn = Turn::Has;
         }
-        reading.deferred_ahead += u64::from(held.cursor.seq >= reading.next.seq);
-        self.defer(held, due);
+        reading.deferred_ahead += u64::from(pending.cursor.seq >= reading.next.seq);
+        self.defer(pending, due);
     }
 
     /// Begins to read a part, or reads it in another way.
@@ -87,7 +87,7 @@ impl Channel {
 
     /// Tells the copies that the channel does not need these records.
     pub(crate) fn needs_not(&mut self, part: PartId, from: u64, until: u64) {
-        self.held.news.finish(part, from, until);
+        self.pending.news.finish(part, from, until);
     }
 
     /// Stops or resumes the deliveries from a part that another node is to take.
@@ -102,21 +102,22 @@ impl Channel {
             return self.wake_for(self.waiting(), wakes);
         }
         // A first attempt is not told otherwise, and a node that stops cannot wait for long.
-        let in_flight = self.held.in_flight().sorted().into_iter().map(|entry| entry.held.clone());
-        for held in Vec::from_iter(in_flight.filter(|held| held.part == part)) {
-            self.held.news.tried(&held, 0);
+        let in_flight =
+            self.pending.in_flight().sorted().into_iter().map(|entry| entry.pending.clone());
+        for pending in Vec::from_iter(in_flight.filter(|pending| pending.part == part)) {
+            self.pending.news.tried(&pending, 0);
         }
     }
 
     /// Whether a consumer has a message of a part.
     pub(crate) fn has_in_flight(&self, part: PartId) -> bool {
-        self.held.in_flight().sorted().into_iter().any(|entry| entry.held.part == part)
+        self.pending.in_flight().sorted().into_iter().any(|entry| entry.pending.part == part)
     }
 
     /// Stops reading a part that another node delivers. Its messages in flight stay.
     pub(crate) fn cease(&mut self, part: PartId) {
         self.readings.take(part);
-        self.drop_waiting(|held| held.part == part);
+        self.drop_waiting(|pending| pending.part == part);
         self.write_whole();
     }
 
@@ -124,7 +125,7 @@ impl Channel {
     pub(crate) fn finish_elsewhere(&mut self, part: PartId, done: &Ranges) {
         let Some(mut reading) = self.readings.take(part) else { return };
         let dropped = self.drop_waiting(|it| it.part == part && done.contains(it.cursor.seq));
-        let ahead = dropped.iter().filter(|held| held.cursor >= reading.next).count();
+        let ahead = dropped.iter().filter(|pending| pending.cursor >= reading.next).count();
         reading.deferred_ahead = reading.deferred_ahead.saturating_sub(ahead as u64);
         reading.finish_elsewhere(done);
         self.readings.put(part, reading);
@@ -133,12 +134,12 @@ impl Channel {
 
     /// Whether the channel has messages in a part. Drops those that another node delivers.
     pub(crate) fn needs(&mut self, part: PartId) -> bool {
-        let is_held = |channel: &Self| channel.held.places().floor(part).is_some();
+        let is_pending = |channel: &Self| channel.pending.places().floor(part).is_some();
         match self.readings.get(part) {
-            Some(reading) => reading.has_unread() || is_held(self),
-            None if is_held(self) => {
-                self.drop_waiting(|held| held.part == part);
-                is_held(self)
+            Some(reading) => reading.has_unread() || is_pending(self),
+            None if is_pending(self) => {
+                self.drop_waiting(|pending| pending.part == part);
+                is_pending(self)
             }
             None => false,
         }
@@ -149,19 +150,19 @@ impl Channel {
         if self.readings.take(part).is_some() {
             self.is_dirty = true;
         }
-        if self.held.places().floor(part).is_none() {
+        if self.pending.places().floor(part).is_none() {
             return;
         }
-        let in_flight = self.held.in_flight().sorted().into_iter();
-        let of_part = in_flight.filter(|entry| entry.held.part == part);
-        for (id, by) in Vec::from_iter(of_part.map(|entry| (entry.held.id, entry.consumer))) {
+        let in_flight = self.pending.in_flight().sorted().into_iter();
+        let of_part = in_flight.filter(|entry| entry.pending.part == part);
+        for (id, by) in Vec::from_iter(of_part.map(|entry| (entry.pending.id, entry.consumer))) {
             self.dying.remove(&id);
-            if self.held.take(id, by).is_ok() {
-                self.consumers.withdrawn(by, self.held.in_flight(), wakes);
+            if self.pending.take(id, by).is_ok() {
+                self.consumers.withdrawn(by, self.pending.in_flight(), wakes);
                 self.is_dirty = true;
             }
         }
-        self.drop_waiting(|held| held.part == part);
+        self.drop_waiting(|pending| pending.part == part);
     }
 
     /// Takes the finished records and the attempts that the copies do not know, by part.
@@ -170,15 +171,16 @@ impl Channel {
         &mut self,
         skipped: impl Fn(PartId) -> Ranges,
     ) -> BTreeMap<PartId, (Ranges, PriorAttempts)> {
-        let News { mut finished, tried } = std::mem::take(&mut self.held.news);
+        let News { mut finished, tried } = std::mem::take(&mut self.pending.news);
         // All before the first unfinished message is finished, except for what nobody could read.
         let behind = self.readings.iter().filter(|(part, it)| {
             part.has_copies() && it.told < it.end.seq && it.told < self.floor(*part, it.next).seq
         });
         for part in Vec::from_iter(behind.map(|(part, _)| part)) {
-            let held = self.held.places().floor(part);
+            let pending = self.pending.places().floor(part);
             self.readings.change(part, |reading| {
-                reading.told = held.map_or(reading.next, |held| held.min(reading.next)).seq;
+                reading.told =
+                    pending.map_or(reading.next, |pending| pending.min(reading.next)).seq;
                 let passed = Ranges::below(reading.told).without(&skipped(part));
                 finished.extend(passed.iter().map(|(from, until)| (part, from, until)));
             });
@@ -198,32 +200,32 @@ impl Channel {
     }
 
     /// Takes messages that are for this channel alone.
-    pub(crate) fn add_ready(&mut self, all: Vec<Held>, wakes: &mut Wakes) {
+    pub(crate) fn add_ready(&mut self, all: Vec<PendingMessage>, wakes: &mut Wakes) {
         let count = all.len() as u64;
-        all.into_iter().for_each(|held| self.held.add_ready(held));
+        all.into_iter().for_each(|pending| self.pending.add_ready(pending));
         self.is_dirty = true;
         self.wake_for(count, wakes);
     }
 
     /// The records that a move must take along.
     pub(crate) fn movable(&self) -> impl Iterator<Item = Spot> {
-        self.held.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| (it.part, it.cursor))
+        self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| (it.part, it.cursor))
     }
 
     /// Points moved messages to their new places in part `to`. Returns the seqs of these.
     pub(crate) fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Cursor>) -> Vec<u64> {
-        let held = self.held.iter().filter(|(_, held)| self.may_move(held));
-        let moved = held.filter_map(|(at, it)| Some((at, *places.get(&(it.part, it.cursor))?)));
+        let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
+        let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&(it.part, it.cursor))?)));
         let moved = Vec::from_iter(moved);
-        moved.iter().for_each(|&(slot, new)| self.held.move_record(slot, to, new));
+        moved.iter().for_each(|&(slot, new)| self.pending.move_record(slot, to, new));
         self.is_dirty |= !moved.is_empty();
         moved.into_iter().map(|(_, new)| new.seq).collect()
     }
 
     /// Whether a message needs its record. In a new place, one that another node has finished would
     /// come again.
-    fn may_move(&self, held: &Held) -> bool {
-        held.body.is_none() && !self.is_elsewhere(held)
+    fn may_move(&self, pending: &PendingMessage) -> bool {
+        pending.body.is_none() && !self.is_elsewhere(pending)
     }
 
     /// Reads new messages before `end` into memory, as many as one call may move.
@@ -254,7 +256,8 @@ impl Channel {
                 reading.next = record.next;
                 if record.deliver_at == 0 {
                     let body = Some(record.body.into());
-                    self.held.add_ready(Held { body, ..Held::new(id, &record) });
+                    self.pending
+                        .add_ready(PendingMessage { body, ..PendingMessage::new(id, &record) });
                 } else {
                     reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
                 }
@@ -280,16 +283,25 @@ impl Channel {
     }
 
     /// Forgets the messages that it holds, but for some. Those in flight are ready again.
-    pub(crate) fn keep_held(&mut self, keeps: impl Fn(&Held) -> bool, wakes: &mut Wakes) {
-        let all = self.held.iter().map(|(place, held)| (self.held.due_at(place), held.clone()));
+    pub(crate) fn keep_pending(
+        &mut self,
+        keeps: impl Fn(&PendingMessage) -> bool,
+        wakes: &mut Wakes,
+    ) {
+        let all = self
+            .pending
+            .iter()
+            .map(|(place, pending)| (self.pending.due_at(place), pending.clone()));
         let all = Vec::from_iter(all);
-        self.clear_held(wakes);
-        for (due, held) in all {
+        self.clear_pending(wakes);
+        for (due, pending) in all {
             match due {
-                _ if !keeps(&held) && held.part.is_side() => self.held.news.finish_one(&held),
-                _ if !keeps(&held) => {}
-                Some(due) => self.defer(held, due),
-                None => self.held.add_ready(held),
+                _ if !keeps(&pending) && pending.part.is_side() => {
+                    self.pending.news.finish_one(&pending)
+                }
+                _ if !keeps(&pending) => {}
+                Some(due) => self.defer(pending, due),
+                None => self.pending.add_ready(pending),
             }
         }
         self.note_side_ids();
@@ -297,7 +309,7 @@ impl Channel {
 
     /// Notes the messages in side parts. Their old files may still be there for a replay.
     pub(crate) fn note_side_ids(&mut self) {
-        let moved = self.held.iter().filter(|(_, held)| held.part.is_side());
-        self.side_ids = moved.map(|(_, held)| (held.part.has_copies(), held.id)).collect();
+        let moved = self.pending.iter().filter(|(_, pending)| pending.part.is_side());
+        self.side_ids = moved.map(|(_, pending)| (pending.part.has_copies(), pending.id)).collect();
     }
 }

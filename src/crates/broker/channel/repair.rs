@@ -34,11 +34,13 @@ impl Channel {
         (now, wakes): (Now, &mut Wakes),
     ) {
         let Some(mut reading) = self.readings.take(part) else { return };
-        let held = self.held.iter().filter(|(_, held)| held.part == part);
-        let held = BTreeSet::from_iter(held.map(|(_, held)| held.cursor.seq));
+        let pending = self.pending.iter().filter(|(_, pending)| pending.part == part);
+        let pending = BTreeSet::from_iter(pending.map(|(_, pending)| pending.cursor.seq));
         for (message, is_deferred) in repaired {
-            let cursor = message.held.cursor;
-            if cursor >= reading.end || finished.contains(cursor.seq) || held.contains(&cursor.seq)
+            let cursor = message.pending.cursor;
+            if cursor >= reading.end
+                || finished.contains(cursor.seq)
+                || pending.contains(&cursor.seq)
             {
                 continue;
             }
@@ -46,7 +48,7 @@ impl Channel {
             if *is_deferred && (is_passed || cursor >= reading.deferred_from) {
                 self.defer_publish(&mut reading, message, now);
             } else if is_passed {
-                self.held.add_ready(message.held.clone());
+                self.pending.add_ready(message.pending.clone());
             }
         }
         self.readings.put(part, reading);

@@ -7,14 +7,14 @@ use grapevine_storage::{Attempt, ChannelEntry, Disk, Log, PartId, SavedChannel, 
 use super::Channel;
 use crate::checkpoint::remembered;
 use crate::clock::Now;
-use crate::in_flight::{Held, Turn};
+use crate::in_flight::{PendingMessage, Turn};
 use crate::part::{Age, DeferredPublish, Parts};
 use crate::reading::Reading;
 use crate::recovery::is_in;
 use crate::take_over::Resting;
 use crate::{Settings, Wakes};
 
-/// Held messages up to which a checkpoint of a debug build checks the channel.
+/// Pending messages up to which a checkpoint of a debug build checks the channel.
 const CHECKED_MAX: usize = 1_000;
 
 impl Channel {
@@ -28,7 +28,7 @@ impl Channel {
         whole_bytes_max: u64,
         with_skips: &[PartId],
     ) -> Option<ChannelEntry> {
-        if cfg!(debug_assertions) && self.is_dirty && self.held.len() <= CHECKED_MAX {
+        if cfg!(debug_assertions) && self.is_dirty && self.pending.len() <= CHECKED_MAX {
             self.assert_one_place();
         }
         if !std::mem::take(&mut self.is_dirty) {
@@ -38,7 +38,7 @@ impl Channel {
             self.save(now, if with_skips.is_empty() { whole_bytes_max } else { u64::MAX });
         if !with_skips.is_empty() {
             entry.state.readings.retain(|part, _| !with_skips.contains(part));
-            entry.state.held.retain(|held| !with_skips.contains(&held.part));
+            entry.state.pending.retain(|pending| !with_skips.contains(&pending.part));
         }
         Some(entry)
     }
@@ -51,41 +51,41 @@ impl Channel {
     /// For a planted bug.
     #[cfg(feature = "mutants")]
     pub(crate) fn forget_attempts(&mut self) {
-        for slot in Vec::from_iter(self.held.iter().map(|(slot, _)| slot)) {
-            self.held.get_mut(slot).into_iter().for_each(|held| held.attempts = 0);
+        for slot in Vec::from_iter(self.pending.iter().map(|(slot, _)| slot)) {
+            self.pending.get_mut(slot).into_iter().for_each(|pending| pending.attempts = 0);
         }
         self.write_whole();
     }
 
     /// Makes the next checkpoint of this channel a whole one.
     pub(crate) fn write_whole(&mut self) {
-        self.held.changes.write_all();
+        self.pending.changes.write_all();
         self.is_dirty = true;
     }
 
     pub(crate) fn saved_bytes(&self) -> u64 {
         let readings =
             self.readings.iter().map(|(_, it)| ChannelEntry::bytes(1, it.jumps.len(), 0));
-        let resting = self.resting.values().map(|it| ChannelEntry::bytes(1, 0, it.held.len()));
-        readings.chain(resting).sum::<u64>() + ChannelEntry::bytes(0, 0, self.held.len())
+        let resting = self.resting.values().map(|it| ChannelEntry::bytes(1, 0, it.pending.len()));
+        readings.chain(resting).sum::<u64>() + ChannelEntry::bytes(0, 0, self.pending.len())
     }
 
     /// Returns what to write: only the changes, if the channel is large and few have changed.
     fn save(&mut self, now: Now, whole_bytes_max: u64) -> ChannelEntry {
         self.has_grown = false;
-        if self.held.changes.is_noting() {
-            self.held.sweep_changes();
+        if self.pending.changes.is_noting() {
+            self.pending.sweep_changes();
         }
         let is_behind = self.readings.iter().any(|(_, reading)| reading.is_behind_deferred());
         let is_large = self.saved_bytes() > whole_bytes_max && !is_behind;
-        if is_large && self.held.changes.is_noting() {
+        if is_large && self.pending.changes.is_noting() {
             return self.changes(now);
         }
         let state = self.saved(now);
         if is_large {
-            self.held.all_saved()
+            self.pending.all_saved()
         } else {
-            self.held.changes.write_all()
+            self.pending.changes.write_all()
         }
         ChannelEntry { state, left: None }
     }
@@ -93,38 +93,42 @@ impl Channel {
     /// The channel's whole state, as the journal has it.
     pub(crate) fn saved(&self, now: Now) -> SavedChannel {
         // After a channel has gone back, a start searches deferred publishes from `next` on.
-        let is_searched = |held: &Held| {
-            let reading = self.readings.get(held.part);
-            reading.is_some_and(|it| it.is_behind_deferred() && held.cursor >= it.next)
+        let is_searched = |pending: &PendingMessage| {
+            let reading = self.readings.get(pending.part);
+            reading.is_some_and(|it| it.is_behind_deferred() && pending.cursor >= it.next)
         };
-        let held = self.held.iter().filter(|(_, held)| !is_searched(held));
-        let held = held.map(|(place, held)| remembered(self.held.due_at(place), held, now));
-        let resting = self.resting.values().flat_map(|resting| resting.held.iter().copied());
-        self.saved_with(held.chain(resting).collect())
+        let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
+        let pending =
+            pending.map(|(place, pending)| remembered(self.pending.due_at(place), pending, now));
+        let resting = self.resting.values().flat_map(|resting| resting.pending.iter().copied());
+        self.saved_with(pending.chain(resting).collect())
     }
 
-    fn saved_with(&self, held: Vec<SavedMessage>) -> SavedChannel {
+    fn saved_with(&self, pending: Vec<SavedMessage>) -> SavedChannel {
         let readings = self.readings.iter().map(|(id, reading)| (id, reading.saved()));
         let resting = self.resting.iter().map(|(&id, resting)| (id, resting.reading.clone()));
         SavedChannel {
             is_paused: self.is_paused,
             readings: readings.chain(resting).collect(),
-            held,
+            pending,
         }
     }
 
     fn changes(&mut self, now: Now) -> ChannelEntry {
         let mut changed = Vec::new();
-        for place in self.held.changes.take_places() {
-            let due = self.held.due_at(place);
-            if let Some(held) = self.held.get_mut(place)
-                && !held.is_saved
+        for place in self.pending.changes.take_places() {
+            let due = self.pending.due_at(place);
+            if let Some(pending) = self.pending.get_mut(place)
+                && !pending.is_saved
             {
-                changed.push(remembered(due, held, now));
-                held.is_saved = true;
+                changed.push(remembered(due, pending, now));
+                pending.is_saved = true;
             }
         }
-        ChannelEntry { state: self.saved_with(changed), left: Some(self.held.changes.take_left()) }
+        ChannelEntry {
+            state: self.saved_with(changed),
+            left: Some(self.pending.changes.take_left()),
+        }
     }
 
     /// A channel as the journal has it. `is_resting`: whether the topic still has such a part.
@@ -137,21 +141,21 @@ impl Channel {
     ) -> Self {
         let mut channel = Self::new(parts.own.released, settings, now);
         channel.is_dirty = state.is_none();
-        let SavedChannel { is_paused, readings, held } = state.unwrap_or_default();
+        let SavedChannel { is_paused, readings, pending } = state.unwrap_or_default();
         channel.is_paused = is_paused;
-        let rest = |(id, reading)| (id, Resting { reading, held: Vec::new() });
+        let rest = |(id, reading)| (id, Resting { reading, pending: Vec::new() });
         channel.resting = readings.into_iter().map(rest).collect();
         let mut of_own = channel.resting.remove(&PartId::OWN).unwrap_or_default();
         channel.resting.retain(|id, _| is_resting(id));
-        for held in held {
-            match (held.part, parts.get(PartId::SIDE)) {
-                (PartId::OWN, _) => of_own.held.push(held),
-                (PartId::SIDE, Some(side)) if is_in(&side.log, &held) => {
-                    channel.take_in(&held, now)
+        for pending in pending {
+            match (pending.part, parts.get(PartId::SIDE)) {
+                (PartId::OWN, _) => of_own.pending.push(pending),
+                (PartId::SIDE, Some(side)) if is_in(&side.log, &pending) => {
+                    channel.take_in(&pending, now)
                 }
                 (PartId::SIDE, _) => channel.is_dirty = true,
                 (id, _) => {
-                    channel.resting.get_mut(&id).into_iter().for_each(|it| it.held.push(held))
+                    channel.resting.get_mut(&id).into_iter().for_each(|it| it.pending.push(pending))
                 }
             }
         }
@@ -202,7 +206,7 @@ impl Channel {
         &mut self,
         (id, log): (PartId, &Log<D>),
         mut reading: Reading,
-        Resting { reading: saved, mut held }: Resting,
+        Resting { reading: saved, mut pending }: Resting,
         deferred: &[DeferredPublish],
         now: Now,
     ) {
@@ -215,26 +219,28 @@ impl Channel {
         reading.take_jumps();
         reading.finish_elsewhere(&finished);
         reading.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
-        held.sort_unstable_by_key(|held| held.cursor);
-        for mut held in held {
-            let seq = held.cursor.seq;
-            if !is_in(log, &held) || finished.contains(seq) {
+        pending.sort_unstable_by_key(|pending| pending.cursor);
+        for mut pending in pending {
+            let seq = pending.cursor.seq;
+            if !is_in(log, &pending) || finished.contains(seq) {
                 self.is_dirty = true;
                 continue;
             }
             // `elsewhere` counts the deferred publishes that are finished.
             reading.deferred_ahead += u64::from(!finished.is_empty() && seq >= reading.next.seq);
             let tried = reading.prior_attempts.remove(&seq).unwrap_or_default();
-            if tried.is_after(Some(&Attempt { attempts: held.attempts, due: held.deliver_at })) {
+            if tried
+                .is_after(Some(&Attempt { attempts: pending.attempts, due: pending.deliver_at }))
+            {
                 // Other nodes are not told when a delay is over.
                 let deliver_at = if tried.due > now.wall { tried.due } else { 0 };
-                (held.attempts, held.deliver_at) = (tried.attempts, deliver_at);
+                (pending.attempts, pending.deliver_at) = (tried.attempts, deliver_at);
             }
-            self.take_in(&held, now);
+            self.take_in(&pending, now);
         }
         let from = saved.known_end.max(reading.deferred_from);
-        for publish in deferred.iter().filter(|publish| publish.held.cursor.seq >= from.seq) {
-            if id.has_copies() || !self.side_ids.contains(&(false, publish.held.id)) {
+        for publish in deferred.iter().filter(|publish| publish.pending.cursor.seq >= from.seq) {
+            if id.has_copies() || !self.side_ids.contains(&(false, publish.pending.id)) {
                 self.defer_publish(&mut reading, publish, now);
             }
         }
@@ -247,18 +253,21 @@ impl Channel {
         if moved.is_empty() {
             return;
         }
-        let held = BTreeSet::from_iter(self.held.iter().map(|(_, held)| held.id));
-        moved.iter().filter(|it| !held.contains(&it.id)).for_each(|it| self.take_in(it, now));
+        let pending = BTreeSet::from_iter(self.pending.iter().map(|(_, pending)| pending.id));
+        moved.iter().filter(|it| !pending.contains(&it.id)).for_each(|it| self.take_in(it, now));
         self.is_dirty = true;
     }
 
     /// Takes in an unfinished message.
     fn take_in(&mut self, saved: &SavedMessage, now: Now) {
         match saved.deliver_at {
-            0 => self.held.add_ready(Held::saved(saved)),
+            0 => self.pending.add_ready(PendingMessage::saved(saved)),
             at => {
                 let turn = if saved.attempts > 0 { Turn::Has } else { Turn::Waits };
-                self.defer(Held { turn, ..Held::saved(saved) }, now.due(at, saved.timestamp));
+                self.defer(
+                    PendingMessage { turn, ..PendingMessage::saved(saved) },
+                    now.due(at, saved.timestamp),
+                );
             }
         }
     }

@@ -13,8 +13,8 @@ use crate::saved::{ChannelEntry, Flaw, Found, FoundChannel, Frame, SavedChannel,
 #[derive(Default)]
 struct Channel {
     state: Option<SavedChannel>,
-    /// The held messages by place, from the first changes on.
-    held: Option<BTreeMap<(PartId, u64), SavedMessage>>,
+    /// The pending messages by place, from the first changes on.
+    pending: Option<BTreeMap<(PartId, u64), SavedMessage>>,
     /// Set if a frame is lost since the channel was written whole: the end of the side log before
     /// that frame. Later changes do not count, as they may build on the lost ones.
     stale_from: Option<Cursor>,
@@ -102,9 +102,9 @@ impl Replay {
     }
 
     fn finish(mut self) -> Found {
-        for (name, Channel { mut state, held, stale_from }) in self.channels {
-            if let (Some(state), Some(held)) = (&mut state, held) {
-                state.held = held.into_values().collect();
+        for (name, Channel { mut state, pending, stale_from }) in self.channels {
+            if let (Some(state), Some(pending)) = (&mut state, pending) {
+                state.pending = pending.into_values().collect();
             }
             let side_end = state.as_ref().map(|_| stale_from.unwrap_or(self.side_end));
             let found = FoundChannel { state, side_end: side_end.unwrap_or_default() };
@@ -121,12 +121,13 @@ impl Channel {
             return;
         };
         let Some(state) = self.state.as_mut().filter(|_| self.stale_from.is_none()) else { return };
-        let by_place = |held: SavedMessage| ((held.part, held.cursor.seq), held);
-        let held = self.held.get_or_insert_with(|| state.held.drain(..).map(by_place).collect());
+        let by_place = |pending: SavedMessage| ((pending.part, pending.cursor.seq), pending);
+        let pending =
+            self.pending.get_or_insert_with(|| state.pending.drain(..).map(by_place).collect());
         for place in &left {
-            held.remove(place);
+            pending.remove(place);
         }
-        held.extend(new.held.into_iter().map(by_place));
+        pending.extend(new.pending.into_iter().map(by_place));
         (state.is_paused, state.readings) = (new.is_paused, new.readings);
     }
 }

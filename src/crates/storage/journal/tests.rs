@@ -14,14 +14,15 @@ fn place(seq: u64) -> Cursor {
 }
 
 /// A channel that has read up to `next`.
-fn entry(next: u64, held: &[u64], left: Option<&[u64]>) -> ChannelEntry {
+fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
     let jumps = vec![Jump { at: 90, to: place(95) }];
     let reading =
         SavedReading { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
     let message = |&id: &u64| SavedMessage { id, cursor: place(id), ..SavedMessage::default() };
-    let (readings, held) = ([(PartId::OWN, reading)].into(), held.iter().map(message).collect());
+    let (readings, pending) =
+        ([(PartId::OWN, reading)].into(), pending.iter().map(message).collect());
     let left = left.map(|left| left.iter().map(|&seq| (PartId::OWN, seq)).collect());
-    ChannelEntry { state: SavedChannel { is_paused: false, readings, held }, left }
+    ChannelEntry { state: SavedChannel { is_paused: false, readings, pending }, left }
 }
 
 fn frame(number: u64, channel: &str, entry: ChannelEntry) -> Frame {
@@ -57,7 +58,7 @@ fn unfinished(disk: &MemoryDisk) -> BTreeMap<String, Vec<u64>> {
     let channels = Journal::open(disk.clone()).unwrap().1.channels.into_iter();
     let of = |state: SavedChannel| {
         let next = state.readings[&PartId::OWN].next.seq;
-        state.held.iter().map(|held| held.id).chain(next..50).collect()
+        state.pending.iter().map(|pending| pending.id).chain(next..50).collect()
     };
     channels.map(|(name, it)| (name, it.state.map_or_else(|| (0..50).collect(), of))).collect()
 }

@@ -10,7 +10,7 @@ use grapevine_storage::{Cursor, PartId};
 use crate::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
 use crate::copies::News;
-use crate::in_flight::{Held, InFlight, InFlightEntry, Turn};
+use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::lines::Lines;
 use crate::places::Places;
 use crate::{ConsumerId, Unanswered};
@@ -30,11 +30,11 @@ const FAILING_MAX: usize = 16;
 /// Every step costs the same for any number of messages. That includes finding the part of the log
 /// that is needed, and the changes for a checkpoint.
 #[derive(Debug, Default)]
-pub(crate) struct Holdings {
+pub(crate) struct PendingMessages {
     /// Ready to be delivered.
     ready: Requeued,
     /// By due time, part and seq. Two parts may have the same id.
-    deferred: BTreeMap<(Moment, PartId, u64), (Held, Due)>,
+    deferred: BTreeMap<(Moment, PartId, u64), (PendingMessage, Due)>,
     in_flight: InFlight,
     lines: Option<Box<Lines>>,
     /// The records that are needed.
@@ -45,28 +45,28 @@ pub(crate) struct Holdings {
     pub(crate) news: News,
 }
 
-impl Holdings {
+impl PendingMessages {
     /// Adds a message that is ready.
-    pub(crate) fn add_ready(&mut self, mut held: Held) {
+    pub(crate) fn add_ready(&mut self, mut pending: PendingMessage) {
         if self.lines.is_some() {
-            turns::forget_key(&mut held);
-            return self.add_behind(held);
+            turns::forget_key(&mut pending);
+            return self.add_behind(pending);
         }
-        self.enter(&held);
-        self.news.tried(&held, 0);
-        let number = self.ready.push(held);
+        self.enter(&pending);
+        self.news.tried(&pending, 0);
+        let number = self.ready.push(pending);
         self.note(Slot::Ready(number));
     }
 
     /// Adds a message that is deferred until `due`.
-    pub(crate) fn add_deferred(&mut self, mut held: Held, due: Due) {
+    pub(crate) fn add_deferred(&mut self, mut pending: PendingMessage, due: Due) {
         if self.lines.is_some() {
-            turns::forget_key(&mut held);
+            turns::forget_key(&mut pending);
         }
-        self.enter(&held);
-        self.news.tried(&held, due.wall());
-        let (moment, part, seq) = key(&held, due);
-        if let Some((twin, _)) = self.deferred.insert((moment, part, seq), (held, due)) {
+        self.enter(&pending);
+        self.news.tried(&pending, due.wall());
+        let (moment, part, seq) = key(&pending, due);
+        if let Some((twin, _)) = self.deferred.insert((moment, part, seq), (pending, due)) {
             self.left(twin);
         }
         self.note(Slot::Deferred(moment, part, seq));
@@ -81,70 +81,77 @@ impl Holdings {
     /// Sorts the deferred messages anew. Their places change, so a whole checkpoint must follow.
     pub(crate) fn clock_was_set(&mut self, now: Now) {
         let all = std::mem::take(&mut self.deferred).into_values();
-        let all = all.map(|(held, due)| (held, due.after_step(now)));
-        self.deferred.extend(all.map(|(held, due)| (key(&held, due), (held, due))));
+        let all = all.map(|(pending, due)| (pending, due.after_step(now)));
+        self.deferred.extend(all.map(|(pending, due)| (key(&pending, due), (pending, due))));
     }
 
     /// Adds a message that a consumer holds.
     #[inline] // for each delivery
     pub(crate) fn add_in_flight(&mut self, entry: InFlightEntry) {
-        self.enter(&entry.held);
-        if entry.held.attempts > 1 {
-            self.news.tried(&entry.held, 0); // most messages finish at their first attempt
+        self.enter(&entry.pending);
+        if entry.pending.attempts > 1 {
+            self.news.tried(&entry.pending, 0); // most messages finish at their first attempt
         }
-        let id = entry.held.id;
+        let id = entry.pending.id;
         self.in_flight.insert(entry);
         self.note(Slot::InFlight(id));
     }
 
     /// The first message that is ready again.
-    pub(crate) fn first_ready(&self) -> Option<&Held> {
+    pub(crate) fn first_ready(&self) -> Option<&PendingMessage> {
         self.ready.first()
     }
 
     /// Takes out the first message that is ready again.
-    pub(crate) fn take_ready(&mut self) -> Option<Held> {
-        let held = self.ready.pop()?;
-        Some(self.left(held))
+    pub(crate) fn take_ready(&mut self) -> Option<PendingMessage> {
+        let pending = self.ready.pop()?;
+        Some(self.left(pending))
     }
 
     /// Takes out a message that `consumer` has answered.
-    pub(crate) fn take(&mut self, id: u64, consumer: ConsumerId) -> Result<Held, Unanswered> {
+    pub(crate) fn take(
+        &mut self,
+        id: u64,
+        consumer: ConsumerId,
+    ) -> Result<PendingMessage, Unanswered> {
         let entry = self.in_flight.take(id, consumer)?;
-        Ok(self.left(entry.held))
+        Ok(self.left(entry.pending))
     }
 
     /// Makes a message that `consumer` holds ready again.
     pub(crate) fn give_back(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
         let entry = self.in_flight.take(id, consumer)?;
-        self.news.tried(&entry.held, 0);
-        self.is_ready_again(entry.held);
+        self.news.tried(&entry.pending, 0);
+        self.is_ready_again(entry.pending);
         Ok(())
     }
 
     /// As [`give_back`](Self::give_back), if its deadline is still `deadline`.
     pub(crate) fn time_out(&mut self, id: u64, consumer: ConsumerId, deadline: Moment) -> bool {
         let Some(entry) = self.in_flight.take_due(id, consumer, deadline) else { return false };
-        self.news.tried(&entry.held, 0);
-        self.is_ready_again(entry.held);
+        self.news.tried(&entry.pending, 0);
+        self.is_ready_again(entry.pending);
         true
     }
 
     /// Takes out the ready and the deferred messages that `is_taken` selects.
-    pub(crate) fn take_waiting(&mut self, is_taken: impl Fn(&Held) -> bool) -> Vec<Held> {
-        let deferred = self.deferred.extract_if(.., |_, (held, _)| is_taken(held));
-        let mut taken = Vec::from_iter(deferred.map(|(_, (held, _))| held));
-        if self.ready.iter().any(|(_, held)| is_taken(held)) {
+    pub(crate) fn take_waiting(
+        &mut self,
+        is_taken: impl Fn(&PendingMessage) -> bool,
+    ) -> Vec<PendingMessage> {
+        let deferred = self.deferred.extract_if(.., |_, (pending, _)| is_taken(pending));
+        let mut taken = Vec::from_iter(deferred.map(|(_, (pending, _))| pending));
+        if self.ready.iter().any(|(_, pending)| is_taken(pending)) {
             self.changes.write_all(); // the others get new numbers
             for _ in 0..self.ready.len() {
                 match self.ready.pop() {
-                    Some(held) if !is_taken(&held) => drop(self.ready.push(held)),
-                    held => taken.extend(held),
+                    Some(pending) if !is_taken(&pending) => drop(self.ready.push(pending)),
+                    pending => taken.extend(pending),
                 }
             }
         }
         taken.extend(self.lines.iter_mut().flat_map(|lines| lines.take_all(&is_taken)));
-        taken.into_iter().map(|held| self.left(held)).collect()
+        taken.into_iter().map(|pending| self.left(pending)).collect()
     }
 
     /// Makes ready the messages deferred until `now` or before. Returns their number.
@@ -154,8 +161,8 @@ impl Holdings {
             && let Some(first) = self.deferred.first_entry()
             && first.key().0 <= now
         {
-            let (held, _) = first.remove();
-            self.is_ready_again(held);
+            let (pending, _) = first.remove();
+            self.is_ready_again(pending);
             ready += 1;
         }
         ready
@@ -217,36 +224,37 @@ impl Holdings {
     }
 
     /// Every message: in flight by id, ready in order, deferred by time.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Slot, &Held)> {
-        let in_flight = self.in_flight.sorted().into_iter().map(|entry| &entry.held);
-        let in_flight = in_flight.map(|held| (Slot::InFlight(held.id), held));
-        let ready = self.ready.iter().map(|(number, held)| (Slot::Ready(number), held));
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Slot, &PendingMessage)> {
+        let in_flight = self.in_flight.sorted().into_iter().map(|entry| &entry.pending);
+        let in_flight = in_flight.map(|pending| (Slot::InFlight(pending.id), pending));
+        let ready = self.ready.iter().map(|(number, pending)| (Slot::Ready(number), pending));
         let deferred = self
             .deferred
             .iter()
-            .map(|(&(due, part, seq), (held, _))| (Slot::Deferred(due, part, seq), held));
+            .map(|(&(due, part, seq), (pending, _))| (Slot::Deferred(due, part, seq), pending));
         let behind = self.lines.iter().flat_map(|lines| lines.iter());
-        let behind = behind.map(|held| (Slot::Behind(held.key, held.id, held.part), held));
+        let behind =
+            behind.map(|pending| (Slot::Behind(pending.key, pending.id, pending.part), pending));
         in_flight.chain(ready).chain(behind).chain(deferred)
     }
 
     /// Points the message at `place` to its new record. It is finished in its old place.
     pub(crate) fn move_record(&mut self, place: Slot, part: PartId, cursor: Cursor) {
         if let Slot::Deferred(moment, old, seq) = place {
-            let Some((held, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
-            let held = self.left(held);
-            self.news.finish_one(&held);
-            return self.add_deferred(Held { part, cursor, ..held }, due);
+            let Some((pending, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
+            let pending = self.left(pending);
+            self.news.finish_one(&pending);
+            return self.add_deferred(PendingMessage { part, cursor, ..pending }, due);
         }
         if let (Slot::Behind(key, id, old), Some(lines)) = (place, &mut self.lines) {
-            let Some(held) = lines.take(key, id, old) else { return };
-            let held = self.left(held);
-            self.news.finish_one(&held);
-            return self.add_behind(Held { part, cursor, ..held });
+            let Some(pending) = lines.take(key, id, old) else { return };
+            let pending = self.left(pending);
+            self.news.finish_one(&pending);
+            return self.add_behind(PendingMessage { part, cursor, ..pending });
         }
-        let Some(held) = self.get_mut(place) else { return };
-        let moved = Held { part, cursor, is_saved: false, ..held.clone() };
-        let old = std::mem::replace(held, moved.clone());
+        let Some(pending) = self.get_mut(place) else { return };
+        let moved = PendingMessage { part, cursor, is_saved: false, ..pending.clone() };
+        let old = std::mem::replace(pending, moved.clone());
         let old = self.left(old);
         self.news.finish_one(&old);
         self.enter(&moved);
@@ -255,54 +263,54 @@ impl Holdings {
     }
 
     /// The message at `place`, if it is still there.
-    pub(crate) fn get_mut(&mut self, place: Slot) -> Option<&mut Held> {
+    pub(crate) fn get_mut(&mut self, place: Slot) -> Option<&mut PendingMessage> {
         match place {
-            Slot::InFlight(id) => self.in_flight.held_mut(id),
+            Slot::InFlight(id) => self.in_flight.pending_mut(id),
             Slot::Ready(number) => self.ready.get_mut(number),
             Slot::Deferred(due, part, seq) => {
-                self.deferred.get_mut(&(due, part, seq)).map(|(held, _)| held)
+                self.deferred.get_mut(&(due, part, seq)).map(|(pending, _)| pending)
             }
             Slot::Behind(key, id, part) => self.lines.as_mut()?.get_mut(key, id, part),
         }
     }
 
     /// Makes a message ready that was in flight or deferred. A checkpoint need not record that.
-    fn is_ready_again(&mut self, held: Held) {
-        if self.must_stand_in_line(&held) {
-            let held = self.left(held);
-            return self.add_behind(held);
+    fn is_ready_again(&mut self, pending: PendingMessage) {
+        if self.must_stand_in_line(&pending) {
+            let pending = self.left(pending);
+            return self.add_behind(pending);
         }
-        let is_saved = held.is_saved;
-        let number = self.ready.push(held);
+        let is_saved = pending.is_saved;
+        let number = self.ready.push(pending);
         if !is_saved {
             self.note(Slot::Ready(number));
         }
     }
 
-    fn enter(&mut self, held: &Held) {
-        if let Some(lines) = self.lines.as_mut().filter(|_| held.turn == Turn::Has) {
-            lines.begin_turn(held);
+    fn enter(&mut self, pending: &PendingMessage) {
+        if let Some(lines) = self.lines.as_mut().filter(|_| pending.turn == Turn::Has) {
+            lines.begin_turn(pending);
         }
-        if held.body.is_none() {
-            self.places.add(held.part, held.cursor);
+        if pending.body.is_none() {
+            self.places.add(pending.part, pending.cursor);
         }
-        if held.attempts >= FAILING_ATTEMPTS_MIN && self.failing.len() < FAILING_MAX {
-            self.failing.insert(held.id, held.attempts);
+        if pending.attempts >= FAILING_ATTEMPTS_MIN && self.failing.len() < FAILING_MAX {
+            self.failing.insert(pending.id, pending.attempts);
         }
     }
 
-    fn left(&mut self, mut held: Held) -> Held {
-        if let Some(lines) = self.lines.as_mut().filter(|_| held.turn == Turn::Has) {
-            lines.end_turn(held.key);
+    fn left(&mut self, mut pending: PendingMessage) -> PendingMessage {
+        if let Some(lines) = self.lines.as_mut().filter(|_| pending.turn == Turn::Has) {
+            lines.end_turn(pending.key);
         }
-        if held.body.is_none() {
-            self.places.remove(held.part, held.cursor);
+        if pending.body.is_none() {
+            self.places.remove(pending.part, pending.cursor);
         }
         if !self.failing.is_empty() {
-            self.failing.remove(&held.id);
+            self.failing.remove(&pending.id);
         }
-        self.changes.leave(&mut held);
-        held
+        self.changes.leave(&mut pending);
+        pending
     }
 
     fn note(&mut self, place: Slot) {
@@ -313,17 +321,20 @@ impl Holdings {
 
     /// Starts recording changes after a whole checkpoint.
     pub(crate) fn all_saved(&mut self) {
-        self.in_flight.for_each_held(|held| held.is_saved = true);
-        self.ready.iter_mut().for_each(|held| held.is_saved = true);
-        self.deferred.values_mut().for_each(|(held, _)| held.is_saved = true);
-        self.lines.iter_mut().flat_map(|it| it.iter_mut()).for_each(|held| held.is_saved = true);
+        self.in_flight.for_each_pending(|pending| pending.is_saved = true);
+        self.ready.iter_mut().for_each(|pending| pending.is_saved = true);
+        self.deferred.values_mut().for_each(|(pending, _)| pending.is_saved = true);
+        self.lines
+            .iter_mut()
+            .flat_map(|it| it.iter_mut())
+            .for_each(|pending| pending.is_saved = true);
         self.changes.begin();
     }
 
     /// Drops recorded places without changes. There are many, since most messages finish soon.
     pub(crate) fn sweep_changes(&mut self) {
         let mut places = self.changes.take_places();
-        places.retain(|&place| self.get_mut(place).is_some_and(|held| !held.is_saved));
+        places.retain(|&place| self.get_mut(place).is_some_and(|pending| !pending.is_saved));
         if places.len() > self.len() / 2 {
             self.changes.write_all();
         } else {
@@ -332,48 +343,48 @@ impl Holdings {
     }
 }
 
-const fn key(held: &Held, due: Due) -> (Moment, PartId, u64) {
-    (due.moment(), held.part, held.cursor.seq)
+const fn key(pending: &PendingMessage, due: Due) -> (Moment, PartId, u64) {
+    (due.moment(), pending.part, pending.cursor.seq)
 }
 
 /// First in, first out. Each message has a number to find it by.
 #[derive(Debug, Default)]
 pub(crate) struct Requeued {
-    messages: VecDeque<Held>,
+    messages: VecDeque<PendingMessage>,
     /// The number of the first message.
     first: u64,
 }
 
 impl Requeued {
     /// Puts a message at the end. Returns its number.
-    pub(crate) fn push(&mut self, held: Held) -> u64 {
-        self.messages.push_back(held);
+    pub(crate) fn push(&mut self, pending: PendingMessage) -> u64 {
+        self.messages.push_back(pending);
         self.first + self.messages.len() as u64 - 1
     }
 
     /// Takes out the first message.
-    pub(crate) fn pop(&mut self) -> Option<Held> {
-        let held = self.messages.pop_front()?;
+    pub(crate) fn pop(&mut self) -> Option<PendingMessage> {
+        let pending = self.messages.pop_front()?;
         self.first += 1;
-        Some(held)
+        Some(pending)
     }
 
-    pub(crate) fn first(&self) -> Option<&Held> {
+    pub(crate) fn first(&self) -> Option<&PendingMessage> {
         self.messages.front()
     }
 
     /// The message with this number, if it is still there.
-    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut Held> {
+    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut PendingMessage> {
         let index = number.checked_sub(self.first)?;
         self.messages.get_mut(usize::try_from(index).ok()?)
     }
 
     /// All messages with their numbers.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Held)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &PendingMessage)> {
         (self.first..).zip(&self.messages)
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Held> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut PendingMessage> {
         self.messages.iter_mut()
     }
 

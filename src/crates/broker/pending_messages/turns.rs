@@ -1,0 +1,132 @@
+//! Pending messages with `in_order`: which message of a key has the turn, and which stand in its
+//! line.
+
+use super::PendingMessages;
+use crate::checkpoint::Slot;
+use crate::in_flight::{PendingMessage, Turn};
+use crate::lines::{Lines, UNKNOWN_KEY};
+
+/// Has the key of a message that stands in no line read again when it enters one. Only its record
+/// tells whether the key is outdated by then.
+pub(super) fn forget_key(pending: &mut PendingMessage) {
+    if pending.turn == Turn::Waits && pending.body.is_none() {
+        pending.key = UNKNOWN_KEY;
+    }
+}
+
+impl PendingMessages {
+    /// `None` without `in_order`.
+    pub(crate) fn lines(&self) -> Option<&Lines> {
+        self.lines.as_deref()
+    }
+
+    /// Messages that stand in lines.
+    pub(crate) fn behind_len(&self) -> usize {
+        self.lines().map_or(0, Lines::len)
+    }
+
+    /// Begins or ends the order. Messages that consumers have had keep their keys busy.
+    pub(crate) fn set_ordered(&mut self, is_ordered: bool) {
+        if is_ordered && self.lines.is_none() {
+            self.begin_order();
+        }
+        let Some(mut lines) = self.lines.take_if(|_| !is_ordered) else { return };
+        let mut all = lines.take_all(|_| true);
+        all.sort_by_key(|pending| pending.id);
+        for pending in all {
+            self.ready.push(pending);
+        }
+        self.changes.write_all();
+    }
+
+    fn begin_order(&mut self) {
+        let mut lines = Box::<Lines>::default();
+        let mut begin = |pending: &mut PendingMessage| {
+            pending.turn = if pending.attempts > 0 { Turn::Has } else { Turn::Waits };
+            mutant!(P07, pending.turn = Turn::Waits);
+            if pending.turn == Turn::Has {
+                lines.begin_turn(pending);
+            }
+        };
+        self.in_flight.for_each_pending(&mut begin);
+        for (pending, _) in self.deferred.values_mut() {
+            begin(pending);
+            forget_key(pending);
+        }
+        let mut ready = Vec::from_iter(std::iter::from_fn(|| self.ready.pop()));
+        ready.sort_by_key(|pending| pending.id);
+        ready
+            .into_iter()
+            .for_each(|pending| lines.push(PendingMessage { turn: Turn::Waits, ..pending }));
+        self.lines = Some(lines);
+        self.changes.write_all();
+    }
+
+    /// Puts a message into the line of its key.
+    pub(crate) fn add_behind(&mut self, mut pending: PendingMessage) {
+        if pending.turn == Turn::Has || pending.attempts > 0 {
+            pending.turn = Turn::Waits;
+        }
+        self.enter(&pending);
+        self.news.tried(&pending, 0);
+        let place = Slot::Behind(pending.key, pending.id, pending.part);
+        self.lines.get_or_insert_default().push(pending);
+        self.note(place);
+    }
+
+    /// Whether a message that is due, or is given back, may not come at once.
+    pub(super) fn must_stand_in_line(&self, pending: &PendingMessage) -> bool {
+        mutant!(P09 && pending.attempts == 0, return false);
+        let is_alone = |lines: &Lines| pending.key != UNKNOWN_KEY && lines.turns(pending.key) == 1;
+        self.lines().is_some_and(|lines| pending.turn != Turn::Has || !is_alone(lines))
+    }
+
+    /// Makes the first message of a free key ready. Returns whether there was one.
+    pub(crate) fn give_turn(&mut self, is_due: impl FnMut(&PendingMessage) -> bool) -> bool {
+        let Some(pending) = self.lines.as_mut().and_then(|it| it.take_free(is_due)) else {
+            return false;
+        };
+        self.is_ready_again(pending);
+        true
+    }
+
+    /// See [`Lines::merge_until`].
+    pub(crate) fn merge_lines_until(&mut self, id: u64) {
+        if let Some(lines) = &mut self.lines {
+            lines.merge_until(id);
+        }
+    }
+
+    /// See [`Lines::look_again`].
+    pub(crate) fn look_again(&mut self, key: u32) {
+        self.lines.iter_mut().for_each(|lines| lines.look_again(key));
+    }
+
+    /// Takes the first message out of the line of a key, if `is_taken` says so.
+    pub(crate) fn take_behind(
+        &mut self,
+        key: u32,
+        is_taken: impl Fn(&PendingMessage) -> bool,
+    ) -> Option<PendingMessage> {
+        let pending = self.lines.as_mut()?.take_first(key, is_taken)?;
+        Some(self.left(pending))
+    }
+
+    /// The places of the messages that have the turn of an unknown key.
+    pub(crate) fn unknown_turns(&self) -> Vec<Slot> {
+        let unknown = self.iter().filter(|(_, it)| it.key == UNKNOWN_KEY && it.turn == Turn::Has);
+        unknown.map(|(place, _)| place).collect()
+    }
+
+    /// Notes the key of one of these.
+    pub(crate) fn set_key(&mut self, place: Slot, key: u32) {
+        let is_unknown = |it: &&mut PendingMessage| it.key == UNKNOWN_KEY && it.turn == Turn::Has;
+        let Some(pending) = self.get_mut(place).filter(is_unknown) else { return };
+        pending.key = key;
+        let pending = pending.clone();
+        if let Some(lines) = &mut self.lines {
+            lines.end_turn(UNKNOWN_KEY);
+            lines.begin_turn(&pending);
+        }
+    }
+}
