@@ -13,8 +13,8 @@ use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{
     Ask, Datagram, Frame, Head, Liveness, MemberState, Message, OwnedDelta, Purpose,
 };
+use grapevine_gossip::node_state::{Delta, Key, Op, Value};
 use grapevine_gossip::producer::{KeyIds, ProducerRecord};
-use grapevine_gossip::section::{Delta, Key, Op, Value};
 use grapevine_gossip::{NodeId, Producer, ProducerId};
 
 fn main() -> io::Result<()> {

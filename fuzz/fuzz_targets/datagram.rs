@@ -1,5 +1,5 @@
 //! Messages: decoded ones must encode to the same value again. A node that gets them from a member
-//! must not panic or send anything too long. It must keep its own section.
+//! must not panic or send anything too long. It must keep its own state.
 #![no_main]
 
 use grapevine_fuzz::{Node, messages, sealed};

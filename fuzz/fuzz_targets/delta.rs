@@ -7,7 +7,7 @@ use grapevine_gossip::catalogue::Catalogue;
 use grapevine_gossip::codec::decode_frame;
 use grapevine_gossip::config::Timings;
 use grapevine_gossip::message::Frame;
-use grapevine_gossip::section::{Applied, Section, Snapshot};
+use grapevine_gossip::node_state::{Applied, NodeState, Snapshot};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
@@ -30,9 +30,9 @@ fuzz_target!(|data: &[u8]| {
             let applied = catalogue.apply_snapshot(PEER, &snapshot);
             head = after(&catalogue, head, &applied);
         }
-        let section = &catalogue.replica(PEER).expect("it is up").section;
-        check(section);
-        for (key, _) in section.live() {
+        let node_state = &catalogue.replica(PEER).expect("it is up").node_state;
+        check(node_state);
+        for (key, _) in node_state.live() {
             let _ = catalogue.row(&key.topic);
         }
         let _ = catalogue.producers();
@@ -41,8 +41,8 @@ fuzz_target!(|data: &[u8]| {
 
 /// Checks the head after a delta or snapshot was applied to a replica with `head`. Returns it.
 fn after(catalogue: &Catalogue, head: (u64, u64), applied: &Applied) -> (u64, u64) {
-    let section = &catalogue.replica(PEER).expect("it is up").section;
-    let after = (section.epoch, section.ver);
+    let node_state = &catalogue.replica(PEER).expect("it is up").node_state;
+    let after = (node_state.epoch, node_state.ver);
     match applied {
         Applied::Changed(_) => assert!(after > head, "{after:?} is not after {head:?}"),
         Applied::Stale | Applied::Gap { .. } | Applied::Invalid => assert_eq!(after, head),
@@ -50,28 +50,28 @@ fn after(catalogue: &Catalogue, head: (u64, u64), applied: &Applied) -> (u64, u6
     after
 }
 
-fn check(section: &Section) {
-    assert!(section.floor <= section.ver);
+fn check(node_state: &NodeState) {
+    assert!(node_state.floor <= node_state.ver);
     let mut versions = Vec::new();
-    for (key, entry) in section.entries() {
-        assert!(entry.ver <= section.ver, "{key:?} is of the future");
-        assert!(entry.value.is_some() || entry.ver > section.floor, "{key:?} is forgotten");
+    for (key, entry) in node_state.entries() {
+        assert!(entry.ver <= node_state.ver, "{key:?} is of the future");
+        assert!(entry.value.is_some() || entry.ver > node_state.floor, "{key:?} is forgotten");
         versions.push(entry.ver);
     }
     versions.sort_unstable();
     assert!(versions.is_sorted_by(|a, b| a < b), "two keys have one version");
-    let snapshot = section.snapshot();
-    assert_eq!(snapshot.ops.len(), section.len());
-    if section.ver == 0 {
+    let snapshot = node_state.snapshot();
+    assert_eq!(snapshot.ops.len(), node_state.len());
+    if node_state.ver == 0 {
         return;
     }
-    let mut copy = Section::default();
+    let mut copy = NodeState::default();
     assert!(matches!(copy.apply_snapshot(&snapshot), Applied::Changed(_)));
-    assert_eq!(&copy, section);
-    let mut copy = Section::new(section.epoch);
-    while copy.ver < section.ver {
-        let Some(delta) = section.delta_since(copy.ver, 2, usize::MAX) else { return };
+    assert_eq!(&copy, node_state);
+    let mut copy = NodeState::new(node_state.epoch);
+    while copy.ver < node_state.ver {
+        let Some(delta) = node_state.delta_since(copy.ver, 2, usize::MAX) else { return };
         assert!(matches!(copy.apply_delta(&delta), Applied::Changed(_)));
     }
-    assert!(copy.live().eq(section.live()));
+    assert!(copy.live().eq(node_state.live()));
 }

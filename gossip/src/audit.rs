@@ -1,16 +1,16 @@
-//! A section's changes for an auditor: each change of a key, in order, and a hash of live keys.
+//! A node state's changes for an auditor: each change of a key, in order, and a hash of live keys.
 //!
-//! A simulation checks sections after every event. Reading all sections each time would be too
-//! slow, so it reads only the changes. Without an audit, this costs one branch for each change.
+//! A simulation checks node states after every event. Reading all node states each time would be
+//! too slow, so it reads only the changes. Without an audit, this costs one branch for each change.
 
 use std::hash::{Hash, Hasher};
 
 use rustc_hash::FxHasher;
 
 use crate::NodeId;
-use crate::section::{Entry, Key, Value};
+use crate::node_state::{Entry, Key, Value};
 
-/// One change of a key in a section.
+/// One change of a key in a node state.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Touch {
     /// The key.
@@ -21,16 +21,16 @@ pub struct Touch {
     pub after: Option<Entry>,
 }
 
-/// A section that may have changed: its keys, its version or its standing.
+/// A node state that may have changed: its keys, its version or its standing.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Touched {
-    /// Owner of the section.
+    /// Owner of the node state.
     pub owner: NodeId,
     /// Changes of its keys, in order. The keys of a replaced epoch are not among them.
     pub touches: Vec<Touch>,
 }
 
-/// The part of an entry in the hash of a section's live keys; 0 for a deletion.
+/// The part of an entry in the hash of a node state's live keys; 0 for a deletion.
 ///
 /// The hash has no secret key, because a simulation has no attackers.
 pub fn entry_hash(key: &Key, entry: &Entry) -> u64 {

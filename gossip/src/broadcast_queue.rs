@@ -1,4 +1,4 @@
-//! Broadcasts: changes of sections, sent to a few members in each round. Each owner has one.
+//! Broadcasts: changes of node states, sent to a few members in each round. Each owner has one.
 //!
 //! A broadcast may be lost or not fit the budget. Comparing digests then finds the change.
 
@@ -41,7 +41,7 @@ struct Broadcast {
 /// A broadcast to send in one round.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct DueBroadcast {
-    /// Owner of the section.
+    /// Owner of the node state.
     pub owner: NodeId,
     /// Version that the receivers are assumed to have.
     pub from: u64,
@@ -79,9 +79,9 @@ impl Default for BroadcastQueue {
 }
 
 impl BroadcastQueue {
-    /// Starts or renews the broadcast that `owner`'s section went beyond version `from`. It is sent
-    /// at `at` or earlier. `teller` is the node that sent it here; `None` for this node's own
-    /// section. A new broadcast from another node is dropped if too many are in line.
+    /// Starts or renews the broadcast that `owner`'s node state went beyond version `from`. It is
+    /// sent at `at` or earlier. `teller` is the node that sent it here; `None` for this node's own
+    /// node state. A new broadcast from another node is dropped if too many are in line.
     pub fn add(&mut self, owner: NodeId, from: u64, teller: Option<NodeId>, at: Moment) {
         let is_known = self.broadcasts.contains_key(&owner);
         if is_known {

@@ -1,8 +1,8 @@
-//! All sections that a node holds, and the rows of the lookup view that follow from them.
+//! All node states that a node holds, and the rows of the lookup view that follow from them.
 //!
-//! Only an owner writes its section. If the lookup API changes another owner's registrations, the
-//! change is a [`ChangeRequest`]. This node applies a change request to its own rows at once, and
-//! sends it until the owner's section shows the effect.
+//! Only an owner writes its node state. If the lookup API changes another owner's registrations,
+//! the change is a [`ChangeRequest`]. This node applies a change request to its own rows at once,
+//! and sends it until the owner's node state shows the effect.
 
 mod audit;
 mod names;
@@ -21,25 +21,25 @@ use self::owners::Inactive;
 use crate::NodeId;
 use crate::change_request::{Audience, ChangeRequest, ChangeRequests};
 use crate::config::Timings;
+use crate::node_state::{Applied, Delta, Key, Name, NodeState, Snapshot, Value};
 use crate::repair::Digest;
-use crate::section::{Applied, Delta, Key, Name, Section, Snapshot, Value};
 use owners::Owners;
 
 pub use self::names::{INHERITED_MAX, NAMES_FILE_BYTES_MAX, StoredNames, Witness};
 pub(crate) use self::replica::HeadOf;
 pub use replica::Replica;
 
-/// Most keys kept in the sections of all owners that are down; about 64 MiB.
+/// Most keys kept in the node states of all owners that are down; about 64 MiB.
 pub const DETACHED_KEYS_MAX: usize = 400_000;
 
-/// All sections that one node holds.
+/// All node states that one node holds.
 #[derive(Debug)]
 pub struct Catalogue {
     me: NodeId,
-    own: Section,
+    own: NodeState,
     replicas: BTreeMap<NodeId, Replica>,
     inactive: Inactive,
-    /// Digest of the heads of this node's section and of active owners' sections.
+    /// Digest of the heads of this node's state and of active owners' node states.
     digest: Digest,
     /// The value of this node's own head in `digest`.
     own_counted: u32,
@@ -53,10 +53,10 @@ pub struct Catalogue {
     change_requests: ChangeRequests,
     dirty_topics: BTreeSet<Name>,
     dirty_producers: bool,
-    /// Whether the last write found this node's section full. The change to true is logged.
+    /// Whether the last write found this node's state full. The change to true is logged.
     is_full: bool,
     names: Names,
-    /// Owners whose sections may have changed since the auditor last asked; `None` without an
+    /// Owners whose node states may have changed since the auditor last asked; `None` without an
     /// audit.
     touched: Option<BTreeSet<NodeId>>,
 }
@@ -66,7 +66,7 @@ impl Catalogue {
     pub fn new(me: NodeId, epoch: u64, timings: &Timings) -> Self {
         Self {
             me,
-            own: Section::new(epoch),
+            own: NodeState::new(epoch),
             replicas: BTreeMap::new(),
             inactive: Inactive::default(),
             digest: Digest::new(0),
@@ -91,21 +91,21 @@ impl Catalogue {
         self.me
     }
 
-    /// This node's own section.
+    /// This node's own state.
     #[inline]
-    pub fn own(&self) -> &Section {
+    pub fn own(&self) -> &NodeState {
         &self.own
     }
 
-    /// The section of `owner`, this node's own included.
-    pub fn section(&self, owner: NodeId) -> Option<&Section> {
+    /// The node state of `owner`, this node's own included.
+    pub fn node_state(&self, owner: NodeId) -> Option<&NodeState> {
         if owner == self.me {
             return Some(&self.own);
         }
-        self.replicas.get(&owner).map(|replica| &replica.section)
+        self.replicas.get(&owner).map(|replica| &replica.node_state)
     }
 
-    /// The replica of `owner`'s section; `None` for this node.
+    /// The replica of `owner`'s node state; `None` for this node.
     pub fn replica(&self, owner: NodeId) -> Option<&Replica> {
         self.replicas.get(&owner)
     }
@@ -131,7 +131,7 @@ impl Catalogue {
         self.change_requests.tombstone_lifetime = lifetime;
     }
 
-    /// Change requests whose effect the owners' sections do not show yet.
+    /// Change requests whose effect the owners' node states do not show yet.
     pub fn change_requests_ref(&self) -> &ChangeRequests {
         &self.change_requests
     }
@@ -141,13 +141,13 @@ impl Catalogue {
         &mut self.change_requests
     }
 
-    /// Moves this node's section to a newer epoch. Its version continues.
+    /// Moves this node's state to a newer epoch. Its version continues.
     pub fn set_own_epoch(&mut self, epoch: u64) {
         self.own.epoch = epoch;
         self.touch(self.me);
     }
 
-    /// Writes a key of this node's own section. Returns false if nothing changed.
+    /// Writes a key of this node's own state. Returns false if nothing changed.
     pub fn write(&mut self, key: Key, value: Option<Value>, now: Moment) -> bool {
         mutant!(Canary, return false);
         let is_deletion = value.is_none();
@@ -180,16 +180,16 @@ impl Catalogue {
     pub fn apply_delta(&mut self, owner: NodeId, delta: &Delta) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own section");
         let is_first = self.before_apply(owner, delta.epoch);
-        let applied = self.replica_mut(owner).section.apply_delta(delta);
+        let applied = self.replica_mut(owner).node_state.apply_delta(delta);
         self.after_apply(owner, &applied, is_first);
         applied
     }
 
-    /// As [`apply_delta`](Self::apply_delta), for a whole section.
+    /// As [`apply_delta`](Self::apply_delta), for a whole node state.
     pub fn apply_snapshot(&mut self, owner: NodeId, snapshot: &Snapshot) -> Applied {
         debug_assert_ne!(owner, self.me, "only this node writes its own section");
         let is_first = self.before_apply(owner, snapshot.epoch);
-        let applied = self.replica_mut(owner).section.apply_snapshot(snapshot);
+        let applied = self.replica_mut(owner).node_state.apply_snapshot(snapshot);
         self.after_apply(owner, &applied, is_first);
         applied
     }
@@ -197,37 +197,37 @@ impl Catalogue {
     /// Marks `owner` as active in `epoch`.
     pub fn member_up(&mut self, owner: NodeId, epoch: u64) {
         mutant!(N02 && self.replica_mut(owner).detached_at().is_some(), return);
-        mutant!(X04, self.replica_mut(owner).section.ver /= 2);
-        if self.replica_mut(owner).section.epoch < epoch {
+        mutant!(X04, self.replica_mut(owner).node_state.ver /= 2);
+        if self.replica_mut(owner).node_state.epoch < epoch {
             self.orphan_names_of(owner);
         }
         let replica = self.replica_mut(owner);
         if replica.active_epoch() != Some(epoch) {
-            if replica.detached_at().is_some() && replica.section.epoch == epoch {
+            if replica.detached_at().is_some() && replica.node_state.epoch == epoch {
                 sometimes!("detached_section_kept");
             }
             replica.activate(epoch);
             self.inactive.remove(owner);
-            self.note_new_section();
+            self.note_new_node_state();
             self.touch(owner);
             self.all_changed(owner);
         }
     }
 
-    /// Marks `owner` as down. Its producers are hidden, and its section is kept for a while.
+    /// Marks `owner` as down. Its producers are hidden, and its node state is kept for a while.
     pub fn member_down(&mut self, owner: NodeId, now: Moment) {
         self.orphan_names_of(owner);
         if let Some(replica) = self.replicas.get_mut(&owner)
             && replica.active_epoch().is_some()
         {
             replica.detach(now);
-            self.inactive.went_down(owner, replica.section.len(), now);
+            self.inactive.went_down(owner, replica.node_state.len(), now);
             self.touch(owner);
             self.all_changed(owner);
         }
     }
 
-    /// Removes the section of `owner`, which left or was down for too long. Its names stay.
+    /// Removes the node state of `owner`, which left or was down for too long. Its names stay.
     pub fn forget(&mut self, owner: NodeId) {
         mutant!(X01, self.own.ver += 1);
         self.orphan_names_of(owner);
@@ -235,13 +235,13 @@ impl Catalogue {
             let _none = self.digest.replace(owner, replica.counted, None);
             self.inactive.remove(owner);
             self.touch(owner);
-            let keys: Vec<Key> = replica.section.entries().map(|(key, _)| key.clone()).collect();
+            let keys: Vec<Key> = replica.node_state.entries().map(|(key, _)| key.clone()).collect();
             self.changed(owner, &keys);
             self.dirty_producers = true;
         }
     }
 
-    /// Removes what has expired: deletions, tombstones, change requests, and sections of owners
+    /// Removes what has expired: deletions, tombstones, change requests, and node states of owners
     /// that are down. `seed` seeds the deviations of a simulation.
     pub fn collect(&mut self, now: Moment, seed: u64) {
         let mut floor = 0;
@@ -278,7 +278,7 @@ impl Catalogue {
         }
         let mut detached: Vec<(Moment, NodeId, usize)> = self
             .inactive()
-            .filter_map(|(node, r)| r.detached_at().map(|at| (at, node, r.section.len())))
+            .filter_map(|(node, r)| r.detached_at().map(|at| (at, node, r.node_state.len())))
             .collect();
         detached.sort_unstable();
         self.inactive.looked_at(detached.first().map(|&(at, ..)| at));
@@ -320,7 +320,7 @@ impl Catalogue {
         self.owners(topic).filter(|&node| node != self.me).collect()
     }
 
-    /// Number of topics in the index that no section has. Any would make the index grow forever.
+    /// Number of topics in the index that no node state has. Any would make the index grow forever.
     pub fn unowned_topics(&self) -> usize {
         self.owners_of.values().filter(|owners| owners.is_empty()).count()
     }
@@ -338,8 +338,8 @@ impl Catalogue {
         }
     }
 
-    /// Carries out another node's change request on this node's section. Returns whether the
-    /// section changed.
+    /// Carries out another node's change request on this node's state. Returns whether the
+    /// node state changed.
     pub fn fulfil(&mut self, change_request: &ChangeRequest, now: Moment) -> bool {
         if change_request.owner != self.me || change_request.epoch != self.own.epoch {
             return false;
@@ -362,7 +362,7 @@ impl Catalogue {
         self.replicas.entry(owner).or_insert_with(|| {
             let mut replica = Replica::default();
             if let Some(touched) = &mut self.touched {
-                replica.section.begin_audit();
+                replica.node_state.begin_audit();
                 touched.insert(owner);
             }
             self.inactive.insert(owner, 0);
@@ -370,10 +370,10 @@ impl Catalogue {
         })
     }
 
-    /// Keeps the names of a section that one of `epoch` is about to replace. Returns whether this
-    /// node has nothing of that epoch yet.
+    /// Keeps the names of a node state that one of `epoch` is about to replace. Returns whether
+    /// this node has nothing of that epoch yet.
     fn before_apply(&mut self, owner: NodeId, epoch: u64) -> bool {
-        let is_first = self.section(owner).is_none_or(|section| section.epoch < epoch);
+        let is_first = self.node_state(owner).is_none_or(|node_state| node_state.epoch < epoch);
         if is_first {
             self.orphan_names_of(owner);
         }
@@ -381,19 +381,19 @@ impl Catalogue {
     }
 
     fn after_apply(&mut self, owner: NodeId, applied: &Applied, is_first: bool) {
-        mutant!(X05, self.replica_mut(owner).section.ver += 1);
+        mutant!(X05, self.replica_mut(owner).node_state.ver += 1);
         let Applied::Changed(keys) = applied else { return };
         self.touch(owner);
         self.changed(owner, keys);
-        // The deletions in a section that is new here may be older than the names that are kept.
+        // The deletions in a node state that is new here may be older than the names that are kept.
         if is_first {
-            self.note_new_section();
+            self.note_new_node_state();
         } else {
             self.note_writes(owner, keys);
         }
-        let section = self.replicas.get(&owner).map(|replica| &replica.section);
-        if let Some(section) = section {
-            self.change_requests.fulfilled_by(owner, section);
+        let node_state = self.replicas.get(&owner).map(|replica| &replica.node_state);
+        if let Some(node_state) = node_state {
+            self.change_requests.fulfilled_by(owner, node_state);
         }
     }
 
@@ -410,7 +410,7 @@ impl Catalogue {
                 continue;
             }
             last = Some(&key.topic);
-            let has = self.section(owner).is_some_and(|s| s.topic(&key.topic).next().is_some());
+            let has = self.node_state(owner).is_some_and(|s| s.topic(&key.topic).next().is_some());
             if has {
                 self.owners_of.entry(Arc::clone(&key.topic)).or_default().insert(owner);
             } else if let Some(owners) = self.owners_of.get_mut(&key.topic) {
@@ -440,10 +440,10 @@ impl Catalogue {
             return;
         }
         let is_own = owner == self.me;
-        let section =
-            if is_own { Some(&self.own) } else { self.replicas.get(&owner).map(|r| &r.section) };
+        let node_state =
+            if is_own { Some(&self.own) } else { self.replicas.get(&owner).map(|r| &r.node_state) };
         let mut last: Option<&Name> = None;
-        for (key, _) in section.into_iter().flat_map(Section::live) {
+        for (key, _) in node_state.into_iter().flat_map(NodeState::live) {
             if !key.topic.is_empty() && last != Some(&key.topic) {
                 self.dirty_topics.insert(Arc::clone(&key.topic));
             }

@@ -7,7 +7,7 @@ use grapevine_protocol::Moment;
 
 use crate::NodeId;
 use crate::codec::{Decode, Encode};
-use crate::section::{Key, Name, ProducerId, Section, Value};
+use crate::node_state::{Key, Name, NodeState, ProducerId, Value};
 
 /// Most change requests kept at once. Beyond it, all change requests of the first topic by name are
 /// dropped.
@@ -19,7 +19,8 @@ const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// Longest pause before a change request is sent again.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// How long an unfulfilled deletion is kept. The section of an owner that is down is kept as long.
+/// How long an unfulfilled deletion is kept. The node state of an owner that is down is kept as
+/// long.
 const DELETION_LIFETIME: Duration = Duration::from_secs(600);
 
 /// How often a deletion is sent to all members while its owner is gone.
@@ -30,9 +31,9 @@ const RELAYS: u32 = 3;
 /// Later registrations stay, so a change request may arrive late or twice without harm.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct ChangeRequest {
-    /// Owner of the section.
+    /// Owner of the node state.
     pub owner: NodeId,
-    /// Epoch of the section.
+    /// Epoch of the node state.
     pub epoch: u64,
     /// Highest version to which the change request applies.
     pub as_of: u64,
@@ -72,10 +73,10 @@ impl ChangeRequest {
             }
     }
 
-    /// Whether `section` has a key that the change request would change.
-    pub fn applies_to(&self, section: &Section) -> bool {
-        self.epoch == section.epoch
-            && section.topic(&self.topic).any(|(key, entry)| self.concerns(key, entry.ver))
+    /// Whether `node_state` has a key that the change request would change.
+    pub fn applies_to(&self, node_state: &NodeState) -> bool {
+        self.epoch == node_state.epoch
+            && node_state.topic(&self.topic).any(|(key, entry)| self.concerns(key, entry.ver))
     }
 
     /// Whether it deletes registrations.
@@ -126,7 +127,7 @@ pub enum Audience {
     Nobody,
 }
 
-/// Change requests that the owners' sections do not show yet, by topic.
+/// Change requests that the owners' node states do not show yet, by topic.
 #[derive(Debug, Default)]
 pub struct ChangeRequests {
     by_topic: BTreeMap<Name, Vec<Pending>>,
@@ -240,12 +241,12 @@ impl ChangeRequests {
         Some(value)
     }
 
-    /// Forgets the change requests to `owner` that its section fulfils, and those for another
+    /// Forgets the change requests to `owner` that its node state fulfils, and those for another
     /// epoch.
-    pub fn fulfilled_by(&mut self, owner: NodeId, section: &Section) {
+    pub fn fulfilled_by(&mut self, owner: NodeId, node_state: &NodeState) {
         let before = self.count;
         self.retain(|pending| {
-            pending.change_request.owner != owner || pending.change_request.applies_to(section)
+            pending.change_request.owner != owner || pending.change_request.applies_to(node_state)
         });
         if self.count < before {
             sometimes!("wish_fulfilled");

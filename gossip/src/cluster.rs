@@ -309,7 +309,7 @@ impl Cluster {
         others.into_iter().flatten().chain([self.periodic.next_wake()]).min()
     }
 
-    /// Lets `write` change this node's own section, and schedules a broadcast about the change.
+    /// Lets `write` change this node's own state, and schedules a broadcast about the change.
     pub fn local<T>(&mut self, now: ClusterTime, write: impl FnOnce(&mut Registrar<'_>) -> T) -> T {
         let before = self.catalogue.own().ver;
         let (producers, catalogue) = (&mut self.producers, &mut self.catalogue);
@@ -336,7 +336,7 @@ impl Cluster {
         self.catalogue.begin_audit();
     }
 
-    /// The sections that may have changed since the last call.
+    /// The node states that may have changed since the last call.
     pub fn take_touched(&mut self) -> Vec<Touched> {
         self.catalogue.take_touched()
     }
@@ -370,7 +370,7 @@ impl Cluster {
         *self.counters.entry(name).or_default() += 1;
     }
 
-    /// Schedules a broadcast if the own section is past version `before`.
+    /// Schedules a broadcast if the own state is past version `before`.
     fn own_changed(&mut self, before: u64, now: Moment) {
         if self.catalogue.own().ver > before && !self.membership.active().is_empty() {
             let is_late = buggify!("flush_late", self.boot.seed, now.0);
@@ -443,11 +443,11 @@ impl Cluster {
 /// Numbers of things held. Each has a bound.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Sizes {
-    /// Owners whose sections are held, this node included.
+    /// Owners whose node states are held, this node included.
     pub owners: usize,
-    /// Broadcasts about sections; at most one for each owner.
+    /// Broadcasts about node states; at most one for each owner.
     pub broadcasts: usize,
-    /// Requests for sections that are not answered yet; at most one for each owner.
+    /// Requests for node states that are not answered yet; at most one for each owner.
     pub pulls: usize,
     /// Members known to the failure detector, dead ones included.
     pub members: usize,

@@ -145,7 +145,7 @@ mod tests {
         Ask, DATAGRAM_BYTES_MAX, FRAME_BYTES_MAX, Frame, Head, Liveness, MemberState, Message,
         OwnedDelta,
     };
-    use crate::section::{Delta, Key, Op, ProducerId};
+    use crate::node_state::{Delta, Key, Op, ProducerId};
 
     const OWNER: NodeId = NodeId(0);
 

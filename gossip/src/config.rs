@@ -37,7 +37,8 @@ pub struct Timings {
     /// How long an owner remembers its deletions. A node that was away for longer gets a snapshot,
     /// so correctness does not depend on it.
     pub deletions_kept: Duration,
-    /// How long the section of an owner that is down is kept. A short absence costs only a delta.
+    /// How long the node state of an owner that is down is kept. A short absence costs only a
+    /// delta.
     pub detached_kept: Duration,
 }
 

@@ -83,7 +83,7 @@ pub const POINTS: &[&str] = &[
     "other_cluster_refused",
     "damage_refused",
     "flood_refused",
-    // Sections of owners that are down, deletions, change requests.
+    // Node states of owners that are down, deletions, change requests.
     "detached_section_kept",
     "detached_forgotten_by_age",
     "detached_forgotten_by_cap",

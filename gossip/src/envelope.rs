@@ -8,7 +8,7 @@
 //! has a new `(sender, epoch, counter)`. `cluster` is a hash of the cluster's name. It detects
 //! mistakes, not attacks. `check` is the CRC-32C of the bytes after it, seeded with the two before
 //! it. UDP's checksum of 16 bits misses some flipped bits, and nodes would spread a damaged
-//! section. Such damage stopped Amazon S3 for eight hours on 20 July 2008.
+//! node state. Such damage stopped Amazon S3 for eight hours on 20 July 2008.
 
 mod keyring;
 pub mod sealer;

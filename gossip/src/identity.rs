@@ -8,7 +8,7 @@ use crate::codec::{Decode, Encode};
 /// One run of a node at one address.
 ///
 /// At one address the greater `(epoch, renew, node)` wins, so a restarted node replaces its old
-/// identity. A node that was wrongly declared down comes back by raising `renew`. Its section
+/// identity. A node that was wrongly declared down comes back by raising `renew`. Its node state
 /// stays, because only a start of the process changes `epoch`.
 #[derive(
     Clone,

@@ -3,7 +3,7 @@
 //! ```text
 //! Handle --facts--> cluster::Cluster --Output--> agent (sockets, names, files) --> other nodes
 //!                     |  membership   foca, and what it lacks
-//!                     |  catalogue    one section for each owner, written by it alone
+//!                     |  catalogue    one node state for each owner, written by it alone
 //!                     |  broadcasts   fast, may be lost
 //!                     |  repair       digests: slow, miss nothing
 //!                     v  streams      joining, whole views, large differences
@@ -11,16 +11,16 @@
 //! ```
 //!
 //! [`cluster::Cluster`] is a state machine without I/O, clock or randomness of its own. [`agent`]
-//! drives it, and so does the simulator. Start reading at [`section`], whose rules are the base of
-//! the rest.
+//! drives it, and so does the simulator. Start reading at [`node_state`], whose rules are the base
+//! of the rest.
 //!
 //! What always holds:
 //!
-//! - Only an owner writes its section. Other nodes ask for a change by a
+//! - Only an owner writes its node state. Other nodes ask for a change by a
 //!   [`change_request::ChangeRequest`], which the owner carries out.
 //! - Versions only grow. Each start takes a new epoch, on disk before other nodes see it.
-//! - A member that is down is hidden, and its section is kept for ten minutes. A member that left
-//!   is forgotten at once.
+//! - A member that is down is hidden, and its node state is kept for ten minutes. A member that
+//!   left is forgotten at once.
 //! - A durable name of a topic or channel stays until it is deleted, also without its node.
 //! - Broadcasts may be lost. Comparing digests finds every difference.
 
@@ -46,10 +46,10 @@ pub mod identity;
 mod keyed;
 pub mod membership;
 pub mod message;
+pub mod node_state;
 pub mod producer;
 pub mod registrar;
 pub mod repair;
-pub mod section;
 #[allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -62,8 +62,8 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "agent")]
 pub use agent::{Handle, side};
+pub use node_state::ProducerId;
 pub use producer::Producer;
-pub use section::ProducerId;
 pub use view::{Lookup, LookupView, NodeEntry};
 
 /// The id of a node: random, kept in `node.id` of its data directory.

@@ -7,8 +7,8 @@ use crate::change_request::ChangeRequest;
 use crate::codec::{BorrowDecode, Decode, Encode, SwimCodec, decode_datagram, decode_frame};
 use crate::envelope::{HEADER_BYTES, is_sealed};
 use crate::identity::{ClusterId, Identity};
+use crate::node_state::{Delta, Op};
 use crate::repair::BUCKETS_MAX;
-use crate::section::{Delta, Op};
 
 /// Largest UDP payload. Every IPv6 path carries it in one piece.
 pub const DATAGRAM_BYTES_MAX: usize = 1232;
@@ -32,7 +32,7 @@ pub struct Datagram<'a> {
     pub message: Option<Message>,
 }
 
-/// Epoch and version of an owner's section at the sender.
+/// Epoch and version of an owner's node state at the sender.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct Head {
     /// The owner.
@@ -48,7 +48,7 @@ pub struct Head {
 /// A request for the writes after `have`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct Ask {
-    /// Owner of the section.
+    /// Owner of the node state.
     pub owner: NodeId,
     /// The epoch the asker has, or expects.
     pub epoch: u64,
@@ -56,10 +56,10 @@ pub struct Ask {
     pub have: u64,
 }
 
-/// A delta and the owner of its section.
+/// A delta and the owner of its node state.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct OwnedDelta {
-    /// Owner of the section.
+    /// Owner of the node state.
     pub owner: NodeId,
     /// The writes.
     pub delta: Delta,
@@ -80,8 +80,8 @@ impl OwnedDelta {
 pub enum Message {
     /// Writes.
     Deltas(Vec<OwnedDelta>),
-    /// Heads of the sender. The receiver asks for newer sections, and sends the writes that the
-    /// sender lacks. For the buckets in `asks` it also sends sections that have no head here.
+    /// Heads of the sender. The receiver asks for newer node states, and sends the writes that the
+    /// sender lacks. For the buckets in `asks` it also sends node states that have no head here.
     Heads {
         /// Heads of the sender.
         heads: Vec<Head>,
@@ -96,7 +96,7 @@ pub enum Message {
     Digest {
         /// Hash of the active members and of those that left.
         view: u64,
-        /// Hashes of the heads of sections, in buckets by owner. Little-endian bytes, because
+        /// Hashes of the heads of node states, in buckets by owner. Little-endian bytes, because
         /// integers of variable length would be longer.
         buckets: Vec<[u8; 4]>,
         /// The sender's cluster.
@@ -104,7 +104,7 @@ pub enum Message {
     },
     /// The sender, with this identity, leaves the cluster.
     Leave(Identity),
-    /// A request to the owner of a section.
+    /// A request to the owner of a node state.
     ChangeRequest(ChangeRequest),
 }
 
@@ -134,7 +134,7 @@ pub enum Purpose {
     Join,
     /// Both compare everything they know.
     Sync,
-    /// The opener asks for sections.
+    /// The opener asks for node states.
     Pull,
 }
 
@@ -185,8 +185,8 @@ impl From<&MemberState> for Member<Identity> {
 /// One step of a stream.
 ///
 /// Join and Sync: the opener sends `Hello`, `Members`, `Heads`, `End`. The other node answers with
-/// the same and, before its `End`, the sections that the opener lacks. The opener sends what the
-/// other lacks, `End`, and closes. Pull: `Hello`, `Asks`, `End`; then the sections and `End`.
+/// the same and, before its `End`, the node states that the opener lacks. The opener sends what the
+/// other lacks, `End`, and closes. Pull: `Hello`, `Asks`, `End`; then the node states and `End`.
 /// A pull without `Asks` is a probe: the answer only shows who is there.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub enum Frame {
@@ -212,15 +212,15 @@ pub enum Frame {
         /// The nodes that left, with their epochs.
         left: Vec<(NodeId, u64)>,
     },
-    /// Heads of the sender's sections.
+    /// Heads of the sender's node states.
     Heads(Vec<Head>),
-    /// Sections that the sender asks for.
+    /// Node states that the sender asks for.
     Asks(Vec<Ask>),
-    /// Writes to some sections.
+    /// Writes to some node states.
     Deltas(Vec<OwnedDelta>),
     /// Part of a snapshot, which is applied when its last part is there.
     Snapshot {
-        /// Owner of the section.
+        /// Owner of the node state.
         owner: NodeId,
         /// Its epoch.
         epoch: u64,

@@ -90,7 +90,7 @@ impl Producer {
     }
 }
 
-/// The record of a producer in its owner's section.
+/// The record of a producer in its owner's node state.
 #[derive(Clone, Debug, Eq, PartialEq, Decode, Encode)]
 pub struct ProducerRecord {
     /// The producer itself.

@@ -1,4 +1,4 @@
-//! Turns events into writes of this node's own section. They come from its nsqd, from nsqds that
+//! Turns events into writes of this node's own state. They come from its nsqd, from nsqds that
 //! use nsqlookupd's TCP protocol, and from the lookup HTTP API.
 
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use crate::catalogue::Catalogue;
 use crate::change_request::{Audience, ChangeRequest, What};
 use crate::cluster::ClusterTime;
 use crate::envelope::WIRE_VERSION;
+use crate::node_state::{Key, ProducerId, Value};
 use crate::producer::{KeyIds, Producer, ProducerRecord};
-use crate::section::{Key, ProducerId, Value};
 
 /// Nsqds that registered at this node by nsqlookupd's TCP protocol.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Producers {
     }
 }
 
-/// Writes facts into this node's own section, by the rules of nsqlookupd's registration table.
+/// Writes facts into this node's own state, by the rules of nsqlookupd's registration table.
 #[derive(Debug)]
 pub struct Registrar<'a> {
     pub(crate) producers: &'a mut Producers,
@@ -147,7 +147,7 @@ impl Registrar<'_> {
     }
 
     /// `/topic/delete`, or `/channel/delete` with a channel: the name and every registration of
-    /// it, in all sections.
+    /// it, in all node states.
     pub fn delete_registrations(&mut self, topic: &str, channel: Option<&str>) {
         self.catalogue.drop_names(topic, channel, self.now.at);
         self.request_everywhere(topic, |_| Some(What::delete(channel)));
@@ -162,20 +162,20 @@ impl Registrar<'_> {
         }
         let name = Key::new(ProducerId::NAMES, topic, channel.unwrap_or_default());
         for owner in self.catalogue.other_owners(topic) {
-            let Some(section) = self.catalogue.section(owner) else { continue };
-            let audience = match self.catalogue.running_section(owner) {
-                _ if !section.hosts(&name) => Audience::Owner,
+            let Some(node_state) = self.catalogue.node_state(owner) else { continue };
+            let audience = match self.catalogue.running_node_state(owner) {
+                _ if !node_state.hosts(&name) => Audience::Owner,
                 None => Audience::Members,
                 Some(_) => continue,
             };
             let change_request = ChangeRequest {
                 owner,
-                epoch: section.epoch,
-                as_of: section.ver,
+                epoch: node_state.epoch,
+                as_of: node_state.ver,
                 topic: topic.into(),
                 what: What::delete(channel),
             };
-            if change_request.applies_to(section) {
+            if change_request.applies_to(node_state) {
                 self.catalogue.change_request(change_request, audience, self.now.at);
             }
         }
@@ -190,7 +190,7 @@ impl Registrar<'_> {
         });
     }
 
-    /// Carries out a change request on this node's section, and adds one to each other owner of the
+    /// Carries out a change request on this node's state, and adds one to each other owner of the
     /// topic.
     ///
     /// `what` is called once without a producer, and once for each producer of the owner.
@@ -201,15 +201,15 @@ impl Registrar<'_> {
     ) {
         let me = self.catalogue.me();
         for owner in std::iter::once(me).chain(self.catalogue.other_owners(topic)) {
-            let Some(section) = self.catalogue.section(owner) else { continue };
-            let records = section.topic("").filter_map(|(key, entry)| match &entry.value {
+            let Some(node_state) = self.catalogue.node_state(owner) else { continue };
+            let records = node_state.topic("").filter_map(|(key, entry)| match &entry.value {
                 Some(Value::Producer(record)) => Some((key.producer, &**record)),
                 Some(Value::Registered { .. }) | None => None,
             });
             let mut wanted = Vec::from_iter(what(None));
             wanted.extend(records.filter_map(|(id, record)| what(Some((id, record)))));
             wanted.dedup();
-            let (epoch, as_of) = (section.epoch, section.ver);
+            let (epoch, as_of) = (node_state.epoch, node_state.ver);
             for what in wanted {
                 let change_request =
                     ChangeRequest { owner, epoch, as_of, topic: topic.into(), what };

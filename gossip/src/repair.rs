@@ -40,9 +40,9 @@ impl Digest {
         (hash_words(self.key, [owner.0]) % BUCKETS_MAX as u64) as usize
     }
 
-    /// Replaces the value of `owner`'s section by that of `head` (epoch and version), and returns
-    /// it. `None` or version 0 removes it. `counted` is what the last call for `owner` returned, or
-    /// 0.
+    /// Replaces the value of `owner`'s node state by that of `head` (epoch and version), and
+    /// returns it. `None` or version 0 removes it. `counted` is what the last call for `owner`
+    /// returned, or 0.
     #[must_use = "it is asked for at the next change"]
     pub fn replace(&mut self, owner: NodeId, counted: u32, head: Option<(u64, u64)>) -> u32 {
         mutant!(N13 && counted != 0, return counted);

@@ -10,8 +10,8 @@ use dashmap::DashMap;
 use grapevine_protocol::documents::{DebugProducer, NEVER_TOMBSTONED};
 use grapevine_protocol::is_ephemeral;
 
+use crate::node_state::Name;
 use crate::producer::{Producer, ProducerRecord};
-use crate::section::Name;
 
 /// The answer to `/lookup?topic=`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

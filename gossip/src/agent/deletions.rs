@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
-use crate::section::Name;
+use crate::node_state::Name;
 
 /// How long a repeated deletion is answered with "not there". Clients repeat one at once.
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);

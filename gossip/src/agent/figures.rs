@@ -24,7 +24,7 @@ pub struct Figures {
     pub members: [(&'static str, u64); 4],
     /// A hash of the active members and of those that left. Nodes with equal hashes agree.
     pub members_hash: u32,
-    /// A hash of all sections' versions. Nodes with equal hashes know the same topics.
+    /// A hash of all node states' versions. Nodes with equal hashes know the same topics.
     pub topics_hash: u32,
     /// Topics known in the cluster.
     pub topics: usize,

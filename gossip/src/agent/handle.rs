@@ -14,9 +14,9 @@ use crate::cluster::{Cluster, ClusterTime};
 use crate::envelope::{KEY_BYTES, Keyring};
 use crate::identity::ClusterId;
 use crate::message::Liveness;
+use crate::node_state::ProducerId;
 use crate::producer::{Producer, ProducerRecord};
 use crate::registrar::Registrar;
-use crate::section::ProducerId;
 use crate::view::LookupView;
 
 /// How long [`Handle::leave`] waits at most.
@@ -171,7 +171,8 @@ impl Handle {
     pub fn has_other_nodes(&self) -> bool {
         let cluster = self.shared.cluster.lock();
         let shown = cluster.catalogue().replicas().filter(|(_, replica)| replica.is_shown());
-        let mut records = shown.filter_map(|(_, replica)| replica.section.record(ProducerId::NSQD));
+        let mut records =
+            shown.filter_map(|(_, replica)| replica.node_state.record(ProducerId::NSQD));
         records.any(|record| record.producer.tcp_port != 0 || record.producer.http_port != 0)
     }
 
@@ -180,8 +181,8 @@ impl Handle {
         let cluster = self.shared.cluster.lock();
         let catalogue = cluster.catalogue();
         let shown = catalogue.replicas().filter(|(_, replica)| replica.is_shown());
-        let sections = std::iter::once(catalogue.own()).chain(shown.map(|(_, r)| &r.section));
-        let mut records = sections.filter_map(|section| section.record(ProducerId::NSQD));
+        let node_states = std::iter::once(catalogue.own()).chain(shown.map(|(_, r)| &r.node_state));
+        let mut records = node_states.filter_map(|node_state| node_state.record(ProducerId::NSQD));
         records.any(|record| record.producer.cmp_address(producer).is_eq())
     }
 
@@ -199,14 +200,16 @@ impl Handle {
                 Liveness::Down if down.contains(&identity) => MemberState::Down,
                 Liveness::Down => return None,
             };
-            let section = catalogue.section(identity.node);
+            let node_state = catalogue.node_state(identity.node);
             Some(Member {
                 node: identity.node,
                 address: identity.addr,
                 state,
                 epoch: identity.epoch,
-                version: section.map_or(0, |section| section.ver),
-                record: section.and_then(|section| section.record(ProducerId::NSQD)).cloned(),
+                version: node_state.map_or(0, |node_state| node_state.ver),
+                record: node_state
+                    .and_then(|node_state| node_state.record(ProducerId::NSQD))
+                    .cloned(),
             })
         });
         members.collect()
@@ -217,7 +220,7 @@ impl Handle {
         self.change(|cluster, now| cluster.forget(now.at, node))
     }
 
-    /// Runs `write` on this node's own section. Updates the view before it returns.
+    /// Runs `write` on this node's own state. Updates the view before it returns.
     pub fn write<T>(&self, write: impl FnOnce(&mut Registrar<'_>) -> T) -> T {
         self.change(|cluster, now| cluster.local(now, write))
     }
@@ -233,11 +236,11 @@ impl Handle {
     }
 }
 
-/// Whether any section has the channel, or still records its deletion.
+/// Whether any node state has the channel, or still records its deletion.
 fn is_remembered(catalogue: &Catalogue, topic: &str, channel: &str) -> bool {
-    let mut sections = std::iter::once(catalogue.own())
-        .chain(catalogue.replicas().map(|(_, replica)| &replica.section));
-    sections.any(|section| section.remembers(topic, channel))
+    let mut node_states = std::iter::once(catalogue.own())
+        .chain(catalogue.replicas().map(|(_, replica)| &replica.node_state));
+    node_states.any(|node_state| node_state.remembers(topic, channel))
 }
 
 /// A member as this node sees it.
@@ -251,7 +254,7 @@ pub struct Member {
     pub state: MemberState,
     /// Its epoch.
     pub epoch: u64,
-    /// Version of its section here.
+    /// Version of its node state here.
     pub version: u64,
     /// Its nsqd, if that is known.
     pub record: Option<Arc<ProducerRecord>>,

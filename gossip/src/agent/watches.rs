@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::section::Name;
+use crate::node_state::Name;
 use crate::view::TopicListener;
 
 /// Most waiters at once. Each holds a connection, and half of a listener's connections stay free.

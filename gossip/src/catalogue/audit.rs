@@ -2,7 +2,7 @@
 
 use super::Catalogue;
 use crate::audit::Touched;
-use crate::section::Section;
+use crate::node_state::NodeState;
 
 impl Catalogue {
     /// From now on records changes for [`take_touched`](Self::take_touched). Changed topics are no
@@ -11,21 +11,21 @@ impl Catalogue {
         self.touched.get_or_insert_default();
         self.own.begin_audit();
         for replica in self.replicas.values_mut() {
-            replica.section.begin_audit();
+            replica.node_state.begin_audit();
         }
     }
 
-    /// The sections that may have changed since the last call, in order of owner. Empty without
+    /// The node states that may have changed since the last call, in order of owner. Empty without
     /// [`begin_audit`](Self::begin_audit).
     pub fn take_touched(&mut self) -> Vec<Touched> {
         let Self { touched: Some(owners), me, own, replicas, .. } = self else { return Vec::new() };
         let touched = std::iter::from_fn(|| owners.pop_first()).map(|owner| {
-            let section = if owner == *me {
+            let node_state = if owner == *me {
                 Some(&mut *own)
             } else {
-                replicas.get_mut(&owner).map(|replica| &mut replica.section)
+                replicas.get_mut(&owner).map(|replica| &mut replica.node_state)
             };
-            Touched { owner, touches: section.map(Section::take_touches).unwrap_or_default() }
+            Touched { owner, touches: node_state.map(NodeState::take_touches).unwrap_or_default() }
         });
         touched.collect()
     }

@@ -1,10 +1,10 @@
 //! Keeps the durable names of topics and channels while no running node has them.
 //!
 //! When a member leaves, goes down or starts anew, its names become *orphans*. A few members, the
-//! *heirs*, register them in their own sections under [`ProducerId::NAMES`]. Every other node shows
-//! its orphans until a running member has them, and inherits them itself if none does. So a name is
-//! never missing from a node's view. An inherited name is released when a running nsqd has it
-//! again, or when it is deleted.
+//! *heirs*, register them in their own node states under [`ProducerId::NAMES`]. Every other node
+//! shows its orphans until a running member has them, and inherits them itself if none does. So a
+//! name is never missing from a node's view. An inherited name is released when a running nsqd has
+//! it again, or when it is deleted.
 
 mod stored;
 
@@ -17,7 +17,7 @@ use grapevine_protocol::{Moment, is_ephemeral};
 use super::Catalogue;
 use crate::NodeId;
 use crate::change_request::{Audience, ChangeRequest};
-use crate::section::{Key, Name, ProducerId, Section, Value};
+use crate::node_state::{Key, Name, NodeState, ProducerId, Value};
 
 pub use self::stored::{NAMES_FILE_BYTES_MAX, StoredNames, Witness};
 
@@ -35,7 +35,7 @@ const RELEASE_AFTER: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Names {
     orphans: BTreeMap<Key, Source>,
-    /// The inherited names in this node's section. Those of the last run have no source.
+    /// The inherited names in this node's state. Those of the last run have no source.
     inherited: BTreeMap<Key, Option<Source>>,
     /// Inherited names that a running nsqd has again, and since when.
     hosted: BTreeMap<Key, Moment>,
@@ -45,15 +45,15 @@ pub(super) struct Names {
     deleted: Vec<Key>,
     /// Topics with orphans or inherited names that have changed since the last review.
     changed: BTreeSet<Name>,
-    /// Whether a whole section has come, so that any name may be concerned.
-    has_new_section: bool,
+    /// Whether a whole node state has come, so that any name may be concerned.
+    has_new_node_state: bool,
     /// Names that were dropped at a limit, and are not logged yet.
     refused: usize,
     /// Counts the changes of what is stored for the next start.
     revision: u64,
     /// When this node last registered a name that no other node had.
     created_at: Option<Moment>,
-    /// When a durable key of this node's section was last written.
+    /// When a durable key of this node's state was last written.
     written_at: Option<Moment>,
 }
 
@@ -96,7 +96,7 @@ impl Catalogue {
         }
     }
 
-    /// Registers all orphans in this node's section.
+    /// Registers all orphans in this node's state.
     pub(crate) fn inherit_orphans(&mut self, now: Moment) {
         for (name, source) in std::mem::take(&mut self.names.orphans) {
             self.inherit(name, Some(source), now);
@@ -121,7 +121,7 @@ impl Catalogue {
     /// The periodic work: releases the names that running nsqds have, and logs those that were
     /// dropped at a limit.
     pub(super) fn tend_names(&mut self, now: Moment) {
-        if std::mem::take(&mut self.names.has_new_section) {
+        if std::mem::take(&mut self.names.has_new_node_state) {
             let all = self.names.orphans.keys().chain(self.names.inherited.keys());
             for name in Vec::from_iter(all.cloned()) {
                 self.review(name, now);
@@ -157,7 +157,7 @@ impl Catalogue {
         }
     }
 
-    /// Drops all names of other nodes. Returns whether that has made room in this node's section.
+    /// Drops all names of other nodes. Returns whether that has made room in this node's state.
     pub(crate) fn drop_inherited(&mut self, now: Moment) -> bool {
         let had_some = !self.names.inherited.is_empty();
         let Names { orphans, inherited, stored, .. } = &self.names;
@@ -168,7 +168,7 @@ impl Catalogue {
         had_some
     }
 
-    /// Gives up the inherited names for a key that does not fit into this node's section. Returns
+    /// Gives up the inherited names for a key that does not fit into this node's state. Returns
     /// whether there were any.
     pub(super) fn make_room_for(&mut self, key: &Key, now: Moment) -> bool {
         if key.producer == ProducerId::NAMES || self.names.inherited.is_empty() {
@@ -192,7 +192,7 @@ impl Catalogue {
         }
         if self
             .replica(change_request.owner)
-            .is_some_and(|replica| change_request.applies_to(&replica.section))
+            .is_some_and(|replica| change_request.applies_to(&replica.node_state))
         {
             self.change_request(change_request, Audience::Nobody, now);
         }
@@ -201,14 +201,17 @@ impl Catalogue {
     /// Makes orphans of the names of `owner`, whose process has ended or is out of reach.
     pub(super) fn orphan_names_of(&mut self, owner: NodeId) {
         mutant!(Y12, return);
-        let Some(section) = self.running_section(owner) else { return };
+        let Some(node_state) = self.running_node_state(owner) else { return };
         let mut found = Vec::new();
-        for (key, entry) in section.live().filter(|(key, _)| is_durable(key)) {
+        for (key, entry) in node_state.live().filter(|(key, _)| is_durable(key)) {
             let Some(value) = &entry.value else { continue };
             let seen =
-                self.change_requests.seen_through(owner, section.epoch, key, entry.ver, value);
+                self.change_requests.seen_through(owner, node_state.epoch, key, entry.ver, value);
             if seen.is_some() && !self.is_hosted(key, Some(owner)) {
-                found.push((name_of(key), Source { owner, epoch: section.epoch, ver: entry.ver }));
+                found.push((
+                    name_of(key),
+                    Source { owner, epoch: node_state.epoch, ver: entry.ver },
+                ));
             }
         }
         for (name, source) in found {
@@ -224,12 +227,12 @@ impl Catalogue {
         }
     }
 
-    /// Notes that the section of a member has come, or is shown again.
-    pub(super) fn note_new_section(&mut self) {
-        self.names.has_new_section = true;
+    /// Notes that the node state of a member has come, or is shown again.
+    pub(super) fn note_new_node_state(&mut self) {
+        self.names.has_new_node_state = true;
     }
 
-    /// Notes a write of this node's own section.
+    /// Notes a write of this node's own state.
     pub(super) fn note_own_write(&mut self, key: &Key, now: Moment) {
         if is_durable(key) {
             self.names.written_at = Some(now);
@@ -245,14 +248,14 @@ impl Catalogue {
         }
     }
 
-    /// Notes the latest writes of a section that this node had already.
+    /// Notes the latest writes of a node state that this node had already.
     pub(super) fn note_writes(&mut self, owner: NodeId, keys: &[Key]) {
         if self.names.orphans.is_empty() && self.names.inherited.is_empty() {
             return;
         }
         for key in keys.iter().filter(|key| is_durable(key)) {
             self.names.changed.insert(Arc::clone(&key.topic));
-            let entry = self.section(owner).and_then(|section| section.entry(key));
+            let entry = self.node_state(owner).and_then(|node_state| node_state.entry(key));
             if entry.is_none_or(|entry| entry.value.is_some()) {
                 continue;
             }
@@ -266,7 +269,7 @@ impl Catalogue {
         }
     }
 
-    /// The names of `topic` that this node shows although they may be in no section.
+    /// The names of `topic` that this node shows although they may be in no node state.
     pub(super) fn unregistered_names(&self, topic: &str) -> impl Iterator<Item = &Key> {
         let orphans = of_topic(&self.names.orphans, topic);
         orphans.chain(self.names.stored.of_topic(topic))
@@ -291,7 +294,10 @@ impl Catalogue {
         if self.names.source(&name).is_some_and(|source| self.has_deleted(source, &name)) {
             self.drop_name(name, now);
         } else if self.names.orphans.contains_key(&name) {
-            if self.running_sections(&name.topic).any(|(_, section)| has_name(section, &name)) {
+            if self
+                .running_node_states(&name.topic)
+                .any(|(_, node_state)| has_name(node_state, &name))
+            {
                 self.names.orphans.remove(&name);
             }
         } else if self.is_hosted(&name, None) {
@@ -304,8 +310,10 @@ impl Catalogue {
     /// Whether the process from which this node has `name` was only out of reach, and no longer has
     /// that name.
     fn has_deleted(&self, source: Source, name: &Key) -> bool {
-        self.running_section(source.owner).is_some_and(|section| {
-            section.epoch == source.epoch && section.ver > source.ver && !has_name(section, name)
+        self.running_node_state(source.owner).is_some_and(|node_state| {
+            node_state.epoch == source.epoch
+                && node_state.ver > source.ver
+                && !has_name(node_state, name)
         })
     }
 
@@ -322,22 +330,22 @@ impl Catalogue {
 
     /// Whether an nsqd that runs has the name, at an owner other than `except`.
     fn is_hosted(&self, name: &Key, except: Option<NodeId>) -> bool {
-        let mut sections = self.running_sections(&name.topic);
-        sections.any(|(owner, section)| Some(owner) != except && section.hosts(name))
+        let mut node_states = self.running_node_states(&name.topic);
+        node_states.any(|(owner, node_state)| Some(owner) != except && node_state.hosts(name))
     }
 
-    /// The sections of running members that have `topic`, this node's own included.
-    fn running_sections(&self, topic: &str) -> impl Iterator<Item = (NodeId, &Section)> {
-        self.owners(topic).filter_map(|owner| Some((owner, self.running_section(owner)?)))
+    /// The node states of running members that have `topic`, this node's own included.
+    fn running_node_states(&self, topic: &str) -> impl Iterator<Item = (NodeId, &NodeState)> {
+        self.owners(topic).filter_map(|owner| Some((owner, self.running_node_state(owner)?)))
     }
 
-    /// The section of `owner`, if the process that has written it runs.
-    pub(crate) fn running_section(&self, owner: NodeId) -> Option<&Section> {
+    /// The node state of `owner`, if the process that has written it runs.
+    pub(crate) fn running_node_state(&self, owner: NodeId) -> Option<&NodeState> {
         if owner == self.me {
             return Some(&self.own);
         }
         let replica = self.replica(owner)?;
-        (replica.active_epoch()? <= replica.section.epoch).then_some(&replica.section)
+        (replica.active_epoch()? <= replica.node_state.epoch).then_some(&replica.node_state)
     }
 }
 
@@ -360,9 +368,9 @@ fn of_topic<'a, V>(names: &'a BTreeMap<Key, V>, topic: &str) -> impl Iterator<It
     from_first.map(|(name, _)| name).take_while(move |name| *name.topic == *topic)
 }
 
-/// Whether `section` has the name, with or without a producer.
-fn has_name(section: &Section, name: &Key) -> bool {
-    section.get(name).is_some() || section.hosts(name)
+/// Whether `node_state` has the name, with or without a producer.
+fn has_name(node_state: &NodeState, name: &Key) -> bool {
+    node_state.get(name).is_some() || node_state.hosts(name)
 }
 
 /// Whether `key` names a topic or channel that outlives its clients.

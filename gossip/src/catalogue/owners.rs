@@ -69,7 +69,7 @@ impl Owners {
 /// are inactive.
 #[derive(Debug, Default)]
 pub(super) struct Inactive {
-    /// By owner, the number of keys in its section.
+    /// By owner, the number of keys in its node state.
     keys: BTreeMap<NodeId, usize>,
     total: usize,
     /// No owner went down before this time.
@@ -82,7 +82,7 @@ impl Inactive {
         self.keys.keys().copied()
     }
 
-    /// Number of keys in all their sections.
+    /// Number of keys in all their node states.
     pub(super) const fn total(&self) -> usize {
         self.total
     }
@@ -92,7 +92,7 @@ impl Inactive {
         self.since
     }
 
-    /// Adds `owner`, whose section has `keys` keys.
+    /// Adds `owner`, whose node state has `keys` keys.
     pub(super) fn insert(&mut self, owner: NodeId, keys: usize) {
         self.total += keys;
         self.total -= self.keys.insert(owner, keys).unwrap_or(0);

@@ -1,17 +1,17 @@
-//! A node's copies of other owners' sections, and their heads and digest.
+//! A node's copies of other owners' node states, and their heads and digest.
 
 use grapevine_protocol::Moment;
 
 use super::Catalogue;
 use crate::NodeId;
+use crate::node_state::NodeState;
 use crate::repair::Digest;
-use crate::section::Section;
 
-/// Another owner's section as this node knows it. It may be behind the owner's.
+/// Another owner's node state as this node knows it. It may be behind the owner's.
 #[derive(Debug, Default)]
 pub struct Replica {
     /// The copy.
-    pub section: Section,
+    pub node_state: NodeState,
     standing: Standing,
     /// The owner's epoch while it is active, or the time at which it went down. Kept outside
     /// `standing` to save memory.
@@ -35,7 +35,7 @@ impl Replica {
     #[inline]
     pub fn is_shown(&self) -> bool {
         mutant!(M17, return true);
-        self.active_epoch() == Some(self.section.epoch)
+        self.active_epoch() == Some(self.node_state.epoch)
     }
 
     /// The epoch in which the owner is active; `None` if it is not.
@@ -67,13 +67,13 @@ impl Replica {
     /// Epoch and version to tell other nodes. `None` if the owner is not active.
     pub(super) const fn head(&self) -> Option<(u64, u64)> {
         match self.standing {
-            Standing::Active => Some((self.section.epoch, self.section.ver)),
+            Standing::Active => Some((self.node_state.epoch, self.node_state.ver)),
             Standing::Unknown | Standing::Detached => None,
         }
     }
 }
 
-/// Owner, epoch and version of a section.
+/// Owner, epoch and version of a node state.
 pub(crate) type HeadOf = (NodeId, u64, u64);
 
 impl Catalogue {
@@ -83,7 +83,7 @@ impl Catalogue {
         self.digest = Digest::new(key);
     }
 
-    /// The digest of the heads of this node's section and of active owners' sections.
+    /// The digest of the heads of this node's state and of active owners' node states.
     pub fn digest(&self) -> &Digest {
         &self.digest
     }
@@ -98,14 +98,14 @@ impl Catalogue {
         std::iter::once(own).chain(others).filter(|&(.., ver)| ver > 0)
     }
 
-    /// Updates digest, key counts and audit after `owner`'s section or standing changed.
+    /// Updates digest, key counts and audit after `owner`'s node state or standing changed.
     pub(super) fn touch(&mut self, owner: NodeId) {
         if owner == self.me {
             let head = Some((self.own.epoch, self.own.ver));
             self.own_counted = self.digest.replace(owner, self.own_counted, head);
         } else if let Some(replica) = self.replicas.get_mut(&owner) {
             replica.counted = self.digest.replace(owner, replica.counted, replica.head());
-            self.inactive.recount(owner, || replica.section.len());
+            self.inactive.recount(owner, || replica.node_state.len());
         }
         if let Some(touched) = &mut self.touched {
             touched.insert(owner);
@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
     use crate::config::Timings;
-    use crate::section::{Delta, Key, Op, ProducerId, Value};
+    use crate::node_state::{Delta, Key, Op, ProducerId, Value};
 
     /// The digest computed anew from all heads.
     fn from_all(catalogue: &Catalogue, count: usize) -> Vec<u32> {
@@ -166,7 +166,7 @@ mod tests {
                         catalogue.write(key, (at % 2 == 0).then_some(Value::REGISTERED), now);
                     }
                 }
-                let inactive = catalogue.inactive().map(|(_, replica)| replica.section.len());
+                let inactive = catalogue.inactive().map(|(_, replica)| replica.node_state.len());
                 prop_assert_eq!(catalogue.inactive_keys(), inactive.sum::<usize>());
                 for count in [1, 4, crate::repair::BUCKETS_MAX] {
                     let values = catalogue.digest().values(Some(count));

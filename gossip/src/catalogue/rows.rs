@@ -1,4 +1,4 @@
-//! The rows of the lookup view, made from all sections.
+//! The rows of the lookup view, made from all node states.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,8 +8,8 @@ use grapevine_protocol::is_ephemeral;
 
 use super::{Catalogue, Replica};
 use crate::NodeId;
+use crate::node_state::{NodeState, ProducerId, Value};
 use crate::producer::ProducerRecord;
-use crate::section::{ProducerId, Section, Value};
 use crate::view::{LookupView, TopicRow};
 
 impl Catalogue {
@@ -28,21 +28,22 @@ impl Catalogue {
         let mut row = TopicRow::default();
         let mut any = false;
         for owner in self.owners(topic) {
-            let Some(section) = self.section(owner) else { continue };
+            let Some(node_state) = self.node_state(owner) else { continue };
             let shown = self.shows(owner);
             // Keys are sorted by producer, so one lookup of its record serves them all.
             let mut last: Option<(ProducerId, Option<&Arc<ProducerRecord>>)> = None;
-            for (key, entry) in section.topic(topic) {
+            for (key, entry) in node_state.topic(topic) {
                 let Some(value) = entry.value.as_ref() else { continue };
-                let Some(Value::Registered { tombstoned_at_ns }) =
-                    self.change_requests.seen_through(owner, section.epoch, key, entry.ver, value)
+                let Some(Value::Registered { tombstoned_at_ns }) = self
+                    .change_requests
+                    .seen_through(owner, node_state.epoch, key, entry.ver, value)
                 else {
                     continue;
                 };
                 let known = last.filter(|(producer, _)| shown && *producer == key.producer);
                 let record = match known {
                     Some((_, record)) => record,
-                    None if shown => record_of(section, key.producer),
+                    None if shown => record_of(node_state, key.producer),
                     None => None,
                 };
                 last = Some((key.producer, record));
@@ -73,9 +74,9 @@ impl Catalogue {
     pub fn producers(&self) -> Vec<Arc<ProducerRecord>> {
         let mut by_address: BTreeMap<String, (_, &Arc<ProducerRecord>)> = BTreeMap::new();
         let shown = self.replicas.iter().filter(|(_, r)| r.is_shown());
-        let shown = shown.map(|(&owner, r)| (owner, &r.section));
-        for (owner, section) in std::iter::once((self.me, &self.own)).chain(shown) {
-            for (_, entry) in section.topic("") {
+        let shown = shown.map(|(&owner, r)| (owner, &r.node_state));
+        for (owner, node_state) in std::iter::once((self.me, &self.own)).chain(shown) {
+            for (_, entry) in node_state.topic("") {
                 let Some(Value::Producer(record)) = &entry.value else { continue };
                 if !is_listed(record) {
                     continue;
@@ -95,8 +96,8 @@ impl Catalogue {
     }
 }
 
-fn record_of(section: &Section, producer: ProducerId) -> Option<&Arc<ProducerRecord>> {
-    section.record(producer).filter(|record| is_listed(record))
+fn record_of(node_state: &NodeState, producer: ProducerId) -> Option<&Arc<ProducerRecord>> {
+    node_state.record(producer).filter(|record| is_listed(record))
 }
 
 /// Whether a producer is listed. One without ports does not serve clients yet.
@@ -110,8 +111,8 @@ mod tests {
 
     use super::*;
     use crate::config::Timings;
+    use crate::node_state::{Delta, Key, Op};
     use crate::producer::{KeyIds, Producer};
-    use crate::section::{Delta, Key, Op};
 
     /// What node `me` lists if nodes 1 and 2 publish these records.
     fn listed(me: u64, records: [&ProducerRecord; 2]) -> Vec<Arc<ProducerRecord>> {

@@ -26,7 +26,7 @@ const DRAW_WITHIN_MS: u64 = 30_000;
 #[derive(Debug)]
 pub(super) struct Belonging {
     id: ClusterId,
-    /// Whether there are topics on disk. The section lists them only after they are loaded.
+    /// Whether there are topics on disk. The node state lists them only after they are loaded.
     has_topics: bool,
     draw_at: Moment,
     /// The members, with their epochs, that have not shown the id since this node took it. A cut

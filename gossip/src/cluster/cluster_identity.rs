@@ -14,7 +14,7 @@ use crate::envelope::{WIRE_VERSION, oldest_spoken};
 use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
 use crate::message::{Frame, Liveness, MemberState, Purpose};
-use crate::section::ProducerId;
+use crate::node_state::ProducerId;
 
 /// Maximum number of nodes of other clusters or versions in the log. Each is logged once.
 const TOLD_MAX: usize = 64;
@@ -174,8 +174,8 @@ impl Cluster {
             return;
         }
         let speaks = |node| {
-            let section = self.catalogue.section(node)?;
-            Some(section.record(ProducerId::NSQD)?.wire)
+            let node_state = self.catalogue.node_state(node)?;
+            Some(node_state.record(ProducerId::NSQD)?.wire)
         };
         let members = self.membership.active().keys();
         let common = members.map(|&node| speaks(node).unwrap_or(0)).min().unwrap_or(0);

@@ -99,7 +99,7 @@ impl Cluster {
         }
     }
 
-    /// Records that `peer` has the same members and sections as this node.
+    /// Records that `peer` has the same members and node states as this node.
     pub(super) fn digest_is_equal(&mut self, now: Moment, peer: Identity) {
         if buggify!("views_compared_early", self.boot.seed, now.0) {
             self.views_differ(now, peer);
@@ -128,7 +128,7 @@ impl Cluster {
     }
 
     /// Returns heads in the differing buckets, as many as fit into a few datagrams. Asks only for
-    /// complete buckets, so the answer has no sections that were merely left out.
+    /// complete buckets, so the answer has no node states that were merely left out.
     fn heads_told(&mut self, differing: &[u16], count: usize) -> Vec<Message> {
         let bucket_count = u16::try_from(count).unwrap_or(0);
         let mut messages = Vec::new();
@@ -214,7 +214,7 @@ impl Cluster {
         }
     }
 
-    /// Hashes of this node's view and section heads.
+    /// Hashes of this node's view and node state heads.
     fn digest(&self) -> Message {
         let buckets = self.catalogue.digest().values(None);
         Message::Digest {
@@ -228,7 +228,8 @@ impl Cluster {
 /// Most requests in one pull. After them a digest has to find the difference again.
 const PULL_TRIES_MAX: u32 = 4;
 
-/// Sections asked for in one datagram. An answer has four datagrams, half of one for each section.
+/// Node states asked for in one datagram. An answer has four datagrams, half of one for each node
+/// state.
 const ASKS_AT_ONCE: usize = 8;
 
 /// A request that has not been answered yet; at most one for each owner.
@@ -248,7 +249,7 @@ impl PullInFlight {
 }
 
 impl Cluster {
-    /// Asks `peer` for the section of `owner` up to `wanted`, unless a request is pending.
+    /// Asks `peer` for the node state of `owner` up to `wanted`, unless a request is pending.
     pub(super) fn pull(
         &mut self,
         now: Moment,
@@ -369,7 +370,7 @@ mod tests {
     use crate::cluster::ClusterTime;
     use crate::config::Timings;
     use crate::message::{Liveness, MemberState};
-    use crate::section::{Delta, Key, Op, ProducerId, Value};
+    use crate::node_state::{Delta, Key, Op, ProducerId, Value};
 
     const NOW: Moment = Moment(1_000_000_000);
 

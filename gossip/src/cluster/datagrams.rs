@@ -18,7 +18,7 @@ use crate::message::{
     DATAGRAM_BYTES_MAX, DELTA_HEADER_BYTES, DELTA_OPS_MAX, Datagram, HEADS_MAX, Head, Message,
     OwnedDelta,
 };
-use crate::section::{Applied, Snapshot};
+use crate::node_state::{Applied, Snapshot};
 
 /// Maximum number of writes to send by datagram: about four datagrams. More writes go by stream.
 const DATAGRAM_OPS_MAX: usize = 4 * DELTA_OPS_MAX;
@@ -151,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// Applies a delta of another owner's section. With `passes_on`, also spreads it as a
+    /// Applies a delta of another owner's node state. With `passes_on`, also spreads it as a
     /// broadcast.
     pub(super) fn take_delta(
         &mut self,
@@ -184,7 +184,7 @@ impl Cluster {
         }
     }
 
-    /// Applies a snapshot of another owner's section.
+    /// Applies a snapshot of another owner's node state.
     pub(super) fn take_snapshot(
         &mut self,
         now: Moment,
@@ -256,9 +256,11 @@ impl Cluster {
         is_accepted
     }
 
-    /// Epoch and version of `owner`'s section here; zeros if there is none.
+    /// Epoch and version of `owner`'s node state here; zeros if there is none.
     pub(super) fn head_of(&self, owner: NodeId) -> (u64, u64) {
-        self.catalogue.section(owner).map_or((0, 0), |section| (section.epoch, section.ver))
+        self.catalogue
+            .node_state(owner)
+            .map_or((0, 0), |node_state| (node_state.epoch, node_state.ver))
     }
 
     /// Sends each owner's writes after `(epoch, have)`. If there are too many for datagrams, sends
@@ -268,17 +270,20 @@ impl Cluster {
         let bytes_max = self.delta_bytes_max(now);
         for &(owner, epoch, have) in wanted {
             let serves = owner == self.boot.node || self.membership.active().contains_key(&owner);
-            let Some(section) = self.catalogue.section(owner).filter(|_| serves) else { continue };
-            let have = if section.epoch == epoch { have } else { 0 };
-            if section.epoch < epoch || section.ver <= have {
+            let Some(node_state) = self.catalogue.node_state(owner).filter(|_| serves) else {
+                continue;
+            };
+            let have = if node_state.epoch == epoch { have } else { 0 };
+            if node_state.epoch < epoch || node_state.ver <= have {
                 continue;
             }
-            let is_little = section.ops_since(have, DATAGRAM_OPS_MAX + 1) <= DATAGRAM_OPS_MAX;
-            let delta = section.delta_since(have, DELTA_OPS_MAX, bytes_max).filter(|_| is_little);
+            let is_little = node_state.ops_since(have, DATAGRAM_OPS_MAX + 1) <= DATAGRAM_OPS_MAX;
+            let delta =
+                node_state.delta_since(have, DELTA_OPS_MAX, bytes_max).filter(|_| is_little);
             let is_added =
                 delta.is_some_and(|delta| batch.add(Part::Delta(OwnedDelta { owner, delta })));
             if !is_added {
-                let (epoch, ver) = (section.epoch, section.ver);
+                let (epoch, ver) = (node_state.epoch, node_state.ver);
                 batch.add(Part::Head(Head { owner, epoch, ver, by_stream: true }));
             }
         }
@@ -297,7 +302,7 @@ impl Cluster {
         true
     }
 
-    /// Records that `node` left in `epoch`, and deletes its section.
+    /// Records that `node` left in `epoch`, and deletes its node state.
     pub(super) fn learn_left(&mut self, now: Moment, node: NodeId, epoch: u64) {
         // A false, very high epoch would keep the node out permanently.
         let known = self.membership.active().get(&node).map_or(0, |id| id.epoch);
@@ -357,7 +362,7 @@ impl Cluster {
     }
 
     /// Returns the writes or the head to send for each broadcast that fits into this round. The
-    /// other broadcasts wait for the next round. `None`: the section has no newer writes.
+    /// other broadcasts wait for the next round. `None`: the node state has no newer writes.
     fn parts(
         &self,
         now: Moment,
@@ -378,17 +383,17 @@ impl Cluster {
     /// Returns the writes if they fit into a datagram, otherwise the head.
     fn part(&self, told: DueBroadcast, bytes_max: usize) -> Option<Part> {
         let DueBroadcast { owner, from, .. } = told;
-        let section = self.catalogue.section(owner)?;
-        if section.ver <= from {
+        let node_state = self.catalogue.node_state(owner)?;
+        if node_state.ver <= from {
             return None;
         }
-        let delta = section.delta_since(from, DELTA_OPS_MAX, bytes_max);
-        let part = delta.filter(|delta| delta.to == section.ver);
+        let delta = node_state.delta_since(from, DELTA_OPS_MAX, bytes_max);
+        let part = delta.filter(|delta| delta.to == node_state.ver);
         let part = part.map(|delta| Part::Delta(OwnedDelta { owner, delta }));
         Some(part.filter(|part| part.size() <= deltas_bytes_max()).unwrap_or_else(|| {
             sometimes!("rumour_by_head");
-            let by_stream = section.ops_since(from, DATAGRAM_OPS_MAX + 1) > DATAGRAM_OPS_MAX;
-            let (epoch, ver) = (section.epoch, section.ver);
+            let by_stream = node_state.ops_since(from, DATAGRAM_OPS_MAX + 1) > DATAGRAM_OPS_MAX;
+            let (epoch, ver) = (node_state.epoch, node_state.ver);
             Part::Head(Head { owner, epoch, ver, by_stream })
         }))
     }
@@ -491,12 +496,12 @@ pub(super) fn deltas_bytes_max() -> usize {
     ops_bytes_max() + DELTA_HEADER_BYTES
 }
 
-/// News of one section.
+/// News of one node state.
 #[derive(Clone, Debug)]
 pub(super) enum Part {
     /// The writes.
     Delta(OwnedDelta),
-    /// Only the section's version. The receiver asks for the writes.
+    /// Only the node state's version. The receiver asks for the writes.
     Head(Head),
 }
 
@@ -519,7 +524,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds news of one section. Returns false if the datagrams have no room.
+    /// Adds news of one node state. Returns false if the datagrams have no room.
     pub(super) fn add(&mut self, part: Part) -> bool {
         let size = part.size();
         let delta = match part {

@@ -412,7 +412,7 @@ impl Cluster {
         }
     }
 
-    /// Checks whether others hold a version of this node's section that was written elsewhere.
+    /// Checks whether others hold a version of this node's state that was written elsewhere.
     pub(super) fn check_twin(&mut self, now: Moment, epoch: u64, ver: u64) {
         let own = self.catalogue.own();
         if (epoch, ver) > (own.epoch, own.ver) {

@@ -23,9 +23,9 @@ const WITNESS_PATIENCE: Duration = Duration::from_secs(2);
 pub(super) struct Inheritance {
     /// Since when names wait for an heir.
     waiting_since: Option<Moment>,
-    /// Whether a node has just asked to join. It learns only names that are in a section.
+    /// Whether a node has just asked to join. It learns only names that are in a node state.
     pub(super) has_newcomer: bool,
-    /// Whether this node has just got all sections that another one has.
+    /// Whether this node has just got all node states that another one has.
     pub(super) has_compared: bool,
     /// Since when stored names wait for a witness.
     synced_at: Option<Moment>,

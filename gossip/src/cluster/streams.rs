@@ -1,10 +1,10 @@
-//! Streams: joins, comparisons, and sections too large for datagrams.
+//! Streams: joins, comparisons, and node states too large for datagrams.
 
 mod deadlines;
+mod node_states;
 mod probes;
 mod refusals;
 mod sealed;
-mod sections;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::framing::STREAM_BYTES_MAX;
 use crate::identity::{ClusterId, Identity};
 use crate::membership::MEMBERS_MAX;
 use crate::message::{Ask, FRAME_BYTES_MAX, Frame, Head, MemberState, Message, Purpose};
-use crate::section::Snapshot;
+use crate::node_state::Snapshot;
 use sealed::StreamSeal;
 
 /// Maximum number of streams that this node opens at once. Further calls fail and must be repeated.
@@ -40,10 +40,10 @@ pub(super) const INBOUND_MAX: usize = 32;
 const FRAME_ITEMS_MAX: usize = 1000;
 
 /// Maximum bytes of unfinished snapshots in all streams. A stream that exceeds this is closed, and
-/// its section is requested again.
+/// its node state is requested again.
 pub(super) const STAGED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Maximum number of sections from one stream to spread as broadcasts. If more are new here, all
+/// Maximum number of node states from one stream to spread as broadcasts. If more are new here, all
 /// others lack them too, and comparing by stream is ten times cheaper.
 const PASSED_ON_MAX: usize = 64;
 
@@ -86,8 +86,8 @@ pub(super) struct Conn {
     staged: Option<(NodeId, Snapshot, usize)>,
     /// Bytes of received frames.
     received: usize,
-    /// Number of received sections.
-    sections: usize,
+    /// Number of received node states.
+    node_states: usize,
     /// The wire version of all frames, set by the first one.
     version: Option<u8>,
     /// Cluster id that the other end sent.
@@ -105,7 +105,7 @@ pub(super) struct Conn {
 
 #[derive(Clone, Copy, Debug)]
 enum Role {
-    /// Opened by this node to compare all sections, or to request some.
+    /// Opened by this node to compare all node states, or to request some.
     Opener(Purpose),
     /// Opened by this node to deliver change requests or a goodbye.
     Messenger,
@@ -129,7 +129,7 @@ impl Conn {
             asks: Vec::new(),
             staged: None,
             received: 0,
-            sections: 0,
+            node_states: 0,
             version: None,
             cluster: ClusterId::NONE,
             told: None,
@@ -169,7 +169,7 @@ impl Conn {
 }
 
 impl Cluster {
-    /// Requests a section from `peer`, if possible by a stream that is still being opened.
+    /// Requests a node state from `peer`, if possible by a stream that is still being opened.
     pub(super) fn open_pull(&mut self, now: Moment, peer: Identity, ask: Ask) {
         let waiting = self.streams.conns.values_mut().find(|conn| {
             let is_pull = matches!(conn.role, Role::Opener(Purpose::Pull));
@@ -332,8 +332,8 @@ impl Cluster {
                 conn.asks.extend(asks);
             }
             Frame::Deltas(deltas) => {
-                let before = conn.sections;
-                conn.sections += deltas.len();
+                let before = conn.node_states;
+                conn.node_states += deltas.len();
                 for (at, owned) in (before..).zip(&deltas) {
                     self.take_delta(now, peer.node, owned, !is_join && at < PASSED_ON_MAX);
                 }
@@ -435,14 +435,14 @@ impl Cluster {
             (None, Purpose::Pull, 1) => {
                 self.say_hello(id, Purpose::Pull);
                 let asks = asks.iter().map(|ask| (ask.owner, (ask.epoch, ask.have)));
-                self.write_sections(now, id, asks.collect());
+                self.write_node_states(now, id, asks.collect());
                 self.write(id, &Frame::End);
             }
             (None, _, 1) => {
                 // The list of members contains the opener too. If it is down here, the opener
                 // renews its identity and sends the new one in its last turn.
                 self.say_everything(id, purpose);
-                self.write_sections(now, id, self.lacking(theirs));
+                self.write_node_states(now, id, self.lacking(theirs));
                 self.write(id, &Frame::End);
             }
             // A pull has one turn. Each further turn would add an answer to this node's memory.
@@ -463,7 +463,7 @@ impl Cluster {
                     let members = vec![self.membership.own_state()];
                     self.write(id, &Frame::Members { members, left: vec![] });
                 }
-                self.write_sections(now, id, self.lacking(theirs));
+                self.write_node_states(now, id, self.lacking(theirs));
                 self.write(id, &Frame::End);
                 self.close(id);
                 tracing::debug!(peer = %peer.node, ?purpose, "full sync completed");
@@ -496,7 +496,7 @@ impl Cluster {
         self.write(id, &Frame::Hello { identity, purpose, cluster: self.id() });
     }
 
-    /// Sends a hello, all members, and the heads of all sections.
+    /// Sends a hello, all members, and the heads of all node states.
     fn say_everything(&mut self, id: ConnId, purpose: Purpose) {
         self.say_hello(id, purpose);
         for members in self.membership.states().chunks(FRAME_ITEMS_MAX) {
@@ -509,10 +509,10 @@ impl Cluster {
         }
         // Include owners that are down. If alive at the other end, it sends only newer writes.
         let own = self.catalogue.own();
-        let others = self.catalogue.replicas().map(|(owner, replica)| (owner, &replica.section));
+        let others = self.catalogue.replicas().map(|(owner, replica)| (owner, &replica.node_state));
         let mut heads = Vec::with_capacity(1 + others.len());
-        for (owner, section) in std::iter::once((self.boot.node, own)).chain(others) {
-            let (epoch, ver) = (section.epoch, section.ver);
+        for (owner, node_state) in std::iter::once((self.boot.node, own)).chain(others) {
+            let (epoch, ver) = (node_state.epoch, node_state.ver);
             if ver > 0 {
                 heads.push(Head { owner, epoch, ver, by_stream: true });
             }
@@ -524,7 +524,7 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Opens a stream to compare all members and sections with the node at `to`.
+    /// Opens a stream to compare all members and node states with the node at `to`.
     pub(super) fn open_exchange(&mut self, now: Moment, to: SocketAddr, purpose: Purpose) {
         let is_open = self.streams.conns.values().any(|conn| {
             conn.addr == to && matches!(conn.role, Role::Opener(Purpose::Join | Purpose::Sync))

@@ -3,7 +3,7 @@
 use grapevine_gossip::NodeId;
 use grapevine_gossip::catalogue::Catalogue;
 use grapevine_gossip::config::Timings;
-use grapevine_gossip::section::{Delta, Key, Op, ProducerId, Value};
+use grapevine_gossip::node_state::{Delta, Key, Op, ProducerId, Value};
 use grapevine_protocol::Moment;
 
 const OWNER: NodeId = NodeId(1);
@@ -46,7 +46,7 @@ fn every_write_is_told_even_if_the_next_one_undoes_it() {
 }
 
 #[test]
-fn equal_sections_have_equal_hashes_whatever_the_way_to_them() {
+fn equal_node_states_have_equal_hashes_whatever_the_way_to_them() {
     let (mut owner, mut other) = (audited(OWNER), audited(OTHER));
     let now = Moment::default();
     for topic in ["a", "b", "c"] {
@@ -54,9 +54,9 @@ fn equal_sections_have_equal_hashes_whatever_the_way_to_them() {
     }
     owner.write(key("b"), None, now);
     other.apply_delta(OWNER, &delta(1, 0, vec![(1, "a", true), (2, "b", true)]));
-    assert_ne!(other.section(OWNER).unwrap().live_hash(), owner.own().live_hash());
+    assert_ne!(other.node_state(OWNER).unwrap().live_hash(), owner.own().live_hash());
     other.apply_delta(OWNER, &delta(1, 2, vec![(3, "c", true), (4, "b", false)]));
-    assert_eq!(other.section(OWNER).unwrap().live_hash(), owner.own().live_hash());
+    assert_eq!(other.node_state(OWNER).unwrap().live_hash(), owner.own().live_hash());
     assert_eq!(other.take_touched()[0].touches.len(), 4);
 }
 
@@ -65,7 +65,7 @@ fn a_new_epoch_begins_with_the_hash_of_nothing() {
     let mut other = audited(OTHER);
     other.apply_delta(OWNER, &delta(1, 0, vec![(1, "a", true)]));
     other.apply_delta(OWNER, &delta(2, 0, vec![]));
-    assert_eq!(other.section(OWNER).unwrap().live_hash(), Some(0));
+    assert_eq!(other.node_state(OWNER).unwrap().live_hash(), Some(0));
     assert!(other.take_touched()[0].touches.is_empty());
 }
 

@@ -13,8 +13,9 @@ use grapevine_gossip::membership::Membership;
 use grapevine_gossip::message::{
     Ask, Datagram, Frame, Head, Liveness, MemberState, Message, OwnedDelta, Purpose,
 };
-use grapevine_gossip::section::{
-    Applied, Delta, Key, Op, ProducerId, SECTION_BYTES_MAX, SECTION_TOPICS_MAX, Section, Value,
+use grapevine_gossip::node_state::{
+    Applied, Delta, Key, NODE_STATE_BYTES_MAX, NODE_STATE_TOPICS_MAX, NodeState, Op, ProducerId,
+    Value,
 };
 use grapevine_protocol::Moment;
 
@@ -219,7 +220,7 @@ fn snapshots_in_the_making_are_8_mib_each_and_32_mib_in_all() {
     };
     let conn = accept(&mut cluster, 1, PEER);
     let part_bytes = 300 * (16 + 64 + 64 + 12);
-    assert_eq!(bring(&mut cluster, conn), SECTION_BYTES_MAX / part_bytes);
+    assert_eq!(bring(&mut cluster, conn), NODE_STATE_BYTES_MAX / part_bytes);
     assert_eq!(cluster.sizes().staged_bytes, 0, "nothing of it is kept");
 
     let conns: Vec<ConnId> = (2..8).map(|number| accept(&mut cluster, number, PEER)).collect();
@@ -236,36 +237,36 @@ fn snapshots_in_the_making_are_8_mib_each_and_32_mib_in_all() {
 
 #[test]
 fn a_node_tells_of_65_535_topics_and_its_deletions_make_room_for_others() {
-    let mut section = Section::new(1);
+    let mut node_state = NodeState::new(1);
     let topic = |number: usize| Key::new(ProducerId::NSQD, &format!("topic-{number}"), "");
-    for number in 0..SECTION_TOPICS_MAX {
-        assert!(section.write(topic(number), Some(Value::REGISTERED)));
+    for number in 0..NODE_STATE_TOPICS_MAX {
+        assert!(node_state.write(topic(number), Some(Value::REGISTERED)));
     }
-    assert!(!section.write(topic(70_000), Some(Value::REGISTERED)));
-    assert!(section.is_full());
+    assert!(!node_state.write(topic(70_000), Some(Value::REGISTERED)));
+    assert!(node_state.is_full());
     let channel = Key::new(ProducerId::NSQD, "topic-1", "c");
-    assert!(section.write(channel, Some(Value::REGISTERED)), "a channel is no topic");
-    assert!(section.write(topic(2), None));
-    assert!(section.write(topic(70_000), Some(Value::REGISTERED)));
-    assert!(!section.is_full() && section.floor > 0, "the deletion is forgotten for that");
-    assert_eq!(section.len(), SECTION_TOPICS_MAX + 1);
+    assert!(node_state.write(channel, Some(Value::REGISTERED)), "a channel is no topic");
+    assert!(node_state.write(topic(2), None));
+    assert!(node_state.write(topic(70_000), Some(Value::REGISTERED)));
+    assert!(!node_state.is_full() && node_state.floor > 0, "the deletion is forgotten for that");
+    assert_eq!(node_state.len(), NODE_STATE_TOPICS_MAX + 1);
 }
 
 #[test]
 fn whatever_a_node_has_written_fits_a_snapshot_that_others_take() {
-    let mut section = Section::new(1);
-    let written = (1..100_000).take_while(|&n| section.write(op(n).key, op(n).value)).count();
+    let mut node_state = NodeState::new(1);
+    let written = (1..100_000).take_while(|&n| node_state.write(op(n).key, op(n).value)).count();
     assert!((40_000..60_000).contains(&written), "{written}");
-    let bytes = |section: &Section| section.snapshot().ops.len() * (16 + 64 + 64 + 12);
-    assert!(bytes(&section) <= SECTION_BYTES_MAX && section.is_full());
-    let mut copy = Section::new(0);
-    assert!(matches!(copy.apply_snapshot(&section.snapshot()), Applied::Changed(_)));
-    assert_eq!(copy.len(), section.len());
+    let bytes = |node_state: &NodeState| node_state.snapshot().ops.len() * (16 + 64 + 64 + 12);
+    assert!(bytes(&node_state) <= NODE_STATE_BYTES_MAX && node_state.is_full());
+    let mut copy = NodeState::new(0);
+    assert!(matches!(copy.apply_snapshot(&node_state.snapshot()), Applied::Changed(_)));
+    assert_eq!(copy.len(), node_state.len());
 }
 
 #[test]
 fn a_copy_does_not_grow_beyond_what_an_owner_can_have() {
-    let mut copy = Section::new(1);
+    let mut copy = NodeState::new(1);
     let mut from = 0;
     let refused = loop {
         let ops: Vec<Op> = (from + 1..=from + 1_000).map(op).collect();
@@ -276,7 +277,7 @@ fn a_copy_does_not_grow_beyond_what_an_owner_can_have() {
         from += 1_000;
         assert!(from < 1_000_000);
     };
-    assert!(refused * 156 <= 2 * SECTION_BYTES_MAX as u64);
+    assert!(refused * 156 <= 2 * NODE_STATE_BYTES_MAX as u64);
     assert_eq!((copy.ver, copy.len() as u64), (refused, refused), "nothing of it was applied");
 }
 
@@ -315,7 +316,7 @@ fn a_member_that_others_reach_is_not_gone_because_one_machine_is_refused() {
 }
 
 #[test]
-fn a_stream_that_asks_for_sections_is_answered_once() {
+fn a_stream_that_asks_for_node_states_is_answered_once() {
     let mut cluster = cluster();
     let conn = accept(&mut cluster, 1, PEER);
     let hello = Frame::Hello {

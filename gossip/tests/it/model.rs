@@ -1,10 +1,10 @@
-//! The rules of a section, tested with loss, repetition and any order of messages. Wrong rules are
-//! tested too, to prove that the checks find them.
+//! The rules of a node state, tested with loss, repetition and any order of messages. Wrong rules
+//! are tested too, to prove that the checks find them.
 
 use std::collections::BTreeMap;
 
 use grapevine_gossip::ProducerId;
-use grapevine_gossip::section::{Applied, Delta, Key, Section, Snapshot, Value};
+use grapevine_gossip::node_state::{Applied, Delta, Key, NodeState, Snapshot, Value};
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -40,9 +40,9 @@ type Log = BTreeMap<u64, (Key, Option<Value>)>;
 struct Model {
     mutant: Mutant,
     rng: Xoshiro256PlusPlus,
-    owner: Section,
+    owner: NodeState,
     logs: BTreeMap<u64, Log>,
-    replicas: Vec<Section>,
+    replicas: Vec<NodeState>,
     bag: Vec<(usize, Message)>,
     /// The epoch each replica was last seen in, and the version of each key it has shown in it.
     shown: Vec<(u64, BTreeMap<Key, u64>)>,
@@ -50,13 +50,13 @@ struct Model {
 
 impl Model {
     fn new(seed: u64, mutant: Mutant) -> Self {
-        let replicas = (0..REPLICAS).map(|_| Section::default()).collect();
+        let replicas = (0..REPLICAS).map(|_| NodeState::default()).collect();
         let rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let logs = BTreeMap::from([(1, Log::new())]);
         Self {
             mutant,
             rng,
-            owner: Section::new(1),
+            owner: NodeState::new(1),
             logs,
             replicas,
             bag: Vec::new(),
@@ -77,7 +77,7 @@ impl Model {
     fn restart(&mut self) {
         let reused = self.mutant == Mutant::EpochReusedAtRestart;
         let epoch = self.owner.epoch + u64::from(!reused);
-        self.owner = Section::new(epoch);
+        self.owner = NodeState::new(epoch);
         self.logs.insert(epoch, Log::new());
         for _ in 0..3 {
             self.write();
@@ -147,7 +147,7 @@ impl Model {
                         replica.epoch = delta.epoch;
                     }
                     Mutant::OlderEpochAccepted if delta.epoch < replica.epoch => {
-                        *replica = Section::default();
+                        *replica = NodeState::default();
                     }
                     _ => {}
                 }
@@ -156,7 +156,7 @@ impl Model {
             Message::Snapshot(snapshot) => {
                 let is_newer = (snapshot.epoch, snapshot.ver) > (replica.epoch, replica.ver);
                 if self.mutant == Mutant::SnapshotSwappedIn && is_newer {
-                    *replica = Section::default();
+                    *replica = NodeState::default();
                 }
                 replica.apply_snapshot(&snapshot)
             }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_gossip::catalogue::{INHERITED_MAX, StoredNames};
+use grapevine_gossip::node_state::NODE_STATE_TOPICS_MAX;
 use grapevine_gossip::registrar::Registrar;
-use grapevine_gossip::section::SECTION_TOPICS_MAX;
 use grapevine_gossip::{NodeId, ProducerId};
 
 use crate::net::{Net, addr};
@@ -148,7 +148,7 @@ fn names_stay_when_the_heirs_die_as_their_node_leaves() {
 }
 
 #[test]
-fn a_newcomer_learns_the_names_of_a_dead_node_which_also_outlast_its_section() {
+fn a_newcomer_learns_the_names_of_a_dead_node_which_also_outlast_its_node_state() {
     let mut nodes = Nodes::with_orders_at(LAST);
     nodes.kill(LAST);
     nodes.run(10);
@@ -355,7 +355,7 @@ fn names_beyond_the_limit_go_to_the_next_nodes_and_never_take_the_room_of_own_to
     assert_eq!(nodes.inherited(1), INHERITED_MAX);
     assert_eq!(nodes.inherited(4).max(nodes.inherited(5)), 5);
     nodes.write(1, |own| {
-        for number in 0..SECTION_TOPICS_MAX - 1 {
+        for number in 0..NODE_STATE_TOPICS_MAX - 1 {
             own.register(ProducerId::NSQD, &format!("own{number}"), None);
         }
     });

@@ -39,10 +39,11 @@ fn make_topic(net: &mut Net, node: usize, topic: &str) {
     net.nodes[node].cluster.local(time, |own| own.register(ProducerId::NSQD, topic, None));
 }
 
-/// Whether `node` holds a registration of `topic` in the section of the node with the id `owner`.
+/// Whether `node` holds a registration of `topic` in the node state of the node with the id
+/// `owner`.
 fn knows(net: &Net, node: usize, owner: u64, topic: &str) -> bool {
-    let section = net.nodes[node].cluster.catalogue().section(NodeId(owner));
-    section.is_some_and(|section| section.live().any(|(key, _)| &*key.topic == topic))
+    let node_state = net.nodes[node].cluster.catalogue().node_state(NodeId(owner));
+    node_state.is_some_and(|node_state| node_state.live().any(|(key, _)| &*key.topic == topic))
 }
 
 #[test]

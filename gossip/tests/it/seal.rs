@@ -387,15 +387,15 @@ fn datagrams_from_before_a_restart_change_nothing_after_it() {
     let state = |net: &Net| {
         live.map(|node| {
             let node = &net.nodes[node];
-            let sections = [1, 2, 3].map(|id| {
-                let section = node.cluster.catalogue().section(NodeId(id));
-                section.map(|it| (it.epoch, it.ver)).filter(|(_, ver)| *ver > 0)
+            let node_states = [1, 2, 3].map(|id| {
+                let node_state = node.cluster.catalogue().node_state(NodeId(id));
+                node_state.map(|it| (it.epoch, it.ver)).filter(|(_, ver)| *ver > 0)
             });
-            (node.events.len(), sections)
+            (node.events.len(), node_states)
         })
     };
     let before = state(&net);
-    assert!(before.iter().all(|(_, sections)| *sections == before[0].1), "{before:?}");
+    assert!(before.iter().all(|(_, node_states)| *node_states == before[0].1), "{before:?}");
     replay(&mut net);
     net.run(Duration::from_secs(5));
     assert_eq!(state(&net), before);

@@ -14,8 +14,8 @@ use grapevine_gossip::identity::{ClusterId, Identity};
 use grapevine_gossip::message::{
     Ask, Datagram, Frame, Head, Liveness, MemberState, Message, OwnedDelta, Purpose, describe,
 };
+use grapevine_gossip::node_state::{Delta, Key, Op, Value};
 use grapevine_gossip::producer::{KeyIds, ProducerRecord};
-use grapevine_gossip::section::{Delta, Key, Op, Value};
 use grapevine_gossip::{NodeId, Producer, ProducerId};
 use grapevine_protocol::Moment;
 use proptest::prelude::*;
@@ -326,7 +326,7 @@ fn feed(cluster: &mut Cluster, bytes: &[u8], at: u64) {
 }
 
 #[test]
-fn nobody_changes_another_nodes_section_but_its_owner_and_nobody_at_all_changes_ours() {
+fn nobody_changes_another_nodes_node_state_but_its_owner_and_nobody_at_all_changes_ours() {
     let mut cluster = cluster_with_member();
     let mut forged = delta();
     forged.owner = NodeId(1);

@@ -1,10 +1,10 @@
 //! Checks a run: knows what really happened, and the rules that the nodes' views must keep.
 //!
 //! The world reports every action to the oracle, and shows it each core after a call. Rules about
-//! one section are checked on the touched keys. Rules about all nodes are checked each
+//! one node state are checked on the touched keys. Rules about all nodes are checked each
 //! [`LOOK_PERIOD`](crate::world::LOOK_PERIOD).
 
-mod sections;
+mod node_states;
 mod views;
 
 use std::net::SocketAddr;
@@ -18,36 +18,36 @@ use crate::outcome::{Stats, Violation};
 use crate::plan::{Fault, Plan};
 use crate::world::{Cause, End, NodeView};
 
-use sections::Sections;
+use node_states::NodeStates;
 use views::Views;
 pub use views::rules_off;
 
 /// All checks of a run. Calls that concern only one of the two parts go to it directly.
 #[derive(Debug)]
 pub(crate) struct Oracle {
-    pub(crate) sections: Sections,
+    pub(crate) node_states: NodeStates,
     pub(crate) views: Views,
 }
 
 impl Oracle {
     pub(crate) fn new(plan: &Plan) -> Self {
-        Self { sections: Sections::new(plan), views: Views::new(plan) }
+        Self { node_states: NodeStates::new(plan), views: Views::new(plan) }
     }
 
-    /// Called when a process starts, before it writes to its section.
+    /// Called when a process starts, before it writes to its node state.
     pub(crate) fn started(&mut self, node: usize, cluster: &mut Cluster, now: Moment) {
         cluster.begin_audit();
-        self.sections.started(node, cluster.catalogue());
+        self.node_states.started(node, cluster.catalogue());
         self.views.started(node, cluster, now);
     }
 
     /// A process ended.
     pub(crate) fn ended(&mut self, node: usize, now: Moment, how: End) {
-        self.sections.ended(node);
+        self.node_states.ended(node);
         self.views.ended(node, now, how);
     }
 
-    /// Checks a core after a call. `touched`: the sections that the call may have changed.
+    /// Checks a core after a call. `touched`: the node states that the call may have changed.
     pub(crate) fn handled(
         &mut self,
         node: usize,
@@ -58,7 +58,7 @@ impl Oracle {
     ) -> Result<(), Violation> {
         self.views.traffic.handled(node, cluster, now)?;
         let left = cluster.membership().left();
-        self.sections.handled(node, cluster.catalogue(), left, touched, now, cause)?;
+        self.node_states.handled(node, cluster.catalogue(), left, touched, now, cause)?;
         self.views.handled(node, cluster, touched, now, cause)
     }
 
@@ -72,7 +72,7 @@ impl Oracle {
         cluster: Option<&Cluster>,
         now: Moment,
     ) -> Result<(), Violation> {
-        self.sections.sent(node, bytes)?;
+        self.node_states.sent(node, bytes)?;
         self.views.sent(node, to, bytes, is_stream, cluster, now)
     }
 
@@ -84,19 +84,19 @@ impl Oracle {
         cluster: Option<&Cluster>,
         now: Moment,
     ) -> Result<(), Violation> {
-        self.sections.event(node, event);
+        self.node_states.event(node, event);
         self.views.event(node, event, cluster, now)
     }
 
     /// A fault of the plan begins or ends.
     pub(crate) fn fault(&mut self, index: usize, fault: &Fault, begins: bool, now: Moment) {
-        self.sections.fault(fault);
+        self.node_states.fault(fault);
         self.views.fault(index, begins, now);
     }
 
     /// Checks the rules about all nodes, each half second.
     pub(crate) fn look(&mut self, nodes: &[NodeView<'_>], now: Moment) -> Result<(), Violation> {
-        self.sections.look(nodes)?;
+        self.node_states.look(nodes)?;
         self.views.look(nodes, now)
     }
 
@@ -107,7 +107,7 @@ impl Oracle {
         now: Moment,
         stats: &Stats,
     ) -> Result<(), Violation> {
-        self.sections.finish(nodes)?;
+        self.node_states.finish(nodes)?;
         self.views.finish(nodes, now, stats)
     }
 }

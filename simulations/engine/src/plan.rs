@@ -130,7 +130,7 @@ pub struct Knobs {
     pub reconnect_period: Option<Duration>,
     /// How long deletions are kept.
     pub deletions_kept: Option<Duration>,
-    /// How long sections of dead nodes are kept.
+    /// How long node states of dead nodes are kept.
     pub detached_kept: Option<Duration>,
     /// Probability that a `buggify!` site is active in a run, and that an active site fires.
     pub buggify: f64,

@@ -72,9 +72,9 @@ pub enum What {
         /// `up`, `down`, `left`, `renewed`.
         to: &'static str,
     },
-    /// The node wrote its own section.
+    /// The node wrote its own state.
     Write { key: String, live: bool, ver: u64 },
-    /// The node updated its replica of another node's section.
+    /// The node updated its replica of another node's state.
     Apply { owner: u32, epoch: u64, ver: u64 },
     /// The state of the node's process changes.
     Life {

@@ -40,7 +40,7 @@ pub struct Recording {
     pub(super) cone: Option<Cone>,
     /// For each node and owner: epoch and version of the node's replica. Small clusters only.
     pub(super) applied: Vec<(u64, u64)>,
-    /// For each node: the version of its own section.
+    /// For each node: the version of its own state.
     pub(super) written: Vec<u64>,
     /// The command that draws this run again, if known.
     pub(super) words: Option<String>,

@@ -13,9 +13,9 @@ use grapevine_protocol::Moment;
 
 use super::{Catalogue, Source, has_name, is_durable, name_of, of_topic};
 use crate::NodeId;
-use crate::section::{Key, ProducerId};
+use crate::node_state::{Key, ProducerId};
 
-/// Largest file of names, for its writer and its reader: twice the largest section.
+/// Largest file of names, for its writer and its reader: twice the largest node state.
 pub const NAMES_FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Most witnesses in a file.
@@ -190,7 +190,7 @@ impl Catalogue {
         }
         for (name, owner) in seen.into_iter().filter(|_| !has_witness) {
             // A member that is back knows best whether it still has the name.
-            if self.running_section(owner).is_none() && !self.knows_name(&name) {
+            if self.running_node_state(owner).is_none() && !self.knows_name(&name) {
                 self.names.changed.insert(name.topic.clone());
                 self.names.orphans.insert(name, Source { owner, epoch: 0, ver: 0 });
             }
@@ -200,13 +200,16 @@ impl Catalogue {
 
     /// A number that changes with the names of running members.
     pub fn seen_revision(&self) -> u64 {
-        let running = self.replicas().filter_map(|(owner, _)| self.running_section(owner));
-        running.fold(0, |sum, section| sum.wrapping_add(section.epoch).wrapping_add(section.ver))
+        let running = self.replicas().filter_map(|(owner, _)| self.running_node_state(owner));
+        running.fold(0, |sum, node_state| {
+            sum.wrapping_add(node_state.epoch).wrapping_add(node_state.ver)
+        })
     }
 
     /// The durable names of running members that this node has not itself.
     fn seen_names(&self) -> BTreeMap<Key, NodeId> {
-        let running = self.replicas().filter_map(|(it, _)| Some((it, self.running_section(it)?)));
+        let running =
+            self.replicas().filter_map(|(it, _)| Some((it, self.running_node_state(it)?)));
         let keys = running.flat_map(|(owner, all)| all.live().map(move |(key, _)| (key, owner)));
         let durable = keys.take(SEEN_KEYS_MAX).filter(|(key, _)| is_durable(key));
         let names = durable.map(|(key, owner)| (name_of(key), owner));
@@ -252,8 +255,9 @@ impl Catalogue {
     }
 
     fn knows_name(&self, name: &Key) -> bool {
-        let mut sections = self.owners(&name.topic).filter_map(|owner| self.section(owner));
-        self.names.orphans.contains_key(name) || sections.any(|section| has_name(section, name))
+        let mut node_states = self.owners(&name.topic).filter_map(|owner| self.node_state(owner));
+        self.names.orphans.contains_key(name)
+            || node_states.any(|node_state| has_name(node_state, name))
     }
 }
 

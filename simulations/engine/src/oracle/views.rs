@@ -19,7 +19,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::audit::Touched;
 use grapevine_gossip::cluster::Cluster;
 use grapevine_gossip::message::FRAME_BYTES_MAX;
-use grapevine_gossip::section::Value;
+use grapevine_gossip::node_state::Value;
 use grapevine_protocol::Moment;
 
 use super::violation;
@@ -79,7 +79,7 @@ pub(crate) struct Views {
 /// What the oracle has seen of one node.
 #[derive(Debug, Default)]
 struct SeenNode {
-    /// Owners that are down but whose sections the node keeps, and since when.
+    /// Owners that are down but whose node states the node keeps, and since when.
     detached: Vec<(usize, Moment)>,
     /// Owners that left, as far as the node knows, and in which epoch.
     left: Vec<(usize, u64)>,
@@ -183,10 +183,10 @@ impl Views {
             let replica = cluster.catalogue().replica(touched.owner);
             let active = cluster.membership().active().get(&touched.owner);
             if let Some(replica) = replica.filter(|replica| replica.is_shown())
-                && active.is_none_or(|active| active.epoch != replica.section.epoch)
+                && active.is_none_or(|active| active.epoch != replica.node_state.epoch)
             {
                 let owner = self.name(touched.owner);
-                let what = format!("owner={owner} epoch={}", replica.section.epoch);
+                let what = format!("owner={owner} epoch={}", replica.node_state.epoch);
                 return Err(violation("S6", "shown-without-member", node, what));
             }
             let owner = self.table.owner(touched.owner, now);

@@ -1,7 +1,7 @@
 //! Types in which the world reports to the oracle, and names of nodes and topics.
 
 use grapevine_gossip::cluster::Cluster;
-use grapevine_gossip::section::Key;
+use grapevine_gossip::node_state::Key;
 use grapevine_gossip::{Producer, ProducerId};
 
 /// Why a node's core was called.
@@ -27,7 +27,7 @@ pub(crate) enum Cause {
     Leave,
 }
 
-/// An action at a node, in NSQ's words. The node's section must show it.
+/// An action at a node, in NSQ's words. The node's state must show it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Deed<'a> {
     /// A producer describes itself. It is the node's own nsqd or a foreign one.

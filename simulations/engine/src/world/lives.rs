@@ -55,7 +55,7 @@ impl World<'_> {
         }
         let wall_ms = u64::try_from(node.clock.wall_ns(self.now) / 1_000_000).unwrap_or(0);
         node.id = node.disk.files().node.unwrap_or(NodeId(draw.word(0).max(1)));
-        self.oracle.sections.found(index, node.id, node.disk.files().epoch);
+        self.oracle.node_states.found(index, node.id, node.disk.files().epoch);
         node.epoch = next_epoch(node.disk.files().epoch, wall_ms, draw.word(1));
         node.disk.begin(Write::Epoch(node.epoch));
         self.later(latency, index, Task::Booted);
@@ -120,7 +120,7 @@ impl World<'_> {
         }
     }
 
-    /// Writes the topics of the node's nsqd and of its foreign producers into its section.
+    /// Writes the topics of the node's nsqd and of its foreign producers into its node state.
     fn describe_node(&mut self, index: usize) {
         let (node, mut own) = (&mut self.nodes[index], producer(index, 0));
         own.remote_address = node.addr().to_string();

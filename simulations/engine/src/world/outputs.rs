@@ -199,7 +199,7 @@ impl World<'_> {
         match write {
             Write::Epoch(epoch) if is_done => {
                 node.epoch = epoch;
-                self.oracle.sections.persisted(index, epoch);
+                self.oracle.node_states.persisted(index, epoch);
                 self.record(Some(index), What::Persist { epoch });
                 self.give(index, Arrival::Persisted(epoch))
             }

@@ -4,7 +4,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::audit::Touched;
 use grapevine_gossip::cluster::ClusterEvent;
 use grapevine_gossip::message::{describe, describe_frame};
-use grapevine_gossip::section::Section;
+use grapevine_gossip::node_state::NodeState;
 use rustc_hash::FxHashMap;
 
 use super::node::{Arrival, Node};
@@ -16,7 +16,7 @@ use crate::trace::{Record, What};
 /// Epochs and versions of a node that the recorder got last.
 #[derive(Debug, Default)]
 pub(super) struct Recorded {
-    /// Of its own section.
+    /// Of its own state.
     own: (u64, u64),
     /// Of its copies, by owner. They end with the process.
     pub(super) copies: FxHashMap<NodeId, (u64, u64)>,
@@ -139,7 +139,7 @@ impl World<'_> {
             }));
         }
         for owner in touched.iter().map(|it| it.owner).filter(|owner| *owner != catalogue.me()) {
-            let Some(&Section { epoch, ver, .. }) = catalogue.section(owner) else { continue };
+            let Some(&NodeState { epoch, ver, .. }) = catalogue.node_state(owner) else { continue };
             if ver > 0 && recorded.copies.insert(owner, (epoch, ver)) != Some((epoch, ver)) {
                 learned.push(What::Apply { owner: number_of(&self.oracle, owner), epoch, ver });
             }

@@ -1,7 +1,7 @@
 //! Samples the state of all nodes each quarter of a second, while a recorder is attached.
 
 use grapevine_gossip::catalogue::Replica;
-use grapevine_gossip::section::{Key, Section};
+use grapevine_gossip::node_state::{Key, NodeState};
 use rustc_hash::FxHashMap;
 
 use super::World;
@@ -11,12 +11,12 @@ impl World<'_> {
     /// Gives the recorder a sample of all nodes.
     pub(super) fn sample(&mut self) {
         let running = self.nodes.iter().filter(|node| !node.is_stranger);
-        let sections = running.filter_map(|node| {
+        let node_states = running.filter_map(|node| {
             let own = node.cluster.as_ref()?.catalogue().own();
             Some((node.id, (own, topics(own).count() as u32)))
         });
-        // By owner: its section, and the number of its topics.
-        let truth: FxHashMap<_, _> = sections.collect();
+        // By owner: its node state, and the number of its topics.
+        let truth: FxHashMap<_, _> = node_states.collect();
         let all: u32 = truth.values().map(|(_, count)| count).sum();
         let nodes = self.nodes.iter().map(|node| {
             let bytes = u32::try_from(node.bytes).unwrap_or(u32::MAX);
@@ -26,7 +26,7 @@ impl World<'_> {
             let own = truth.get(&node.id).map_or(0, |(_, count)| *count);
             let (mut phantom, mut missing) = (0, all - own);
             for (owner, replica) in cluster.catalogue().replicas().filter(is_shown) {
-                let held = &replica.section;
+                let held = &replica.node_state;
                 let right = match truth.get(&owner) {
                     None => 0,
                     Some((own, count)) if (own.epoch, own.ver) == (held.epoch, held.ver) => {
@@ -57,7 +57,7 @@ fn is_shown<T>((_, replica): &(T, &Replica)) -> bool {
 }
 
 /// Registrations of topics, each one pair of topic and producer.
-fn topics(section: &Section) -> impl Iterator<Item = &Key> {
-    let keys = section.live().map(|(key, _)| key);
+fn topics(node_state: &NodeState) -> impl Iterator<Item = &Key> {
+    let keys = node_state.live().map(|(key, _)| key);
     keys.filter(|key| !key.topic.is_empty() && key.channel.is_empty())
 }

@@ -48,7 +48,7 @@ pub(super) struct Clerk<'a, 'r> {
 impl Clerk<'_, '_> {
     /// Tells the oracle what a client does at the node.
     pub(super) fn did(&mut self, deed: Deed<'_>) {
-        self.oracle.sections.did(self.index, &deed, self.now);
+        self.oracle.node_states.did(self.index, &deed, self.now);
     }
 
     /// A producer registers a topic, and perhaps a channel in it.
@@ -239,11 +239,11 @@ impl World<'_> {
         topic: usize,
     ) -> Result<(), Violation> {
         let (topic, node) = (topic_name(topic), producer(of, 0).node());
-        self.oracle.sections.did(of, &Deed::Hides { topic: &topic }, Moment(self.now));
+        self.oracle.node_states.did(of, &Deed::Hides { topic: &topic }, Moment(self.now));
         self.local(at, |clerk| clerk.own.tombstone(&topic, &node))
     }
 
-    /// Writes into a node's section, if its process runs. The outputs of the core stay in it.
+    /// Writes into a node's state, if its process runs. The outputs of the core stay in it.
     pub(super) fn register(&mut self, index: usize, write: impl FnOnce(&mut Clerk<'_, '_>)) {
         let (node, oracle, now) = (&mut self.nodes[index], &mut self.oracle, Moment(self.now));
         let Some(cluster) = node.cluster.as_mut() else { return };
@@ -251,7 +251,7 @@ impl World<'_> {
             .local(node.clock.read(self.now), |own| write(&mut Clerk { own, oracle, index, now }));
     }
 
-    /// Writes local facts into a node's section, unless its process is paused or down.
+    /// Writes local facts into a node's state, unless its process is paused or down.
     pub(super) fn local(
         &mut self,
         index: usize,

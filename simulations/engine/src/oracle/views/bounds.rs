@@ -31,7 +31,7 @@ pub(super) struct Bounds {
     pub(super) leave_in_loss: Duration,
     /// V9: a node without members tries to reach another node.
     pub(super) knock: Duration,
-    /// V6: the section of an owner that is down is forgotten.
+    /// V6: the node state of an owner that is down is forgotten.
     pub(super) retention: Duration,
     /// V5: after a fault between two nodes has ended, one may still declare the other dead.
     pub(super) blame: Duration,

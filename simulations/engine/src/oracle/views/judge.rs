@@ -99,7 +99,7 @@ impl Views {
         Ok(())
     }
 
-    /// V6: nodes forget the sections of dead owners.
+    /// V6: nodes forget the node states of dead owners.
     pub(super) fn check_retention(
         &mut self,
         nodes: &[NodeView<'_>],
@@ -375,12 +375,12 @@ impl Views {
     }
 }
 
-/// A key in which a copy differs from its owner's section. `true`: only the copy has it.
+/// A key in which a copy differs from its owner's node state. `true`: only the copy has it.
 fn different_key(owner: &Owner, clusters: (Option<&Cluster>, Option<&Cluster>)) -> (bool, String) {
     let (viewer, own) = clusters;
     let held = viewer.and_then(|cluster| cluster.catalogue().replica(owner.id));
     let own = own.map(|cluster| cluster.catalogue().own());
-    let held = held.filter(|replica| replica.is_shown()).map(|replica| &replica.section);
+    let held = held.filter(|replica| replica.is_shown()).map(|replica| &replica.node_state);
     match (held, own) {
         (Some(held), Some(own)) => {
             lookups::difference(held, own).unwrap_or((false, "none".to_owned()))

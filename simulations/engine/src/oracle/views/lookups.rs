@@ -1,10 +1,10 @@
-//! Compares `/lookup` answers with the members and sections that they must come from.
+//! Compares `/lookup` answers with the members and node states that they must come from.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grapevine_gossip::cluster::Cluster;
-use grapevine_gossip::section::Section;
+use grapevine_gossip::node_state::NodeState;
 use grapevine_gossip::{NodeId, Producer};
 
 use crate::oracle::violation;
@@ -14,7 +14,7 @@ use crate::world::key_name;
 /// Topics whose checked answers are remembered. Clients ask for more only in bursts.
 const ANSWERED_MAX: usize = 64;
 
-/// Topics that were checked at a node since its members or sections last changed. Another check
+/// Topics that were checked at a node since its members or node states last changed. Another check
 /// would see the same answer.
 #[derive(Debug, Default)]
 pub(super) struct Answered {
@@ -24,7 +24,7 @@ pub(super) struct Answered {
 }
 
 impl Answered {
-    /// Forgets all answers. Called when sections, or whether they may be shown, changed.
+    /// Forgets all answers. Called when node states, or whether they may be shown, changed.
     pub(super) fn clear(&mut self) {
         self.topics.clear();
     }
@@ -61,14 +61,14 @@ fn check(node: usize, topic: &str, cluster: &Cluster) -> Result<(), Violation> {
     let Some(row) = catalogue.row(topic) else { return Ok(()) };
     let others = catalogue.other_owners(topic).into_iter().filter(|owner| {
         let epoch = active.get(owner).map(|id| id.epoch);
-        epoch.is_some() && epoch == catalogue.section(*owner).map(|section| section.epoch)
+        epoch.is_some() && epoch == catalogue.node_state(*owner).map(|node_state| node_state.epoch)
     });
     let owners = std::iter::once(catalogue.me()).chain(others);
     let registered: BTreeSet<(&str, u16)> = owners
-        .filter_map(|owner| catalogue.section(owner))
-        .flat_map(|section| section.topic(topic).map(move |(key, _)| (section, key)))
+        .filter_map(|owner| catalogue.node_state(owner))
+        .flat_map(|node_state| node_state.topic(topic).map(move |(key, _)| (node_state, key)))
         .filter(|(_, key)| key.channel.is_empty())
-        .filter_map(|(section, key)| section.record(key.producer))
+        .filter_map(|(node_state, key)| node_state.record(key.producer))
         .map(|record| address(&record.producer))
         .collect();
     for producer in row.lookup().producers {
@@ -90,9 +90,9 @@ pub(super) fn check_one_of(node: usize, owner: NodeId, cluster: &Cluster) -> Res
     if !(owner.0 as usize).wrapping_add(node).is_multiple_of(every) {
         return Ok(());
     }
-    let section = cluster.catalogue().section(owner);
-    let topic = section.and_then(|section| {
-        section.live().map(|(key, _)| &key.topic).find(|topic| !topic.is_empty()).map(Arc::clone)
+    let node_state = cluster.catalogue().node_state(owner);
+    let topic = node_state.and_then(|node_state| {
+        node_state.live().map(|(key, _)| &key.topic).find(|topic| !topic.is_empty()).map(Arc::clone)
     });
     topic.map_or(Ok(()), |topic| check(node, &topic, cluster))
 }
@@ -102,8 +102,8 @@ fn address(producer: &Producer) -> (&str, u16) {
 }
 
 /// A key that only one of `held` and `own` has. `true`: only `held` has it.
-pub(super) fn difference(held: &Section, own: &Section) -> Option<(bool, String)> {
-    let only_in = |one: &Section, other: &Section| {
+pub(super) fn difference(held: &NodeState, own: &NodeState) -> Option<(bool, String)> {
+    let only_in = |one: &NodeState, other: &NodeState| {
         one.live().map(|(key, _)| key).find(|key| other.get(key).is_none()).map(key_name)
     };
     let phantom = only_in(held, own).map(|key| (true, key));

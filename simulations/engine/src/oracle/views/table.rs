@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::catalogue::Replica;
-use grapevine_gossip::section::Section;
+use grapevine_gossip::node_state::NodeState;
 use grapevine_protocol::Moment;
 use rustc_hash::FxHashMap;
 
@@ -57,7 +57,7 @@ pub(super) struct Owner {
     pub(super) since: Moment,
     /// Another node has listed its present epoch.
     pub(super) is_admitted: bool,
-    /// Like [`Cell::shown`], but for the owner's own section.
+    /// Like [`Cell::shown`], but for the owner's own state.
     pub(super) head: u64,
     pub(super) ver: u64,
     writes: VecDeque<(u64, Moment)>,
@@ -330,8 +330,8 @@ impl Table {
         now: Moment,
     ) -> Option<Step> {
         let shown = replica.filter(|replica| replica.is_shown());
-        let shown = shown.map_or(0, |replica| fingerprint(&replica.section));
-        let ver = replica.map_or(0, |replica| replica.section.ver);
+        let shown = shown.map_or(0, |replica| fingerprint(&replica.node_state));
+        let ver = replica.map_or(0, |replica| replica.node_state.ver);
         self.change(at, index, |cell| {
             cell.ver = ver;
             if cell.shown != shown {
@@ -341,15 +341,15 @@ impl Table {
         })
     }
 
-    /// Whether the owner of node `at` wrote to its own section since the last call of
+    /// Whether the owner of node `at` wrote to its own state since the last call of
     /// [`wrote`](Self::wrote).
-    pub(super) fn is_news(&self, at: usize, own: &Section) -> bool {
+    pub(super) fn is_news(&self, at: usize, own: &NodeState) -> bool {
         let owner = &self.owners[self.viewers[at].owner];
         owner.head != fingerprint(own) && owner.node == at
     }
 
-    /// Notes a write of the owner of node `at` to its own section.
-    pub(super) fn wrote(&mut self, at: usize, own: &Section, now: Moment) {
+    /// Notes a write of the owner of node `at` to its own state.
+    pub(super) fn wrote(&mut self, at: usize, own: &NodeState, now: Moment) {
         let index = self.viewers[at].owner;
         if self.owners[index].epoch != own.epoch {
             self.live(index, own.epoch, now);
@@ -366,9 +366,9 @@ impl Table {
     }
 }
 
-/// A hash of epoch, version and live keys of a section. Never 0.
-fn fingerprint(section: &Section) -> u64 {
-    let words = [section.epoch, section.ver, section.live_hash().unwrap_or(0)];
+/// A hash of epoch, version and live keys of a node state. Never 0.
+fn fingerprint(node_state: &NodeState) -> u64 {
+    let words = [node_state.epoch, node_state.ver, node_state.live_hash().unwrap_or(0)];
     let mixed = words.into_iter().fold(0, |hash: u64, word| {
         let mixed = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed ^ (mixed >> 29)

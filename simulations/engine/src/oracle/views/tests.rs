@@ -4,7 +4,7 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::cluster::{Boot, ClusterEvent, ClusterTime};
 use grapevine_gossip::config::Timings;
 use grapevine_gossip::identity::Identity;
-use grapevine_gossip::section::ProducerId;
+use grapevine_gossip::node_state::ProducerId;
 
 use super::*;
 use crate::plan::{Delay, DiskFate, Link, TimedFault};
@@ -111,10 +111,12 @@ fn shown(clusters: &[Cluster]) -> Vec<NodeView<'_>> {
     clusters.iter().map(view).collect()
 }
 
-fn replica(section: grapevine_gossip::section::Section) -> grapevine_gossip::catalogue::Replica {
+fn replica(
+    node_state: grapevine_gossip::node_state::NodeState,
+) -> grapevine_gossip::catalogue::Replica {
     let mut replica = grapevine_gossip::catalogue::Replica::default();
-    replica.activate(section.epoch);
-    replica.section = section;
+    replica.activate(node_state.epoch);
+    replica.node_state = node_state;
     replica
 }
 

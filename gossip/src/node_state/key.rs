@@ -1,4 +1,5 @@
-//! The parts of a section (keys, values, writes), and the deltas and snapshots that nodes exchange.
+//! The parts of a node state (keys, values, writes), and the deltas and snapshots that nodes
+//! exchange.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -192,7 +193,7 @@ pub struct Delta {
     pub ops: Vec<Op>,
 }
 
-/// A whole section.
+/// A whole node state.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Snapshot {
     /// Epoch of the owner.

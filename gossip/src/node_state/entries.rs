@@ -1,4 +1,4 @@
-//! The keys of a section, with their total size.
+//! The keys of a node state, with their total size.
 
 use std::ops::Deref;
 

@@ -5,14 +5,14 @@
 //! passes it.
 
 use grapevine_gossip::audit::Touch;
-use grapevine_gossip::section::Section;
+use grapevine_gossip::node_state::NodeState;
 
 use super::rules::{AHEAD, BACK, Broken, FOREIGN, LOST, OLDER, UNDEAD, UNLIKE};
 use super::truth::{Log, LogId, Owner, OwnerLogs, Write, name, state};
 
 /// What a node held of an owner at the last check.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct HeldSection {
+pub(super) struct HeldNodeState {
     /// The log that the copy follows. Stays when the copy is dropped.
     log: Option<LogId>,
     /// Whether the node has the copy.
@@ -20,7 +20,7 @@ pub(super) struct HeldSection {
     ver: u64,
 }
 
-impl HeldSection {
+impl HeldNodeState {
     /// Marks the copy as dropped. Returns its epoch, if there was a copy.
     pub(super) fn drop_it(&mut self, truth: &OwnerLogs) -> Option<u64> {
         let log = self.log.filter(|_| self.is_held)?;
@@ -37,7 +37,7 @@ impl HeldSection {
 /// A copy after an event.
 pub(super) struct Copied<'a> {
     pub(super) owner: Owner,
-    pub(super) section: &'a Section,
+    pub(super) node_state: &'a NodeState,
     /// Changes of its keys, in order.
     pub(super) touches: &'a [Touch],
     /// The owner's disk was restored or copied, or lied. Its epoch may then go back.
@@ -46,10 +46,10 @@ pub(super) struct Copied<'a> {
 
 impl Copied<'_> {
     /// Compares the copy with its last state and with the owner's log.
-    pub(super) fn check(&self, truth: &OwnerLogs, held: &mut HeldSection) -> Result<(), Broken> {
-        let Section { epoch, ver, .. } = *self.section;
+    pub(super) fn check(&self, truth: &OwnerLogs, held: &mut HeldNodeState) -> Result<(), Broken> {
+        let NodeState { epoch, ver, .. } = *self.node_state;
         if (epoch, ver) == (0, 0) {
-            // The owner is a member, but the node has nothing of its section yet.
+            // The owner is a member, but the node has nothing of its node state yet.
             held.is_held = false;
             return Ok(());
         }
@@ -64,42 +64,42 @@ impl Copied<'_> {
         let before = held.ver_of(id);
         if !log.is_contested {
             self.check_version(log, before)?;
-            if before.is_none() && self.section.len() > self.touches.len() {
-                let what = format!("owner={} keys={} written=0", log.node, self.section.len());
+            if before.is_none() && self.node_state.len() > self.touches.len() {
+                let what = format!("owner={} keys={} written=0", log.node, self.node_state.len());
                 return Err(Broken::new(&FOREIGN, what));
             }
             let put = self.check_touches(log, before.unwrap_or(0))?;
             self.check_passed(log, before.unwrap_or(0), &put)?;
             self.check_like_owner(log)?;
         }
-        *held = HeldSection { log: Some(id), is_held: true, ver };
+        *held = HeldNodeState { log: Some(id), is_held: true, ver };
         Ok(())
     }
 
     /// Checks that the epoch does not go back. A disk fault excuses that for a new copy.
-    fn check_epoch(&self, truth: &OwnerLogs, held: &HeldSection) -> Result<(), Broken> {
+    fn check_epoch(&self, truth: &OwnerLogs, held: &HeldNodeState) -> Result<(), Broken> {
         let Some(log) = held.log.map(|log| truth.log(log)) else { return Ok(()) };
         let excused = self.is_doubted && !held.is_held;
-        if self.section.epoch >= log.epoch || excused {
+        if self.node_state.epoch >= log.epoch || excused {
             return Ok(());
         }
-        let epoch = self.section.epoch;
+        let epoch = self.node_state.epoch;
         Err(Broken::new(&OLDER, format!("owner={} epoch={epoch} held={}", log.node, log.epoch)))
     }
 
     /// Checks that a copy at the owner's version has the owner's live keys.
     fn check_like_owner(&self, log: &Log) -> Result<(), Broken> {
-        let ver = self.section.ver;
-        let hash = self.section.live_hash();
+        let ver = self.node_state.ver;
+        let hash = self.node_state.live_hash();
         if ver != log.head() || hash.is_none_or(|hash| hash == log.live_hash) {
             return Ok(());
         }
-        let live = self.section.live().count();
+        let live = self.node_state.live().count();
         Err(Broken::new(&UNLIKE, format!("owner={} ver={ver} live-keys={live}", log.node)))
     }
 
     fn check_version(&self, log: &Log, before: Option<u64>) -> Result<(), Broken> {
-        let ver = self.section.ver;
+        let ver = self.node_state.ver;
         if ver > log.head() {
             let what = format!("owner={} ver={ver} written={}", log.node, log.head());
             return Err(Broken::new(&AHEAD, what));
@@ -159,11 +159,11 @@ impl Copied<'_> {
         if self.may_lack(had, write) {
             return Ok(());
         }
-        if before == self.section.ver {
+        if before == self.node_state.ver {
             // Keys went and the version stayed. Being unlike its owner is then the worse fault.
             self.check_like_owner(log)?;
         }
-        let (node, key, floor) = (log.node, name(&touch.key), self.section.floor);
+        let (node, key, floor) = (log.node, name(&touch.key), self.node_state.floor);
         let is = state(write.value.as_ref());
         let what = format!("owner={node} key={key} ver={had} is={is} held=none floor={floor}");
         Err(Broken::new(&LOST, what))
@@ -172,12 +172,12 @@ impl Copied<'_> {
     /// Checks that every passed version was put, unless a later write of its key replaces it.
     fn check_passed(&self, log: &Log, before: u64, put: &[u64]) -> Result<(), Broken> {
         let mut put = put.iter().copied().peekable();
-        for (ver, write) in log.between(before, self.section.ver) {
+        for (ver, write) in log.between(before, self.node_state.ver) {
             while put.next_if(|&other| other < ver).is_some() {}
             let is_put = put.next_if_eq(&ver).is_some();
             if !is_put && !write.is_overwritten && !self.may_lack(ver, write) {
                 let (node, key) = (log.node, name(&write.key));
-                let held = self.section.entry(&write.key).map(|entry| entry.ver);
+                let held = self.node_state.entry(&write.key).map(|entry| entry.ver);
                 let held = held.map_or_else(|| "none".to_owned(), |ver| ver.to_string());
                 let is = state(write.value.as_ref());
                 let what = format!("owner={node} key={key} ver={ver} is={is} held={held}");
@@ -189,6 +189,6 @@ impl Copied<'_> {
 
     /// Whether the copy may lack the last write of a key.
     fn may_lack(&self, ver: u64, write: &Write) -> bool {
-        write.value.is_none() && ver <= self.section.floor
+        write.value.is_none() && ver <= self.node_state.floor
     }
 }

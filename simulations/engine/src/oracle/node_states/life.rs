@@ -2,11 +2,11 @@
 
 use grapevine_gossip::audit::Touch;
 use grapevine_gossip::envelope::Sender;
-use grapevine_gossip::section::{Section, Value};
+use grapevine_gossip::node_state::{NodeState, Value};
 use grapevine_gossip::{NodeId, ProducerId};
 use rustc_hash::FxHashMap;
 
-use super::copies::HeldSection;
+use super::copies::HeldNodeState;
 use super::rows::Rows;
 use super::rules::{Broken, EPOCH, FOREIGN, LOST, OUTSIDER};
 use super::truth::{Log, LogId, Owner, name, state};
@@ -27,7 +27,7 @@ pub(super) struct Life {
     pub(super) has_stopped: bool,
     pub(super) rows: Rows,
     /// What it holds of each owner.
-    pub(super) held: FxHashMap<Owner, HeldSection>,
+    pub(super) held: FxHashMap<Owner, HeldNodeState>,
     /// Owners that left, and their epochs.
     pub(super) left: FxHashMap<Owner, u64>,
     /// Copies that the last event dropped, and their epochs.
@@ -53,7 +53,7 @@ impl Life {
 /// Adds the owner's writes to the log. Each needs the next version, and a cause that may write.
 pub(super) fn take_writes(
     log: &mut Log,
-    own: &Section,
+    own: &NodeState,
     touches: &[Touch],
     cause: Cause,
 ) -> Result<(), Broken> {
@@ -95,7 +95,7 @@ pub(super) fn take_writes(
 }
 
 /// Checks that the owner forgets only deletions, by its own timer, and at or below the floor.
-fn check_forgetting(log: &Log, own: &Section, touch: &Touch, cause: Cause) -> Result<(), Broken> {
+fn check_forgetting(log: &Log, own: &NodeState, touch: &Touch, cause: Cause) -> Result<(), Broken> {
     let ver = touch.before.unwrap_or(0);
     let (key, floor) = (name(&touch.key), own.floor);
     if cause != Cause::Wake {

@@ -6,11 +6,11 @@ use grapevine_gossip::catalogue::Catalogue;
 use grapevine_gossip::cluster::{ClusterEvent, Sizes};
 use grapevine_gossip::config::Timings;
 use grapevine_gossip::envelope::{Seal, Sender};
-use grapevine_gossip::section::{Delta, Key, Op, ProducerId, Snapshot, Value};
+use grapevine_gossip::node_state::{Delta, Key, Op, ProducerId, Snapshot, Value};
 use grapevine_gossip::{NodeId, Producer};
 use grapevine_protocol::Moment;
 
-use super::{Sections, bounds};
+use super::{NodeStates, bounds};
 use crate::outcome::Violation;
 use crate::plan::{DiskFate, Fault, Plan};
 use crate::testing::failing_plan;
@@ -33,7 +33,7 @@ fn catalogue(id: NodeId, epoch: u64) -> Catalogue {
 
 /// Node 0 writes, node 1 holds a copy.
 struct Stage {
-    sections: Sections,
+    node_states: NodeStates,
     owner: Catalogue,
     holder: Catalogue,
     left: BTreeMap<NodeId, u64>,
@@ -46,10 +46,10 @@ impl Stage {
 
     fn of(plan: &Plan) -> Self {
         let (owner, holder) = (catalogue(OWNER, EPOCH), catalogue(HOLDER, 1));
-        let mut sections = Sections::new(plan);
-        sections.started(0, &owner);
-        sections.started(1, &holder);
-        Self { sections, owner, holder, left: BTreeMap::new() }
+        let mut node_states = NodeStates::new(plan);
+        node_states.started(0, &owner);
+        node_states.started(1, &holder);
+        Self { node_states, owner, holder, left: BTreeMap::new() }
     }
 
     /// The owner's nsqd makes topics, or deletes those that begin with a minus.
@@ -68,7 +68,7 @@ impl Stage {
                     (deed, Some(Value::REGISTERED))
                 }
             };
-            self.sections.did(0, &deed, Moment::default());
+            self.node_states.did(0, &deed, Moment::default());
             self.owner.write(key(step.trim_start_matches('-')), value, Moment::default());
         }
         self.owner_handled(Cause::Local)
@@ -77,7 +77,7 @@ impl Stage {
     fn owner_handled(&mut self, cause: Cause) -> Result<(), Violation> {
         let touched = self.owner.take_touched();
         let (none, now) = (BTreeMap::new(), Moment::default());
-        self.sections.handled(0, &self.owner, &none, &touched, now, cause)
+        self.node_states.handled(0, &self.owner, &none, &touched, now, cause)
     }
 
     fn holder_handled(&mut self) -> Result<(), Violation> {
@@ -87,7 +87,7 @@ impl Stage {
 
     fn holder_told(&mut self, touched: &[Touched]) -> Result<(), Violation> {
         let now = Moment::default();
-        self.sections.handled(1, &self.holder, &self.left, touched, now, Cause::Datagram)
+        self.node_states.handled(1, &self.holder, &self.left, touched, now, Cause::Datagram)
     }
 
     /// Applies a delta for `(from, to]` with these writes: `ver` and `topic`, or `-topic`.
@@ -129,8 +129,8 @@ fn a_copy_that_follows_its_owner_breaks_nothing() {
     assert_eq!(stage.tell(1, 3, &[(3, "-b")]), Ok(()));
     assert_eq!(stage.tell(3, 5, &[(5, "a")]), Ok(()));
     stage.holder = catalogue(HOLDER, 2);
-    stage.sections.ended(1);
-    stage.sections.started(1, &stage.holder);
+    stage.node_states.ended(1);
+    stage.node_states.started(1, &stage.holder);
     assert_eq!(stage.tell(0, 5, &[(3, "-b"), (5, "a")]), Ok(()), "a new process");
 }
 
@@ -217,7 +217,7 @@ fn s5_a_key_or_an_epoch_that_goes_back_is_noticed() {
     let mut stage = Stage::new().written(&["a"]);
     assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
     stage.owner = catalogue(OWNER, EPOCH - 1);
-    stage.sections.started(0, &stage.owner);
+    stage.node_states.started(0, &stage.owner);
     stage = stage.written(&["a"]);
     stage.swap_holder();
     stage.holder.apply_delta(OWNER, &delta(EPOCH - 1, 0, 1, &[(1, "a")]));
@@ -259,7 +259,7 @@ fn s8_a_write_that_nobody_at_the_node_made_is_noticed() {
 #[test]
 fn s8_a_producer_is_hidden_where_somebody_asked_for_it_and_listed_again_by_a_timer() {
     let mut stage = Stage::new().written(&["a"]);
-    stage.sections.did(0, &Deed::Hides { topic: "a" }, Moment::default());
+    stage.node_states.did(0, &Deed::Hides { topic: "a" }, Moment::default());
     stage.owner.write(key("a"), Some(HIDDEN), Moment::default());
     assert_eq!(stage.owner_handled(Cause::Datagram), Ok(()));
     stage.owner.write(key("a"), Some(Value::REGISTERED), Moment::default());
@@ -270,10 +270,10 @@ fn s8_a_producer_is_hidden_where_somebody_asked_for_it_and_listed_again_by_a_tim
 fn s9_an_epoch_that_was_used_before_is_noticed_unless_the_disk_was_put_back() {
     let restarted = |plan: &Plan, fault: Option<usize>| {
         let mut stage = Stage::of(plan).written(&["a"]);
-        fault.into_iter().for_each(|fault| stage.sections.fault(&plan.faults[fault].fault));
-        stage.sections.ended(0);
+        fault.into_iter().for_each(|fault| stage.node_states.fault(&plan.faults[fault].fault));
+        stage.node_states.ended(0);
         stage.owner = catalogue(OWNER, EPOCH);
-        stage.sections.started(0, &stage.owner);
+        stage.node_states.started(0, &stage.owner);
         stage.owner_handled(Cause::Start)
     };
     let mut plan = failing_plan();
@@ -290,8 +290,8 @@ fn s9_nothing_can_be_said_of_copies_of_an_epoch_that_two_processes_used() {
     let disk = DiskFate::CloneOf(0);
     plan.faults[0].fault = Fault::Crash { node: 2, restart: None, disk, moves: false };
     let mut stage = Stage::of(&plan).written(&["a"]);
-    stage.sections.fault(&plan.faults[0].fault);
-    stage.sections.started(2, &catalogue(OWNER, EPOCH));
+    stage.node_states.fault(&plan.faults[0].fault);
+    stage.node_states.started(2, &catalogue(OWNER, EPOCH));
     assert_eq!(stage.tell(0, 2, &[(1, "b"), (2, "a")]), Ok(()));
 }
 
@@ -302,11 +302,11 @@ fn s9_an_epoch_that_is_not_on_the_disk_is_not_shown() {
         Seal::none("simulated").seal(sender, b"body")
     };
     let mut stage = Stage::new().written(&["a"]);
-    assert_eq!(stage.sections.sent(0, &packet(EPOCH)), Ok(()));
-    let early = stage.sections.sent(0, &packet(EPOCH + 5));
+    assert_eq!(stage.node_states.sent(0, &packet(EPOCH)), Ok(()));
+    let early = stage.node_states.sent(0, &packet(EPOCH + 5));
     assert_broken(early, "S9", "epoch=12 durable=7");
-    stage.sections.persisted(0, EPOCH + 5);
-    assert_eq!(stage.sections.sent(0, &packet(EPOCH + 5)), Ok(()));
+    stage.node_states.persisted(0, EPOCH + 5);
+    assert_eq!(stage.node_states.sent(0, &packet(EPOCH + 5)), Ok(()));
     stage.owner.set_own_epoch(EPOCH + 5);
     assert_eq!(stage.owner_handled(Cause::Persisted), Ok(()));
     // Versions continue, and copies of the new epoch have the earlier writes.
@@ -321,10 +321,10 @@ fn s9_an_epoch_that_is_not_on_the_disk_is_not_shown() {
 fn s9_an_epoch_that_was_shown_is_on_the_disk_that_the_next_process_finds() {
     let found = |epoch| {
         let mut stage = Stage::new().written(&["a"]);
-        stage.sections.ended(0);
-        stage.sections.found(0, OWNER, epoch);
+        stage.node_states.ended(0);
+        stage.node_states.found(0, OWNER, epoch);
         stage.owner = catalogue(OWNER, EPOCH + 1);
-        stage.sections.started(0, &stage.owner);
+        stage.node_states.started(0, &stage.owner);
         stage.owner_handled(Cause::Start)
     };
     assert_eq!(found(Some(EPOCH)), Ok(()));
@@ -335,9 +335,9 @@ fn s9_an_epoch_that_was_shown_is_on_the_disk_that_the_next_process_finds() {
 #[test]
 fn s9_a_node_that_found_its_id_elsewhere_is_silent() {
     let mut stage = Stage::new();
-    stage.sections.event(0, &ClusterEvent::NodeIdConflict);
+    stage.node_states.event(0, &ClusterEvent::NodeIdConflict);
     let sender = Sender { node: OWNER, epoch: EPOCH, counter: 1 };
-    let sent = stage.sections.sent(0, &Seal::none("simulated").seal(sender, b"body"));
+    let sent = stage.node_states.sent(0, &Seal::none("simulated").seal(sender, b"body"));
     assert_broken(sent, "S9", "epoch=7 sent-after=node-id-conflict");
 }
 
@@ -362,7 +362,7 @@ fn v3_an_owner_that_left_is_not_shown_again_in_that_epoch() {
         }
         assert_eq!(stage.holder_handled(), Ok(()));
         if by_event {
-            stage.sections.event(1, &ClusterEvent::MemberLeft(OWNER));
+            stage.node_states.event(1, &ClusterEvent::MemberLeft(OWNER));
         }
         assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()), "held, and not shown");
         stage.holder.member_up(OWNER, EPOCH);
@@ -375,7 +375,7 @@ fn v4_a_registration_that_is_not_there_or_should_not_be_is_noticed() {
     let mut stage = Stage::new();
     let (producer, topic) = (ProducerId::NSQD, "a");
     let deed = Deed::Registers { producer, topic, channel: Some("c") };
-    stage.sections.did(0, &deed, Moment::default());
+    stage.node_states.did(0, &deed, Moment::default());
     stage.owner.write(key("a"), Some(Value::REGISTERED), Moment::default());
     let result = stage.owner_handled(Cause::Local);
     assert_broken(result, "V4", "key=a/c is=deleted must=live");
@@ -399,7 +399,7 @@ fn v4_a_foreign_producer_that_hangs_up_leaves_its_names() {
         Deed::Registers { producer, topic: "a", channel: Some("c#ephemeral") },
         Deed::HangsUp { producer },
     ] {
-        stage.sections.did(0, &deed, Moment::default());
+        stage.node_states.did(0, &deed, Moment::default());
     }
     let names = |topic, channel| Key::new(ProducerId::NAMES, topic, channel);
     stage.owner.write(names("a", ""), Some(Value::REGISTERED), Moment::default());

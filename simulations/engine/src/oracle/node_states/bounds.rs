@@ -4,7 +4,7 @@ use grapevine_gossip::catalogue::{DETACHED_KEYS_MAX, INHERITED_MAX};
 use grapevine_gossip::change_request::CHANGE_REQUESTS_MAX;
 use grapevine_gossip::cluster::Sizes;
 use grapevine_gossip::membership::MEMBERS_MAX;
-use grapevine_gossip::section::SECTION_KEYS_MAX;
+use grapevine_gossip::node_state::NODE_STATE_KEYS_MAX;
 
 use super::rules::{BOUNDS, Broken};
 
@@ -19,7 +19,7 @@ pub(super) fn check(sizes: &Sizes, owners: usize) -> Result<(), Broken> {
         ("left", sizes.left, MEMBERS_MAX),
         ("wishes", sizes.change_requests, CHANGE_REQUESTS_MAX),
         // Surplus keys are dropped once a second. Until then one more owner may go down.
-        ("detached-keys", sizes.detached_keys, DETACHED_KEYS_MAX + SECTION_KEYS_MAX),
+        ("detached-keys", sizes.detached_keys, DETACHED_KEYS_MAX + NODE_STATE_KEYS_MAX),
         ("inherited-names", sizes.inherited, INHERITED_MAX),
         ("outbound", sizes.outbound, Sizes::STREAMS_MAX),
         ("inbound", sizes.inbound, Sizes::STREAMS_MAX),
@@ -31,7 +31,7 @@ pub(super) fn check(sizes: &Sizes, owners: usize) -> Result<(), Broken> {
     })
 }
 
-/// Reports names in the topic index that no section has. They would make the index grow forever.
+/// Reports names in the topic index that no node state has. They would make the index grow forever.
 pub(super) fn unowned(topics: usize) -> Broken {
     Broken::new(&BOUNDS, format!("what=unowned-topics held={topics} most=0"))
 }

@@ -1,13 +1,13 @@
-//! The keys of a section, found by key and by version.
+//! The keys of a node state, found by key and by version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::key::{Entry, Key, Place, ProducerId};
 
-/// Most keys kept in a sorted vector instead of maps. Every node holds all sections, and most have
-/// few keys: two take 144 bytes in a vector, 1,500 in maps. A vector of 32 is searched as fast as a
-/// map, and written faster than three maps.
+/// Most keys kept in a sorted vector instead of maps. Every node holds all node states, and most
+/// have few keys: two take 144 bytes in a vector, 1,500 in maps. A vector of 32 is searched as fast
+/// as a map, and written faster than three maps.
 const FEW_MAX: usize = 32;
 
 /// Number of keys by which a full vector grows.
@@ -204,7 +204,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::section::{ProducerId, Value};
+    use crate::node_state::{ProducerId, Value};
 
     fn key(number: u8) -> Key {
         let channel = ["", "a", "b", "c"][usize::from(number % 4)];

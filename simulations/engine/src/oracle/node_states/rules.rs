@@ -1,4 +1,4 @@
-//! The rules about sections. `simulations/rules.md` explains them.
+//! The rules about node states. `simulations/rules.md` explains them.
 
 use crate::outcome::Violation;
 

@@ -2,7 +2,7 @@
 //!
 //! The rules of a copy:
 //!
-//! 1. A section of a newer epoch replaces the copy whole, and only from its beginning.
+//! 1. A node state of a newer epoch replaces the copy whole, and only from its beginning.
 //! 2. A delta that begins above the copy's version leaves a gap and is not applied.
 //! 3. Otherwise operations above the copy's version are applied, in order of version.
 //! 4. Below the owner's floor deletions have been forgotten, so only a snapshot is served.
@@ -22,24 +22,24 @@ use entries::Entries;
 
 pub use key::{Applied, Delta, Entry, Key, Name, Op, ProducerId, Snapshot, Value};
 
-/// Most keys one section may hold: 65,535 topics with seven channels each.
-pub const SECTION_KEYS_MAX: usize = 524_288;
+/// Most keys one node state may hold: 65,535 topics with seven channels each.
+pub const NODE_STATE_KEYS_MAX: usize = 524_288;
 
-/// Most topics in one section, counted once for each producer that has them.
-pub const SECTION_TOPICS_MAX: usize = 65_535;
+/// Most topics in one node state, counted once for each producer that has them.
+pub const NODE_STATE_TOPICS_MAX: usize = 65_535;
 
-/// Most bytes of one section as it travels whole: the largest snapshot.
-pub const SECTION_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Most bytes of one node state as it travels whole: the largest snapshot.
+pub const NODE_STATE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The owner adds keys up to this size. The rest is for changes that need no new key.
-const OWN_BYTES_MAX: usize = SECTION_BYTES_MAX - 512 * 1024;
+const OWN_BYTES_MAX: usize = NODE_STATE_BYTES_MAX - 512 * 1024;
 
 /// Initial room for the writes of a delta: a new topic, or a node's record and its topic.
 const OPS_USUAL: usize = 2;
 
 /// Keys of one owner, in one epoch, up to one version.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Section {
+pub struct NodeState {
     /// The owner's epoch: one for each start of its process.
     pub epoch: u64,
     /// Version of the last known write. All earlier writes are known too.
@@ -59,8 +59,8 @@ struct Untold {
     touches: Vec<Touch>,
 }
 
-impl Section {
-    /// An empty section of `epoch`.
+impl NodeState {
+    /// An empty node state of `epoch`.
     pub fn new(epoch: u64) -> Self {
         Self { epoch, ..Self::default() }
     }
@@ -86,7 +86,7 @@ impl Section {
     }
 
     /// Writes `key` as the owner; `None` deletes it. Returns false if nothing changes, a name is
-    /// not valid in NSQ, or the section is full.
+    /// not valid in NSQ, or the node state is full.
     pub fn write(&mut self, key: Key, value: Option<Value>) -> bool {
         if !key.is_valid() {
             return false;
@@ -212,7 +212,7 @@ impl Section {
         Some(delta)
     }
 
-    /// The whole section.
+    /// The whole node state.
     pub fn snapshot(&self) -> Snapshot {
         let ops = self.entries.since(0).map(|(key, entry)| op(key, entry)).collect();
         Snapshot { epoch: self.epoch, ver: self.ver, floor: self.floor, ops }
@@ -258,7 +258,7 @@ impl Section {
         has(ProducerId::NSQD) || self.topic("").any(|(record, _)| has(record.producer))
     }
 
-    /// Whether the section has the channel of the topic, or still records its deletion.
+    /// Whether the node state has the channel of the topic, or still records its deletion.
     pub fn remembers(&self, topic: &str, channel: &str) -> bool {
         self.entries.topic(topic).any(|(key, _)| &*key.channel == channel)
     }
@@ -309,16 +309,16 @@ impl Section {
         self.untold.get_or_insert_default().touches.push(touch);
     }
 
-    /// Whether the owner may write `key`. With a new key, the section must still fit the largest
+    /// Whether the owner may write `key`. With a new key, the node state must still fit the largest
     /// snapshot. Deletions are forgotten early if that makes room.
     fn has_room_for(&mut self, key: &Key, value: Option<&Value>) -> bool {
         if value.is_none() || self.entries.at(key).is_some() {
             return true;
         }
-        let fits = |section: &Self| {
-            let (_, topics, bytes) = section.entries.load();
+        let fits = |node_state: &Self| {
+            let (_, topics, bytes) = node_state.entries.load();
             bytes + key::size(key, value) <= OWN_BYTES_MAX
-                && topics + usize::from(key.is_topic()) <= SECTION_TOPICS_MAX
+                && topics + usize::from(key.is_topic()) <= NODE_STATE_TOPICS_MAX
         };
         if !fits(self) {
             self.forget_deletions(self.ver);
@@ -363,7 +363,7 @@ fn op(key: &Key, entry: &Entry) -> Op {
     Op { ver: entry.ver, key: key.clone(), value: entry.value.clone() }
 }
 
-/// Whether a section with `load` (keys, topics, bytes) may take `ops`.
+/// Whether a node state with `load` (keys, topics, bytes) may take `ops`.
 ///
 /// `margin` is 2 for a delta, 1 for a snapshot. Until a delta is applied, the replica still has
 /// keys that the owner has deleted and forgotten.
@@ -371,7 +371,7 @@ fn is_bounded(load: (usize, usize, usize), ops: &[Op], margin: usize) -> bool {
     let (keys, topics, bytes) = load;
     let new_topics = ops.iter().filter(|op| op.key.is_topic()).count();
     let new_bytes: usize = ops.iter().map(Op::size).sum();
-    keys + ops.len() <= margin * SECTION_KEYS_MAX
-        && topics + new_topics <= margin * SECTION_TOPICS_MAX
-        && bytes + new_bytes <= margin * SECTION_BYTES_MAX
+    keys + ops.len() <= margin * NODE_STATE_KEYS_MAX
+        && topics + new_topics <= margin * NODE_STATE_TOPICS_MAX
+        && bytes + new_bytes <= margin * NODE_STATE_BYTES_MAX
 }

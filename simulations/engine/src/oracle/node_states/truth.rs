@@ -1,7 +1,7 @@
 //! What owners wrote: one log for each life of each owner.
 
 use grapevine_gossip::NodeId;
-use grapevine_gossip::section::{Entry, Key, ProducerId, Value};
+use grapevine_gossip::node_state::{Entry, Key, ProducerId, Value};
 use rustc_hash::FxHashMap;
 
 /// Number of an owner, in the order in which they were first seen.

@@ -1,4 +1,4 @@
-//! Sections sent by stream: as deltas if possible, otherwise as snapshots in parts.
+//! Node states sent by stream: as deltas if possible, otherwise as snapshots in parts.
 
 use grapevine_protocol::Moment;
 
@@ -6,12 +6,12 @@ use super::{PASSED_ON_MAX, STAGED_BYTES_MAX};
 use crate::NodeId;
 use crate::cluster::{Cluster, ConnId};
 use crate::message::{Frame, Head, OwnedDelta};
-use crate::section::{Delta, Op, SECTION_BYTES_MAX, Section, Snapshot};
+use crate::node_state::{Delta, NODE_STATE_BYTES_MAX, NodeState, Op, Snapshot};
 
 /// Bytes of writes in one frame, well below [`FRAME_BYTES_MAX`](crate::message::FRAME_BYTES_MAX).
 const FRAME_OPS_BYTES_MAX: usize = 48 * 1024;
 
-/// Maximum bytes of sections that one exchange sends. The next digest finds the rest.
+/// Maximum bytes of node states that one exchange sends. The next digest finds the rest.
 const EXCHANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl Cluster {
@@ -26,8 +26,8 @@ impl Cluster {
         is_last: bool,
     ) -> bool {
         let Some(conn) = self.streams.conns.get_mut(&id) else { return false };
-        conn.sections += usize::from(is_last);
-        let passes_on = !conn.is_join() && conn.sections <= PASSED_ON_MAX;
+        conn.node_states += usize::from(is_last);
+        let passes_on = !conn.is_join() && conn.node_states <= PASSED_ON_MAX;
         let Some((peer, _)) = conn.hello else { return false };
         let bytes: usize = part.ops.iter().map(Op::size).sum();
         let empty = || (owner, Snapshot { ops: vec![], ..part.clone() }, 0);
@@ -35,7 +35,7 @@ impl Cluster {
         let is_same = *of == owner
             && (staged.epoch, staged.ver, staged.floor) == (part.epoch, part.ver, part.floor);
         *size += bytes;
-        if !is_same || *size > SECTION_BYTES_MAX {
+        if !is_same || *size > NODE_STATE_BYTES_MAX {
             return false;
         }
         staged.ops.extend(part.ops);
@@ -46,7 +46,8 @@ impl Cluster {
         staged_bytes <= STAGED_BYTES_MAX
     }
 
-    /// Returns the owners of sections that are newer here than in `theirs`, each with its old head.
+    /// Returns the owners of node states that are newer here than in `theirs`, each with its old
+    /// head.
     pub(super) fn lacking(&self, mut theirs: Vec<Head>) -> Vec<(NodeId, (u64, u64))> {
         // Already sorted, except for the sender's own head.
         theirs.sort_by_key(|head| head.owner);
@@ -67,7 +68,7 @@ impl Cluster {
 
     /// Sends each owner's writes after `(epoch, version)`: as deltas, or as a snapshot if deletions
     /// since then are forgotten.
-    pub(super) fn write_sections(
+    pub(super) fn write_node_states(
         &mut self,
         now: Moment,
         id: ConnId,
@@ -75,23 +76,25 @@ impl Cluster {
     ) {
         let seeds = [self.boot.seed, now.0, id.0];
         let mut sent = 0;
-        // Most sections are small, so one frame holds many.
+        // Most node states are small, so one frame holds many.
         let (mut frame, mut frame_bytes) = (Vec::new(), 0);
         for (owner, (epoch, have)) in wanted {
             let serves = owner == self.boot.node || self.membership.active().contains_key(&owner);
-            let Some(section) = self.catalogue.section(owner).filter(|_| serves) else { continue };
-            let have = if section.epoch == epoch { have } else { 0 };
-            if section.ver <= have || section.epoch < epoch {
+            let Some(node_state) = self.catalogue.node_state(owner).filter(|_| serves) else {
+                continue;
+            };
+            let have = if node_state.epoch == epoch { have } else { 0 };
+            if node_state.ver <= have || node_state.epoch < epoch {
                 continue;
             }
-            if have < section.floor {
+            if have < node_state.floor {
                 sometimes!("snapshot_below_floor");
             }
             let is_whole =
                 buggify!("snapshot_instead_of_delta", seeds[0], seeds[1], seeds[2], owner.0);
-            match deltas_since(section, have).filter(|_| !is_whole) {
+            match deltas_since(node_state, have).filter(|_| !is_whole) {
                 None => {
-                    let snapshot = section.snapshot();
+                    let snapshot = node_state.snapshot();
                     sent += self.write_snapshot(id, owner, snapshot);
                 }
                 Some(deltas) => {
@@ -149,10 +152,10 @@ impl Cluster {
 
 /// Returns all writes after `have`, in deltas that each fit into a frame. `None`: a snapshot is
 /// needed.
-fn deltas_since(section: &Section, have: u64) -> Option<Vec<Delta>> {
+fn deltas_since(node_state: &NodeState, have: u64) -> Option<Vec<Delta>> {
     let (mut deltas, mut from) = (Vec::new(), have);
-    while from < section.ver {
-        let delta = section.delta_since(from, usize::MAX, FRAME_OPS_BYTES_MAX)?;
+    while from < node_state.ver {
+        let delta = node_state.delta_since(from, usize::MAX, FRAME_OPS_BYTES_MAX)?;
         from = delta.to;
         deltas.push(delta);
     }

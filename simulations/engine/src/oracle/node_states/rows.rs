@@ -1,9 +1,9 @@
-//! What a node's own section must list, by the rules of nsqlookupd's registration table.
+//! What a node's own state must list, by the rules of nsqlookupd's registration table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use grapevine_gossip::section::{Key, Section, Value};
+use grapevine_gossip::node_state::{Key, NodeState, Value};
 use grapevine_gossip::{Producer, ProducerId};
 use grapevine_protocol::Moment;
 
@@ -117,13 +117,13 @@ impl Rows {
     }
 
     /// Compares every key that changed since the last call.
-    pub(super) fn check_changed(&mut self, own: &Section, now: Moment) -> Result<(), Broken> {
+    pub(super) fn check_changed(&mut self, own: &NodeState, now: Moment) -> Result<(), Broken> {
         let changed = std::mem::take(&mut self.changed);
         changed.iter().try_for_each(|key| self.check(key, own, now))
     }
 
     /// Compares one key.
-    pub(super) fn check(&self, key: &Key, own: &Section, now: Moment) -> Result<(), Broken> {
+    pub(super) fn check(&self, key: &Key, own: &NodeState, now: Moment) -> Result<(), Broken> {
         let is = own.get(key);
         let must = self.must.get(key);
         let is_right = match (must, is) {

@@ -1,4 +1,4 @@
-//! Checks what owners write to their sections, and what copies hold.
+//! Checks what owners write to their node states, and what copies hold.
 
 mod bounds;
 mod copies;
@@ -27,11 +27,11 @@ use life::Life;
 use rules::{AHEAD, Broken, EPOCH, OUTSIDER, UNDEAD};
 use truth::{LogId, Owner, OwnerLogs};
 
-/// Every section as its owner wrote it, and the state of each node's copies.
+/// Every node state as its owner wrote it, and the state of each node's copies.
 ///
 /// Of a copy, only epoch and version are kept. The owner's log says what the copy must hold.
 #[derive(Debug)]
-pub(crate) struct Sections {
+pub(crate) struct NodeStates {
     truth: OwnerLogs,
     /// Running processes, by node.
     lives: Vec<Option<Box<Life>>>,
@@ -43,7 +43,7 @@ pub(crate) struct Sections {
     last: Vec<Option<(NodeId, u64)>>,
 }
 
-impl Sections {
+impl NodeStates {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
             truth: OwnerLogs::default(),
@@ -139,7 +139,8 @@ impl Sections {
         (log, (!is_excused).then(|| Broken::new(&EPOCH, what)))
     }
 
-    /// Checks what an event did to a node's sections. `left`: the last epochs of owners that left.
+    /// Checks what an event did to a node's node states. `left`: the last epochs of owners that
+    /// left.
     pub(super) fn handled(
         &mut self,
         node: usize,
@@ -164,7 +165,7 @@ impl Sections {
         result.map_err(|broken| broken.at(node))
     }
 
-    /// Checks the node's own section.
+    /// Checks the node's own state.
     fn examine_life(
         &mut self,
         node: usize,
@@ -198,7 +199,7 @@ impl Sections {
         life.rows.check_changed(own, now)
     }
 
-    /// Checks the node's copy of another's section.
+    /// Checks the node's copy of another's node state.
     fn examine_copy(
         &mut self,
         life: &mut Life,
@@ -208,7 +209,7 @@ impl Sections {
     ) -> Result<(), Broken> {
         let replica = catalogue.replica(touched.owner);
         let Some(owner) = self.truth.known(touched.owner) else {
-            let ver = replica.map_or(0, |replica| replica.section.ver);
+            let ver = replica.map_or(0, |replica| replica.node_state.ver);
             let what = format!("owner={} ver={ver} written=0", touched.owner);
             return if ver == 0 { Ok(()) } else { Err(Broken::new(&AHEAD, what)) };
         };
@@ -224,18 +225,18 @@ impl Sections {
             }
             return Ok(());
         };
-        let section = &replica.section;
+        let node_state = &replica.node_state;
         let is_doubted = self.truth.nodes(owner).iter().any(|&node| self.doubted[node]);
-        let copied = Copied { owner, section, touches: &touched.touches, is_doubted };
+        let copied = Copied { owner, node_state, touches: &touched.touches, is_doubted };
         copied.check(&self.truth, life.held.entry(owner).or_default())?;
         if let Some(&left) = life.left.get(&owner)
-            && section.ver > 0
-            && section.epoch <= left
+            && node_state.ver > 0
+            && node_state.epoch <= left
             && replica.is_shown()
             && !is_doubted
         {
             let node = self.truth.nodes(owner).last().copied().unwrap_or_default();
-            let what = format!("owner={node} epoch={} left={left}", section.epoch);
+            let what = format!("owner={node} epoch={} left={left}", node_state.epoch);
             return Err(Broken::new(&UNDEAD, what));
         }
         Ok(())
@@ -263,7 +264,7 @@ impl Sections {
         }
     }
 
-    /// Checks at the end that the topic index holds only names that some section has.
+    /// Checks at the end that the topic index holds only names that some node state has.
     pub(super) fn finish(&self, nodes: &[NodeView<'_>]) -> Result<(), Violation> {
         for (node, view) in nodes.iter().enumerate() {
             let unowned = view.cluster.map_or(0, |cluster| cluster.catalogue().unowned_topics());
