@@ -188,7 +188,7 @@ impl Channel {
         now: Now,
     ) -> Result<(), Unanswered> {
         let pending = self.pending.take(id, consumer)?;
-        self.pending.news.finish_one(&pending);
+        self.pending.updates.finish_one(&pending);
         self.consumers.finished(consumer, self.pending.in_flight());
         self.counters.finishes += 1;
         self.is_dirty = true;
@@ -312,7 +312,7 @@ impl Channel {
         for part in self.readings.parts() {
             self.readings.change(part, |reading| {
                 reading.skip_all();
-                self.pending.news.finish(part, 0, reading.end.seq);
+                self.pending.updates.finish(part, 0, reading.end.seq);
             });
         }
         self.clear_pending(wakes);

@@ -10,7 +10,7 @@ use grapevine_storage::{
     BACKLOG, Cursor, Disk, PartId, PartName, PriorAttempts, Ranges, SavedPart,
 };
 
-use crate::copies::PartNews;
+use crate::copies::PartUpdates;
 use crate::handover::Handover;
 use crate::part::Part;
 use crate::reading::Reading;
@@ -62,9 +62,9 @@ pub(crate) struct Copied {
     newly_listed: Vec<(ChannelName, Ranges)>,
     /// New channels that are listed before the next record is written.
     joining: Vec<ChannelName>,
-    /// Whether backlog was released or dropped since the last news.
+    /// Whether backlog was released or dropped since the last updates.
     has_less_backlog: bool,
-    news: PartNews,
+    updates: PartUpdates,
 }
 
 impl Copied {
@@ -95,7 +95,7 @@ impl Copied {
             newly_listed: Vec::new(),
             joining: Vec::new(),
             has_less_backlog: is_early,
-            news: PartNews::default(),
+            updates: PartUpdates::default(),
         }
     }
 
@@ -112,7 +112,7 @@ impl Copied {
     /// Ends the part, whose log ends at `end`.
     pub(crate) fn end(&mut self, end: Cursor) {
         self.is_open = false;
-        self.news.ended = Some(end);
+        self.updates.ended = Some(end);
         // Older builds are told of a backlog only when the part has ended.
         self.has_less_backlog |= self.is_early;
     }
@@ -196,8 +196,8 @@ impl Copied {
     /// Finishes records for a channel that has no reading to remember it.
     fn finish_for_good(&mut self, channel: &ChannelName, done: Ranges) {
         self.hear(channel, &done);
-        self.news.finished.push((channel.clone(), done));
-        self.news.must_save = true;
+        self.updates.finished.push((channel.clone(), done));
+        self.updates.must_save = true;
     }
 
     /// The backlog is released.
@@ -213,12 +213,12 @@ impl Copied {
         let done = Ranges::from_iter([(from.seq, to.seq)]);
         for (channel, known) in &mut self.listed {
             known.finished.union(&done);
-            self.news.finished.push((channel.clone(), done.clone()));
+            self.updates.finished.push((channel.clone(), done.clone()));
         }
         self.has_less_backlog = true;
     }
 
-    /// Notes the news of a channel, if it is listed.
+    /// Notes the updates of a channel, if it is listed.
     pub(crate) fn note(
         &mut self,
         channel: &ChannelName,
@@ -226,24 +226,24 @@ impl Copied {
         prior_attempts: PriorAttempts,
     ) {
         if self.is_listed(channel) {
-            self.news.finished.extend((!done.is_empty()).then(|| (channel.clone(), done)));
-            self.news
+            self.updates.finished.extend((!done.is_empty()).then(|| (channel.clone(), done)));
+            self.updates
                 .tried
                 .extend((!prior_attempts.is_empty()).then(|| (channel.clone(), prior_attempts)));
         }
     }
 
-    /// Takes the news. `released`: how far the part is released.
-    pub(crate) fn take_news(&mut self, released: Cursor) -> PartNews {
-        let mut news = std::mem::take(&mut self.news);
-        news.finished.splice(..0, self.newly_listed.drain(..));
+    /// Takes the updates. `released`: how far the part is released.
+    pub(crate) fn take_updates(&mut self, released: Cursor) -> PartUpdates {
+        let mut updates = std::mem::take(&mut self.updates);
+        updates.finished.splice(..0, self.newly_listed.drain(..));
         if std::mem::take(&mut self.has_less_backlog)
             && released.seq > 0
             && let Ok(backlog) = ChannelName::new(BACKLOG)
         {
-            news.finished.push((backlog, Ranges::below(released.seq)));
+            updates.finished.push((backlog, Ranges::below(released.seq)));
         }
-        news
+        updates
     }
 }
 

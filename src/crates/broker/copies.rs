@@ -325,7 +325,8 @@ impl<D: Disk> Topic<D> {
         missing
     }
 
-    /// Stops delivering a part, because another node does. Take the [`news`](Self::news) first.
+    /// Stops delivering a part, because another node does. Take the [`updates`](Self::updates)
+    /// first.
     pub fn cease_part(&mut self, name: PartName) {
         let Some((id, Role::Given)) = self.part(name) else { return };
         self.set_role(id, Role::Ceased);
@@ -389,9 +390,9 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-/// What has happened to one part since the last news. Pass it on in the order of the fields.
+/// What has happened to one part since the last updates. Pass it on in the order of the fields.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct PartNews {
+pub struct PartUpdates {
     /// Where the log ends, if the part has ended.
     pub ended: Option<Cursor>,
     /// Channels that get the part, and records that they have finished. New channels come first, so
@@ -409,12 +410,12 @@ pub struct PartNews {
 
 /// What one channel has done with messages that have copies.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct Updates {
     pub(crate) finished: Vec<(PartId, u64, u64)>,
     pub(crate) tried: Vec<(PartId, u64, Attempt)>,
 }
 
-impl News {
+impl Updates {
     /// Notes that the records from `from` up to `until` are finished.
     #[inline] // for each FIN
     pub(crate) fn finish(&mut self, part: PartId, from: u64, until: u64) {
@@ -446,9 +447,9 @@ impl News {
 }
 
 impl<D: Disk> Topic<D> {
-    /// Takes the news for the copies. Pass them on before the topic's lock is released, so that
+    /// Takes the updates for the copies. Pass them on before the topic's lock is released, so that
     /// they keep their order.
-    pub fn news(&mut self) -> Vec<(PartName, PartNews)> {
+    pub fn updates(&mut self) -> Vec<(PartName, PartUpdates)> {
         if self.parts.copied_len() == 0 {
             return Vec::new();
         }
@@ -457,24 +458,24 @@ impl<D: Disk> Topic<D> {
                 mutant!(K09, return Ranges::new());
                 self.parts.get(id).map(|part| part.log.skipped()).unwrap_or_default()
             };
-            for (id, (done, prior_attempts)) in channel.take_news(skipped) {
+            for (id, (done, prior_attempts)) in channel.take_updates(skipped) {
                 if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
                     copied.note(name, done, prior_attempts);
                 }
             }
         }
         let durable = || self.channels.iter().filter(|(name, _)| !name.is_ephemeral());
-        let news = self.parts.iter_mut().filter_map(|(id, part)| {
+        let updates = self.parts.iter_mut().filter_map(|(id, part)| {
             let copied = part.copies.as_mut()?;
-            let mut news = copied.take_news(part.released);
-            news.damage = part.log.take_unrepaired();
+            let mut updates = copied.take_updates(part.released);
+            updates.damage = part.log.take_unrepaired();
             let is_answered = |handover: &mut Handover| {
                 !durable().any(|(_, it)| handover.waits_for(it) && it.has_in_flight(id))
             };
-            news.is_answered = copied.waits_for_answers.take_if(is_answered).is_some();
-            (copied.role != Role::Alone && news != PartNews::default())
-                .then_some((copied.name, news))
+            updates.is_answered = copied.waits_for_answers.take_if(is_answered).is_some();
+            (copied.role != Role::Alone && updates != PartUpdates::default())
+                .then_some((copied.name, updates))
         });
-        news.collect()
+        updates.collect()
     }
 }

@@ -24,8 +24,8 @@ impl Handover {
 
 impl<D: Disk> Topic<D> {
     /// Stops or resumes the deliveries from a part to durable channels. After a stop the
-    /// [news](Self::news) tell when no message of it is in flight. Returns `false` if the topic
-    /// does not deliver the part.
+    /// [updates](Self::updates) tell when no message of it is in flight. Returns `false` if the
+    /// topic does not deliver the part.
     pub fn set_handed_over(
         &mut self,
         name: PartName,

@@ -66,7 +66,7 @@ mod watchers;
 mod work_tests;
 
 pub use self::consumers::{ConsumerId, ConsumerSettings, Locality, Signal};
-pub use self::copies::PartNews;
+pub use self::copies::PartUpdates;
 pub use self::device::Waited;
 pub use self::recovery::{Missing, missing};
 pub use self::stored::{FileTask, Loss, Notice, TopicOwner};

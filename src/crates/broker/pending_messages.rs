@@ -9,7 +9,7 @@ use grapevine_storage::{Cursor, PartId};
 
 use crate::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
-use crate::copies::News;
+use crate::copies::Updates;
 use crate::in_flight::{InFlight, InFlightEntry, PendingMessage, Turn};
 use crate::lines::Lines;
 use crate::places::Places;
@@ -42,7 +42,7 @@ pub(crate) struct PendingMessages {
     /// The attempts of some failing messages, by id.
     failing: BTreeMap<u64, u16>,
     pub(crate) changes: Changes,
-    pub(crate) news: News,
+    pub(crate) updates: Updates,
 }
 
 impl PendingMessages {
@@ -53,7 +53,7 @@ impl PendingMessages {
             return self.add_behind(pending);
         }
         self.enter(&pending);
-        self.news.tried(&pending, 0);
+        self.updates.tried(&pending, 0);
         let number = self.ready.push(pending);
         self.note(Slot::Ready(number));
     }
@@ -64,7 +64,7 @@ impl PendingMessages {
             turns::forget_key(&mut pending);
         }
         self.enter(&pending);
-        self.news.tried(&pending, due.wall());
+        self.updates.tried(&pending, due.wall());
         let (moment, part, seq) = key(&pending, due);
         if let Some((twin, _)) = self.deferred.insert((moment, part, seq), (pending, due)) {
             self.left(twin);
@@ -90,7 +90,7 @@ impl PendingMessages {
     pub(crate) fn add_in_flight(&mut self, entry: InFlightEntry) {
         self.enter(&entry.pending);
         if entry.pending.attempts > 1 {
-            self.news.tried(&entry.pending, 0); // most messages finish at their first attempt
+            self.updates.tried(&entry.pending, 0); // most messages finish at their first attempt
         }
         let id = entry.pending.id;
         self.in_flight.insert(entry);
@@ -121,7 +121,7 @@ impl PendingMessages {
     /// Makes a message that `consumer` holds ready again.
     pub(crate) fn give_back(&mut self, id: u64, consumer: ConsumerId) -> Result<(), Unanswered> {
         let entry = self.in_flight.take(id, consumer)?;
-        self.news.tried(&entry.pending, 0);
+        self.updates.tried(&entry.pending, 0);
         self.is_ready_again(entry.pending);
         Ok(())
     }
@@ -129,7 +129,7 @@ impl PendingMessages {
     /// As [`give_back`](Self::give_back), if its deadline is still `deadline`.
     pub(crate) fn time_out(&mut self, id: u64, consumer: ConsumerId, deadline: Moment) -> bool {
         let Some(entry) = self.in_flight.take_due(id, consumer, deadline) else { return false };
-        self.news.tried(&entry.pending, 0);
+        self.updates.tried(&entry.pending, 0);
         self.is_ready_again(entry.pending);
         true
     }
@@ -243,22 +243,22 @@ impl PendingMessages {
         if let Slot::Deferred(moment, old, seq) = place {
             let Some((pending, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
             let pending = self.left(pending);
-            self.news.finish_one(&pending);
+            self.updates.finish_one(&pending);
             return self.add_deferred(PendingMessage { part, cursor, ..pending }, due);
         }
         if let (Slot::Behind(key, id, old), Some(lines)) = (place, &mut self.lines) {
             let Some(pending) = lines.take(key, id, old) else { return };
             let pending = self.left(pending);
-            self.news.finish_one(&pending);
+            self.updates.finish_one(&pending);
             return self.add_behind(PendingMessage { part, cursor, ..pending });
         }
         let Some(pending) = self.get_mut(place) else { return };
         let moved = PendingMessage { part, cursor, is_saved: false, ..pending.clone() };
         let old = std::mem::replace(pending, moved.clone());
         let old = self.left(old);
-        self.news.finish_one(&old);
+        self.updates.finish_one(&old);
         self.enter(&moved);
-        self.news.tried(&moved, 0);
+        self.updates.tried(&moved, 0);
         self.note(place);
     }
 

@@ -26,7 +26,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// See [`Log::repair`]. `finished`: what the listed channels have finished, with all
-    /// [news](Self::news) so far.
+    /// [updates](Self::updates) so far.
     ///
     /// # Errors
     ///

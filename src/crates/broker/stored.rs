@@ -405,7 +405,7 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     /// The regular round for parts with copies: ends a move of old messages, and begins the next.
-    /// Returns whether the copies have [news](Topic::news).
+    /// Returns whether the copies have [updates](Topic::updates).
     pub fn move_copied(&self, copier: &mut dyn Copier<D>, owner: &dyn TopicOwner) -> bool {
         let has_moved = self.lock().end_move(copier);
         if has_moved {
@@ -490,8 +490,8 @@ impl<D: Disk> StoredTopic<D> {
     }
 
     /// Takes a part out of the topic, and ends all writes to its files. Take the
-    /// [news](Topic::news) first. `is_kept`: the files stay, as a copy for another node. Returns
-    /// the log, if the topic had the part.
+    /// [updates](Topic::updates) first. `is_kept`: the files stay, as a copy for another node.
+    /// Returns the log, if the topic had the part.
     ///
     /// # Errors
     ///

@@ -10,7 +10,7 @@ use grapevine_replication::{Chapter, Role};
 use crate::{Executor, Host, HostedTopic as _};
 
 /// Longest time until the replicator hears what consumers have finished.
-pub const NEWS_PERIOD: Duration = Duration::from_millis(100);
+pub const UPDATES_PERIOD: Duration = Duration::from_millis(100);
 
 /// Time between two lists of members for the replicator, and between two searches for jobs.
 pub const MEMBERS_PERIOD: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@
 //! ```text
 //! publisher -- Copier --+                    +--> frames: the host's streams
 //! frames, members ------+--> Replicator -----+
-//! news of topics -------+                    +--> Executor::carry_out: files, topics
+//! updates of topics -------+                    +--> Executor::carry_out: files, topics
 //! ```
 //!
 //! | file | holds |
@@ -43,7 +43,7 @@ mod scrub;
 mod serve;
 
 pub use acknowledged::{Acknowledged, Waiters};
-pub use background::{BackgroundJob, MEMBERS_PERIOD, NEWS_PERIOD};
+pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
 pub use copier::TopicCopier;
 pub use executor::Executor;
 pub use host::{Host, HostedTopic, TopicFlags};

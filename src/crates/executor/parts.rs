@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use grapevine_broker::{Handover, KnownPart, Now, PartNews, Topic, Wakes};
+use grapevine_broker::{Handover, KnownPart, Now, PartUpdates, Topic, Wakes};
 use grapevine_gossip::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, Leaving, Subject};
@@ -24,15 +24,15 @@ impl<H: Host> Executor<'_, H> {
     ) -> R {
         self.host().with_topic(topic, |core, now, wakes| {
             let result = work(core, now, wakes);
-            self.pass_on_news(topic, core);
+            self.pass_on_updates(topic, core);
             result
         })
     }
 
     /// Tells the replicator what has happened in a topic, whose lock is `core`.
-    pub fn pass_on_news(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>) {
-        for (name, news) in core.news() {
-            let PartNews { ended, finished, tried, must_save, damage, is_answered } = news;
+    pub fn pass_on_updates(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>) {
+        for (name, updates) in core.updates() {
+            let PartUpdates { ended, finished, tried, must_save, damage, is_answered } = updates;
             let (chapter, now) = (&Chapter::of(topic.name(), name), self.host().now().mono);
             let mut replicator = self.host().replicator();
             if let Some(end) = ended {
@@ -106,7 +106,7 @@ impl<H: Host> Executor<'_, H> {
         topic: &H::Topic,
         is_kept: bool,
     ) -> io::Result<Option<Log<DiskOf<H>>>> {
-        self.pass_on_news(topic, &mut topic.stored().lock());
+        self.pass_on_updates(topic, &mut topic.stored().lock());
         let mut wakes = Wakes::default();
         let closed = topic.stored().close_part(
             chapter.name(),
@@ -200,7 +200,7 @@ impl<H: Host> Executor<'_, H> {
         let Some(topic) = self.places().topic_of(chapter) else { return };
         let is_wanted = !mutant!(K12) && self.wants_back(chapter, &topic);
         self.change(&topic, |core, _, wakes| {
-            self.pass_on_news(&topic, core);
+            self.pass_on_updates(&topic, core);
             core.set_handed_over(chapter.name(), None, wakes); // for channels that waited for it
             core.cease_part(chapter.name());
             // Under the same lock, so that no newer message passes those of the chapter.

@@ -68,7 +68,7 @@ impl<H: Host> Executor<'_, H> {
                 Place::Kept(_) => self.with_log(chapter, &place, |log| log.repair(span, bytes))?,
                 Place::Served(topic) | Place::Alone(topic) => {
                     self.change(topic, |core, now, wakes| {
-                        self.pass_on_news(topic, core);
+                        self.pass_on_updates(topic, core);
                         let finished = self.host().replicator().finished(chapter).cloned();
                         core.repair_part(
                             chapter.name(),

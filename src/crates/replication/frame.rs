@@ -93,9 +93,9 @@ pub(crate) const REVISION_TOPIC: &str = "revision#ephemeral";
 /// The purpose of a note.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
 pub(crate) enum Kind {
-    /// News.
+    /// Updates.
     Tell,
-    /// News, and a request for an answer.
+    /// Updates, and a request for an answer.
     Ask,
     /// The answer to `Ask`.
     Answer,
@@ -118,13 +118,13 @@ pub(crate) const fn cursor((seq, offset): WireCursor) -> Cursor {
 
 /// A state to send, or the changed part of one.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct News {
+pub(crate) struct Updates {
     pub(crate) state: ChapterState,
     /// Whether this is the whole state. A node without a copy needs it to begin one.
     pub(crate) is_whole: bool,
 }
 
-/// A part of [`News`] that fits a frame.
+/// A part of [`Updates`] that fits a frame.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Decode, Encode)]
 pub(crate) struct Part {
     is_whole: bool,
@@ -185,10 +185,10 @@ impl Name<'_> {
 }
 
 impl Part {
-    /// Adds this part to `news`.
-    pub(crate) fn join_to(self, news: &mut News) -> Result<(), FrameError> {
-        news.is_whole = self.is_whole;
-        let state = &mut news.state;
+    /// Adds this part to `updates`.
+    pub(crate) fn join_to(self, updates: &mut Updates) -> Result<(), FrameError> {
+        updates.is_whole = self.is_whole;
+        let state = &mut updates.state;
         let (term, node, epoch) = self.claim;
         let mut channels = std::collections::BTreeMap::new();
         for (name, ranges) in self.channels {
@@ -204,8 +204,8 @@ impl Part {
     }
 }
 
-impl News {
-    /// Splits the news into parts that fit a frame. There is at least one.
+impl Updates {
+    /// Splits the updates into parts that fit a frame. There is at least one.
     pub(crate) fn parts(&self) -> Vec<Part> {
         self.parts_within(RANGES_MAX)
     }
@@ -255,7 +255,7 @@ impl ChapterState {
     /// The bytes of a chapter's state file.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
-        for part in (News { state: self.clone(), is_whole: true }).parts() {
+        for part in (Updates { state: self.clone(), is_whole: true }).parts() {
             let part = codec::encode(&part);
             bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
             bytes.extend_from_slice(&part);
@@ -273,14 +273,14 @@ impl ChapterState {
         let is_good = crc32c::crc32c(content) == u32::from_le_bytes(*check)
             && *magic == MAGIC
             && u32::from_le_bytes(*version) == VERSION;
-        let mut news = News::default();
+        let mut updates = Updates::default();
         while is_good && !rest.is_empty() {
             let (length, after) = rest.split_first_chunk()?;
             let (part, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-            codec::decode_frame::<Part>(part).ok()?.join_to(&mut news).ok()?;
+            codec::decode_frame::<Part>(part).ok()?.join_to(&mut updates).ok()?;
             rest = after;
         }
-        is_good.then_some(news.state)
+        is_good.then_some(updates.state)
     }
 }
 
@@ -318,8 +318,8 @@ mod tests {
             number: u32::MAX,
         };
         for (channels, ranges) in [(0, 0), (1, 0), (2, 3), (1, 20_000), (700, 0), (450, 7)] {
-            let (state, mut joined) = (state(channels, ranges), News::default());
-            for part in (News { state: state.clone(), is_whole: true }).parts() {
+            let (state, mut joined) = (state(channels, ranges), Updates::default());
+            for part in (Updates { state: state.clone(), is_whole: true }).parts() {
                 let frame = Frame::new(u64::MAX, &chapter, Word::State(part)).encode();
                 assert!(
                     frame.len() + 64 <= FRAME_BYTES_MAX,
@@ -331,7 +331,7 @@ mod tests {
                 let Word::State(part) = frame.word else { panic!("{frame:?}") };
                 part.join_to(&mut joined).unwrap();
             }
-            assert_eq!(joined, News { state: state.clone(), is_whole: true });
+            assert_eq!(joined, Updates { state: state.clone(), is_whole: true });
             assert_eq!(ChapterState::decode(&state.encode()), Some(state));
         }
         let bytes = [7; PIECE_BYTES_MAX];
@@ -350,8 +350,8 @@ mod tests {
     fn a_state_beyond_the_limits_is_written_within_them_and_keeps_all_channels() {
         let mut large = state(3, 100);
         large.holders.insert(NodeId(1));
-        let mut joined = News::default();
-        for part in (News { state: large.clone(), is_whole: true }).parts_within(200) {
+        let mut joined = Updates::default();
+        for part in (Updates { state: large.clone(), is_whole: true }).parts_within(200) {
             part.join_to(&mut joined).unwrap();
         }
         assert_eq!(joined.state.channels, state(3, 66).channels);
@@ -369,9 +369,9 @@ mod tests {
         }
         assert!(Frame::decode(&bytes).is_err());
         let part = Part { channels: vec![("no name".to_owned(), Vec::new())], ..Part::default() };
-        assert!(matches!(part.join_to(&mut News::default()), Err(FrameError::Name)));
+        assert!(matches!(part.join_to(&mut Updates::default()), Err(FrameError::Name)));
         let holders = (0..=HOLDERS_MAX as u64).map(NodeId).collect();
         let part = Part { holders, ..Part::default() };
-        assert!(matches!(part.join_to(&mut News::default()), Err(FrameError::TooLong)));
+        assert!(matches!(part.join_to(&mut Updates::default()), Err(FrameError::TooLong)));
     }
 }

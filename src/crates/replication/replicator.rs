@@ -384,11 +384,17 @@ impl Replicator {
         !self.outputs.is_empty()
     }
 
-    /// Joins `news` into a chapter's state. Changes are sent to other nodes later.
-    fn learn(&mut self, now: Moment, chapter: &Chapter, news: &ChapterState, from: Option<NodeId>) {
+    /// Joins `updates` into a chapter's state. Changes are sent to other nodes later.
+    fn learn(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        updates: &ChapterState,
+        from: Option<NodeId>,
+    ) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         let before = (copy.state.holders.len(), copy.state.channels.len());
-        let Some(channels) = copy.learn(news, from) else { return };
+        let Some(channels) = copy.learn(updates, from) else { return };
         copy.hurry(now);
         copy.forget_attempts(&channels);
         // A forgotten holder would bring the chapter back, and a deleted channel its messages. A
@@ -511,7 +517,7 @@ impl Replicator {
     }
 
     fn wake(&mut self, now: Moment) {
-        self.tell_news(now);
+        self.tell_updates(now);
         for node in Vec::from_iter(self.streams.keys().copied()) {
             self.pump(now, node);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_executor::{
-    ALIVE_PERIOD, Executor, HAND_OVER_MAX, MEMBERS_PERIOD, NEWS_PERIOD, SCRUB_PERIOD,
+    ALIVE_PERIOD, Executor, HAND_OVER_MAX, MEMBERS_PERIOD, SCRUB_PERIOD, UPDATES_PERIOD,
 };
 use grapevine_gossip::NodeId;
 use grapevine_net::task;
@@ -127,10 +127,10 @@ impl Driver {
         let now = Instant::now();
         self.replication().replicas.stalls(self.registry.clock.moment());
         if self.report_at <= now {
-            self.report_at = now + NEWS_PERIOD;
+            self.report_at = now + UPDATES_PERIOD;
             let with_news = std::mem::take(&mut *self.replication().with_news.lock());
             for topic in with_news {
-                topic.tell_news();
+                topic.tell_updates();
             }
         }
         if self.note_at <= now {

@@ -50,7 +50,7 @@ pub(crate) struct Replication {
     epoch: u64,
     state: Mutex<Locked>,
     replicas: Replicas<Topic>,
-    /// The topics that may have news for their copies, each once.
+    /// The topics that may have updates for their copies, each once.
     with_news: Mutex<Vec<Arc<Topic>>>,
     /// Wakes the driver.
     has_work: Notify,
@@ -122,7 +122,7 @@ impl Replication {
         &self.replicas
     }
 
-    /// Notes that a topic may have news for its copies.
+    /// Notes that a topic may have updates for its copies.
     pub(crate) fn note_news(&self, topic: &Arc<Topic>) {
         self.with_news.lock().push(Arc::clone(topic));
     }

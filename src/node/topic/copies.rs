@@ -59,8 +59,8 @@ pub(super) struct Copies {
     /// Number of nodes that should have each message.
     replicas: AtomicU8,
     pub(super) flags: TopicFlags,
-    /// Whether anything has happened since the last news.
-    pub(super) has_news: AtomicBool,
+    /// Whether anything has happened since the last updates.
+    pub(super) has_updates: AtomicBool,
     /// Number of publishes with all copies, with fewer, and with too few.
     outcomes: [AtomicU64; 3],
     /// Whether the last publish had fewer copies than wanted.

@@ -42,19 +42,19 @@ impl Topic {
         self.registry.executor().change(self, work)
     }
 
-    /// Notes that the topic may have news for its copies, which get them within 100 ms.
+    /// Notes that the topic may have updates for its copies, which get them within 100 ms.
     pub(super) fn note_news(self: &Arc<Self>) {
         let copies = &self.copies;
-        if copies.flags.is_replicated() && !copies.has_news.swap(true, Ordering::AcqRel) {
+        if copies.flags.is_replicated() && !copies.has_updates.swap(true, Ordering::AcqRel) {
             self.registry.replication.note_news(self);
         }
     }
 
     /// Tells the copies what has happened. That is no activity of the topic.
-    pub(crate) fn tell_news(self: &Arc<Self>) {
-        self.copies.has_news.store(false, Ordering::SeqCst);
+    pub(crate) fn tell_updates(self: &Arc<Self>) {
+        self.copies.has_updates.store(false, Ordering::SeqCst);
         match self.lock_for_driver() {
-            Some(mut core) => self.registry.executor().pass_on_news(self, &mut core),
+            Some(mut core) => self.registry.executor().pass_on_updates(self, &mut core),
             None => self.note_news(),
         }
     }

@@ -218,7 +218,7 @@ impl Channel {
     pub(crate) fn bury(&mut self, id: u64) {
         self.dying.remove(&id);
         if let Ok(pending) = self.pending.take(id, NO_CONSUMER) {
-            self.pending.news.finish_one(&pending);
+            self.pending.updates.finish_one(&pending);
             self.counters.dead += 1;
             self.is_dirty = true;
         }
@@ -288,7 +288,7 @@ impl Channel {
                     };
                     self.defer(pending, cut.now.due(tried.due, record.timestamp));
                 } else {
-                    self.pending.news.finish(id, record.cursor.seq, record.next.seq);
+                    self.pending.updates.finish(id, record.cursor.seq, record.next.seq);
                     if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
                 }
                 ControlFlow::Continue(())
@@ -523,7 +523,7 @@ impl Filling<'_> {
         }
         channel.counters.deliveries[self.consumer.locality() as usize] += 1;
         if self.consumer.samples_out() {
-            channel.pending.news.finish_one(&pending);
+            channel.pending.updates.finish_one(&pending);
             // Its bytes count too, so that a pull that drops every message ends.
             self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
             return;
@@ -569,7 +569,7 @@ impl Filling<'_> {
             channel.defer(PendingMessage { turn, ..pending }, self.now.after(STALLED_DELAY));
         } else {
             // The record was damaged after its delivery, so it cannot be delivered again.
-            channel.pending.news.finish_one(&pending);
+            channel.pending.updates.finish_one(&pending);
         }
         Ok(())
     }

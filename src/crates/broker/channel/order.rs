@@ -291,7 +291,7 @@ impl Channel {
     fn drop_expired(&mut self, key: u32, cut: &Cut<'_>) {
         while let Some(pending) = self.pending.take_behind(key, |pending| is_expired(pending, cut))
         {
-            self.pending.news.finish_one(&pending);
+            self.pending.updates.finish_one(&pending);
             self.counters.dropped.expired += 1;
             self.is_dirty = true;
         }

@@ -9,7 +9,7 @@ use grapevine_storage::{Cursor, Disk, Log, PartId, PriorAttempts, Ranges, Record
 use super::Channel;
 use crate::Wakes;
 use crate::clock::Now;
-use crate::copies::News;
+use crate::copies::Updates;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::moving::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
 use crate::part::DeferredPublish;
@@ -87,7 +87,7 @@ impl Channel {
 
     /// Tells the copies that the channel does not need these records.
     pub(crate) fn needs_not(&mut self, part: PartId, from: u64, until: u64) {
-        self.pending.news.finish(part, from, until);
+        self.pending.updates.finish(part, from, until);
     }
 
     /// Stops or resumes the deliveries from a part that another node is to take.
@@ -105,7 +105,7 @@ impl Channel {
         let in_flight =
             self.pending.in_flight().sorted().into_iter().map(|entry| entry.pending.clone());
         for pending in Vec::from_iter(in_flight.filter(|pending| pending.part == part)) {
-            self.pending.news.tried(&pending, 0);
+            self.pending.updates.tried(&pending, 0);
         }
     }
 
@@ -167,11 +167,11 @@ impl Channel {
 
     /// Takes the finished records and the attempts that the copies do not know, by part.
     /// `skipped`: the damaged records of a part that readers skip.
-    pub(crate) fn take_news(
+    pub(crate) fn take_updates(
         &mut self,
         skipped: impl Fn(PartId) -> Ranges,
     ) -> BTreeMap<PartId, (Ranges, PriorAttempts)> {
-        let News { mut finished, tried } = std::mem::take(&mut self.pending.news);
+        let Updates { mut finished, tried } = std::mem::take(&mut self.pending.updates);
         // All before the first unfinished message is finished, except for what nobody could read.
         let behind = self.readings.iter().filter(|(part, it)| {
             part.has_copies() && it.told < it.end.seq && it.told < self.floor(*part, it.next).seq
@@ -297,7 +297,7 @@ impl Channel {
         for (due, pending) in all {
             match due {
                 _ if !keeps(&pending) && pending.part.is_side() => {
-                    self.pending.news.finish_one(&pending)
+                    self.pending.updates.finish_one(&pending)
                 }
                 _ if !keeps(&pending) => {}
                 Some(due) => self.defer(pending, due),

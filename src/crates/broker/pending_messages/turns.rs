@@ -68,7 +68,7 @@ impl PendingMessages {
             pending.turn = Turn::Waits;
         }
         self.enter(&pending);
-        self.news.tried(&pending, 0);
+        self.updates.tried(&pending, 0);
         let place = Slot::Behind(pending.key, pending.id, pending.part);
         self.lines.get_or_insert_default().push(pending);
         self.note(place);

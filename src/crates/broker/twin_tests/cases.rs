@@ -108,10 +108,10 @@ pub(super) fn all_durable_channels_get_a_part_whose_state_is_lost() {
     writer.publish(3, 0);
     writer.pull("d", 2);
     writer.take(Step::Finish { channel: "d", pick: 0, count: 2 });
-    writer.server.tell_news();
+    writer.server.tell_updates();
     lose_states(&mut writer);
     writer.take(Step::Restart);
-    writer.server.tell_news();
+    writer.server.tell_updates();
     assert_eq!(first_part(&writer).1.known.channels.len(), 2, "the other nodes are told");
     assert_eq!(numbers(&writer.pull("c", 100)), [0, 1, 2]);
     assert_eq!(numbers(&writer.pull("d", 100)), [2], "the journal knows what is finished");
@@ -120,7 +120,7 @@ pub(super) fn all_durable_channels_get_a_part_whose_state_is_lost() {
 #[test]
 fn a_part_whose_state_is_lost_waits_for_the_first_channel() {
     let mut writer = with_messages(3);
-    writer.server.tell_news();
+    writer.server.tell_updates();
     lose_states(&mut writer);
     let mut heir = heir_of(&mut writer);
     heir.take(Step::Restart);

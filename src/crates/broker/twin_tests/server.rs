@@ -113,16 +113,16 @@ impl Server {
         }
     }
 
-    /// Passes the topic's news on to the copies.
-    pub(super) fn tell_news(&mut self) {
+    /// Passes the topic's updates on to the copies.
+    pub(super) fn tell_updates(&mut self) {
         let Some(copies) = &mut self.copies else { return };
-        for (name, news) in self.topic.lock().news() {
+        for (name, updates) in self.topic.lock().updates() {
             let part = copies.parts.get_mut(&name).expect("news are about known parts");
-            part.is_ended |= news.ended.is_some();
-            for (channel, done) in news.finished {
+            part.is_ended |= updates.ended.is_some();
+            for (channel, done) in updates.finished {
                 part.known.channels.entry(channel).or_default().union(&done);
             }
-            for (channel, prior_attempts) in news.tried {
+            for (channel, prior_attempts) in updates.tried {
                 part.known.prior_attempts.entry(channel).or_default().extend(prior_attempts);
             }
         }
@@ -130,7 +130,7 @@ impl Server {
 
     /// Lets the copies forget finished parts and records, and closes the parts that can go.
     pub(super) fn forget(&mut self, now: Now) {
-        self.tell_news();
+        self.tell_updates();
         let Some(Copies { parts, alone, .. }) = &mut self.copies else { return };
         parts.retain(|&name, part| {
             let finished = part.known.channels.values().map(|done| done.first_missing(0)).min();
@@ -170,7 +170,7 @@ impl Server {
     /// Stops in order, and starts again.
     pub(super) fn restart(&mut self, now: Now) {
         self.lock().end_parts();
-        self.tell_news();
+        self.tell_updates();
         assert!(self.topic.save_last(now, &Owner));
         let (files, settings) = (self.files.clone(), settings(MEM_QUEUE_SIZE));
         let loaded = StoredTopic::load(name(), files, options(), settings, now, &Owner);
@@ -198,7 +198,7 @@ impl Server {
 
     /// Another node that has nothing but the copies, and takes them over.
     pub(super) fn heir(&mut self, now: Now) -> Self {
-        self.tell_news();
+        self.tell_updates();
         let mut heir = Self::new(true, &self.policies);
         let mut copies =
             Copies { last: PartName { epoch: 1_000, ..Default::default() }, ..Default::default() };

@@ -12,7 +12,7 @@ use super::handover::Handover;
 use super::repair::Repair;
 use super::saving::Saving;
 use crate::chapter::{ChapterState, Claim};
-use crate::frame::{News, RANGES_MAX};
+use crate::frame::{RANGES_MAX, Updates};
 
 /// What a node does with its copy.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -176,15 +176,15 @@ impl Copy {
         self.peers.entry(node).or_default()
     }
 
-    /// Joins `news`, sent by `from`. Returns new channels and newly finished records, or `None` if
-    /// nothing has changed.
+    /// Joins `updates`, sent by `from`. Returns new channels and newly finished records, or `None`
+    /// if nothing has changed.
     pub(super) fn learn(
         &mut self,
-        news: &ChapterState,
+        updates: &ChapterState,
         from: Option<NodeId>,
     ) -> Option<BTreeMap<ChannelName, Ranges>> {
         let mut fresh = BTreeMap::new();
-        for (channel, done) in &news.channels {
+        for (channel, done) in &updates.channels {
             match self.state.channels.get(channel) {
                 Some(known) => {
                     let more = done.without(known);
@@ -198,18 +198,21 @@ impl Copy {
                 }
             }
         }
-        mutant!(C04 && from.is_some() && news.claim < self.state.claim, fresh.clear());
-        mutant!(C05 && from.is_some() && news.claim >= self.state.claim, return self.replace(news));
+        mutant!(C04 && from.is_some() && updates.claim < self.state.claim, fresh.clear());
+        mutant!(
+            C05 && from.is_some() && updates.claim >= self.state.claim,
+            return self.replace(updates)
+        );
         let is_known = fresh.is_empty()
-            && news.holders.is_subset(&self.state.holders)
-            && news.claim <= self.state.claim
-            && news.is_early <= self.state.is_early
-            && news.replicas <= self.state.replicas
-            && news.is_deleted <= self.state.is_deleted;
+            && updates.holders.is_subset(&self.state.holders)
+            && updates.claim <= self.state.claim
+            && updates.is_early <= self.state.is_early
+            && updates.replicas <= self.state.replicas
+            && updates.is_deleted <= self.state.is_deleted;
         if is_known {
             return None;
         }
-        self.state.join(&ChapterState { channels: fresh.clone(), ..news.without_channels() });
+        self.state.join(&ChapterState { channels: fresh.clone(), ..updates.without_channels() });
         for (channel, done) in &fresh {
             self.recent.entry(channel.clone()).or_default().union(done);
         }
@@ -219,32 +222,32 @@ impl Copy {
         if let Some(peer) = from.and_then(|from| self.peers.get_mut(&from))
             && peer.told == before
         {
-            peer.told = self.version; // `from` knows its own news
+            peer.told = self.version; // `from` knows its own updates
         }
         Some(fresh)
     }
 
-    /// For the planted bug C05: replaces the state with `news`.
-    fn replace(&mut self, news: &ChapterState) -> Option<BTreeMap<ChannelName, Ranges>> {
-        let holders = self.state.holders.union(&news.holders).copied().collect();
-        self.state = ChapterState { holders, ..news.clone() };
+    /// For the planted bug C05: replaces the state with `updates`.
+    fn replace(&mut self, updates: &ChapterState) -> Option<BTreeMap<ChannelName, Ranges>> {
+        let holders = self.state.holders.union(&updates.holders).copied().collect();
+        self.state = ChapterState { holders, ..updates.clone() };
         self.version += 1;
-        Some(news.channels.clone())
+        Some(updates.channels.clone())
     }
 
     /// Returns what `to` lacks of the state, or all of it with `is_whole`. Marks it as sent.
-    pub(super) fn news_for(&mut self, to: NodeId, is_whole: bool) -> Option<News> {
+    pub(super) fn updates_for(&mut self, to: NodeId, is_whole: bool) -> Option<Updates> {
         let (version, recent_from) = (self.version, self.recent_from);
         let told = std::mem::replace(&mut self.peer(to).told, version);
         if is_whole || told < recent_from {
             if self.state.range_count() > RANGES_MAX {
                 self.peer(to).told = 0; // it gets only a part of them
             }
-            return Some(News { state: self.state.clone(), is_whole: true });
+            return Some(Updates { state: self.state.clone(), is_whole: true });
         }
         let recent =
             || ChapterState { channels: self.recent.clone(), ..self.state.without_channels() };
-        (told < version).then(|| News { state: recent(), is_whole: false })
+        (told < version).then(|| Updates { state: recent(), is_whole: false })
     }
 
     /// Clears the recent changes, after all connected nodes were sent them.

@@ -214,8 +214,8 @@ impl Replicator {
         let lost = Ranges::from_iter([(span.first.seq, span.end.seq)]);
         let names = copy.state.channels.keys();
         let channels = BTreeMap::from_iter(names.map(|name| (name.clone(), lost.clone())));
-        let news = ChapterState { channels: channels.clone(), ..ChapterState::default() };
-        self.learn(now, chapter, &news, None);
+        let updates = ChapterState { channels: channels.clone(), ..ChapterState::default() };
+        self.learn(now, chapter, &updates, None);
         self.outputs.push_back(Output::Learned { chapter: chapter.clone(), channels });
     }
 

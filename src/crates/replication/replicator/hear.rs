@@ -12,7 +12,7 @@ use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
 use crate::frame::{
-    Frame, FrameError, Kind, News, REVISION_TOPIC, WireCursor, Word, cursor, place,
+    Frame, FrameError, Kind, REVISION_TOPIC, Updates, WireCursor, Word, cursor, place,
 };
 
 /// Bytes of a record besides its body.
@@ -56,8 +56,8 @@ impl Replicator {
         if stream.run.is_some() && !matches!(word, Word::More { .. }) {
             return Err(FrameError::Turn);
         }
-        let news = match stream.news.take() {
-            Some((of, news)) if of == chapter => Some(news),
+        let updates = match stream.updates.take() {
+            Some((of, updates)) if of == chapter => Some(updates),
             Some(_) => return Err(FrameError::Turn),
             None => None,
         };
@@ -66,20 +66,20 @@ impl Replicator {
             return Ok(());
         }
         self.note_name(&chapter);
-        if news.is_some() {
+        if updates.is_some() {
             self.doubt(now, from, &chapter);
         }
-        self.take_word(now, FrameSender { from, seen }, (chapter, news), word)?;
+        self.take_word(now, FrameSender { from, seen }, (chapter, updates), word)?;
         self.pump(now, from);
         Ok(())
     }
 
-    /// `news`: the state that earlier frames have brought for this one.
+    /// `updates`: the state that earlier frames have brought for this one.
     fn take_word(
         &mut self,
         now: Moment,
         heard: FrameSender,
-        (chapter, news): (Chapter, Option<News>),
+        (chapter, updates): (Chapter, Option<Updates>),
         word: Word<'_>,
     ) -> Result<(), FrameError> {
         let from = heard.from;
@@ -87,15 +87,15 @@ impl Replicator {
         let is_repair = matches!(word, Word::Repair { .. });
         match word {
             Word::State(part) => {
-                let mut news = news.unwrap_or_default();
-                part.join_to(&mut news)?;
-                stream.news = Some((chapter, news));
+                let mut updates = updates.unwrap_or_default();
+                part.join_to(&mut updates)?;
+                stream.updates = Some((chapter, updates));
             }
             Word::Records { index_base, first, end, bytes }
             | Word::Repair { index_base, first, end, bytes } => {
                 let span = Span { index_base, first: cursor(first), end: cursor(end) };
                 Self::check(&span)?;
-                let run = Run { chapter, news, span, bytes: Vec::new(), is_repair };
+                let run = Run { chapter, updates, span, bytes: Vec::new(), is_repair };
                 self.take_piece(now, heard, run, bytes)?;
             }
             Word::Unreadable { index_base, first, end } => {
@@ -104,7 +104,7 @@ impl Replicator {
                 self.take_records(
                     now,
                     heard,
-                    Run { chapter, news, span, bytes: Vec::new(), is_repair },
+                    Run { chapter, updates, span, bytes: Vec::new(), is_repair },
                 );
             }
             Word::More { bytes } => {
@@ -112,7 +112,7 @@ impl Replicator {
                 self.take_piece(now, heard, run.ok_or(FrameError::Turn)?, bytes)?;
             }
             Word::Note { kind, end, clear } => {
-                self.take_note(now, heard, &chapter, news, (kind, end, clear));
+                self.take_note(now, heard, &chapter, updates, (kind, end, clear));
             }
             Word::Nothing => self.has_nothing(now, heard, &chapter),
             Word::Stored { end } => self.has_stored(now, heard, &chapter, end),
@@ -198,19 +198,19 @@ impl Replicator {
     }
 
     fn take_records(&mut self, now: Moment, heard: FrameSender, run: Run) {
-        let Run { chapter, news, span, bytes, .. } = run;
+        let Run { chapter, updates, span, bytes, .. } = run;
         if self.has_diverged(now, heard.from, &chapter, span.end) {
             return self.send(heard.from, &chapter, Word::Full { end: place(Cursor::default()) });
         }
         if let Some(copy) = self.copies.get(&chapter) {
-            // Most records come without news, from a node that is known.
+            // Most records come without updates, from a node that is known.
             let is_known = [heard.from, self.me].iter().all(|it| copy.state.holders.contains(it));
-            if news.is_some() || !is_known || copy.is_old {
-                self.join(now, heard.from, &chapter, news.map(|news| news.state));
+            if updates.is_some() || !is_known || copy.is_old {
+                self.join(now, heard.from, &chapter, updates.map(|updates| updates.state));
             }
         } else {
-            let whole = news.filter(|news| news.is_whole);
-            let Some(News { mut state, .. }) = whole else {
+            let whole = updates.filter(|updates| updates.is_whole);
+            let Some(Updates { mut state, .. }) = whole else {
                 return self.send(heard.from, &chapter, Word::Nothing);
             };
             state.holders.extend([heard.from, self.me]);
@@ -279,7 +279,7 @@ impl Replicator {
         now: Moment,
         heard: FrameSender,
         chapter: &Chapter,
-        news: Option<News>,
+        updates: Option<Updates>,
         (kind, end, clear): (Kind, WireCursor, u64),
     ) {
         let FrameSender { from, seen } = heard;
@@ -290,17 +290,17 @@ impl Replicator {
             }
             return;
         }
-        let news = news.map(|news| news.state);
+        let updates = updates.map(|updates| updates.state);
         if kind == Kind::Drop {
-            let news = news.unwrap_or_default();
-            if self.may_drop(chapter, &news, cursor(end)) {
+            let updates = updates.unwrap_or_default();
+            if self.may_drop(chapter, &updates, cursor(end)) {
                 self.remove(chapter);
                 return self.send(from, chapter, Word::Nothing);
             }
-            self.join(now, from, chapter, Some(news));
+            self.join(now, from, chapter, Some(updates));
             return self.say(now, from, chapter, Kind::Keep);
         }
-        self.join(now, from, chapter, news);
+        self.join(now, from, chapter, updates);
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         let peer = copy.peer(from);
         peer.heard(seen, clear);
@@ -320,17 +320,23 @@ impl Replicator {
     }
 
     /// Joins the state of another node. A greater claim in it changes this node's role.
-    fn join(&mut self, now: Moment, from: NodeId, chapter: &Chapter, news: Option<ChapterState>) {
+    fn join(
+        &mut self,
+        now: Moment,
+        from: NodeId,
+        chapter: &Chapter,
+        updates: Option<ChapterState>,
+    ) {
         let Some(before) = self.copies.get(chapter).map(|copy| copy.state.claim) else { return };
-        let mut news = news.unwrap_or_default();
-        news.holders.extend([from, self.me]);
+        let mut updates = updates.unwrap_or_default();
+        updates.holders.extend([from, self.me]);
         if let Some(copy) = self.copies.get_mut(chapter) {
             copy.is_old = false; // another node knows the chapter
         }
-        mutant!(C19, news.channels.pop_first());
-        self.limit_assumed(now, chapter, &news);
-        self.list_assumed(now, chapter, &news);
-        self.learn(now, chapter, &news, Some(from));
+        mutant!(C19, updates.channels.pop_first());
+        self.limit_assumed(now, chapter, &updates);
+        self.list_assumed(now, chapter, &updates);
+        self.learn(now, chapter, &updates, Some(from));
         let Some(copy) = self.copies.get(chapter) else { return };
         let claim = copy.state.claim;
         if claim > before && !(mutant!(C12) && copy.role != Role::Holder) {
@@ -344,12 +350,12 @@ impl Replicator {
     }
 
     /// Whether to drop this copy, as its server asks. The server must lack nothing that is here.
-    fn may_drop(&self, chapter: &Chapter, news: &ChapterState, end: Cursor) -> bool {
+    fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Cursor) -> bool {
         let Some(copy) = self.copies.get(chapter) else { return false };
-        let is_order = news.claim >= copy.state.claim || mutant!(C08);
+        let is_order = updates.claim >= copy.state.claim || mutant!(C08);
         let has_more = copy.state.needs_any(end.seq, copy.end_with_salvage());
-        let is_listed = copy.assumed.iter().all(|name| news.channels.contains_key(name));
-        let is_known = news.covers(&copy.state) && is_listed && !has_more;
+        let is_listed = copy.assumed.iter().all(|name| updates.channels.contains_key(name));
+        let is_known = updates.covers(&copy.state) && is_listed && !has_more;
         let is_at_rest = copy.role == Role::Holder && !copy.is_written && copy.next == copy.end;
         let is_at_rest = is_at_rest && copy.wanted_since.is_none();
         is_order && is_at_rest && self.is_quiet(copy) && (is_known || mutant!(C09))

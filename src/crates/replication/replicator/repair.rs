@@ -66,30 +66,31 @@ impl Replicator {
         }
     }
 
-    /// If this node has the real list and `news` an assumed one, finishes for the channels of the
-    /// latter what the real ones have finished. These records may be gone, and a gap that a channel
-    /// needs would keep the later records from the server.
-    pub(super) fn limit_assumed(&mut self, now: Moment, chapter: &Chapter, news: &ChapterState) {
+    /// If this node has the real list and `updates` an assumed one, finishes for the channels of
+    /// the latter what the real ones have finished. These records may be gone, and a gap that a
+    /// channel needs would keep the later records from the server.
+    pub(super) fn limit_assumed(&mut self, now: Moment, chapter: &Chapter, updates: &ChapterState) {
         let Some(copy) = self.copies.get(chapter) else { return };
-        if copy.state.may_lack_channels() || !news.may_lack_channels() || copy.state.is_early {
+        if copy.state.may_lack_channels() || !updates.may_lack_channels() || copy.state.is_early {
             return;
         }
         let done = Ranges::below(copy.state.first_needed(0, copy.end.seq));
-        let unlisted = news.channels.keys().filter(|name| !copy.state.channels.contains_key(*name));
+        let unlisted =
+            updates.channels.keys().filter(|name| !copy.state.channels.contains_key(*name));
         let real = unlisted.filter(|name| !name.is_ephemeral());
         let channels = real.map(|name| (name.clone(), done.clone())).collect();
         self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
     }
 
-    /// Lists the assumed channels, before `news` of another node end the lack of a list.
-    pub(super) fn list_assumed(&mut self, now: Moment, chapter: &Chapter, news: &ChapterState) {
-        let Some(copy) = self.copies.get_mut(chapter).filter(|_| !news.lacks_channels()) else {
+    /// Lists the assumed channels, before `updates` of another node end the lack of a list.
+    pub(super) fn list_assumed(&mut self, now: Moment, chapter: &Chapter, updates: &ChapterState) {
+        let Some(copy) = self.copies.get_mut(chapter).filter(|_| !updates.lacks_channels()) else {
             return;
         };
         let assumed = std::mem::take(&mut copy.assumed);
         // Only the real state is early. Its backlog goes to the channels of its server.
-        if copy.state.lacks_channels() && !news.is_early {
-            let unlisted = assumed.into_iter().filter(|name| !news.channels.contains_key(name));
+        if copy.state.lacks_channels() && !updates.is_early {
+            let unlisted = assumed.into_iter().filter(|name| !updates.channels.contains_key(name));
             let channels = unlisted.map(|name| (name, Ranges::new())).collect();
             self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
         }

@@ -32,15 +32,15 @@ impl Replicator {
     }
 
     /// Sends the part of the state that `to` lacks, or all of it with `is_whole`.
-    pub(super) fn send_news(&mut self, to: NodeId, chapter: &Chapter, is_whole: bool) {
+    pub(super) fn send_updates(&mut self, to: NodeId, chapter: &Chapter, is_whole: bool) {
         let copy = self.copies.get_mut(chapter).filter(|_| self.streams.contains_key(&to));
-        let news = copy.and_then(|copy| copy.news_for(to, is_whole));
-        for part in news.iter().flat_map(|news| news.parts()) {
+        let updates = copy.and_then(|copy| copy.updates_for(to, is_whole));
+        for part in updates.iter().flat_map(|updates| updates.parts()) {
             self.send(to, chapter, Word::State(part));
         }
     }
 
-    /// Sends news of a chapter and the end of this copy, then records that `to` should have and
+    /// Sends updates of a chapter and the end of this copy, then records that `to` should have and
     /// lacks.
     pub(super) fn say(&mut self, now: Moment, to: NodeId, chapter: &Chapter, kind: Kind) {
         if to == self.me || !self.streams.contains_key(&to) {
@@ -51,7 +51,7 @@ impl Replicator {
         }
         self.send_last_record(to, chapter);
         // A holder drops its copy only if it sees that the server's state has all of its own.
-        self.send_news(to, chapter, kind == Kind::Drop);
+        self.send_updates(to, chapter, kind == Kind::Drop);
         let Some(copy) = self.copies.get(chapter) else { return };
         let clear = copy.clear(self.is_quiet(copy));
         let note = Word::Note { kind, end: place(copy.end), clear };
@@ -73,7 +73,7 @@ impl Replicator {
     }
 
     /// Sends changes to other nodes: a server to all holders, a holder to its server.
-    pub(super) fn tell_news(&mut self, now: Moment) {
+    pub(super) fn tell_updates(&mut self, now: Moment) {
         for chapter in std::mem::take(&mut self.untold) {
             let Some(copy) = self.copies.get(&chapter) else { continue };
             let claim = copy.state.claim;

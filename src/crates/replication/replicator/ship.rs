@@ -177,7 +177,7 @@ impl Replicator {
     fn send_records(&mut self, chapter: &Chapter, to: NodeId, span: Span, bytes: &[u8]) {
         // A node without a copy needs the whole state.
         let has_none = self.copies.get(chapter).is_some_and(|copy| copy.has_none(to));
-        self.send_news(to, chapter, has_none);
+        self.send_updates(to, chapter, has_none);
         let Span { index_base, first, end } = span;
         let (first, end) = (place(first), place(end));
         self.send_in_pieces(to, chapter, bytes, |bytes| match bytes {

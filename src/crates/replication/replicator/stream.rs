@@ -8,7 +8,7 @@ use grapevine_storage::Span;
 
 use super::ship::BYTES_UNDER_WAY_MAX;
 use crate::chapter::Chapter;
-use crate::frame::News;
+use crate::frame::Updates;
 
 /// The state of one stream to another node, dropped when the stream ends.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) struct Stream {
     /// Number of this node's frames that the other node has processed.
     pub(super) heard: u64,
     /// Received parts of a state, which belong to the next frame.
-    pub(super) news: Option<(Chapter, News)>,
+    pub(super) updates: Option<(Chapter, Updates)>,
     /// Records that have arrived only in part.
     pub(super) run: Option<Run>,
     /// Chapters with records to send that publishers or consumers wait for.
@@ -52,7 +52,7 @@ pub(super) struct Stream {
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) chapter: Chapter,
-    pub(super) news: Option<News>,
+    pub(super) updates: Option<Updates>,
     pub(super) span: Span,
     pub(super) bytes: Vec<u8>,
     /// Whether they replace damaged ones.
@@ -91,7 +91,7 @@ impl Stream {
             is_silent: false,
             knows_orders: false,
             heard: 0,
-            news: None,
+            updates: None,
             run: None,
             waiting: BTreeSet::new(),
             repairs: BTreeSet::new(),

@@ -62,11 +62,12 @@ impl Replicator {
     ) {
         let copy = self.copies.get_mut(chapter).filter(|copy| copy.role == Role::Serving);
         let Some(copy) = copy else { return };
-        let news = BTreeMap::from([(channel.clone(), copy.join_attempts(channel, prior_attempts))]);
+        let updates =
+            BTreeMap::from([(channel.clone(), copy.join_attempts(channel, prior_attempts))]);
         // Holders that know no attempts yet get all of them in the next round.
         let told = copy.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node);
         for node in Vec::from_iter(told) {
-            self.send_attempts(node, chapter, &news);
+            self.send_attempts(node, chapter, &updates);
         }
     }
 

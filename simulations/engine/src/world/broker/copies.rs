@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_broker::Role;
 use grapevine_executor::{
-    ALIVE_PERIOD, Executor, Host as _, MEMBERS_PERIOD, NEWS_PERIOD, SCRUB_PERIOD,
+    ALIVE_PERIOD, Executor, Host as _, MEMBERS_PERIOD, SCRUB_PERIOD, UPDATES_PERIOD,
 };
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output};
 
@@ -65,7 +65,9 @@ impl World<'_> {
             executor.load_orders().and_then(|()| executor.load_chapters())
         });
         match loaded {
-            Some(Ok(_)) => self.broker_later(NEWS_PERIOD, index, BrokerEvent::Tend { number: 0 }),
+            Some(Ok(_)) => {
+                self.broker_later(UPDATES_PERIOD, index, BrokerEvent::Tend { number: 0 })
+            }
             Some(Err(error)) => {
                 let what = format!("cannot-load-copies={:?}", error.kind());
                 return Err(violation("R2", "kept", index, what));
@@ -77,9 +79,9 @@ impl World<'_> {
 
     /// Does the regular work for the copies of one node.
     pub(super) fn tend_copies(&mut self, b: &mut Brokers, index: usize, number: u32) -> Result {
-        self.broker_later(NEWS_PERIOD, index, BrokerEvent::Tend { number: number + 1 });
+        self.broker_later(UPDATES_PERIOD, index, BrokerEvent::Tend { number: number + 1 });
         let is_due = |period: std::time::Duration| {
-            u128::from(number).is_multiple_of(period.as_millis() / NEWS_PERIOD.as_millis())
+            u128::from(number).is_multiple_of(period.as_millis() / UPDATES_PERIOD.as_millis())
         };
         // As at a real node, no output is under way during background jobs.
         let has_io_batch = !b.hosts[index].io_batch.is_empty();
@@ -87,7 +89,7 @@ impl World<'_> {
             let executor = Executor::new(machine);
             machine.replicas().stalls(machine.now().mono);
             for topic in machine.topics() {
-                executor.pass_on_news(&topic, &mut topic.lock());
+                executor.pass_on_updates(&topic, &mut topic.lock());
             }
             if is_due(ALIVE_PERIOD) {
                 executor.note_alive();
@@ -228,7 +230,7 @@ impl World<'_> {
             host.answers_received.retain(|(of, _)| of != chapter);
             b.copies.forgotten(index, chapter);
         }
-        // These pass the topic's news to the replicator. An answer on the queue lacks them.
+        // These pass the topic's updates to the replicator. An answer on the queue lacks them.
         if !matches!(output, Output::Read { .. } | Output::Acknowledge { .. }) {
             for (chapter, _) in
                 names::topic_number(&chapter.topic).map(|it| shell.given(it)).unwrap_or_default()

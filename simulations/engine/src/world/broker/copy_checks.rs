@@ -41,7 +41,8 @@ impl World<'_> {
             );
             return Err(violation("Q4", "dead-letters", index, what));
         }
-        // Outputs keep their order, so the topic hears the core's news after a batch of disk work.
+        // Outputs keep their order, so the topic hears the core's updates after a batch of disk
+        // work.
         let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].io_batch.is_empty());
         // A restored process ends the move that it had begun, whatever it hears of the old place.
         let repeats_move =

@@ -8,7 +8,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::Span;
 
 use super::machine::{Done, File, Machine, RECORD_BYTES, Served, cursor};
-use crate::frame::{Frame, Kind, News, Word};
+use crate::frame::{Frame, Kind, Updates, Word};
 use crate::{Chapter, ChapterState, Config, Input, Leaving, Member, Output, Replicator, Wanted};
 
 /// Number of machines. A machine that lost its disk returns as another node.
@@ -59,7 +59,7 @@ pub(super) struct World {
     /// The finished records that each node was told, by chapter and node.
     pub(super) told: BTreeMap<(Chapter, u64), Done>,
     /// Parts of a state that belong to the next frame, by sender and receiver.
-    pub(super) parts: BTreeMap<(usize, usize), News>,
+    pub(super) parts: BTreeMap<(usize, usize), Updates>,
     pub(super) counts: BTreeMap<&'static str, usize>,
 }
 
@@ -364,16 +364,16 @@ impl World {
     fn note_told(&mut self, x: usize, y: usize, bytes: &[u8]) -> Checked {
         let Ok(Frame { chapter, word, .. }) = Frame::decode(bytes) else { return Ok(()) };
         let Ok(chapter) = chapter.chapter() else { return Ok(()) };
-        let mut news = self.parts.remove(&(x, y)).unwrap_or_default();
+        let mut updates = self.parts.remove(&(x, y)).unwrap_or_default();
         if let Word::State(part) = word {
-            part.join_to(&mut news).expect("a good part");
-            self.parts.insert((x, y), news);
+            part.join_to(&mut updates).expect("a good part");
+            self.parts.insert((x, y), updates);
             return Ok(());
         }
         let receiver = (chapter.clone(), self.machines[y].id);
         let has_copy = |core: &Replicator| core.copies.contains_key(&chapter);
         if self.machines[y].core.as_ref().is_some_and(has_copy) {
-            join(self.told.entry(receiver).or_default(), &news.state.channels);
+            join(self.told.entry(receiver).or_default(), &updates.state.channels);
         } else if matches!(word, Word::Note { kind: Kind::Drop, .. }) {
             let known = |node| self.told.get(&(chapter.clone(), node)).cloned().unwrap_or_default();
             let [sender, receiver] = [self.machines[x].id, receiver.1]
