@@ -103,7 +103,9 @@ pub fn listed<'a>(names: impl IntoIterator<Item = &'a String>, most: usize) -> S
 /// A time in its two largest units.
 pub fn lasted(seconds: impl TryInto<u64>) -> String {
     let seconds = seconds.try_into().unwrap_or(0);
-    let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3_600;
+    let days = seconds / 86_400;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds} s"),
         (0, 0, _) => format!("{minutes} min {} s", seconds % 60),

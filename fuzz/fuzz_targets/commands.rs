@@ -21,8 +21,10 @@ fuzz_target!(|data: &[u8]| {
 
 /// The result of `data` when it arrives in parts of `step` bytes.
 fn run(data: &[u8], step: usize, gate: Gate) -> Vec<String> {
-    let (mut decoder, mut said) = (Decoder::new(), Vec::new());
-    let (mut begin, mut end) = (0, step.min(data.len()));
+    let mut decoder = Decoder::new();
+    let mut said = Vec::new();
+    let mut begin = 0;
+    let mut end = step.min(data.len());
     loop {
         match decoder.decode(&data[begin..end], gate, &LIMITS) {
             Ok(Decoded::Command { command, consumed }) => {

@@ -17,7 +17,8 @@ fuzz_target!(|data: &[u8]| {
 });
 
 fn split(data: &[u8], step: usize) -> (Vec<Vec<u8>>, bool) {
-    let (mut splitter, mut frames) = (Splitter::default(), Vec::new());
+    let mut splitter = Splitter::default();
+    let mut frames = Vec::new();
     for part in data.chunks(step) {
         splitter.push(part);
         loop {

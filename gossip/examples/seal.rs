@@ -17,8 +17,8 @@ fn main() {
     let open = Seal::none("test");
     let to = SocketAddr::from(([10, 0, 0, 1], 4162));
     let ring = Keyring::new(vec![Key { id: 1, secret: [1; KEY_BYTES] }], 1).expect("one key");
-    let (mut sealer, mut opener) =
-        (Sealer::new(ring.clone(), [2; KEY_BYTES]), Sealer::new(ring, [3; KEY_BYTES]));
+    let mut sealer = Sealer::new(ring.clone(), [2; KEY_BYTES]);
+    let mut opener = Sealer::new(ring, [3; KEY_BYTES]);
     let sender = |counter| Sender { node: NodeId(1), epoch: 1, counter };
     let mut counter = 0;
     for len in [40, 250, 1180] {

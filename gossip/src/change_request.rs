@@ -284,7 +284,8 @@ mod tests {
             topic: format!("topic{number}").as_str().into(),
             what: What::DeleteTopic,
         };
-        let (mut change_requests, now) = (ChangeRequests::default(), Moment(0));
+        let mut change_requests = ChangeRequests::default();
+        let now = Moment(0);
         for number in 0..CHANGE_REQUESTS_MAX {
             assert_eq!(change_requests.add(change_request(number), Audience::Owner, now), None);
         }

@@ -312,7 +312,8 @@ impl Cluster {
     /// Lets `write` change this node's own state, and schedules a broadcast about the change.
     pub fn local<T>(&mut self, now: ClusterTime, write: impl FnOnce(&mut Registrar<'_>) -> T) -> T {
         let before = self.catalogue.own().ver;
-        let (producers, catalogue) = (&mut self.producers, &mut self.catalogue);
+        let producers = &mut self.producers;
+        let catalogue = &mut self.catalogue;
         let result = write(&mut Registrar { producers, catalogue, now });
         self.own_changed(before, now.at);
         self.after_input(now.at);

@@ -201,7 +201,8 @@ mod tests {
     #[test]
     fn a_full_datagram_and_a_full_frame_can_be_decoded() {
         for (at, (none, hundred)) in messages(0).iter().zip(&messages(100)).enumerate() {
-            let (none, hundred) = (encode(none).len(), encode(hundred).len());
+            let none = encode(none).len();
+            let hundred = encode(hundred).len();
             let count = count_that_fits(none, hundred, DATAGRAM_BYTES_MAX);
             let message = messages(count).swap_remove(at);
             let bytes = encode(&message);
@@ -209,7 +210,8 @@ mod tests {
             assert_eq!(decode_datagram::<Message>(&bytes).unwrap(), message);
         }
         for (at, (none, hundred)) in frames(0).iter().zip(&frames(100)).enumerate() {
-            let (none, hundred) = (encode(none).len(), encode(hundred).len());
+            let none = encode(none).len();
+            let hundred = encode(hundred).len();
             let count = count_that_fits(none, hundred, FRAME_BYTES_MAX);
             let frame = frames(count).swap_remove(at);
             let bytes = encode(&frame);

@@ -220,7 +220,8 @@ const fn place(list: &[&str], name: &str) -> usize {
 }
 
 const fn is_equal(a: &str, b: &str) -> bool {
-    let (a, b) = (a.as_bytes(), b.as_bytes());
+    let a = a.as_bytes();
+    let b = b.as_bytes();
     let mut at = 0;
     while at < a.len() && at < b.len() && a[at] == b[at] {
         at += 1;
@@ -355,7 +356,8 @@ mod tests {
 
     #[test]
     fn a_quarter_of_the_sites_is_armed_and_deviates_a_quarter_of_the_time() {
-        let (mut armed, mut both) = (0, 0);
+        let mut armed = 0;
+        let mut both = 0;
         for seed in 0..1_000 {
             let runs = deviations(0.25, seed);
             for deviations in &runs {

@@ -72,7 +72,8 @@ mod tests {
             bytes.extend_from_slice(frame);
         }
         for step in [1, 2, 3, 5, 7, 1000, bytes.len()] {
-            let (mut splitter, mut found) = (Splitter::default(), Vec::new());
+            let mut splitter = Splitter::default();
+            let mut found = Vec::new();
             for part in bytes.chunks(step) {
                 splitter.push(part);
                 while let Some(frame) = splitter.next_frame().unwrap() {

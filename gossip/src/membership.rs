@@ -307,7 +307,8 @@ impl Membership {
 
     /// Takes a member that is down here, although another node lists it as alive.
     pub(crate) fn take_alive_elsewhere(&mut self) -> Option<Identity> {
-        let (active, left) = (&self.active, &self.left);
+        let active = &self.active;
+        let left = &self.left;
         self.alive_elsewhere.retain(|id| {
             !active.contains_key(&id.node) && left.get(&id.node).is_none_or(|&it| it < id.epoch)
         });

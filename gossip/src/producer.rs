@@ -40,8 +40,8 @@ impl Producer {
 
     /// Compares by [`address`](Self::address), mostly without allocating the strings.
     pub fn cmp_address(&self, other: &Self) -> Ordering {
-        let (mine, theirs) =
-            (self.broadcast_address.as_bytes(), other.broadcast_address.as_bytes());
+        let mine = self.broadcast_address.as_bytes();
+        let theirs = other.broadcast_address.as_bytes();
         let both = mine.len().min(theirs.len());
         match mine[..both].cmp(&theirs[..both]) {
             Ordering::Equal if mine.len() == theirs.len() && self.tcp_port == other.tcp_port => {

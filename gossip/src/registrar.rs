@@ -30,7 +30,8 @@ pub(crate) struct Producers {
 
 impl Producers {
     pub(crate) fn new(inactive_after: Duration) -> Self {
-        let (seen, keys) = (BTreeMap::new(), KeyIds::default());
+        let seen = BTreeMap::new();
+        let keys = KeyIds::default();
         Self { next: 1, seen, inactive_after, keys, wire: WIRE_VERSION }
     }
 }
@@ -113,7 +114,8 @@ impl Registrar<'_> {
         if !std::mem::replace(active, true) {
             let wall_ns = self.now.wall_ns;
             self.change_record(producer, |record| {
-                (record.active, record.last_update_ns) = (true, wall_ns);
+                record.active = true;
+                record.last_update_ns = wall_ns;
             });
         }
     }
@@ -133,7 +135,8 @@ impl Registrar<'_> {
 
     /// Hides the producers that have been silent for too long.
     pub(crate) fn hide_silent(&mut self) {
-        let (now, patience) = (clock(self.now), self.producers.inactive_after);
+        let now = clock(self.now);
+        let patience = self.producers.inactive_after;
         let mut silent = Vec::new();
         for (&producer, (seen, active)) in &mut self.producers.seen {
             if *active && now.since(*seen) > patience {
@@ -209,7 +212,8 @@ impl Registrar<'_> {
             let mut wanted = Vec::from_iter(what(None));
             wanted.extend(records.filter_map(|(id, record)| what(Some((id, record)))));
             wanted.dedup();
-            let (epoch, as_of) = (node_state.epoch, node_state.ver);
+            let epoch = node_state.epoch;
+            let as_of = node_state.ver;
             for what in wanted {
                 let change_request =
                     ChangeRequest { owner, epoch, as_of, topic: topic.into(), what };
@@ -229,7 +233,8 @@ impl Registrar<'_> {
     fn write_record(&mut self, id: ProducerId, mut producer: Producer) {
         producer.bound();
         let draining = self.catalogue.own().record(id).is_some_and(|record| record.draining);
-        let (producer, last_update_ns) = (Arc::new(producer), self.now.wall_ns);
+        let producer = Arc::new(producer);
+        let last_update_ns = self.now.wall_ns;
         let is_own = id == ProducerId::NSQD;
         let keys = if is_own { self.producers.keys.clone() } else { KeyIds::default() };
         let wire = if is_own { self.producers.wire } else { 0 };

@@ -126,7 +126,8 @@ impl LookupView {
             self.producers.load().iter().map(|record| registration(record, None)).collect();
         table.insert("client::".to_owned(), clients);
         for entry in &self.topics {
-            let (topic, row) = (entry.key(), entry.value());
+            let topic = entry.key();
+            let row = entry.value();
             let producers = row.producers.iter();
             table.insert(
                 format!("topic:{topic}:"),
@@ -296,13 +297,16 @@ mod tests {
     fn record(host: u32, tcp_port: u16) -> Arc<ProducerRecord> {
         let broadcast_address = format!("10.{}.{}.1", host / 256, host % 256);
         let producer = Arc::new(Producer { broadcast_address, tcp_port, ..Producer::default() });
-        let (active, draining, keys) = (true, false, KeyIds::default());
+        let active = true;
+        let draining = false;
+        let keys = KeyIds::default();
         Arc::new(ProducerRecord { producer, active, draining, last_update_ns: 0, keys, wire: 0 })
     }
 
     #[test]
     fn a_channel_has_each_address_once_in_the_order_it_was_found() {
-        let (channel, mut row) = (Name::from("c"), TopicRow::default());
+        let channel = Name::from("c");
+        let mut row = TopicRow::default();
         let mut want: Vec<Arc<ProducerRecord>> = Vec::new();
         for step in 0..600_u32 {
             // Addresses in no order, some of them repeated.

@@ -183,7 +183,8 @@ impl Decoder {
                 }
                 b"IDENTIFY" => {
                     line.require(gate.state == ClientState::Init)?;
-                    let (verb, command) = (Verb::Identify, Command::Identify);
+                    let verb = Verb::Identify;
+                    let command = Command::Identify;
                     return self.with_body(input, line_len, verb, limits, command);
                 }
                 b"AUTH" => {
@@ -317,7 +318,8 @@ impl<'a> Line<'a> {
         valid_name(name).ok_or_else(|| {
             // nsqd 1.3.0 repeats the code for MPUB; clients match on the first word.
             let twice = if verb == Verb::Mpub { "E_BAD_TOPIC " } else { "" };
-            let (verb, name) = (verb.as_str(), go_quote(name));
+            let verb = verb.as_str();
+            let name = go_quote(name);
             let text = format!("{twice}{verb} topic name {name} is not valid");
             ClientError::new(Code::BadTopic, text)
         })
@@ -351,7 +353,8 @@ impl<'a> Line<'a> {
         let count = parse_number(param).ok_or_else(|| unparsable("RDY", "count", param))?;
         if count > limits.rdy_max {
             // nsqd stores and prints the count as a signed number.
-            let (count, max) = (count.cast_signed(), limits.rdy_max);
+            let count = count.cast_signed();
+            let max = limits.rdy_max;
             return Err(invalid(format!("RDY count {count} out of range 0-{max}")));
         }
         Ok(Command::Rdy(count))
@@ -417,7 +420,8 @@ fn message_id(param: &[u8]) -> Result<MessageId, ClientError> {
 fn check_size(verb: Verb, size: i32, limits: &Limits) -> Result<usize, ClientError> {
     let publish = matches!(verb, Verb::Pub | Verb::Dpub);
     let max = if publish { limits.msg_bytes_max } else { limits.body_bytes_max };
-    let (code, name) = (body_code(verb), verb.as_str());
+    let code = body_code(verb);
+    let name = verb.as_str();
     match u32::try_from(size) {
         Ok(size) if size > max => Err(match (publish, verb) {
             (true, _) => ClientError::new(code, format!("{name} message too big {size} > {max}")),

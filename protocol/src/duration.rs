@@ -37,10 +37,8 @@ pub fn go_duration(nanos: i64) -> String {
         1_000..1_000_000 => write!(out, "{}µs", Decimal(total, 1_000)),
         1_000_000..NANOS_PER_SEC => write!(out, "{}ms", Decimal(total, 1_000_000)),
         _ => {
-            let (minutes, rest) = (
-                total / (60 * NANOS_PER_SEC),
-                Decimal(total % (60 * NANOS_PER_SEC), NANOS_PER_SEC),
-            );
+            let minutes = total / (60 * NANOS_PER_SEC);
+            let rest = Decimal(total % (60 * NANOS_PER_SEC), NANOS_PER_SEC);
             match (minutes / 60, minutes % 60) {
                 (0, 0) => write!(out, "{rest}s"),
                 (0, minutes) => write!(out, "{minutes}m{rest}s"),
@@ -132,7 +130,8 @@ fn parse_term<'a>(
         "h" => 3_600 * NANOS_PER_SEC,
         "d" if units == Units::WithDays => 86_400 * NANOS_PER_SEC,
         _ => {
-            let (unit, text) = (crate::go_quote(unit.as_bytes()), crate::go_quote(text.as_bytes()));
+            let unit = crate::go_quote(unit.as_bytes());
+            let text = crate::go_quote(text.as_bytes());
             return Err(DurationError::UnknownUnit { unit, text });
         }
     };
@@ -145,7 +144,8 @@ fn parse_term<'a>(
 fn fraction_nanos(digits: &str, unit_ns: u64) -> u64 {
     /// With 18 digits, the largest unit still fits 128 bits. The next digit is below a nanosecond.
     const DIGITS_MAX: usize = 18;
-    let (mut value, mut scale) = (0_u128, 1_u128);
+    let mut value = 0_u128;
+    let mut scale = 1_u128;
     for digit in digits.bytes().take(DIGITS_MAX) {
         value = value * 10 + u128::from(digit - b'0');
         scale *= 10;

@@ -115,7 +115,8 @@ impl ClientError {
 
     /// `verb` is not permitted on this topic and channel (`""` for publishes).
     pub fn unauthorized(verb: Verb, topic: &str, channel: &str) -> Self {
-        let (verb, topic) = (verb.as_str(), go_quote(topic.as_bytes()));
+        let verb = verb.as_str();
+        let topic = go_quote(topic.as_bytes());
         let channel = go_quote(channel.as_bytes());
         Self::new(Code::Unauthorized, format!("AUTH failed for {verb} on {topic} {channel}"))
     }

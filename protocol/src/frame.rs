@@ -84,7 +84,8 @@ pub fn message(out: &mut BytesMut, timestamp: i64, attempts: u16, id: u64, body:
 
 /// Appends a message that was read from another server.
 pub fn pass_on(out: &mut BytesMut, Message { timestamp, attempts, id, body }: &Message) {
-    let (timestamp, attempts) = (timestamp.to_be_bytes(), attempts.to_be_bytes());
+    let timestamp = timestamp.to_be_bytes();
+    let attempts = attempts.to_be_bytes();
     frame(out, FrameType::Message, &[&timestamp, &attempts, id.as_bytes(), body]);
 }
 
@@ -221,7 +222,8 @@ mod tests {
         error(&mut stream, &ClientError::sub_failed("exiting"));
 
         for step in 1..stream.len() {
-            let (mut input, mut frames) = (BytesMut::new(), Vec::new());
+            let mut input = BytesMut::new();
+            let mut frames = Vec::new();
             for piece in stream.chunks(step) {
                 input.extend_from_slice(piece);
                 while let Some(frame) = decode_frame(&mut input, 100).expect("frames are good") {

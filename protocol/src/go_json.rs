@@ -101,7 +101,8 @@ fn normal_text(json: &[u8]) -> Vec<u8> {
         text.extend_from_slice(chunk.valid().as_bytes());
         text.extend(chunk.invalid().iter().flat_map(|_| *b"\xef\xbf\xbd")); // one for each byte
     }
-    let (mut at, mut is_in_string) = (0, false);
+    let mut at = 0;
+    let mut is_in_string = false;
     while let Some(byte) = text.get(at) {
         match byte {
             b'"' => is_in_string = !is_in_string,

@@ -277,8 +277,8 @@ mod tests {
             panic!("no IDENTIFY");
         };
         assert_eq!((peer.tcp_port, peer.http_port), (4150, 4151));
-        let (topic, channel) =
-            (TopicName::new("t").expect("valid"), ChannelName::new("c").expect("valid"));
+        let topic = TopicName::new("t").expect("valid");
+        let channel = ChannelName::new("c").expect("valid");
         let registered = LookupCommand::Register(topic.clone(), Some(channel));
         assert_eq!(command(b"REGISTER t c\r\n", true), registered);
         assert_eq!(command(b"REGISTER t \n", true), LookupCommand::Register(topic.clone(), None));

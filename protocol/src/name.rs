@@ -30,7 +30,8 @@ pub fn is_ephemeral(name: &str) -> bool {
 
 /// FNV-1a with 64 bits: a short hash that is the same on all machines and in all versions.
 pub const fn stable_hash(bytes: &[u8]) -> u64 {
-    let (mut hash, mut at) = (0xcbf2_9ce4_8422_2325_u64, 0);
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    let mut at = 0;
     while at < bytes.len() {
         hash = (hash ^ bytes[at] as u64).wrapping_mul(0x100_0000_01b3);
         at += 1;

@@ -95,7 +95,8 @@ impl Search {
         done: &(dyn Fn(&Bug) + Sync),
     ) -> Vec<Bug> {
         let deadline = Instant::now().checked_add(self.budget);
-        let (clean, figures) = (Mutex::default(), OnceLock::new());
+        let clean = Mutex::default();
+        let figures = OnceLock::new();
         let searcher = Searcher { search: self, plan, run, deadline, clean, figures };
         let next = AtomicUsize::new(0);
         let results = Mutex::new(Vec::new());
@@ -208,7 +209,8 @@ impl Searcher<'_> {
         let now = baseline::figures(population);
         let all = baseline::compare(figures.as_ref()?, &now);
         let worst = all.into_iter().find(|comparison| !comparison.is_kept)?;
-        let (rule, name) = (worst.rule.to_owned(), worst.name.to_owned());
+        let rule = worst.rule.to_owned();
+        let name = worst.name.to_owned();
         let took_s = started.elapsed().as_secs_f64();
         Some(Found { rule, name, seed: seeds, is_of_many: true, took_s })
     }

@@ -46,7 +46,8 @@ const KEYS: [Key; 8] = [
 /// Compares the plan's promises with a run.
 pub fn promises(plan: &Plan, outcome: &Outcome) -> Vec<Promise> {
     let promise = |(rule, _, measure, share, limit): Key| {
-        let (limit, mut readings) = (limit(&plan.expect)?, (measure.readings)(&outcome.stats));
+        let limit = limit(&plan.expect)?;
+        let mut readings = (measure.readings)(&outcome.stats);
         readings.sort_by(f64::total_cmp);
         let measured = quantile_of(&readings, share);
         // Nodes that had time to agree and did not have broken the promise.

@@ -20,7 +20,8 @@ pub struct Rule {
 static ALL: LazyLock<Vec<Rule>> = LazyLock::new(|| {
     let rule = |section: &'static str| {
         let (heading, text) = section.split_once('\n')?;
-        let ((id, name), text) = (heading.split_once(' ')?, text.trim().replace('\n', " "));
+        let (id, name) = heading.split_once(' ')?;
+        let text = text.trim().replace('\n', " ");
         let (meaning, source) = text.rsplit_once(" Source: ")?;
         Some(Rule { id, name, meaning: meaning.to_owned(), source: source.to_owned() })
     };

@@ -96,7 +96,8 @@ impl Scenario {
         &self,
         values: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ScenarioError> {
-        let (mut file, mut flags) = (self.file.clone(), Vec::new());
+        let mut file = self.file.clone();
+        let mut flags = Vec::new();
         for (path, value) in values {
             let flag = format!("--set {path}");
             let changed = change(&mut file, path, value);

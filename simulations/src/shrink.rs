@@ -91,7 +91,8 @@ impl Search<'_> {
         let outcome = (self.execute)(&candidate, None);
         let same = breaks(&outcome, self.rule);
         if same {
-            (self.best.plan, self.best.outcome) = (candidate, outcome);
+            self.best.plan = candidate;
+            self.best.outcome = outcome;
         }
         same
     }

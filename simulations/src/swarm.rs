@@ -121,7 +121,8 @@ impl Swarm {
         progress: &(dyn Fn(&Self) + Sync),
     ) -> Self {
         let started = Instant::now();
-        let (wanted, scenarios) = (order.runs(), order.scenarios.max(1) as u64);
+        let wanted = order.runs();
+        let scenarios = order.scenarios.max(1) as u64;
         let item_of = |index: u64| Item {
             scenario: usize::try_from(index % scenarios).unwrap_or_default(),
             seed: order.seeds.start + index / scenarios,

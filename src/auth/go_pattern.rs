@@ -115,13 +115,15 @@ impl Translator<'_> {
         }
         // `s` has no effect here, but `regex` requires a flag.
         let mut flag = "s";
-        let (mut is_on, mut is_complete) = (true, true);
+        let mut is_on = true;
+        let mut is_complete = true;
         loop {
             match self.next() {
                 Some('i') => flag = if is_on { "i" } else { "-i" },
                 Some('m' | 's' | 'U') => {}
                 Some('-') if is_on => {
-                    (is_on, is_complete) = (false, false);
+                    is_on = false;
+                    is_complete = false;
                     continue;
                 }
                 Some(end @ (':' | ')')) if is_complete => {

@@ -16,7 +16,8 @@ use crate::node::{self, preflight};
 /// Runs a node until SIGINT or SIGTERM; `args` are the flags.
 pub(super) fn nsqd(args: Vec<String>) -> ExitCode {
     main(args, preflight::node, |options: Options| {
-        let (id, cluster) = (options.node_id, &options.gossip.cluster_name);
+        let id = options.node_id;
+        let cluster = &options.gossip.cluster_name;
         info!(version = VERSION, id, %cluster, "nsqd starting");
         node::run(Arc::new(options))
     })

@@ -130,7 +130,8 @@ impl Options {
         if self.statsd_prefix.is_empty() {
             return String::new();
         }
-        let (address, port) = (&self.broadcast_address, self.advertised_http_port());
+        let address = &self.broadcast_address;
+        let port = self.advertised_http_port();
         // As Go's `net.JoinHostPort`.
         let host = match address.contains([':', '%']) {
             true => format!("[{address}]:{port}"),

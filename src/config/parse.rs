@@ -122,8 +122,10 @@ pub trait ServerOptions: Parser {
         if options.basics().version {
             return Ok(Invocation::Version);
         }
-        let (log_style, path) = (options.log_style(), options.basics().config.clone());
-        let (mut flags, mut slips) = (words.flags, Vec::new());
+        let log_style = options.log_style();
+        let path = options.basics().config.clone();
+        let mut flags = words.flags;
+        let mut slips = Vec::new();
         if !path.is_empty() {
             (options, flags, slips) = with_file(&path, flags).map_err(|reason| {
                 let reason = format!("failed to load config file {path:?} - {reason}");

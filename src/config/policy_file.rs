@@ -244,7 +244,8 @@ mod tests {
                     [[policy]]\ntopic = \"*\"\nmax_messages = 7\noverflow = \"drop_oldest\"\n\
                     message_ttl = \"1h\"\nretention = \"24h\"\n";
         let policies = parse_policies(text).unwrap();
-        let (topic, channel) = (TopicName::new("orders").unwrap(), ChannelName::new("c").unwrap());
+        let topic = TopicName::new("orders").unwrap();
+        let channel = ChannelName::new("c").unwrap();
         let rules = policies.rules(&topic, Some(&channel));
         assert_eq!((rules.max_attempts, rules.max_messages), (Some(5), Some(7)));
         assert_eq!(rules.overflow, Some(Overflow::DropOldest));

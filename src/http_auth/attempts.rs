@@ -110,7 +110,8 @@ mod tests {
                 from("10.0.0.1:1", "10.1.0.2"),
             ),
         ] {
-            let (mut attempts, now) = (Attempts::default(), Instant::now());
+            let mut attempts = Attempts::default();
+            let now = Instant::now();
             for _ in 0..ATTEMPTS_MAX {
                 assert!(attempts.wait(guesses, now).is_zero());
                 attempts.failed(guesses, now);
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn invented_visitors_have_to_wait_together() {
-        let (mut attempts, now) = (Attempts::default(), Instant::now());
+        let mut attempts = Attempts::default();
+        let now = Instant::now();
         let visitor = |number| from("10.0.0.1:1", &format!("10.1.0.{number}"));
         (0..ATTEMPTS_OF_PROXY_MAX).for_each(|number| attempts.failed(visitor(number), now));
         assert!(!attempts.wait(visitor(200), now).is_zero());
@@ -131,7 +133,8 @@ mod tests {
 
     #[test]
     fn only_so_many_addresses_are_remembered() {
-        let (mut attempts, now) = (Attempts::default(), Instant::now());
+        let mut attempts = Attempts::default();
+        let now = Instant::now();
         for number in 0..ADDRESSES_MAX as u32 / 2 + 10 {
             attempts.failed(from(&Ipv4Addr::from_bits(number).to_string(), ""), now);
         }

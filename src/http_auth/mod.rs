@@ -88,7 +88,8 @@ impl HttpAuth {
         headers: &HeaderMap,
         is_tls: bool,
     ) -> Result<String, LoginError> {
-        let (from, now) = (Source::of(&remote.0, headers), Instant::now());
+        let from = Source::of(&remote.0, headers);
+        let now = Instant::now();
         let wait = self.attempts.lock().wait(from, now);
         if !wait.is_zero() {
             return Err(LoginError::Wait(wait));

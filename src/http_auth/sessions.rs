@@ -46,7 +46,8 @@ impl Session {
 
     /// The value of the cookie. Its first byte is that of the digest, and narrows the search.
     pub(super) fn cookie(&self) -> String {
-        let ((end, salt), digest) = (self.id, self.client());
+        let (end, salt) = self.id;
+        let digest = self.client();
         let mut sealed = [&end.to_be_bytes(), self.secret.as_bytes()].concat();
         key(&digest, &salt)
             .seal_in_place_append_tag(
@@ -64,7 +65,8 @@ impl Session {
         let (first, rest) = bytes.split_first()?;
         let (salt, sealed) = rest.split_first_chunk()?;
         digests(*first).iter().find_map(|digest| {
-            let (nonce, mut sealed) = (Nonce::assume_unique_for_key(NONCE), sealed.to_vec());
+            let nonce = Nonce::assume_unique_for_key(NONCE);
+            let mut sealed = sealed.to_vec();
             let plain = key(digest, salt).open_in_place(nonce, Aad::empty(), &mut sealed).ok()?;
             let (end, secret) = plain.split_first_chunk()?;
             let session =
@@ -130,7 +132,8 @@ pub(super) fn set_cookie(
     pages: Option<&str>,
     is_tls: bool,
 ) -> String {
-    let (name, lifetime) = (name(headers), SESSION_LIFETIME.as_secs());
+    let name = name(headers);
+    let lifetime = SESSION_LIFETIME.as_secs();
     let secure = if is_tls { "; Secure" } else { "" };
     format!("{name}={id}; Max-Age={lifetime}; {}{secure}", attributes(headers, pages))
 }
@@ -171,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_session_ends_at_its_time_and_when_its_owner_says_so() {
-        let (mut logouts, cookie) = (Logouts::default(), log_in(b"ann"));
+        let mut logouts = Logouts::default();
+        let cookie = log_in(b"ann");
         let session = || open(&cookie).unwrap();
         assert!(logouts.admit(session(), 43_199).is_some());
         assert!(logouts.admit(session(), 43_200).is_none());
@@ -181,7 +185,8 @@ mod tests {
 
     #[test]
     fn many_logins_of_one_client_end_none_of_another() {
-        let (mut logouts, of_bob) = (Logouts::default(), log_in(b"bob"));
+        let mut logouts = Logouts::default();
+        let of_bob = log_in(b"bob");
         let of_ann = Vec::from_iter((0..2 * LOGOUTS_OF_CLIENT_MAX).map(|_| log_in(b"ann")));
         of_ann.iter().for_each(|cookie| logouts.add(&open(cookie).unwrap()));
         assert!(of_ann.iter().all(|cookie| logouts.admit(open(cookie).unwrap(), 0).is_none()));

@@ -100,7 +100,8 @@ impl Found {
 
 impl OldFile {
     fn of(name: &str, file: &fs::Metadata) -> Self {
-        let (modified_s, modified_ns) = (file.mtime(), file.mtime_nsec());
+        let modified_s = file.mtime();
+        let modified_ns = file.mtime_nsec();
         Self { name: name.to_owned(), bytes: file.len(), modified_s, modified_ns }
     }
 }

@@ -133,7 +133,8 @@ impl<'a> Import<'a> {
         let started = Instant::now();
         let plan = plan(found)?;
         self.check_places(&plan)?;
-        let (topics, files) = (plan.len(), found.files.len());
+        let topics = plan.len();
+        let files = found.files.len();
         info!(topics, files, bytes = found.bytes(), "importing the data path of nsqd");
         self.startup.begin("bytes of nsqd's files imported", found.bytes());
         let written = self.write_topics(&plan, &mut finished, step);

@@ -53,14 +53,16 @@ fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, SavedTopic) {
         clock_steps: Default::default(),
         order: Default::default(),
     };
-    let (name, now) = (TopicName::new(name).unwrap(), Clock::start().now());
+    let name = TopicName::new(name).unwrap();
+    let now = Clock::start().now();
     let topic = Topic::recover(name, log, None, found, Arc::new(settings), now).unwrap();
     (topic, state)
 }
 
 /// Resumes a topic and a channel. Returns all messages that the channel delivers.
 fn drain(topic: &mut Topic<DirDisk>, channel: &str) -> Delivered {
-    let (now, mut wakes) = (Clock::start().now(), Wakes::default());
+    let now = Clock::start().now();
+    let mut wakes = Wakes::default();
     let consumer = ConsumerSettings {
         id: BY,
         signal: Arc::new(Wake::default()),
@@ -147,7 +149,8 @@ fn each_channel_gets_its_own_queue_then_the_topics_and_nothing_of_another() {
 
     let all = everything(folder.path());
     let mut of_a = delivered([13, 17, 11, 12, 14, 15, 16, 18, 19].into_iter().chain(30..40));
-    (of_a[0].1, of_a[1].1) = (3, 6);
+    of_a[0].1 = 3;
+    of_a[1].1 = 6;
     let mut in_order = all["t:a"].clone();
     in_order.sort_unstable();
     of_a.sort_unstable();
@@ -379,7 +382,8 @@ fn an_import_that_is_interrupted_keeps_the_topics_it_has_finished() {
         everything(other.path())
     };
     let data_path = DataPath::open(folder.path()).unwrap();
-    let (ids, startup) = (ids(), Startup::default());
+    let ids = ids();
+    let startup = Startup::default();
     let import = Import::new(&data_path, &ids, &LIMITS, &startup);
     let ended = import.run(&mut || {
         startup.cancel();

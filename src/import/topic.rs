@@ -223,7 +223,8 @@ impl Writer<'_> {
             warn!(queue, messages = oversized, "messages larger than -max-msg-size imported");
         }
         for Unread { path, offset, bytes, reason } in unread {
-            let (topic, file) = (self.name, path.display());
+            let topic = self.name;
+            let file = path.display();
             warn!(%topic, %file, offset, bytes, reason, "part of a queue of nsqd not read");
         }
         Ok(())

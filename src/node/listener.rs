@@ -164,7 +164,8 @@ pub(crate) struct Port {
 
 impl Port {
     pub(crate) fn of_node(registry: &Arc<Registry>, options: Arc<SessionOptions>) -> Self {
-        let (clock, registry) = (registry.clock(), Some(Arc::clone(registry)));
+        let clock = registry.clock();
+        let registry = Some(Arc::clone(registry));
         Self { clock, options, registry, gateway: None, behind: None }
     }
 }
@@ -236,7 +237,8 @@ mod tests {
     /// Starts a listener for `max` clients at once. Returns its port and the accepted clients.
     async fn accepted(max: usize) -> (u16, mpsc::Receiver<(bool, String)>) {
         let listener = Listener::bind(&Address::Tcp(":0".to_owned())).await.unwrap().unwrap();
-        let (port, (served, accepted)) = (listener.port().unwrap(), mpsc::channel(9));
+        let port = listener.port().unwrap();
+        let (served, accepted) = mpsc::channel(9);
         tokio::spawn(async move {
             let (_never, stop) = watch::channel(false);
             let serve = |mut transport: Transport, remote| {

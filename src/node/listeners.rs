@@ -102,7 +102,8 @@ impl GatewayListeners {
         }
         if let Some(listener) = self.http {
             info!(address = listener.address(), tls = is_tls, "gateway HTTP: listening");
-            let (handles, stop) = (outside.gateway.handles(), stop.clone());
+            let handles = outside.gateway.handles();
+            let stop = stop.clone();
             tasks.spawn(http::serve_gateway(listener, (outside, tcp_port), handles, tls, stop));
         }
     }

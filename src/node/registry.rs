@@ -213,7 +213,8 @@ impl Registry {
             }
         }
         self.startup.begin("topics loaded", names.len() as u64);
-        let (highest_id, failed) = (AtomicU64::new(0), parking_lot::Mutex::new(None));
+        let highest_id = AtomicU64::new(0);
+        let failed = parking_lot::Mutex::new(None);
         for_each(&names, |name| {
             if self.startup.is_cancelled() || failed.lock().is_some() {
                 return;
@@ -344,7 +345,8 @@ impl Registry {
             Some(dir) => dir.files(),
             None => TopicFiles { log: no_disk(), side: no_disk(), journal: no_disk() },
         };
-        let (options, settings) = (self.file_options(name), Arc::clone(&self.settings));
+        let options = self.file_options(name);
+        let settings = Arc::clone(&self.settings);
         let core = StoredTopic::create(name.clone(), files, options, settings)?;
         let topic = Topic::new(name.clone(), core, dir, Arc::clone(self));
         topic.save();
@@ -487,8 +489,10 @@ impl Registry {
     /// A file cannot be read. The error names the topic and the file.
     pub(super) fn load_topic(self: &Arc<Self>, name: &TopicName) -> io::Result<(Arc<Topic>, u64)> {
         let dir = self.data_path.topic_dir(name);
-        let (options, settings) = (self.file_options(name), Arc::clone(&self.settings));
-        let (now, owner) = (self.clock.now(), Owner { name, registry: self });
+        let options = self.file_options(name);
+        let settings = Arc::clone(&self.settings);
+        let now = self.clock.now();
+        let owner = Owner { name, registry: self };
         let loaded = StoredTopic::load(name.clone(), dir.files(), options, settings, now, &owner);
         let place = format!("topic {name} in {}", dir.path().display());
         let in_place = |error: io::Error| io::Error::new(error.kind(), format!("{place}: {error}"));

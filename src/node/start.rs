@@ -141,7 +141,8 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let hostname = gethostname::gethostname().to_string_lossy().into_owned();
     let ids = message_ids(&data_path, &options).map_err(StartError::Load)?;
     let port = |listener: &Option<Listener>| listener.as_ref().and_then(Listener::port);
-    let (tcp_port, http_port) = (port(&listeners.tcp), port(&listeners.http));
+    let tcp_port = port(&listeners.tcp);
+    let http_port = port(&listeners.http);
     options.live.set_ports(tcp_port.unwrap_or_default(), http_port.unwrap_or_default());
     let membership = gossip::Membership {
         options: &options.gossip,
@@ -302,13 +303,15 @@ fn serve(
     tasks: &mut Tasks<()>,
 ) {
     let options = &node.options;
-    let (session, handles) = (session_options(options, tls, auth), &node.registry.handles);
+    let session = session_options(options, tls, auth);
+    let handles = &node.registry.handles;
     if let Some(listener) = listeners.tcp {
         info!(address = listener.address(), "TCP: listening");
         let port = Port::of_node(&node.registry, Arc::clone(&session));
         tasks.spawn(listener::serve(listener, port, Arc::clone(handles), stopped.clone()));
     }
-    let (gateway, auth) = (Arc::clone(&node.gateway), node.http_auth.clone());
+    let gateway = Arc::clone(&node.gateway);
+    let auth = node.http_auth.clone();
     let outside = Outside { gateway, node: Some(Arc::clone(node)), auth };
     listeners.gateway.serve(outside, session, stopped, tasks);
     if let Some(listener) = listeners.lookup_tcp {
@@ -360,7 +363,8 @@ async fn shut_down(
     copies::hand_over(registry, deadline.end()).await;
     registry.exit();
     let leaving = gossip.leave();
-    let (writing, saving) = (Arc::clone(registry), Arc::clone(registry));
+    let writing = Arc::clone(registry);
+    let saving = Arc::clone(registry);
     let closing = async {
         // Not after the clients: the node may be killed while it waits for them.
         let written = task::blocking(move || writing.write_logs());

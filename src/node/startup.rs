@@ -73,7 +73,8 @@ impl Startup {
 
     /// Describes the progress.
     pub(crate) fn text(&self) -> String {
-        let (done, total) = (self.done.load(Ordering::Relaxed), self.total.load(Ordering::Relaxed));
+        let done = self.done.load(Ordering::Relaxed);
+        let total = self.total.load(Ordering::Relaxed);
         match *self.work.lock() {
             "" => "STARTING".to_owned(),
             work => format!("STARTING: {done} of {total} {work}"),

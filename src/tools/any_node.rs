@@ -119,7 +119,8 @@ impl AnyNode {
 
     /// The HTTP addresses of the nodes that have a topic, and the way to them.
     pub(super) async fn nodes_of(&self, topic: &str) -> Result<(Servers, Vec<String>), String> {
-        let (servers, path) = (self.servers(), format!("/lookup?topic={}", escaped(topic)));
+        let servers = self.servers();
+        let path = format!("/lookup?topic={}", escaped(topic));
         let found = self.ask::<LookupDocument>(&servers, &path).await;
         match &found.map_err(|refused| in_one_line(&refused))?.1.producers[..] {
             [] => Err(format!("no node has topic {topic}")),

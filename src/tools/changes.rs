@@ -69,7 +69,8 @@ fn change(command: &str, deed: Deed, mut consent: Consent, words: &[String]) -> 
     let queue = Queue::named(words)?;
     consent.node.check()?;
     let action = if command == "resume" { "unpause" } else { command };
-    let (kind, query) = (if queue.channel.is_some() { "channel" } else { "topic" }, queue.query());
+    let kind = if queue.channel.is_some() { "channel" } else { "topic" };
+    let query = queue.query();
     let counts = |count| match deed {
         Deed::Keeping(_) => SeekDocument { waiting: count, ..SeekDocument::default() },
         _ => SeekDocument { dropped: count, ..SeekDocument::default() },

@@ -149,7 +149,8 @@ fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Re
         true => start(name, files.clone(), &findings)?,
         false => {
             let dry = |disk: &D| DryDisk(disk.clone());
-            let (log, side) = (dry(&files.log), dry(&files.side));
+            let log = dry(&files.log);
+            let side = dry(&files.side);
             let files = TopicFiles { log, side, journal: dry(&files.journal) };
             start(name, files, &findings)?;
         }

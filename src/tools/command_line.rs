@@ -103,7 +103,9 @@ fn read_own<T: Parser>(command: &Command, args: Vec<String>) -> Result<(T, Vec<S
         terminal::out(&format!("grapevine v{}\n", env!("CARGO_PKG_VERSION")));
         return Err(ExitCode::SUCCESS);
     }
-    let (mut flags, mut words, mut rest) = (Vec::new(), Vec::new(), args);
+    let mut flags = Vec::new();
+    let mut words = Vec::new();
+    let mut rest = args;
     loop {
         let split = Words::split(command, rest).map_err(|error| mistake(&error.0))?;
         if split.is_help {
@@ -399,7 +401,8 @@ mod tests {
 
     #[test]
     fn exit_codes_are_those_of_the_official_tools() {
-        let (usage, failure) = (ExitCode::from(EXIT_USAGE), ExitCode::from(EXIT_FAILURE));
+        let usage = ExitCode::from(EXIT_USAGE);
+        let failure = ExitCode::from(EXIT_FAILURE);
         for line in ["-h", "-version", "--version=T", "-version -nsqd-tcp-address=a:1"] {
             assert_eq!(code(line), Some(ExitCode::SUCCESS), "{line}");
         }

@@ -67,7 +67,8 @@ async fn handle(
     ids: &[String],
 ) -> Result<(), String> {
     let (servers, members) = consent.node.members().await?;
-    let (nodes, query) = (nodes_up(&members), format!("{}&{filter}", queue.query()));
+    let nodes = nodes_up(&members);
+    let query = format!("{}&{filter}", queue.query());
     let mut answers =
         servers.get_all::<LettersDocument>(&nodes, &format!("/dead?{query}"), Patience::Full).await;
     answers.retain(|(_, answer)| match answer {
@@ -132,10 +133,12 @@ async fn make(consent: &Consent, queue: &Queue, id: &str) -> Result<(), String> 
 
 fn text(shown: &[OfNode<LettersDocument>]) -> String {
     let head = ["node", "died", "reason", "attempts", "bytes", "id", "body"];
-    let (mut rows, mut notes) = (vec![head.map(str::to_owned).to_vec()], String::new());
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    let mut notes = String::new();
     for OfNode { node, found } in shown {
         rows.extend(found.letters.iter().map(|it| {
-            let (attempts, bytes) = (it.attempts.to_string(), it.bytes.to_string());
+            let attempts = it.attempts.to_string();
+            let bytes = it.bytes.to_string();
             let body = it.body.chars().take(BODY_CHARS_MAX).collect();
             vec![
                 node.clone(),

@@ -138,8 +138,10 @@ mod tests {
 
     #[test]
     fn each_step_of_a_rotation_is_safe_once_the_one_before_is_done() {
-        let (old, both) = (member(1, &[1]), member(1, &[1, 2]));
-        let (new, last) = (member(2, &[1, 2]), member(2, &[2]));
+        let old = member(1, &[1]);
+        let both = member(1, &[1, 2]);
+        let new = member(2, &[1, 2]);
+        let last = member(2, &[2]);
         let of = |one: &Member, other: &Member| steps(&[one.clone(), other.clone()]);
         assert_eq!(of(&old, &old), [(1, true, false)]);
         assert_eq!(of(&old, &both), [(1, true, false), (2, false, true)]);
@@ -148,7 +150,9 @@ mod tests {
         assert_eq!(of(&new, &new), [(1, true, true), (2, true, false)]);
         assert_eq!(of(&new, &last), [(1, false, true), (2, true, false)]);
         assert_eq!(of(&last, &last), [(2, true, false)]);
-        let (none, first, second) = (member(0, &[0]), member(0, &[0, 1]), member(1, &[0, 1]));
+        let none = member(0, &[0]);
+        let first = member(0, &[0, 1]);
+        let second = member(1, &[0, 1]);
         assert_eq!(of(&none, &first), [(0, true, false), (1, false, true)]);
         assert_eq!(of(&first, &second), [(0, true, false), (1, true, false)]);
         assert_eq!(of(&second, &second), [(0, true, true), (1, true, false)]);

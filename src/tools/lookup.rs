@@ -35,7 +35,8 @@ pub(super) fn main(mut node: AnyNode, words: &[String]) -> Started {
 }
 
 async fn look_up(node: &AnyNode, topic: &str) -> Result<(), String> {
-    let (servers, path) = (node.servers(), format!("/lookup?topic={}", escaped(topic)));
+    let servers = node.servers();
+    let path = format!("/lookup?topic={}", escaped(topic));
     let found = match node.ask(&servers, &path).await {
         Ok((_, found)) => found,
         Err(refused) if refused.iter().any(|it| it.reason == "TOPIC_NOT_FOUND") => {

@@ -119,12 +119,14 @@ async fn forget(
             )
         },
     );
-    let (name, nodes) = (gone.name(), nodes_up(members));
+    let name = gone.name();
+    let nodes = nodes_up(members);
     consent.confirm(
         "",
         &format!("{} will stop waiting for {name}; {cost}", counted(nodes.len(), "node")),
     )?;
-    let (mut changed, mut refused) = (Vec::new(), Vec::new());
+    let mut changed = Vec::new();
+    let mut refused = Vec::new();
     for node in &nodes {
         let path = format!("/replicas/forget?node={}", gone.node);
         match if consent.dry_run { None } else { servers.post(node, &path).await.err() } {
@@ -150,7 +152,8 @@ pub(super) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
     if flags.undo && (flags.wait || flags.exit_when_empty) {
         return Err("-undo goes with neither -wait nor -exit-when-empty".to_owned());
     }
-    let (name, consent) = (one_node(words)?, &mut flags.consent);
+    let name = one_node(words)?;
+    let consent = &mut flags.consent;
     consent.node.check()?;
     Ok(run("drain", async {
         let (servers, members) = consent.node.members().await?;
@@ -180,7 +183,8 @@ pub(super) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
 
 /// Waits until a node is empty, or has stopped if it `exits`.
 async fn emptied(servers: &Servers, node: &str, exits: bool) -> Result<&'static str, String> {
-    let (mut progress, mut has_failed) = (Progress::new(), false);
+    let mut progress = Progress::new();
+    let mut has_failed = false;
     loop {
         match servers.get::<Drain>(node, "/drain").await {
             Ok(Drain { draining: false, .. }) => {

@@ -148,7 +148,8 @@ async fn ask(servers: &Servers, flags: &StatFlags) -> Result<ChannelSums, String
         true => nsqds.clone(),
         false => producers(servers, topic, lookupds).await?,
     };
-    let (name, of) = (escaped(topic), escaped(channel));
+    let name = escaped(topic);
+    let of = escaped(channel);
     let path = format!("/stats?format=json&include_clients=false&topic={name}&channel={of}");
     let mut hosts = Vec::new();
     for (node, stats) in servers.get_all::<StatsDocument>(&nodes, &path, Patience::Full).await {

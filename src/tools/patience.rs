@@ -32,7 +32,8 @@ pub(super) type Replies<T> = Vec<(String, Result<T, Unanswered>)>;
 
 /// Separates the answers from the errors.
 pub(super) fn split<T>(replies: Replies<T>) -> (Vec<(String, T)>, Vec<Unanswered>) {
-    let (mut answers, mut errors) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut errors = Vec::new();
     for (address, reply) in replies {
         match reply {
             Ok(answer) => answers.push((address, answer)),

@@ -124,7 +124,8 @@ impl Consent {
             self.confirm(&plan, &format!("this drops {dropped} {what} permanently"))?;
         }
         let would = if self.dry_run { "would be " } else { "" };
-        let (mut changed, mut refused) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut refused = Vec::new();
         for Step { node, path, preview } in steps {
             let made = match preview {
                 Ok(_) if !self.dry_run => servers.post(node, path).await,

@@ -184,7 +184,8 @@ impl Nodes {
 
     /// Waits for all nodes to have a version after `old`. Returns those that do not get it in time.
     async fn late(&self, old: u64) -> Vec<String> {
-        let (end, mut late) = (Instant::now() + SPREAD.0, self.names.clone());
+        let end = Instant::now() + SPREAD.0;
+        let mut late = self.names.clone();
         loop {
             let answers = self.servers.get_all::<PolicyDocument>(&late, DOCUMENT, Patience::Full);
             let (found, _) = split(answers.await);

@@ -99,7 +99,8 @@ impl Printing {
         subscriptions: Vec<Subscription>,
         stopped: impl Future<Output = ()>,
     ) -> Result<(), ExitCode> {
-        let (mut topics, mut stoppers) = (Tasks::default(), Vec::new());
+        let mut topics = Tasks::default();
+        let mut stoppers = Vec::new();
         for subscription in subscriptions {
             let in_flight_max = subscription.options.max_in_flight;
             let consumer = Consumer::start(subscription).await.map_err(|error| fail(&error))?;
@@ -124,7 +125,8 @@ impl Printing {
         mut consumer: Consumer,
         in_flight_max: usize,
     ) -> Result<(), ExitCode> {
-        let (mut batch, mut result) = (Vec::new(), Ok(()));
+        let mut batch = Vec::new();
+        let mut result = Ok(());
         while consumer.next_batch(&mut batch, BATCH_MAX).await > 0 {
             let left = self.left.unwrap_or(usize::MAX);
             let shown = if self.is_over.load(Relaxed) { 0 } else { left.min(batch.len()) };

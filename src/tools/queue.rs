@@ -79,7 +79,8 @@ impl Queue {
     /// Says that the cluster does not know this queue, and which one may be meant. `None`: the
     /// queue is known, or no node answers.
     pub(super) async fn absence(&self, node: &AnyNode) -> Option<String> {
-        let (servers, topic) = (node.servers(), &self.topic);
+        let servers = node.servers();
+        let topic = &self.topic;
         let channels = match node.ask::<LookupDocument>(&servers, &self.lookup()).await {
             Ok((_, found)) => found.channels,
             Err(refused) if refused.iter().any(|it| it.reason == "TOPIC_NOT_FOUND") => {

@@ -181,7 +181,8 @@ impl Servers {
         query: &str,
         body: Bytes,
     ) -> Result<Published, Vec<Unanswered>> {
-        let (path, mut refused) = (format!("/pub?{query}"), Vec::new());
+        let path = format!("/pub?{query}");
+        let mut refused = Vec::new();
         for node in nodes {
             let error = match self.send(Method::POST, node, &path, body.clone()).await {
                 Ok(answer) => {
@@ -257,7 +258,8 @@ impl Servers {
         patience: Patience,
     ) -> Replies<T> {
         side_by_side(addresses, patience, |address| {
-            let (servers, path) = (self.clone(), path.to_owned());
+            let servers = self.clone();
+            let path = path.to_owned();
             async move { servers.get(&address, &path).await }
         })
         .await

@@ -70,7 +70,9 @@ pub(super) async fn ask(
     }
     let addresses = Vec::from_iter(is_up.keys().cloned());
     let answers = side_by_side(&addresses, patience, |address| {
-        let (servers, selection, stats) = (servers.clone(), selection.clone(), stats.clone());
+        let servers = servers.clone();
+        let selection = selection.clone();
+        let stats = stats.clone();
         let wait = PAGE_WAITS[usize::from(is_up[&address])];
         async move {
             let asking = report(&servers, &address, &selection, &stats);

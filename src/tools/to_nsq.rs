@@ -131,7 +131,9 @@ async fn publish_to_all(
     }
     let mut publishing = Tasks::default();
     for node in nodes {
-        let (node, topic, records) = (node.clone(), topic.clone(), records.to_vec());
+        let node = node.clone();
+        let topic = topic.clone();
+        let records = records.to_vec();
         publishing.spawn(async move { publish(&node, &topic, &records).await });
     }
     publishing.join_all().await.into_iter().collect()
@@ -141,7 +143,8 @@ async fn publish_to_all(
 ///
 /// A node takes all records of a batch or none. If a batch is too large, the next is half as long.
 async fn publish(node: &Producer, topic: &TopicName, records: &[Bytes]) -> Result<(), ClientError> {
-    let (mut left, mut count) = (records, records.len());
+    let mut left = records;
+    let mut count = records.len();
     while !left.is_empty() {
         let (part, after) = left.split_at(count.min(left.len()));
         let published = match part {
@@ -199,7 +202,8 @@ impl Records {
 
     /// The next batch, with at most `count` records.
     fn batch(&mut self, count: usize) -> Vec<Bytes> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < count && bytes < BATCH_BYTES_MAX {
             let Some(record) = self.next() else { break };
             bytes += record.len() + 4;

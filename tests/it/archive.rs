@@ -47,7 +47,8 @@ fn read(folder: &Path) -> BTreeSet<usize> {
     let mut numbers = BTreeSet::new();
     for file in fs::read_dir(folder).expect("the folder is there") {
         let path = file.expect("an entry").path();
-        let (mut text, bytes) = (String::new(), fs::read(&path).expect("a file"));
+        let mut text = String::new();
+        let bytes = fs::read(&path).expect("a file");
         if path.extension().is_some_and(|extension| extension == "gz") {
             MultiGzDecoder::new(&bytes[..]).read_to_string(&mut text).expect("whole members");
         } else {
@@ -66,10 +67,12 @@ fn read(folder: &Path) -> BTreeSet<usize> {
 
 #[track_caller]
 fn archive_and_kill(flags: &[&str]) {
-    let (node, folder) = (Nsqd::start(&[]), TempDir::new().expect("temporary folder"));
+    let node = Nsqd::start(&[]);
+    let folder = TempDir::new().expect("temporary folder");
     node.create_channel("t", "nsq_to_file");
     publish_all(&node);
-    let (out, work) = (folder.path().join("out"), folder.path().join("work"));
+    let out = folder.path().join("out");
+    let work = folder.path().join("work");
     let start = || -> Child {
         let mut command = tool("nsq_to_file", &node, flags);
         command.arg(format!("-output-dir={}", out.display()));

@@ -310,7 +310,8 @@ fn the_auth_file_lets_clients_in_and_a_change_counts_while_they_are_connected() 
     assert_eq!(shown["authed"], true, "{shown}");
     assert_eq!(shown["auth_identity"], "alice-name", "{shown}");
 
-    let (mut publisher, mut bob) = (known(&node, "alice"), known(&node, "bob"));
+    let mut publisher = known(&node, "alice");
+    let mut bob = known(&node, "bob");
     publisher.publish("a", b"x");
     bob.publish("b", b"x");
     let mut stranger = node.client();

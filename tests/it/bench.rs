@@ -21,7 +21,8 @@ fn topics(node: &Nsqd) -> Value {
 
 #[test]
 fn bench_measures_two_servers_and_leaves_no_topic_behind() {
-    let (first, second) = (Nsqd::start(&[]), Nsqd::start(&[]));
+    let first = Nsqd::start(&[]);
+    let second = Nsqd::start(&[]);
     let against = format!("-against={}", second.http());
     let small = "-rounds=1 -duration=100ms -messages=1000 -size=20 -batch=10 -topics=3 \
         -connections=5 -channels=3 -rate=1000";

@@ -24,8 +24,10 @@ fn options(texts: &[&str]) -> Options {
 
 /// A subscription to channel `c` of topic `name`.
 fn subscription(name: &str, options: Options) -> Subscription {
-    let (topic, channel) = (topic(name), ChannelName::new("c").expect("a name"));
-    let (nodes, lookups) = (Vec::new(), Vec::new());
+    let topic = topic(name);
+    let channel = ChannelName::new("c").expect("a name");
+    let nodes = Vec::new();
+    let lookups = Vec::new();
     Subscription { topic, channel, nodes, lookups, options, must_reach_nodes: false }
 }
 
@@ -132,7 +134,8 @@ async fn consumers_that_follow_each_other_lose_and_repeat_nothing() {
         let mut wanted = subscription("t", options);
         wanted.nodes = vec![node.tcp()];
         let mut consumer = Consumer::start(wanted).await.unwrap();
-        let (mut batch, end) = (Vec::new(), taken.len() + 1_500);
+        let mut batch = Vec::new();
+        let end = taken.len() + 1_500;
         while timeout(MESSAGE_MAX, consumer.next_batch(&mut batch, 50)).await.unwrap() > 0 {
             taken.extend(batch.iter().map(|delivery: &Delivery| delivery.body().clone()));
             batch.drain(..).for_each(Delivery::finish);

@@ -27,7 +27,8 @@ fn pause_and_resume_reach_all_nodes() {
     let paused = || {
         Vec::from_iter(cluster.nodes.iter().map(|it| it.channel_stats("t", "c")["paused"] == true))
     };
-    let (node, other) = (&cluster.nodes[0], cluster.nodes[1].http());
+    let node = &cluster.nodes[0];
+    let other = cluster.nodes[1].http();
     assert_says(node, "pause -dry-run t c", 0, &format!("{other}: would be paused: 2 unfinished"));
     assert_eq!(paused(), [false, false]);
     assert_says(node, "pause t c --json", 0, &format!("\"{other}\""));
@@ -40,7 +41,9 @@ fn pause_and_resume_reach_all_nodes() {
 #[test]
 fn a_drained_node_stays_in_sight_and_pub_goes_to_another() {
     let cluster = two_with(b"1");
-    let (node, name, other) = (&cluster.nodes[0], cluster.nodes[0].http(), cluster.nodes[1].http());
+    let node = &cluster.nodes[0];
+    let name = cluster.nodes[0].http();
+    let other = cluster.nodes[1].http();
     assert_says(node, "drain nowhere:1", 1, "there is no member");
     assert_says(node, &format!("drain {name}"), 0, "draining: 1 unfinished");
     assert_says(node, "members", 0, "draining");
@@ -60,8 +63,10 @@ fn a_drained_node_stays_in_sight_and_pub_goes_to_another() {
 
 #[test]
 fn policies_are_set_edited_and_removed_for_all_nodes() {
-    let (cluster, file) = (Cluster::of(2), tempfile::NamedTempFile::new().expect("a file"));
-    let (node, set) = (&cluster.nodes[0], format!("policy set {}", file.path().display()));
+    let cluster = Cluster::of(2);
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let node = &cluster.nodes[0];
+    let set = format!("policy set {}", file.path().display());
     assert_says(node, &set, 1, "it is empty");
     std::fs::write(&file, policy("max_mesages = 5")).expect("written");
     assert_says(node, &set, 1, "line 3");
@@ -248,7 +253,8 @@ fn pages_follow_the_path_of_a_proxy() {
 #[test]
 fn a_renewed_certificate_is_taken_and_a_bad_one_is_not() {
     use std::io::Write as _;
-    let (old, new) = (Certificates::new(), Certificates::new());
+    let old = Certificates::new();
+    let new = Certificates::new();
     let node = old.node(&[]);
     let log = node.log();
     let https = log.lines().find(|line| line.contains("HTTPS: listening")).expect("HTTPS");

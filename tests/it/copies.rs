@@ -60,7 +60,8 @@ pub(crate) fn take_all_of_channel(
 ) -> usize {
     let mut consumers: Vec<RawClient> =
         nodes.iter().map(|node| node.consumer(topic, channel, 100)).collect();
-    let (end, mut again) = (Instant::now() + TAKEOVER_MAX, 0);
+    let end = Instant::now() + TAKEOVER_MAX;
+    let mut again = 0;
     while !missing.is_empty() {
         assert!(Instant::now() < end, "{} are missing, e.g. {:?}", missing.len(), missing.first());
         for consumer in &mut consumers {
@@ -87,7 +88,8 @@ fn every_acknowledged_message_comes_although_its_node_and_the_disk_are_gone() {
     let acknowledged = std::thread::scope(|scope| {
         let publishers: Vec<_> = (0..3)
             .map(|number| {
-                let (address, killed) = (&address, &killed);
+                let address = &address;
+                let killed = &killed;
                 let client = RawClient::v2(address);
                 scope.spawn(move || publish_until_killed(client, &number.to_string(), killed))
             })
@@ -112,12 +114,15 @@ fn kills() -> usize {
 
 /// Publishes at a node until it is killed and its disk removed. Returns what was acknowledged.
 fn kill_under_load(victim: &mut Nsqd, round: usize) -> BTreeSet<String> {
-    let (address, killed) = (victim.tcp(), AtomicBool::new(false));
+    let address = victim.tcp();
+    let killed = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let publishers: Vec<_> = (0..2)
             .map(|number| {
-                let (address, killed) = (&address, &killed);
-                let (client, prefix) = (RawClient::v2(address), format!("{round}-{number}"));
+                let address = &address;
+                let killed = &killed;
+                let client = RawClient::v2(address);
+                let prefix = format!("{round}-{number}");
                 scope.spawn(move || publish_until_killed(client, &prefix, killed))
             })
             .collect();
@@ -138,7 +143,9 @@ fn node_after_node_may_die_with_its_disk_under_load() {
     cluster.nodes.iter().for_each(|node| node.create_channel("backlog", "c"));
     let mut backlog = BTreeSet::new();
     for round in 0..kills() {
-        let (victim, next, last) = (round % 3, (round + 1) % 3, (round + 2) % 3);
+        let victim = round % 3;
+        let next = (round + 1) % 3;
+        let last = (round + 2) % 3;
         // No consumer takes these before the end, so only repairs keep them.
         let bodies: Vec<String> = (0..50).map(|number| format!("{round}-{number}")).collect();
         cluster.nodes[victim].post_ok("/mpub?topic=backlog", bodies.join("\n").as_bytes());

@@ -53,8 +53,10 @@ fn a_draining_node_refuses_publishes_and_is_found_by_consumers_but_not_by_publis
         return;
     }
     let cluster = Cluster::of(2);
-    let (stays, drains) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let (one, both) = (vec![u64::from(stays.tcp_port())], listed(stays));
+    let stays = &cluster.nodes[0];
+    let drains = &cluster.nodes[1];
+    let one = vec![u64::from(stays.tcp_port())];
+    let both = listed(stays);
     drains.create_channel("t", "c");
     drains.client().publish("t", b"before");
     cluster.wait_for_lookup(SPREAD_MAX, "t", &[0, 1], &[1]);

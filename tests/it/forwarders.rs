@@ -78,7 +78,9 @@ fn to_nsq_publishes_all_lines_before_one_that_the_node_refuses() {
 
 #[test]
 fn nsq_to_nsq_passes_messages_by_one_that_is_refused_and_a_node_that_is_down() {
-    let (source, target, mut down) = (Nsqd::start(&[]), small_node("t"), Nsqd::start(&[]));
+    let source = Nsqd::start(&[]);
+    let target = small_node("t");
+    let mut down = Nsqd::start(&[]);
     down.kill();
     source.create_channel("t", "nsq_to_nsq");
     let good: Vec<_> = (10..60).map(|number| number.to_string()).collect();
@@ -137,7 +139,9 @@ fn nsq_to_nsq_leaves_repeats_to_the_id_pointer_of_the_destination() {
 
 #[test]
 fn nsq_to_http_posts_each_message_to_an_address_that_works() {
-    let (source, target, mut down) = (Nsqd::start(&[]), small_node("t"), Nsqd::start(&[]));
+    let source = Nsqd::start(&[]);
+    let target = small_node("t");
+    let mut down = Nsqd::start(&[]);
     down.kill();
     source.create_channel("t", "nsq_to_http");
     let sent: Vec<_> = (10..60).map(|number| number.to_string()).collect();

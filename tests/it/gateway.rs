@@ -169,7 +169,8 @@ fn a_stopping_gateway_waits_for_answers() {
         return;
     }
     let mut cluster = cluster(2, &[]);
-    let (address, mut client) = (gateway(&cluster.nodes[0], "TCP"), consumer(&cluster.nodes[0], 1));
+    let address = gateway(&cluster.nodes[0], "TCP");
+    let mut client = consumer(&cluster.nodes[0], 1);
     cluster.nodes[1].post_ok("/mpub?topic=t", b"a\nb");
     let (id, ..) = client.message();
     cluster.nodes[0].signal(Signal::TERM);
@@ -284,7 +285,8 @@ fn a_receipt_answers_one_delivery_at_any_node() {
     assert_eq!((&old["encoding"], &old["body"]), (&json!("base64"), &json!("/w==")));
     let new = near.post("/message/take?topic=t&channel=c&wait=9s&format=raw", b"");
     assert_eq!(new.header("x-nsq-attempts"), Some("2"));
-    let (old, new) = (old["receipt"].as_str().unwrap(), new.header("x-nsq-receipt").unwrap());
+    let old = old["receipt"].as_str().unwrap();
+    let new = new.header("x-nsq-receipt").unwrap();
     let refused = near.post(&format!("/message/finish?receipt={old}"), b"");
     assert_eq!((refused.status, &refused.json()["message"]), (404, &json!("NOT_IN_FLIGHT")));
     let answer = near.post("/message/touch", format!("{new}\r\nforged\r\n").as_bytes()).json();

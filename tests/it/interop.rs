@@ -224,7 +224,8 @@ fn loses_nothing(mut command: Command, one_dies: bool) {
     });
 
     let end = Instant::now() + RUN_MAX;
-    let (mut published, mut consumed) = (BTreeSet::new(), BTreeSet::new());
+    let mut published = BTreeSet::new();
+    let mut consumed = BTreeSet::new();
     loop {
         let left = end.saturating_duration_since(Instant::now());
         let line = match lines.recv_timeout(left) {

@@ -66,7 +66,8 @@ fn an_nsqlookupd_that_hangs_keeps_no_news_from_another_and_no_publisher_waiting(
     if is_reference() {
         return; // nsqd contacts its nsqlookupds one after the other
     }
-    let (hangs, works) = (FakeLookupd::start(), FakeLookupd::start());
+    let hangs = FakeLookupd::start();
+    let works = FakeLookupd::start();
     hangs.set_manner(Manner::Silent);
     let node = Nsqd::start(&[&hangs.flag(), &works.flag()]);
     works.wait_for(&[]);
@@ -82,7 +83,8 @@ fn an_nsqlookupd_that_hangs_keeps_no_news_from_another_and_no_publisher_waiting(
 
 #[test]
 fn an_nsqlookupd_that_stops_answering_over_http_delays_a_new_topic_so_long_and_no_longer() {
-    let (hangs, works) = (FakeLookupd::start(), FakeLookupd::start());
+    let hangs = FakeLookupd::start();
+    let works = FakeLookupd::start();
     hangs.set_http_answer(None);
     works.set_channels(&["known"]);
     let node = Nsqd::start(&[
@@ -298,7 +300,8 @@ fn what_is_created_and_deleted_again_and_again_is_registered_as_it_is_in_the_end
 
 #[test]
 fn the_nsqlookupds_change_while_the_node_runs() {
-    let (first, second) = (FakeLookupd::start(), FakeLookupd::start());
+    let first = FakeLookupd::start();
+    let second = FakeLookupd::start();
     let node = Nsqd::start(&[&first.flag()]);
     node.create_channel("t", "c");
     first.wait_for(&["t", "t c"]);

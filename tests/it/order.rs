@@ -41,7 +41,8 @@ fn publishers_name_keys_and_ids_over_tcp_and_http() {
     node.post_ok("/mpub?topic=t&key=8", b"c\nc");
     assert_eq!(node.post("/mpub?topic=t&id=x", b"1\n2").status, 400);
     assert_eq!(depth(&node), 5);
-    let (mut consumer, mut other) = (node.consumer("t", "c", 10), node.consumer("t", "c", 0));
+    let mut consumer = node.consumer("t", "c", 10);
+    let mut other = node.consumer("t", "c", 0);
     let [(first, ..), (_, _, second)] = [consumer.message(), consumer.message()];
     assert_eq!(second, lines[2]);
     assert_silent(&mut consumer);
@@ -78,7 +79,8 @@ fn a_blocked_key_is_named_with_what_unblocks_it() {
     consumer.command(&format!("REQ {id} 0"), None);
     let words = format!("t/c: message {id} (2 attempts) blocks 1 more with key \"7\"");
     eventually_ok(WAIT_MAX, "the key is named", || {
-        let (status, log) = (tool(&node, "status").1, node.log());
+        let status = tool(&node, "status").1;
+        let log = node.log();
         let is_logged = log.contains("blocks its key") && log.contains("lack the key");
         if status.starts_with(&words) && is_logged { Ok(()) } else { Err(status) }
     });

@@ -241,7 +241,8 @@ fn a_swarm_comes_to_the_same_digest_whatever_the_threads_and_the_surroundings() 
     let many = [&words[..], &["--jobs", "4"]].concat();
     let first = simulate_with(dir.path(), &one, &[("TZ", "Asia/Kathmandu"), ("LANG", "C")]);
     let second = simulate_with(dir.path(), &many, &[("TZ", "UTC"), ("LC_ALL", "tr_TR.UTF-8")]);
-    let (first, second) = (json(&first), json(&second));
+    let first = json(&first);
+    let second = json(&second);
     assert_eq!(first["digest"], second["digest"]);
     assert_eq!(first["repeated"], 12);
     assert_eq!(first["mismatches"], 0);

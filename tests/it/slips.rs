@@ -22,8 +22,8 @@ fn commands_count_before_they_drop() {
         node.post_ok("/mpub?topic=t", b"1\n2\n3");
     }
     cluster.wait_for_lookup(SPREAD_MAX, "t", &[0], &[0, 1]);
-    let (node, shown) =
-        (&cluster.nodes[0], cluster.nodes[1].get("/channel/peek?topic=t&channel=c").json());
+    let node = &cluster.nodes[0];
+    let shown = cluster.nodes[1].get("/channel/peek?topic=t&channel=c").json();
     let id = shown["messages"][1]["id"].as_str().expect("an id");
     assert_says(node, "seek t c 1a2b3c4d5e6f0001", 1, "MESSAGE_NOT_FOUND");
     assert_says(node, &format!("seek t c {id}"), 0, "0 again, 0 dropped, 3 waiting");
@@ -132,8 +132,8 @@ fn with_copies_a_pause_keeps_messages_for_the_channels_at_its_end() {
 #[test]
 fn with_copies_an_ephemeral_channel_keeps_what_others_have_finished() {
     let node = Nsqd::start(&["-replicas=2"]);
-    let (mut lasting, mut tail) =
-        (node.consumer("t", "c", 1), node.consumer("t", "e#ephemeral", 0));
+    let mut lasting = node.consumer("t", "c", 1);
+    let mut tail = node.consumer("t", "e#ephemeral", 0);
     node.post_ok("/pub?topic=t", b"x");
     lasting.take();
     node.create_channel("t", "ends-the-part");

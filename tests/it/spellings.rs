@@ -20,7 +20,8 @@ fn run(words: &[&str]) -> (Option<i32>, String, String) {
 #[test]
 fn a_created_channel_gets_what_is_published_next_at_any_node() {
     let cluster = Cluster::of(2);
-    let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let first = &cluster.nodes[0];
+    let second = &cluster.nodes[1];
     assert_says(first, "topics", 0, "There are no topics.");
     for channel in ["billing", "email"] {
         assert_says(first, &format!("create orders/{channel}"), 0, ": created orders/");

@@ -20,7 +20,8 @@ fn named_while(node: &Nsqd, kind: &str, words: &[&str], mut meanwhile: impl FnMu
         meanwhile();
         let (code, text) = tool(node, "status");
         let line = text.lines().next().unwrap_or_default().to_owned();
-        let (page, probe) = (node.get("/admin").text(), node.get("/health/cluster"));
+        let page = node.get("/admin").text();
+        let probe = node.get("/health/cluster");
         let is_said = words.iter().all(|word| line.contains(word) && page.contains(word));
         let is_first = probe.status == 503 && probe.json()["troubles"][0]["kind"] == kind;
         if code == Some(1) && is_said && is_first { Ok(line) } else { Err(text + &probe.text()) }
@@ -164,7 +165,8 @@ fn nodes_with_different_profiles_are_one_cluster() {
 
 #[test]
 fn a_wrong_clock_is_named() {
-    let (first, clock) = (Nsqd::start(&[]), Trouble::new("CLOCK_AHEAD=90"));
+    let first = Nsqd::start(&[]);
+    let clock = Trouble::new("CLOCK_AHEAD=90");
     let second = clock.node_with(&[&format!("-gossip-seed-address={}", first.gossip())]);
     clock.begin();
     named(&first, "clock", &[&format!("the clock of {} is 1 min 30 s ahead", second.http())]);

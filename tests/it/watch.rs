@@ -56,8 +56,8 @@ fn nodes_agree_on_the_index_of_an_answer_and_a_watch_ends_when_a_producer_leaves
         indexes.len() == 1
     });
     let known = index(&cluster.nodes[0].http(), "t");
-    let (address, path) =
-        (cluster.nodes[1].lookup_http(), format!("/lookup?topic=t&wait={WAIT}&index={known}"));
+    let address = cluster.nodes[1].lookup_http();
+    let path = format!("/lookup?topic=t&wait={WAIT}&index={known}");
     let watching = thread::spawn(move || get(&address, &path).expect("an answer"));
     assert!(cluster.nodes[2].terminate().success());
     assert_ne!(watching.join().expect("no panic").header("x-nsq-gossip-index"), Some(&*known));

@@ -281,7 +281,8 @@ fn absence(
     reports: &IndirectReports<'_>,
     clock: &Clock,
 ) -> Trouble {
-    let (name, since) = (&one.row.address, reports.since([&one.id].into_iter(), clock));
+    let name = &one.row.address;
+    let since = reports.since([&one.id].into_iter(), clock);
     let may_be_cut = one.silence().is_some_and(|it| !it.is_reached);
     let (kind, what) = match (node.state, may_be_cut) {
         (NodeState::Down, false) => (Kind::Down, format!("is down{since}")),
@@ -309,7 +310,8 @@ fn wrong_clocks(heard: &[&Heard]) -> Vec<Trouble> {
     let middle = all.get(all.len().saturating_sub(1) / 2..=all.len() / 2).unwrap_or_default();
     let usual = middle.iter().copied().min_by_key(|ahead| ahead.unsigned_abs()).unwrap_or(0);
     let wrong = timed.filter(|one| one.ahead.abs_diff(usual) >= CLOCK_OFF_MIN).map(|one| {
-        let (name, by) = (&one.row.address, lasted(one.ahead.abs_diff(usual)));
+        let name = &one.row.address;
+        let by = lasted(one.ahead.abs_diff(usual));
         let side = if one.ahead > usual { "ahead of" } else { "behind" };
         let text = format!("the clock of {name} is {by} {side} the others; set it with NTP");
         Trouble::of_nodes(Kind::Clock, vec![name.clone()], text)

@@ -121,7 +121,8 @@ pub(super) fn judge(heard: &[Heard], clock: &Clock) -> Vec<Trouble> {
         let sum = Queue { topic: topic.clone(), channel: channel.clone(), ..sum };
         nodes.sort_unstable();
         let text = format!("{}: {}", sum.name(), sentence(kind, &sum, &nodes, clock));
-        let (messages, Queue { topic, channel, .. }) = (sum.waiting + sum.dead, sum);
+        let messages = sum.waiting + sum.dead;
+        let Queue { topic, channel, .. } = sum;
         Trouble { topic, channel, messages, ..Trouble::of_nodes(kind, nodes, text) }
     });
     troubles.collect()
@@ -131,7 +132,8 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
     let at = listed(nodes, NODES_MAX);
     let wait =
         format!("{} {}", count(sum.waiting), if sum.waiting == 1 { "waits" } else { "wait" });
-    let (growth, out) = (rate(sum.growth), rate(sum.rate_out));
+    let growth = rate(sum.growth);
+    let out = rate(sum.rate_out);
     match kind {
         Kind::Full => {
             format!(
@@ -147,7 +149,8 @@ fn sentence(kind: Kind, sum: &Queue, nodes: &[String], clock: &Clock) -> String 
         }
         Kind::Blocked => {
             let first = sum.blocking.first().cloned().unwrap_or_default();
-            let (key, attempts) = (first.key_in_words(), counted(first.attempts, "attempt"));
+            let key = first.key_in_words();
+            let attempts = counted(first.attempts, "attempt");
             let others = if sum.blocks_all { ", and other keys are blocked too" } else { "" };
             format!(
                 "message {} ({attempts}) blocks {} more with {key} at {at}{others}; finish it, or \

@@ -202,7 +202,8 @@ impl Report {
                 paused: channel.paused,
                 ..of_topic.clone()
             }));
-            let (waiting, paused) = (topic.depth.unsigned_abs(), topic.paused);
+            let waiting = topic.depth.unsigned_abs();
+            let paused = topic.paused;
             queues.push(Queue { waiting, paused, ..of_topic });
         }
         // The age of a message is unknown, so each one that lacks a consumer counts as late.

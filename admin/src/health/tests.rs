@@ -35,7 +35,8 @@ fn texts(heard: &[Heard]) -> Vec<String> {
 
 /// A channel with 2,471 messages that have waited for a while, and busy consumers.
 fn late() -> Queue {
-    let (topic, channel) = ("t".to_owned(), "c".to_owned());
+    let topic = "t".to_owned();
+    let channel = "c".to_owned();
     Queue { topic, channel, waiting: 2_471, lag: 9, consumers: 1, in_flight: 1, ..Queue::default() }
 }
 

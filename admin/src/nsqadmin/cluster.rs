@@ -86,7 +86,8 @@ fn seconds<S: Serializer>(age: &Option<Duration>, serializer: S) -> Result<S::Ok
 pub fn cluster(views: &[View], at: i64) -> Cluster {
     let newest = newest(views);
     let names = newest.iter().map(|(id, member)| (*id, member.name())).collect();
-    let (members, moves) = (members(views, &newest), moves(views, &names));
+    let members = members(views, &newest);
+    let moves = moves(views, &names);
     Cluster { at, members, disagreements: Vec::new(), moves }
 }
 
@@ -131,7 +132,8 @@ fn members(views: &[View], newest: &BTreeMap<&str, &Member>) -> Vec<MemberRow> {
         }
     };
     let row = |id: &&str| {
-        let (member, view) = (newest[id], by_id.get(id));
+        let member = newest[id];
+        let view = by_id.get(id);
         MemberRow {
             name: member.name(),
             hostname: member.producer.hostname.clone(),
@@ -196,15 +198,16 @@ mod tests {
     fn members_keep_their_places_in_a_cut() {
         use Sight::{Missing, Right};
         let side = |node, a, b| view(node, &[("a", a, 1), ("b", b, 1), ("c", a, 1), ("d", b, 1)]);
-        let (one, two) = (["alive", "down"], ["down", "alive"]);
+        let one = ["alive", "down"];
+        let two = ["down", "alive"];
         let views = [
             side("a", one[0], one[1]),
             side("b", two[0], two[1]),
             side("c", one[0], one[1]),
             side("d", two[0], two[1]),
         ];
-        let (top, bottom) =
-            (vec![Right, Missing, Right, Missing], vec![Missing, Right, Missing, Right]);
+        let top = vec![Right, Missing, Right, Missing];
+        let bottom = vec![Missing, Right, Missing, Right];
         let expected = [("a:1", &top), ("b:1", &bottom), ("c:1", &top), ("d:1", &bottom)];
         let expected = expected.map(|(name, sights)| (name.to_owned(), sights.clone()));
         assert_eq!(found(&views), expected);
@@ -213,7 +216,8 @@ mod tests {
     #[test]
     fn a_member_without_a_key_is_open_unless_only_its_own_machine_reaches_it() {
         let is_open = |gossip_address: &str, accepts_keys: &[u8]| {
-            let (gossip_address, accepts_keys) = (gossip_address.to_owned(), accepts_keys.to_vec());
+            let gossip_address = gossip_address.to_owned();
+            let accepts_keys = accepts_keys.to_vec();
             is_open(&Member { gossip_address, accepts_keys, ..Member::default() })
         };
         assert!(is_open("10.0.0.1:4162", &[0]) && is_open("[fd00::1]:4162", &[0, 1]));

@@ -53,7 +53,8 @@ pub fn disagreements(
         Some(row.into_iter().flat_map(|row| &row.topics).map(String::as_str).collect())
     };
     let compared = behind.into_iter().filter_map(|(member, about)| {
-        let (told, own) = (topics(&member, &about)?, topics(&about, &about)?);
+        let told = topics(&member, &about)?;
+        let own = topics(&about, &about)?;
         let names = |found: BTreeSet<&str>| found.into_iter().map(str::to_owned).collect();
         let unheard: Vec<String> = names(&own - &told);
         let outdated: Vec<String> = names(&told - &own);

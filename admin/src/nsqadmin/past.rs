@@ -64,8 +64,10 @@ impl Past {
     /// The growth of a figure per second over the last seconds; `None` if it is unknown.
     pub fn rate(&self, row: &str, figure: Figure) -> Option<f64> {
         let values = self.series.get(&(row.to_owned(), figure))?;
-        let (newest, last) = (self.looks.back()?, (*values.back()?)?);
-        let (mut since, mut first) = (newest.at, last);
+        let newest = self.looks.back()?;
+        let last = (*values.back()?)?;
+        let mut since = newest.at;
+        let mut first = last;
         for (look, value) in self.looks.iter().zip(values).rev().skip(1) {
             // A node that has restarted counts from 0.
             let is_same = look.answered == newest.answered && value.is_some_and(|was| was <= first);
@@ -73,7 +75,8 @@ impl Past {
             if !is_same || !is_lately {
                 break;
             }
-            (since, first) = (look.at, value.unwrap_or(first));
+            since = look.at;
+            first = value.unwrap_or(first);
         }
         let seconds = newest.at.saturating_sub(since).as_secs_f64();
         (seconds > 0.0).then(|| (last - first) as f64 / seconds)

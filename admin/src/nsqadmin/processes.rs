@@ -30,7 +30,8 @@ impl ClientRow {
     /// Its messages in flight, its RDY, its FINs and its REQs.
     pub fn counts(&self) -> [i64; 4] {
         let stats = &self.stats;
-        let (finished, requeued) = (signed(stats.finish_count), signed(stats.requeue_count));
+        let finished = signed(stats.finish_count);
+        let requeued = signed(stats.requeue_count);
         [stats.in_flight_count, stats.ready_count, finished, requeued]
     }
 }

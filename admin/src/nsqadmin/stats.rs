@@ -120,7 +120,8 @@ pub struct ClientRow {
 
 impl TopicSums {
     fn of(host: &HostStats, stats: &TopicStats, now_ns: i64) -> Self {
-        let (name, latency) = (&stats.topic_name, &stats.e2e_processing_latency);
+        let name = &stats.topic_name;
+        let latency = &stats.e2e_processing_latency;
         let channels = stats.channels.iter().map(|it| ChannelSums::of(host, name, it, now_ns));
         Self {
             node: host.node.clone(),
@@ -150,7 +151,8 @@ impl TopicSums {
 
 impl ChannelSums {
     fn of(host: &HostStats, topic: &str, stats: &ChannelStats, now_ns: i64) -> Self {
-        let (name, latency) = (&stats.channel_name, &stats.e2e_processing_latency);
+        let name = &stats.channel_name;
+        let latency = &stats.e2e_processing_latency;
         let clients = stats.clients.iter().flatten();
         Self {
             node: host.node.clone(),
@@ -262,7 +264,9 @@ pub fn counter(hosts: &[HostStats]) -> BTreeMap<String, Counted> {
     for host in hosts {
         for topic in &host.topics {
             for channel in &topic.channels {
-                let (topic, name, node) = (&topic.topic_name, &channel.channel_name, &host.node);
+                let topic = &topic.topic_name;
+                let name = &channel.channel_name;
+                let node = &host.node;
                 let entry = Counted {
                     node: node.clone(),
                     topic_name: topic.clone(),

@@ -27,7 +27,8 @@ pub(super) fn blocking(frame: &Frame, queue: Option<&Queue>) -> Markup {
             counted(it.behind, "message")
         );
         let fields = &[("action", "make"), ("id", &it.id)];
-        let (label, yes) = ("Make it a dead letter", "Move it");
+        let label = "Make it a dead letter";
+        let yes = "Move it";
         html! { tr data-row=(it.id) {
             th scope="row" { a href=(format!("{to}/messages?id={}", escaped(&it.id))) { (it.id) } }
             td { @if it.key.is_empty() { "not in the body" } @else { (it.key) } }

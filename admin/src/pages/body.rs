@@ -37,8 +37,11 @@ pub(super) fn body(
 fn laid_out(text: &str) -> Option<String> {
     let is_nested = text.trim_start().starts_with(['{', '[']);
     serde_json::from_str::<serde::de::IgnoredAny>(text).ok().filter(|_| is_nested)?;
-    let (mut out, mut depth) = (String::new(), 0_usize);
-    let (mut is_text, mut is_escaped, mut last) = (false, false, ' ');
+    let mut out = String::new();
+    let mut depth = 0_usize;
+    let mut is_text = false;
+    let mut is_escaped = false;
+    let mut last = ' ';
     for next in text.chars() {
         if is_text {
             is_text = is_escaped || next != '"';
@@ -46,7 +49,8 @@ fn laid_out(text: &str) -> Option<String> {
         } else if next.is_whitespace() {
             continue;
         } else {
-            let (has_opened, closes) = (matches!(last, '{' | '['), matches!(next, '}' | ']'));
+            let has_opened = matches!(last, '{' | '[');
+            let closes = matches!(next, '}' | ']');
             depth = depth + usize::from(has_opened) - usize::from(closes);
             if has_opened != closes || last == ',' {
                 out.push('\n');
@@ -54,7 +58,8 @@ fn laid_out(text: &str) -> Option<String> {
             } else if last == ':' {
                 out.push(' ');
             }
-            (is_text, last) = (next == '"', next);
+            is_text = next == '"';
+            last = next;
         }
         out.push(next);
     }

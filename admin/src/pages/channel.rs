@@ -109,7 +109,8 @@ fn found(frame: &Frame, sums: &ChannelSums, queue: Option<&Queue>, wanted: &Want
 }
 
 fn actions(frame: &Frame, sums: &ChannelSums, dead: u64) -> Markup {
-    let (topic, name) = (&sums.topic_name, &sums.channel_name);
+    let topic = &sums.topic_name;
+    let name = &sums.channel_name;
     let to = &frame.link(&["topics", topic, name]);
     let emptied = format!(
         "Drops {} waiting, {} in flight and {} deferred. Other channels keep their messages.",

@@ -122,8 +122,10 @@ fn picture(members: &[MemberRow]) -> Markup {
     let margin = if len <= NUMBERED_MAX { 24 } else { 0 };
     let longest = members.iter().map(|member| member.name.chars().count()).max().unwrap_or(0);
     let left = if margin > 0 { 2 * margin + longest.min(NAME_CHARS_MAX) * CHAR_PX } else { 0 };
-    let (width, height) = (cell * len + left, cell * len + margin);
-    let (x, at) = (|index: usize| left + index * cell, |index: usize| margin + index * cell);
+    let width = cell * len + left;
+    let height = cell * len + margin;
+    let x = |index: usize| left + index * cell;
+    let at = |index: usize| margin + index * cell;
     let class = |sight: Sight| match sight {
         Sight::Right => "right",
         Sight::Behind => "behind",

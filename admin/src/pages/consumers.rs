@@ -162,7 +162,8 @@ mod tests {
         let evil = "<script>alert(1)</script>";
         let mut client =
             ClientRow { authed: true, auth_identity: evil.into(), ..client(evil, 1, 0) };
-        (client.stats.hostname, client.stats.user_agent) = (evil.into(), evil.into());
+        client.stats.hostname = evil.into();
+        client.stats.user_agent = evil.into();
         client.stats.tls = true;
         let page = show(&[client]);
         assert!(!page.contains("<script>") && page.contains("as &lt;script&gt;alert"), "{page}");

@@ -93,7 +93,8 @@ impl Question<'_> {
 
 /// The usual [`Question`]: its action has no parameters, and `label` is one verb.
 pub(super) fn confirm(to: &str, action: &str, label: &str, of: &str, consequence: &str) -> Markup {
-    let (fields, yes) = (&[("action", action)], &format!("{label} it"));
+    let fields = &[("action", action)];
+    let yes = &format!("{label} it");
     Question { to, fields, label, of, consequence, yes }.ask()
 }
 

@@ -118,7 +118,8 @@ impl Wanted {
 
     /// Links to the other pages of a list of `len` rows; empty if one page has them all.
     pub(super) fn pager(&self, len: usize) -> Markup {
-        let (page, pages) = (self.page.max(1), len.div_ceil(ROWS_MAX));
+        let page = self.page.max(1);
+        let pages = len.div_ceil(ROWS_MAX);
         let first = (page - 1).saturating_mul(ROWS_MAX).saturating_add(1);
         let last = len.min(first.saturating_add(ROWS_MAX - 1));
         let link = |page| self.link(page, &self.sort);
@@ -213,7 +214,8 @@ mod tests {
 
     #[test]
     fn a_search_of_two_words_keeps_the_order_of_a_column() {
-        let (rows, columns) = (Vec::from_iter(0..5_000), [text("Row"), number("In flight")]);
+        let rows = Vec::from_iter(0..5_000);
+        let columns = [text("Row"), number("In flight")];
         let draw = |row: &i64| html! { "[" (row) "]" };
         let list = wanted("q=499+ROW&sort=in_flight").list(("row", &columns), &rows, draw);
         let list = list.into_string();

@@ -76,7 +76,8 @@ pub(super) fn nodes(frame: &Frame, health: &Health, lookups: usize, wanted: &Wan
 }
 
 fn row(frame: &Frame, node: &NodeHealth, lookups: usize) -> Markup {
-    let (row, producer) = (&node.row, &node.row.producer);
+    let row = &node.row;
+    let producer = &node.row.producer;
     let [unfinished, others @ ..] = facts(node);
     let known = row.remote_addresses.len();
     // Lookups name no topics for such a node, though it has some.

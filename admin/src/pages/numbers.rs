@@ -136,7 +136,8 @@ pub(super) fn cells(frame: &Frame, row: &str, figures: &[Figure], of: &impl Figu
 
 /// A cell with `value`, and below it the curve and the rate of its figure.
 pub(super) fn past_cell(frame: &Frame, row: &str, figure: Figure, value: &str) -> Markup {
-    let (rate, curve) = (shown_rate(frame, row, figure), curve(frame, row, figure, false));
+    let rate = shown_rate(frame, row, figure);
+    let curve = curve(frame, row, figure, false);
     html! { td class="n" {
         (value)
         @if rate.is_some() || !curve.0.is_empty() {
@@ -196,7 +197,8 @@ mod tests {
 
     #[test]
     fn a_figure_that_moves_has_a_rate_and_a_curve_and_one_at_rest_neither() {
-        let (mut past, figures) = (Past::default(), [Figure::Messages, Figure::Waiting]);
+        let mut past = Past::default();
+        let figures = [Figure::Messages, Figure::Waiting];
         let at =
             |messages| StatsTotals { message_count: messages, depth: 3, ..StatsTotals::default() };
         for second in 0..5 {

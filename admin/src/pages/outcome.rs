@@ -81,7 +81,8 @@ mod tests {
     #[test]
     fn who_did_it_and_who_did_not_is_named() {
         let failed = [("b:1".to_owned(), "no answer within 5s".to_owned())];
-        let (done, fields) = (["a:1".to_owned()], [("action".to_owned(), "pause".to_owned())]);
+        let done = ["a:1".to_owned()];
+        let fields = [("action".to_owned(), "pause".to_owned())];
         let page =
             outcome(&Frame::default(), "Pause t", (&done, &failed), "/topics/t", Some(&fields));
         assert!(page.contains("Not done by 1 server") && page.contains("no answer within 5s"));

@@ -66,7 +66,8 @@ pub fn policies(
 }
 
 fn editor(frame: &Frame, newest: &PolicyDocument, draft: Option<Draft<'_>>) -> Markup {
-    let (to, version) = (&frame.link(&["policies"]), &newest.version.to_string());
+    let to = &frame.link(&["policies"]);
+    let version = &newest.version.to_string();
     let fields = &[("action", "policy"), ("version", version)];
     html! {
         @if let Some(draft) = draft { p class="notice bad" role="alert" { (draft.why) } }

@@ -122,7 +122,8 @@ fn found(
 
 fn channel_table(frame: &Frame, sums: &TopicSums, wanted: &Wanted) -> Markup {
     let row = |channel: &ChannelSums| {
-        let (topic, name) = (&sums.topic_name, &channel.channel_name);
+        let topic = &sums.topic_name;
+        let name = &channel.channel_name;
         let tags = html! { (paused(channel.paused)) (frame.tag_of(topic, Some(name))) };
         html! { tr data-row=(name) {
             (row_head(frame, &["topics", topic, name], tags))
@@ -275,7 +276,8 @@ mod tests {
 
     #[test]
     fn only_who_may_change_sees_the_buttons() {
-        let (changing, looking) = (page(true), page(false));
+        let changing = page(true);
+        let looking = page(false);
         for action in ["pause", "empty", "delete", "create", "publish", "tombstone"] {
             let field = format!("name=\"action\" value=\"{action}\"");
             assert!(changing.contains(&field), "{action}");

@@ -51,7 +51,8 @@ impl AddressWatch {
             return;
         };
         self.is_choosing = true;
-        let (shared, events) = (Arc::clone(shared), events.clone());
+        let shared = Arc::clone(shared);
+        let events = events.clone();
         task::spawn(async move {
             let members = Handle { shared: Arc::clone(&shared) }.members().into_iter().skip(1);
             let members = members.take(MEMBERS_TRIED).map(|member| member.address).collect();

@@ -225,7 +225,8 @@ impl Driver {
         self.accepted += 1;
         let (sender, frames) = mpsc::unbounded_channel();
         self.streams.insert(conn, sender);
-        let (events, shared) = (self.events.clone(), Arc::clone(&self.shared));
+        let events = self.events.clone();
+        let shared = Arc::clone(&self.shared);
         task::spawn(async move {
             if let Some(stream) = shared.sides.keep(stream).await {
                 sockets::ready(&stream);
@@ -270,7 +271,8 @@ impl Driver {
     }
 
     fn resolve(&self, seed: usize) {
-        let (events, name) = (self.events.clone(), self.shared.seeds.get(seed).cloned());
+        let events = self.events.clone();
+        let name = self.shared.seeds.get(seed).cloned();
         task::spawn(async move {
             let name = name.unwrap_or_default();
             let lookup = tokio::time::timeout(RESOLVE_MAX, sockets::resolve(&name));
@@ -296,7 +298,8 @@ impl Driver {
     }
 
     fn persist(&self, epoch: u64) {
-        let (events, state) = (self.events.clone(), self.state.clone());
+        let events = self.events.clone();
+        let state = self.state.clone();
         task::spawn(async move {
             loop {
                 let state = state.clone();

@@ -88,7 +88,10 @@ impl Handle {
         };
         let cluster = shared.cluster.lock();
         let membership = cluster.membership();
-        let (mut alive, mut suspect, mut down, mut left) = (0, 0, 0, 0);
+        let mut alive = 0;
+        let mut suspect = 0;
+        let mut down = 0;
+        let mut left = 0;
         let dead = membership.down();
         let me = membership.me();
         let is_own_past = |id: &Identity| id.node == me.node && *id != me;

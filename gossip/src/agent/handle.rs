@@ -190,7 +190,8 @@ impl Handle {
     /// included.
     pub fn members(&self) -> Vec<Member> {
         let cluster = self.shared.cluster.lock();
-        let (membership, catalogue) = (cluster.membership(), cluster.catalogue());
+        let membership = cluster.membership();
+        let catalogue = cluster.catalogue();
         let down = membership.down();
         let members = membership.states().into_iter().filter_map(|member| {
             let identity = member.identity;

@@ -168,7 +168,8 @@ impl Handle {
         };
         let sealed = sealed.map(|sealed| Arc::new(Mutex::new(sealed)));
         let envelopes = Envelopes { seal: keys.seal, me, sealed };
-        let (mut takes, mut gives) = (Takes(envelopes.clone(), 0), Gives(envelopes, 0));
+        let mut takes = Takes(envelopes.clone(), 0);
+        let mut gives = Gives(envelopes, 0);
         // The first frame of each end proves that it has the key.
         write(stream, &gives.seal(&COPIES)).await?;
         if takes.open(&read(stream).await?)? != COPIES {

@@ -48,7 +48,8 @@ impl Replica {
 
     /// Marks the owner as active in `epoch`.
     pub const fn activate(&mut self, epoch: u64) {
-        (self.standing, self.since) = (Standing::Active, epoch);
+        self.standing = Standing::Active;
+        self.since = epoch;
     }
 
     /// When the owner went down; `None` if it is not down.
@@ -61,7 +62,8 @@ impl Replica {
 
     /// Marks the owner as down.
     pub(super) const fn detach(&mut self, now: Moment) {
-        (self.standing, self.since) = (Standing::Detached, now.0);
+        self.standing = Standing::Detached;
+        self.since = now.0;
     }
 
     /// Epoch and version to tell other nodes. `None` if the owner is not active.
@@ -147,7 +149,8 @@ mod tests {
             catalogue.set_digest_key(7);
             let mut vers = BTreeMap::new();
             for (at, (what, node, epoch)) in (1..).zip(steps) {
-                let (owner, now) = (NodeId(node), Moment(at));
+                let owner = NodeId(node);
+                let now = Moment(at);
                 let key = Key::new(ProducerId::NSQD, "t", "");
                 match what {
                     0 => catalogue.member_up(owner, epoch),
@@ -156,7 +159,8 @@ mod tests {
                     3 => {
                         let ver = vers.entry((node, epoch)).or_insert(0);
                         let op = Op { ver: *ver + 1, key, value: Some(Value::REGISTERED) };
-                        let (from, to) = (*ver, *ver + 1);
+                        let from = *ver;
+                        let to = *ver + 1;
                         let delta = Delta { epoch, from, to, floor: 0, ops: vec![op] };
                         catalogue.apply_delta(owner, &delta);
                         *ver += 1;

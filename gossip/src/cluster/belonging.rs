@@ -44,7 +44,8 @@ impl Belonging {
 impl Cluster {
     /// Sets the id that the last run stored, and whether there are topics on disk.
     pub fn restore(&mut self, id: ClusterId, has_topics: bool) {
-        (self.belonging.id, self.belonging.has_topics) = (id, has_topics);
+        self.belonging.id = id;
+        self.belonging.has_topics = has_topics;
     }
 
     /// The id of the cluster, or [`ClusterId::NONE`].

@@ -31,7 +31,8 @@ impl Cluster {
         bucket_count: usize,
         asks: &[u16],
     ) {
-        let (mut newer, mut asks_for) = (Vec::new(), Vec::new());
+        let mut newer = Vec::new();
+        let mut asks_for = Vec::new();
         for head in heads {
             let mine = self.head_of(head.owner);
             if mine < (head.epoch, head.ver) {
@@ -132,9 +133,11 @@ impl Cluster {
     fn heads_told(&mut self, differing: &[u16], count: usize) -> Vec<Message> {
         let bucket_count = u16::try_from(count).unwrap_or(0);
         let mut messages = Vec::new();
-        let (mut told, mut asks) = (Vec::new(), Vec::new());
+        let mut told = Vec::new();
+        let mut asks = Vec::new();
         let mut close = |told: &mut Vec<Head>, asks: &mut Vec<u16>| {
-            let (heads, asks) = (std::mem::take(told), std::mem::take(asks));
+            let heads = std::mem::take(told);
+            let asks = std::mem::take(asks);
             messages.push(Message::Heads { heads, bucket_count, asks });
             messages.len() == HEADS_DATAGRAMS_MAX
         };
@@ -269,7 +272,8 @@ impl Cluster {
         let retry_at = now + self.boot.timings.pull_retry;
         if let Some(pull) = self.pulls.get_mut(&owner) {
             if (pull.epoch, pull.wanted) < (epoch, wanted) {
-                (pull.epoch, pull.wanted) = (epoch, wanted);
+                pull.epoch = epoch;
+                pull.wanted = wanted;
             }
             if pull.by_stream || !by_stream {
                 return false;
@@ -318,7 +322,8 @@ impl Cluster {
     /// Continues a pull after a stream, if a newer version has become known since.
     pub(super) fn pull_the_rest(&mut self, now: Moment, peer: NodeId, owner: NodeId) {
         if let Some(PullInFlight { epoch, wanted, by_stream: true, .. }) = self.pulls.get(&owner) {
-            let (epoch, wanted) = (*epoch, *wanted);
+            let epoch = *epoch;
+            let wanted = *wanted;
             self.pulls.remove(&owner);
             self.pull(now, peer, owner, epoch, wanted);
         }
@@ -416,7 +421,8 @@ mod tests {
         let differing: Vec<u16> = (0..count).collect();
         let messages = cluster.heads_told(&differing, usize::from(count));
         assert!(messages.len() <= HEADS_DATAGRAMS_MAX);
-        let (mut owners, mut asked) = (BTreeSet::new(), BTreeSet::new());
+        let mut owners = BTreeSet::new();
+        let mut asked = BTreeSet::new();
         for message in &messages {
             assert!(message.is_bounded());
             let Message::Heads { heads, asks, .. } = message else { panic!("{message:?}") };

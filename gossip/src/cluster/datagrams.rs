@@ -232,7 +232,8 @@ impl Cluster {
             if (epoch, ver) >= (pull.epoch, pull.wanted) {
                 self.pulls.remove(&owner);
             } else if !pull.by_stream {
-                let (epoch, wanted) = (pull.epoch, pull.wanted);
+                let epoch = pull.epoch;
+                let wanted = pull.wanted;
                 self.pulls.remove(&owner);
                 self.pull(now, peer, owner, epoch, wanted);
             }
@@ -283,7 +284,8 @@ impl Cluster {
             let is_added =
                 delta.is_some_and(|delta| batch.add(Part::Delta(OwnedDelta { owner, delta })));
             if !is_added {
-                let (epoch, ver) = (node_state.epoch, node_state.ver);
+                let epoch = node_state.epoch;
+                let ver = node_state.ver;
                 batch.add(Part::Head(Head { owner, epoch, ver, by_stream: true }));
             }
         }
@@ -393,7 +395,8 @@ impl Cluster {
         Some(part.filter(|part| part.size() <= deltas_bytes_max()).unwrap_or_else(|| {
             sometimes!("rumour_by_head");
             let by_stream = node_state.ops_since(from, DATAGRAM_OPS_MAX + 1) > DATAGRAM_OPS_MAX;
-            let (epoch, ver) = (node_state.epoch, node_state.ver);
+            let epoch = node_state.epoch;
+            let ver = node_state.ver;
             Part::Head(Head { owner, epoch, ver, by_stream })
         }))
     }
@@ -430,7 +433,8 @@ impl Cluster {
     /// Sends the encoding of a [`Datagram`].
     pub(super) fn send_body(&mut self, to: SocketAddr, body: &[u8]) {
         if !self.is_stopped {
-            let (sender, seals) = (self.next_sender(), self.seals());
+            let sender = self.next_sender();
+            let seals = self.seals();
             let bytes = match &mut self.sealer {
                 Some(sealer) if seals => sealer.seal(self.seal.mark(), sender, to, body),
                 Some(_) | None => self.seal.seal(sender, body),

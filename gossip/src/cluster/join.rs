@@ -147,8 +147,10 @@ impl Cluster {
         self.join.named.clear();
         self.join.seeds_at.clear();
         self.join.is_calling = false;
-        (self.join.had_candidates, self.join.had_strangers) = (false, false);
-        (self.join.has_nameless, self.join.has_closed) = (false, false);
+        self.join.had_candidates = false;
+        self.join.had_strangers = false;
+        self.join.has_nameless = false;
+        self.join.has_closed = false;
         self.join.begun.get_or_insert(now);
         self.join.resolving = self.boot.seeds;
         self.join.next_call = Some(now + RESOLVE_PATIENCE);
@@ -507,7 +509,8 @@ mod tests {
     /// Runs for 5 s in which seeds have these addresses and nothing listens anywhere. Returns
     /// whether the node was synced, and how often it called.
     fn run(cluster: &mut Cluster, from_s: u64, seeds: &[&[&str]]) -> (bool, usize) {
-        let (mut is_synced, mut calls) = (false, 0);
+        let mut is_synced = false;
+        let mut calls = 0;
         for ms in (from_s * 1000..(from_s + 5) * 1000).step_by(50) {
             let now = ClusterTime { at: Moment(ms * 1_000_000), wall_ns: 0 };
             cluster.handle(now, Input::Wake);

@@ -198,7 +198,8 @@ impl Cluster {
         }
         self.membership.tick(at);
         let before = self.catalogue.own().ver;
-        let (producers, catalogue) = (&mut self.producers, &mut self.catalogue);
+        let producers = &mut self.producers;
+        let catalogue = &mut self.catalogue;
         Registrar { producers, catalogue, now }.hide_silent();
         self.catalogue.collect(at, self.boot.seed);
         self.own_changed(before, at);

@@ -151,7 +151,8 @@ impl Seeds {
 impl Cluster {
     /// Where `addr` leads, as far as this node knows.
     pub(super) fn lead(&self, addr: SocketAddr) -> Lead {
-        let (active, seeds) = (self.membership.active(), &self.join.seeds);
+        let active = self.membership.active();
+        let seeds = &self.join.seeds;
         if addr == self.boot.addr || active.values().any(|id| id.addr == addr) {
             return Lead::Settled;
         }

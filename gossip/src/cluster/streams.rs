@@ -361,7 +361,9 @@ impl Cluster {
     ) -> bool {
         let me = self.membership.me();
         let Some(conn) = self.streams.conns.get_mut(&id) else { return false };
-        let (role, addr, is_seed_call) = (conn.role, conn.addr, conn.is_seed_call());
+        let role = conn.role;
+        let addr = conn.addr;
+        let is_seed_call = conn.is_seed_call();
         if let Role::Probe { identity: probed, .. } = role {
             conn.hello = Some((identity, purpose));
             return self.take_probe_hello(now, probed, identity);
@@ -427,8 +429,10 @@ impl Cluster {
             return self.turn_away(id, caller);
         }
         conn.turns += 1;
-        let (theirs, asks) = (std::mem::take(&mut conn.theirs), std::mem::take(&mut conn.asks));
-        let (told, is_join) = (conn.told.clone(), conn.is_join());
+        let theirs = std::mem::take(&mut conn.theirs);
+        let asks = std::mem::take(&mut conn.asks);
+        let told = conn.told.clone();
+        let is_join = conn.is_join();
         let called = (!conn.is_acceptor()).then_some(conn.addr);
         let purpose = conn.hello.map_or(Purpose::Pull, |(_, purpose)| purpose);
         match (called, purpose, conn.turns) {
@@ -512,7 +516,8 @@ impl Cluster {
         let others = self.catalogue.replicas().map(|(owner, replica)| (owner, &replica.node_state));
         let mut heads = Vec::with_capacity(1 + others.len());
         for (owner, node_state) in std::iter::once((self.boot.node, own)).chain(others) {
-            let (epoch, ver) = (node_state.epoch, node_state.ver);
+            let epoch = node_state.epoch;
+            let ver = node_state.ver;
             if ver > 0 {
                 heads.push(Head { owner, epoch, ver, by_stream: true });
             }

@@ -60,7 +60,8 @@ impl Stalls {
 impl Cluster {
     /// What is wrong between this node and its members.
     pub fn path_troubles(&self, now: Moment) -> Vec<PathTrouble> {
-        let (active, paths) = (self.membership.active(), self.membership.paths());
+        let active = self.membership.active();
+        let paths = self.membership.paths();
         let member = |node: NodeId| active.get(&node).copied();
         let mut troubles = Vec::new();
         if paths.surely_lacks_udp() && !active.is_empty() {

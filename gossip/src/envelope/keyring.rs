@@ -157,7 +157,8 @@ impl Cipher {
         sealed: &[u8],
     ) -> Result<Vec<u8>, OpenError> {
         let (body, &tag) = sealed.split_last_chunk::<TAG_BYTES>().ok_or(OpenError::Truncated)?;
-        let (mut body, nonce) = (body.to_vec(), nonce(number).into());
+        let mut body = body.to_vec();
+        let nonce = nonce(number).into();
         self.0
             .decrypt_inout_detached(&nonce, open, InOutBuf::from(&mut body[..]), &tag.into())
             .map_err(|_| OpenError::Forged)?;

@@ -177,7 +177,8 @@ impl Sealer {
 /// simulator reads the traffic of its nodes with this.
 pub fn reveal(ring: &Keyring, to: SocketAddr, bytes: &[u8]) -> Option<Vec<u8>> {
     let (header, sealed) = bytes.split_first_chunk::<HEADER_BYTES>()?;
-    let (secret, sender) = (ring.secret(header[1])?, sealed_sender(header));
+    let secret = ring.secret(header[1])?;
+    let sender = sealed_sender(header);
     let body = cipher_of(secret, sender).open(sender.counter, &covered(header, to), sealed).ok()?;
     let mut revealed = [&header[..], &body].concat();
     revealed[1] = KEY_NONE;
@@ -273,7 +274,8 @@ mod tests {
             steps in proptest::collection::vec((any::<bool>(), 0..3000_u64), 1..400),
         ) {
             let mut window = Window::new(start);
-            let (mut highest, mut seen) = (start, BTreeSet::from([start]));
+            let mut highest = start;
+            let mut seen = BTreeSet::from([start]);
             for (is_ahead, step) in steps {
                 let counter = if is_ahead {
                     highest.saturating_add(step / 10)

@@ -130,7 +130,8 @@ impl Membership {
         message: Message<Identity>,
         members: &[Member<Identity>],
     ) {
-        let (src, src_incarnation) = (self.me(), self.effects.incarnation);
+        let src = self.me();
+        let src_incarnation = self.effects.incarnation;
         let packet = encode(&Header { src, src_incarnation, dst, message }, members);
         self.effects.sends.push((dst.addr, packet));
     }
@@ -157,7 +158,8 @@ pub(super) fn curb(
     kept: usize,
     (to, bytes_max): (SocketAddr, usize),
 ) -> u64 {
-    let (mut at, mut curbed) = (0, 0);
+    let mut at = 0;
+    let mut curbed = 0;
     packets.retain_mut(|(addr, packet)| {
         at += 1;
         if at <= kept || *addr != to || packet.len() <= bytes_max {

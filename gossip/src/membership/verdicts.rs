@@ -156,7 +156,9 @@ impl Membership {
             return self.paths.unanswered(probe.member.node, self.effects.now);
         }
         self.note_stream_only(probe.member);
-        let (src, dst, message) = (probe.member, self.me(), Message::Ack(probe.number));
+        let src = probe.member;
+        let dst = self.me();
+        let message = Message::Ack(probe.number);
         let ack = super::packets::encode(&Header { src, src_incarnation: 0, dst, message }, &[]);
         log_refusal("answer by stream", self.foca.handle_data(&ack, &mut self.effects));
     }
@@ -177,7 +179,8 @@ impl Membership {
     pub(crate) fn sample(&mut self) {
         let now = self.effects.now;
         if now.since(self.sampling.began) >= self.timings.suspicion {
-            (self.sampling.began, self.sampling.taken) = (now, 0);
+            self.sampling.began = now;
+            self.sampling.taken = 0;
         }
         let mut wanted = SAMPLE;
         while wanted > 0 && self.sampling.taken < self.active.len() {
@@ -224,7 +227,8 @@ impl Membership {
     }
 
     fn ping(&mut self, check: &Check, step: Step) {
-        let (target, probe_number) = (check.identity(), check.number());
+        let target = check.identity();
+        let probe_number = check.number();
         // A suspect may not have heard the broadcast. Its answer to this ping refutes it.
         let suspicion = [Member::new(target, check.incarnation(), State::Suspect)];
         let news = if check.is_suspect() { &suspicion[..] } else { &[] };

@@ -34,7 +34,8 @@ impl Entries {
     /// Writes `key`, and returns its old entry.
     pub(super) fn put(&mut self, key: Key, entry: Entry) -> Option<Entry> {
         self.weigh(&key, &entry, true);
-        let (key_size, topics) = (key::key_size(&key), usize::from(key.is_topic()));
+        let key_size = key::key_size(&key);
+        let topics = usize::from(key.is_topic());
         let old = self.keys.put(key, entry);
         if let Some(old) = &old {
             self.bytes -= key_size + key::value_size(old.value.as_ref());
@@ -61,11 +62,14 @@ impl Entries {
 
     /// Updates the totals after `entry` was added or removed.
     fn weigh(&mut self, key: &Key, entry: &Entry, comes: bool) {
-        let (bytes, topics) = (key::size(key, entry.value.as_ref()), usize::from(key.is_topic()));
+        let bytes = key::size(key, entry.value.as_ref());
+        let topics = usize::from(key.is_topic());
         if comes {
-            (self.bytes, self.topics) = (self.bytes + bytes, self.topics + topics);
+            self.bytes = self.bytes + bytes;
+            self.topics = self.topics + topics;
         } else {
-            (self.bytes, self.topics) = (self.bytes - bytes, self.topics - topics);
+            self.bytes = self.bytes - bytes;
+            self.topics = self.topics - topics;
         }
     }
 }

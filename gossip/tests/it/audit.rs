@@ -47,7 +47,8 @@ fn every_write_is_told_even_if_the_next_one_undoes_it() {
 
 #[test]
 fn equal_node_states_have_equal_hashes_whatever_the_way_to_them() {
-    let (mut owner, mut other) = (audited(OWNER), audited(OTHER));
+    let mut owner = audited(OWNER);
+    let mut other = audited(OTHER);
     let now = Moment::default();
     for topic in ["a", "b", "c"] {
         owner.write(key(topic), Some(Value::REGISTERED), now);

@@ -83,7 +83,8 @@ fn count(cluster: &Cluster, name: &str) -> u64 {
 
 /// A registration with long names.
 fn op(ver: u64) -> Op {
-    let (topic, channel) = (format!("{ver:064}"), format!("{ver:064}"));
+    let topic = format!("{ver:064}");
+    let channel = format!("{ver:064}");
     let key = Key::new(ProducerId::NSQD, &topic, &channel);
     Op { ver, key, value: Some(Value::REGISTERED) }
 }
@@ -144,7 +145,8 @@ type Tell = fn(&mut Membership, Moment);
 
 fn ways() -> [(&'static str, Tell); 4] {
     fn packet(membership: &mut Membership, now: Moment, message: Swim<Identity>, news: &[State]) {
-        let (src, me) = (identity(PEER, 7), membership.me());
+        let src = identity(PEER, 7);
+        let me = membership.me();
         let mut bytes = Vec::new();
         let header = Header { src, src_incarnation: 0, dst: me, message };
         SwimCodec.encode_header(&header, &mut bytes).unwrap();

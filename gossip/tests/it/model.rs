@@ -172,7 +172,8 @@ impl Model {
         }
         let (epoch, shown) = &mut self.shown[at];
         if *epoch != replica.epoch {
-            (*epoch, *shown) = (replica.epoch, BTreeMap::new());
+            *epoch = replica.epoch;
+            *shown = BTreeMap::new();
         }
         for (key, entry) in replica.entries() {
             let before = shown.insert(key.clone(), entry.ver).unwrap_or(0);

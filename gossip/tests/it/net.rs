@@ -102,7 +102,10 @@ impl Net {
         let at = boot.addr;
         let boot = Boot { seeds: seeds.len(), ..boot };
         let cluster = Cluster::new(boot, self.time());
-        let (seeds, events, persisted, peers) = (seeds.to_vec(), vec![], vec![], vec![]);
+        let seeds = seeds.to_vec();
+        let events = vec![];
+        let persisted = vec![];
+        let peers = vec![];
         self.nodes.push(Node {
             cluster,
             addr: at,

@@ -138,7 +138,8 @@ fn a_stranger_gets_back_no_more_bytes_than_it_sent() {
 
 #[test]
 fn a_stranger_cannot_have_others_called() {
-    let (stranger, victim) = (identity(2, 9, 2), identity(3, 9, 3));
+    let stranger = identity(2, 9, 2);
+    let victim = identity(3, 9, 3);
     for request in [
         Swim::PingReq { target: victim, probe_number: 1 },
         Swim::IndirectPing { origin: victim, probe_number: 1 },
@@ -179,7 +180,8 @@ fn an_epoch_far_beyond_the_known_one_is_not_believed() {
 
 #[test]
 fn a_clock_that_is_far_off_does_not_make_an_epoch_that_nobody_believes() {
-    let (today, far) = (1_800_000_000_000, 1 << 50);
+    let today = 1_800_000_000_000;
+    let far = 1 << 50;
     assert_eq!(next_epoch(Some(today), far, 0), today + 1);
     assert_eq!(next_epoch(None, today, 0), today);
     for kept in [1, today, far] {
@@ -220,12 +222,14 @@ fn members_beyond_the_maximum_are_not_taken_up() {
 
 #[test]
 fn the_latest_goodbyes_are_remembered() {
-    let (now, mut membership) = (Moment(SECOND), membership());
+    let now = Moment(SECOND);
+    let mut membership = membership();
     // Later nodes have lower ids.
     for number in 0..=MEMBERS_MAX as u64 {
         assert!(membership.mark_left(now, NodeId(100_000 - number), 9 + number));
     }
-    let (latest, first) = (NodeId(100_000 - MEMBERS_MAX as u64), NodeId(100_000));
+    let latest = NodeId(100_000 - MEMBERS_MAX as u64);
+    let first = NodeId(100_000);
     assert!(!membership.mark_left(now, latest, 9 + MEMBERS_MAX as u64), "still known");
     assert!(membership.mark_left(now, first, 9), "forgotten");
 }
@@ -234,7 +238,8 @@ fn the_latest_goodbyes_are_remembered() {
 fn who_has_left_does_not_come_back_by_late_news_of_a_renewed_identity() {
     let now = Moment(SECOND);
     let mut membership = membership();
-    let (left, teller) = (identity(2, 9, 2), identity(3, 9, 3));
+    let left = identity(2, 9, 2);
+    let teller = identity(3, 9, 3);
     membership.apply(now, &[alive(left), alive(teller)], false);
     assert!(membership.mark_left(now, left.node, left.epoch));
     let renewed = Identity { renew: 1, ..left };

@@ -159,7 +159,8 @@ fn an_earlier_start_of_a_sender_is_not_heard_again() {
 fn keys_are_rotated_without_a_refusal() {
     // Accept the new key on all nodes, use it on all nodes, remove the old key.
     let steps: [&[u8]; 4] = [&[1], &[1, 2], &[2, 1], &[2]];
-    let (mut one, mut other) = (sealer(steps[0]), sealer(steps[0]));
+    let mut one = sealer(steps[0]);
+    let mut other = sealer(steps[0]);
     let mut counter = 0;
     for step in steps {
         for at_other in [false, true] {
@@ -342,7 +343,8 @@ fn a_live_cluster_changes_its_key_and_no_member_goes_down() {
 #[test]
 fn a_node_that_restarts_is_heard_again() {
     let mut net = Net::default();
-    let (other, old) = (start(&mut net, 1, &[1]), start(&mut net, 2, &[1]));
+    let other = start(&mut net, 1, &[1]);
+    let old = start(&mut net, 2, &[1]);
     net.run(Duration::from_secs(5));
     net.kill(old);
     let again = net.start(2, 6, addr(2), &[addr(1)]);

@@ -96,7 +96,8 @@ fn the_bytes_of_frames_do_not_change_by_accident() {
 
 /// Each kind of packet of the failure detector, with one member in it.
 fn packets() -> Vec<Vec<u8>> {
-    let (src, target) = (identity(), Identity { renew: 0, ..identity() });
+    let src = identity();
+    let target = Identity { renew: 0, ..identity() };
     let dst = Identity { addr: SocketAddr::from(([0xfd00, 0, 0, 0, 0, 0, 0, 1], 4162)), ..src };
     let number = 3;
     let messages = [
@@ -144,7 +145,8 @@ fn body(swim: &[u8], message: Option<Message>) -> Vec<u8> {
 #[test]
 fn a_datagram_is_a_packet_of_the_failure_detector_and_a_message() {
     let sender = Sender { node: NodeId(7), epoch: 300, counter: 1 };
-    let (ping, digest) = (&packets()[0], messages().swap_remove(3));
+    let ping = &packets()[0];
+    let digest = messages().swap_remove(3);
     let described = |body: &[u8]| describe(&Seal::none("test").seal(sender, body));
     for (swim, message, start, end, what) in [
         (&ping[..], None, format!("{:02x}", ping.len()), "00".to_owned(), "ping"),
@@ -172,7 +174,8 @@ fn a_digest_beside_a_probe_counts_if_its_sender_was_a_member_before() {
         SwimCodec.encode_header(&header, &mut ping).unwrap();
         let body = body(&ping, Some(messages().swap_remove(3)));
         cluster.handle(now, Input::Datagram { from, bytes: &sealed(&body) });
-        let (mut acks, mut calls) = (0, 0);
+        let mut acks = 0;
+        let mut calls = 0;
         while let Some(output) = cluster.poll() {
             match output {
                 Output::Datagram { bytes, .. } => acks += usize::from(describe(&bytes) == "ack"),
@@ -393,7 +396,8 @@ proptest! {
         which in 0_usize..8, at in 0_usize..400, byte in any::<u8>(),
     ) {
         let mut cluster = cluster();
-        let (now, conn) = (ClusterTime::default(), ConnId(ConnId::ACCEPTED));
+        let now = ClusterTime::default();
+        let conn = ConnId(ConnId::ACCEPTED);
         cluster.handle(now, Input::Accepted(conn, ([10, 0, 0, 9], 9).into()));
         for (index, frame) in frames().iter().enumerate() {
             let mut body = encode(frame);

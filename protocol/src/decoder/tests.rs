@@ -12,7 +12,9 @@ const ID: &str = "0123456789abcdef";
 
 /// Decodes the bytes of one connection. Returns each command as text, then the state at the end.
 fn run(pieces: &[&[u8]], gate: Gate, limits: &Limits) -> Vec<String> {
-    let (mut decoder, mut input, mut seen) = (Decoder::new(), BytesMut::new(), Vec::new());
+    let mut decoder = Decoder::new();
+    let mut input = BytesMut::new();
+    let mut seen = Vec::new();
     for piece in pieces {
         input.extend_from_slice(piece);
         loop {
@@ -345,7 +347,8 @@ fn the_longest_line_is_processed_and_a_longer_one_is_cut_off() {
 fn what_has_been_checked_of_an_mpub_is_not_looked_at_again() {
     let mut input = BytesMut::new();
     request::publish_many(&mut input, "t", &[[b'x'; 10]; 100]);
-    let (half, end) = (input.len() / 2, input.len());
+    let half = input.len() / 2;
+    let end = input.len();
     let mut decoder = Decoder::new();
     for _ in 0..2 {
         decoder.decode(&input[..half], INIT, &Limits::default()).expect("valid so far");
@@ -393,7 +396,8 @@ proptest! {
         let stream = &whole[..=keep.index(whole.len())];
         let want = run(&[stream], SUBSCRIBED, &Limits::default());
         cuts.sort_by_key(|cut| cut.index(stream.len()));
-        let (mut pieces, mut from) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut from = 0;
         for cut in cuts {
             let to = cut.index(stream.len());
             pieces.push(&stream[from..to]);

@@ -317,8 +317,10 @@ mod tests {
         plan.link.reorder = 0.5;
         plan.link.reorder_by = Duration::from_secs(60);
         let mut network = Network::new(&plan);
-        let (mut later, mut sooner) = (0, 0);
-        let (at_once, late) = (50_000_000, 10_000_000_000);
+        let mut later = 0;
+        let mut sooner = 0;
+        let at_once = 50_000_000;
+        let late = 10_000_000_000;
         for _ in 0..1000 {
             let Fate::Arrives { after, again: Some(again), .. } = network.carry(0, 1, 100, 0)
             else {

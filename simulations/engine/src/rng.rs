@@ -88,7 +88,8 @@ impl Draw {
     pub fn pick(self, field: u64, count: usize) -> usize {
         // Lamping and Veach, "A Fast, Minimal Memory, Consistent Hash Algorithm", 2014.
         let mut key = self.word(field);
-        let (mut chosen, mut next) = (0, 0);
+        let mut chosen = 0;
+        let mut next = 0;
         while next < count {
             chosen = next;
             key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);

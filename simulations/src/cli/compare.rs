@@ -49,7 +49,8 @@ impl Parting {
             execute(plan, Some(&mut keep));
             near
         };
-        let (left, right) = (again(left.0), again(right.0));
+        let left = again(left.0);
+        let right = again(right.0);
         let at = left.iter().zip(&right).take_while(|(left, right)| left == right).count();
         Some(Self { checkpoint, left, right, at })
     }
@@ -120,8 +121,10 @@ mod tests {
     fn the_first_event_that_differs_is_found() {
         let left = failing_plan();
         let right = Plan { seed: 7, ..failing_plan() };
-        let (a, b) = (execute(&left, None), execute(&right, None));
-        let (a, b) = (a.track(), b.track());
+        let a = execute(&left, None);
+        let b = execute(&right, None);
+        let a = a.track();
+        let b = b.track();
         let parting = Parting::find((&left, &a), (&right, &b), &execute).expect("they differ");
         assert_eq!((parting.checkpoint, parting.event()), (1, Some(2_000)));
         let text = parting.text(("A", &left), ("B", &right));
@@ -135,7 +138,8 @@ mod tests {
         let a = execute(&plan, None);
         let mut b = a.clone();
         b.checkpoints[1] ^= 8;
-        let (a, b) = (a.track(), b.track());
+        let a = a.track();
+        let b = b.track();
         let parting = Parting::find((&plan, &a), (&plan, &b), &execute).expect("they differ");
         assert_eq!(parting.event(), None);
         assert!(parting.text(("A", &plan), ("B", &plan)).contains("not in the plan"));

@@ -58,7 +58,8 @@ impl Side {
 }
 
 pub(super) fn run(left: &Path, right: &Path, answer: &mut Answer) -> Ending {
-    let (left, right) = (Side::read(left)?, Side::read(right)?);
+    let left = Side::read(left)?;
+    let right = Side::read(right)?;
     let verdict = verdict(&left, &right);
     let text = comparison(&left, &right);
     let sides = [&left, &right];
@@ -94,7 +95,8 @@ fn verdict(left: &Side, right: &Side) -> Verdict {
 
 /// Text about the first difference; `None` if the runs are equal.
 fn comparison(left: &Side, right: &Side) -> Option<String> {
-    let (a, b) = (left.case.track(), right.case.track());
+    let a = left.case.track();
+    let b = right.case.track();
     let parting = Parting::find((&left.case.plan, &a), (&right.case.plan, &b), &execute)?;
     Some(parting.text((&left.name, &left.case.plan), (&right.name, &right.case.plan)))
 }

@@ -18,7 +18,8 @@ pub(super) fn list(name: Option<&str>, answer: &mut Answer) -> Ending {
             .ok_or_else(|| format!("there is no built-in scenario {name:?}; see simulate list"))?;
         return answer.document(builtin.text, &json!({ "name": name, "text": builtin.text }));
     }
-    let (mut table, mut all) = (table(), Vec::new());
+    let mut table = table();
+    let mut all = Vec::new();
     for builtin in builtin::list() {
         let description = builtin::find(builtin.name).map(|it| it.description).unwrap_or_default();
         table.add_row([builtin.name, &description]);
@@ -30,7 +31,8 @@ pub(super) fn list(name: Option<&str>, answer: &mut Answer) -> Ending {
 }
 
 pub(super) fn explain(word: Option<&str>, answer: &mut Answer) -> Ending {
-    let (all, mut table) = (Vec::from_iter(rules::explained()), table());
+    let all = Vec::from_iter(rules::explained());
+    let mut table = table();
     let Some(word) = word else {
         table.add_rows(all.iter().map(|rule| [rule.id, rule.name, &rule.meaning]));
         return answer.document(&format!("{table}\n"), &json!({ "rules": all }));

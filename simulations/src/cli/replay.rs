@@ -72,7 +72,8 @@ fn refuse_outside(args: &ReplayArgs, plan: &Plan) -> Result<(), String> {
     if let Some(Stop::Time(at)) = args.stop_at
         && at > plan.end
     {
-        let (at, end) = (text::time(at), text::time(plan.end));
+        let at = text::time(at);
+        let end = text::time(plan.end);
         return Err(format!("--break t={at} is after the end of the run, {end}"));
     }
     Ok(())
@@ -120,7 +121,8 @@ fn compare(case: &Case, outcome: &Outcome, answer: &mut Answer) -> Verdict {
 /// Shows where the replay differs from its case. A case has no events, so the plan is executed
 /// twice more. The difference may not occur again.
 fn parting(case: &Case, outcome: &Outcome) -> String {
-    let (before, now) = (case.track(), outcome.track());
+    let before = case.track();
+    let now = outcome.track();
     let found = Parting::find((&case.plan, &before), (&case.plan, &now), &execute);
     let names = (("first rerun", &case.plan), ("second rerun", &case.plan));
     found.map(|parting| parting.text(names.0, names.1)).unwrap_or_default()

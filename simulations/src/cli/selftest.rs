@@ -105,7 +105,8 @@ fn golden(source: &Source) -> Result<Check, String> {
 /// Runs the same swarm in another process, with other memory addresses and threads. The digest must
 /// be the same.
 fn other_process(seeds: u64, swarm: &Swarm, env: &[(&str, &str)]) -> Result<Check, String> {
-    let (range, cases) = (format!("0..{seeds}"), std::env::temp_dir().display().to_string());
+    let range = format!("0..{seeds}");
+    let cases = std::env::temp_dir().display().to_string();
     let words = ["swarm", SCENARIO, "--json", "--keep-going", "--no-shrink", "--jobs", "3"];
     let words = [&words[..], &["--seeds", &range, "--cases", &cases]].concat();
     let output = in_another_process(&words, env)?;

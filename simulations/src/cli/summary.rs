@@ -49,7 +49,9 @@ pub(super) fn row(name: &str, figures: impl IntoIterator<Item = impl ToString>) 
 
 /// The table of one run.
 pub(super) fn of_run(plan: &Plan, outcome: &Outcome) -> Table {
-    let (stats, promises, mut table) = (&outcome.stats, expect::promises(plan, outcome), table());
+    let stats = &outcome.stats;
+    let promises = expect::promises(plan, outcome);
+    let mut table = table();
     table.set_header(["", "measured", "expected"]);
     let mut add = |what: &str, measured: &str, promised: &str| {
         table.add_row(row(what, [measured, promised]));

@@ -45,12 +45,14 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
     let compared: Vec<_> =
         baseline.iter().flat_map(|before| baseline::compare(&before.figures, &figures)).collect();
     let report = swarm.failures.first().and_then(|failure| {
-        let (plan, outcome) = (&failure.plan, &failure.outcome);
+        let plan = &failure.plan;
+        let outcome = &failure.outcome;
         Report::make(&sources[failure.item.scenario], plan, outcome, &args.failures, answer)
     });
     if let Some(path) = &args.write_baseline {
         let done = swarm.population.runs / sources.len() as u64;
-        let (seeds, commit) = ((order.seeds.start, order.seeds.start + done), COMMIT.to_owned());
+        let seeds = (order.seeds.start, order.seeds.start + done);
+        let commit = COMMIT.to_owned();
         answer.written(Baseline { scenarios, seeds, commit, figures }.write(path));
     }
     let missed = never_reached(&swarm, &sources);
@@ -80,8 +82,8 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
 }
 
 fn beside_baseline(compared: &[Comparison]) -> String {
-    let (kept, most) =
-        (compared.iter().filter(|it| it.is_kept).count(), baseline::WORSE_MAX * 100.0);
+    let kept = compared.iter().filter(|it| it.is_kept).count();
+    let most = baseline::WORSE_MAX * 100.0;
     match compared.len() {
         0 => String::new(),
         all => format!(
@@ -96,7 +98,8 @@ fn opened(path: &Path, words: &[String]) -> Result<Baseline, String> {
     if baseline.scenarios == words {
         return Ok(baseline);
     }
-    let (path, theirs) = (path.display(), baseline.scenarios.join(" "));
+    let path = path.display();
+    let theirs = baseline.scenarios.join(" ");
     Err(format!("{path} is of {theirs}, this swarm of {}", words.join(" ")))
 }
 
@@ -192,7 +195,8 @@ fn sentence(swarm: &Swarm, verdict: Verdict, missed: &[String]) -> String {
 fn failures(swarm: &Swarm, sources: &[Source], answer: &mut Answer) {
     let mut all = Vec::new();
     for failure in &swarm.failures {
-        let (source, seed) = (&sources[failure.item.scenario], format!("{:#x}", failure.item.seed));
+        let source = &sources[failure.item.scenario];
+        let seed = format!("{:#x}", failure.item.seed);
         let violation = &failure.outcome.violation;
         if let Some(violation) = violation.as_ref().filter(|_| !all.is_empty()) {
             let repro = format!("simulate replay --seed {seed} {}", source.words());
@@ -205,12 +209,14 @@ fn failures(swarm: &Swarm, sources: &[Source], answer: &mut Answer) {
 
 /// Prints the first event in which a repeated run differs.
 fn show(run: &Run, second: &Outcome, source: &Source, answer: &mut Answer) {
-    let (plan, first) = (&run.plan, &run.outcome);
+    let plan = &run.plan;
+    let first = &run.outcome;
     answer.say(&format!(
         "DIFFERS {} seed {:#x}: hash {:016x} and {:016x}\n",
         source.name, run.item.seed, first.hash, second.hash
     ));
-    let (first, second) = (first.track(), second.track());
+    let first = first.track();
+    let second = second.track();
     match Parting::find((plan, &first), (plan, &second), &execute) {
         Some(parting) => answer.say(&parting.text(("first run", plan), ("second run", plan))),
         None => answer.say("The events are equal, but the metrics differ.\n"),

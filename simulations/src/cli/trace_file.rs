@@ -95,7 +95,8 @@ pub(super) fn read(path: &Path) -> Result<Head, String> {
 
 /// The hash in the last line.
 fn last_hash(mut reader: impl io::BufRead) -> Option<String> {
-    let (mut line, mut last) = (Vec::new(), Vec::new());
+    let mut line = Vec::new();
+    let mut last = Vec::new();
     while reader.read_until(b'\n', &mut line).ok()? > 0 {
         std::mem::swap(&mut line, &mut last);
         line.clear();

@@ -84,7 +84,8 @@ pub(super) fn cause(
 
 /// The same for a cause with several faults.
 fn repeated(recording: &Recording, plan: &Plan, outcome: &Outcome, cause: &Cause) -> String {
-    let (first, lasted) = (&plan.faults[cause.faults[0]], time(cause.to - cause.from));
+    let first = &plan.faults[cause.faults[0]];
+    let lasted = time(cause.to - cause.from);
     let times = words::number(cause.faults.len());
     let end = recording.healed.unwrap_or(cause.to);
     let ending = ending(recording, plan, outcome, end, "it ended");

@@ -272,7 +272,8 @@ fn coded(sights: &[(u64, Sight)], codes: &BTreeMap<u64, i64>) -> Vec<i64> {
 
 /// By fault: its `row`, `times` and `names`.
 fn rows(recording: &Recording, plan: &Plan) -> BTreeMap<usize, (usize, usize, bool)> {
-    let (mut ends, mut rows) = (Vec::new(), BTreeMap::new());
+    let mut ends = Vec::new();
+    let mut rows = BTreeMap::new();
     for cause in story::causes(recording, plan) {
         let row = ends.iter().position(|end| *end <= cause.from).unwrap_or(ends.len());
         ends.resize(ends.len().max(row + 1), 0);
@@ -290,9 +291,10 @@ fn rows(recording: &Recording, plan: &Plan) -> BTreeMap<usize, (usize, usize, bo
 fn bands(recording: &Recording, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> {
     let mut bands = Vec::new();
     for (index, (row, times, names)) in rows(recording, plan) {
-        let (timed, (from, to)) =
-            (&plan.faults[index], recording.span(plan, index).unwrap_or_default());
-        let (mut gaps, mut blocked) = (Vec::new(), Vec::new());
+        let timed = &plan.faults[index];
+        let (from, to) = recording.span(plan, index).unwrap_or_default();
+        let mut gaps = Vec::new();
+        let mut blocked = Vec::new();
         if let Fault::Partition(partition) = &timed.fault {
             let cuts = Cuts::of(partition, plan.nodes);
             let blocks = |from, to| cuts.contains(from, to);
@@ -423,7 +425,8 @@ fn bundles(traffic: &Traffic) -> Bundles {
         let line = |rows: &[Vec<u32>]| {
             runs((0..slices).map(|slice| rows.get(slice).map_or(0, |row| row[pair])))
         };
-        let (arrived, lost) = (line(&traffic.arrived), line(&traffic.lost));
+        let arrived = line(&traffic.arrived);
+        let lost = line(&traffic.lost);
         let is_empty = |line: &[u32]| line.len() <= 2 && line.first().is_none_or(|it| *it == 0);
         if pair / width != pair % width && !(is_empty(&arrived) && is_empty(&lost)) {
             pairs.push((pair / width, pair % width, arrived, lost));

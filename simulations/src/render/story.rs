@@ -356,7 +356,8 @@ fn verdicts(
         if since < begun || since == verdict.t {
             continue;
         }
-        let (about, after) = (verdict.about, time(verdict.t - since));
+        let about = verdict.about;
+        let after = time(verdict.t - since);
         let (class, text) = if verdict.there {
             ("agree", format!("All nodes list node {about} again, after {after}."))
         } else {

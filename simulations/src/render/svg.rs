@@ -107,7 +107,8 @@ impl Time {
 
     /// A bar between two times.
     fn bar(&self, class: &str, (from, to): (f64, f64), y: f64, height: f64) -> Markup {
-        let (x, width) = (self.x(from), (self.x(to) - self.x(from)).max(1.0));
+        let x = self.x(from);
+        let width = (self.x(to) - self.x(from)).max(1.0);
         html! {
             rect class=(class) x=(format!("{x:.1}")) y=(format!("{y:.1}"))
                 width=(format!("{width:.1}")) height=(format!("{height:.1}")) {}

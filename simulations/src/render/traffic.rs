@@ -162,7 +162,8 @@ impl Traffic {
         self.kept.sort_by_key(|message| (message.sent, message.id));
         if self.is_windowed {
             for edge in std::mem::take(&mut self.edges) {
-                let (from, to) = (edge.saturating_sub(WINDOW_NS), (edge + WINDOW_NS).min(t));
+                let from = edge.saturating_sub(WINDOW_NS);
+                let to = (edge + WINDOW_NS).min(t);
                 match self.windows.last_mut() {
                     Some((_, last)) if *last >= from => *last = to.max(*last),
                     _ => self.windows.push((from, to)),
@@ -224,14 +225,16 @@ impl Traffic {
 
     fn bundle(&mut self, message: &Message) {
         let end = |node: u32| self.ends.get(node as usize).copied().unwrap_or(0) as usize;
-        let (from, to) = (end(message.from), end(message.to));
+        let from = end(message.from);
+        let to = end(message.to);
         while (message.sent / self.slice) as usize >= SLICES_MAX {
             for rows in [&mut self.arrived, &mut self.lost] {
                 halve(rows, |one, two| one.iter_mut().zip(two).for_each(|(sum, it)| *sum += it));
             }
             self.slice *= 2;
         }
-        let (slice, pairs) = ((message.sent / self.slice) as usize, self.width * self.width);
+        let slice = (message.sent / self.slice) as usize;
+        let pairs = self.width * self.width;
         let rows =
             if matches!(message.fate, Fate::Lost(_)) { &mut self.lost } else { &mut self.arrived };
         if rows.len() <= slice {

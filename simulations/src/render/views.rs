@@ -162,7 +162,8 @@ impl Views {
             for about in 0..self.nodes {
                 self.believe(node, about, about == node && is_there);
             }
-            let (at, to) = (node as u32, u8::from(to == "up"));
+            let at = node as u32;
+            let to = u8::from(to == "up");
             self.keep(Change { t, node: at, about: at, to });
         }
         self.open[node] = true;
@@ -187,7 +188,8 @@ impl Views {
 
     fn believe(&mut self, node: usize, about: usize, is: bool) {
         if std::mem::replace(&mut self.believes[node * self.nodes + about], is) != is {
-            let (print, key) = (self.prints[node], key_of(about));
+            let print = self.prints[node];
+            let key = key_of(about);
             self.prints[node] = if is { print.wrapping_add(key) } else { print.wrapping_sub(key) };
         }
     }

@@ -144,13 +144,15 @@ pub(super) fn partition(partition: &Partition, count: usize, can: &str) -> Strin
 }
 
 fn two_sides(one: &[usize], other: &[usize], cannot: &str) -> String {
-    let (first, second) = (nodes(one), nodes(other));
+    let first = nodes(one);
+    let second = nodes(other);
     if first.contains("more") || second.contains("more") {
         return if one.len() == other.len() {
             format!("two halves of {} nodes {cannot} reach each other", number(one.len()))
         } else {
             let (few, rest) = if one.len() < other.len() { (one, other) } else { (other, one) };
-            let (few, rest) = (number(few.len()), number(rest.len()));
+            let few = number(few.len());
+            let rest = number(rest.len());
             format!("{few} nodes {cannot} reach the other {rest}")
         };
     }
@@ -161,10 +163,12 @@ fn two_sides(one: &[usize], other: &[usize], cannot: &str) -> String {
         if nodes.len() == 1 {
             return the_nodes(nodes);
         }
-        let (count, list) = (number(nodes.len()), list.replace(" and ", ", "));
+        let count = number(nodes.len());
+        let list = list.replace(" and ", ", ");
         format!("{before}{count}{after} ({list})")
     };
-    let (one, other) = (side(one, &first, "", " nodes"), side(other, &second, "the other ", ""));
+    let one = side(one, &first, "", " nodes");
+    let other = side(other, &second, "the other ", "");
     format!("{one} {cannot} reach {other}")
 }
 

@@ -226,7 +226,8 @@ impl Order {
 impl Cell {
     fn of(line: &Line, nodes: usize, population: &Population, node_days: f64) -> Self {
         let figure = Figure::parse(line.figure).expect("a test measures each line");
-        let (mut value, mut count) = (figure.of(population), node_days);
+        let mut value = figure.of(population);
+        let mut count = node_days;
         let mut spread = None;
         if line.unit != Unit::PerNodeDay {
             let quantiles = population.of(figure.measure);

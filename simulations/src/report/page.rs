@@ -178,7 +178,8 @@ fn chart(sweep: &Sweep, is_time: bool) -> Markup {
         sweep.y.iter().enumerate().filter(|(_, figure)| figure.is_time() == is_time).collect();
     let values = lines.iter().flat_map(|(at, _)| sweep.points.iter().map(|p| p.figures[*at]));
     let top = values.flatten().fold(0.0_f64, f64::max).max(1e-9) * 1.05;
-    let ((width, height), (left, below)) = (CHART, CHART_FREE);
+    let (width, height) = CHART;
+    let (left, below) = CHART_FREE;
     let numbers: Option<Vec<f64>> = sweep.points.iter().map(|point| point.number).collect();
     let places = numbers.unwrap_or_else(|| (0..sweep.points.len()).map(|at| at as f64).collect());
     let low = places.iter().copied().fold(f64::INFINITY, f64::min);

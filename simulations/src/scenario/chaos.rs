@@ -113,9 +113,12 @@ struct ChaosRng<'a> {
 
 /// Draws the faults and parameters of `[chaos]`.
 pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
-    let (dice, mut drawing) = (ground.node_set.dice, Drawing::default());
-    let (mut everywhere, mut names) = (ground.link.clone(), Vec::new());
-    let (intensity, said) = (table.get("intensity"), table.get("classes"));
+    let dice = ground.node_set.dice;
+    let mut drawing = Drawing::default();
+    let mut everywhere = ground.link.clone();
+    let mut names = Vec::new();
+    let intensity = table.get("intensity");
+    let said = table.get("classes");
     intensity.must_be_share()?;
     let (least, most) = intensity.bounds().unwrap_or((0.1, 1.0));
     let classes = said.value().and_then(|all| all.clone().try_into().ok());
@@ -415,7 +418,8 @@ impl ChaosRng<'_> {
         match self.index(5, "shape") {
             0 => {
                 let bridge = self.node();
-                let (count, ids) = ((nodes - 1).div_ceil(2), [self.class as u64]);
+                let count = (nodes - 1).div_ceil(2);
+                let ids = [self.class as u64];
                 self.node_set.bridge(bridge, count, &Self::place("side"), &ids)
             }
             1 => Partition::Ring { reach: 1 + self.index(nodes.div_ceil(4), "reach") },

@@ -69,7 +69,8 @@ impl Dice {
 
     /// A number on a logarithmic scale: from 1 to 2 as often as from 10 to 20.
     pub(crate) fn log(self, low: f64, high: f64, place: &str, ids: &[u64]) -> f64 {
-        let (low, high) = (low.max(1e-9), high.max(1e-9));
+        let low = low.max(1e-9);
+        let high = high.max(1e-9);
         let share = self.share(place, ids);
         rounded(libm::exp(libm::log(low) + (libm::log(high) - libm::log(low)) * share))
     }
@@ -220,7 +221,8 @@ impl<T: Scalar> Drawn<T> {
         let read =
             |part: &str| T::from_text(part).ok_or_else(|| format!("\"{part}\" is not {}", T::WHAT));
         let Some((low, high)) = text.split_once("..") else { return read(text).map(Self::Is) };
-        let (low, high) = (read(low)?, read(high)?);
+        let low = read(low)?;
+        let high = read(high)?;
         if high < low {
             return Err(format!("\"{text}\" ends before it begins"));
         }
@@ -266,8 +268,8 @@ mod tests {
         let nodes = open::<u64>("3..9").unwrap();
         let all = Vec::from_iter((0..500).map(|seed| nodes.draw(dice(seed), "cluster.nodes", &[])));
         assert_eq!((all.iter().min(), all.iter().max()), (Some(&3), Some(&9)));
-        let (rest, loss) =
-            (open::<Duration>(vec!["5s", "15s"]).unwrap(), open("0.0..0.2").unwrap());
+        let rest = open::<Duration>(vec!["5s", "15s"]).unwrap();
+        let loss = open("0.0..0.2").unwrap();
         for seed in 0..100 {
             assert!([5, 15].contains(&rest.draw(dice(seed), "x", &[]).as_secs()));
             assert!((0.0..=0.2).contains(&loss.draw(dice(seed), "x", &[])));

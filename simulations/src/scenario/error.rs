@@ -79,12 +79,15 @@ impl Mistake {
 
     /// The first byte of the key's value, or of the deepest part of the path that exists.
     fn find(&self, file: &DeTable<'_>) -> Option<usize> {
-        let (mut found, mut table, mut list) = (None, Some(file), None::<&DeArray<'_>>);
+        let mut found = None;
+        let mut table = Some(file);
+        let mut list = None::<&DeArray<'_>>;
         for part in self.path.split('.') {
             let entry = table.and_then(|it| it.iter().find(|(name, _)| name.get_ref() == part));
             let item = || list?.get(part.parse::<usize>().ok()?);
             let Some(value) = entry.map(|(_, value)| value).or_else(item) else { break };
-            (table, list) = (value.get_ref().as_table(), value.get_ref().as_array());
+            table = value.get_ref().as_table();
+            list = value.get_ref().as_array();
             // The span of a table may begin elsewhere.
             let name = entry.filter(|_| self.is_in_name || table.is_some());
             found = Some(name.map_or(value.span(), |(name, _)| name.span()).start);

@@ -60,7 +60,8 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
         format!("there is no version {said}; write schema = {VERSION}"),
     )?;
     let ground = ground(&file, NodeSet::of(&cluster, dice)?)?;
-    let (node_set, is_mended) = (&ground.node_set, is_mended(&run)?);
+    let node_set = &ground.node_set;
+    let is_mended = is_mended(&run)?;
     let starts = starts(&cluster, node_set)?;
     let mut faults = Vec::new();
     for (table, index) in file.get("fault").items().zip(0..) {
@@ -113,7 +114,8 @@ fn ground(file: &Key<'_>, node_set: NodeSet) -> Checked<Ground> {
     let [cluster, net, run, topics] = ["cluster", "net", "run", "topics"].map(|it| file.get(it));
     let is_wan = cluster.get("profile").word() == Some("wan");
     let link = links::link(&net, if is_wan { &links::WAN } else { &Link::LAN });
-    let (heal, end) = (fixed(&run.get("heal")), fixed(&run.get("end")));
+    let heal = fixed(&run.get("heal"));
+    let end = fixed(&run.get("end"));
     let window = window(&file.get("chaos"), &run.get("heal"))?;
     let limit = heal.or(end.filter(|_| run.get("heal").when() == Some(When::Never)));
     let bound = limit.or(file.has("chaos").then_some(window.1));
@@ -161,7 +163,8 @@ fn fixed(key: &Key<'_>) -> Option<Duration> {
 
 /// Whether the run has a healing.
 fn is_mended(run: &Key<'_>) -> Checked<bool> {
-    let (heal, end) = (run.get("heal"), run.get("end"));
+    let heal = run.get("heal");
+    let end = run.get("end");
     let is_after_heal = |key: &Key<'_>| matches!(key.when(), Some(When::Heal(_)));
     let is_mended = heal.when() != Some(When::Never);
     heal.require(!is_after_heal(&heal), "write a time such as \"60s\", or \"never\"")?;
@@ -294,7 +297,8 @@ fn expect(table: &Key<'_>, is_mended: bool) -> Checked<Expect> {
         key.only_if(matches!(key.when(), Some(When::Heal(_))), "write \"heal + 5s\"")?;
         key.only_if(is_mended, "faults never heal in this run").map(|()| key.time(Duration::ZERO))
     };
-    let (staleness, bytes) = (table.get("staleness"), table.get("bytes_per_node_s"));
+    let staleness = table.get("staleness");
+    let bytes = table.get("bytes_per_node_s");
     let points = table.get("sometimes");
     Ok(Expect {
         membership_agree: after_heal(table.get("membership_agree"))?,

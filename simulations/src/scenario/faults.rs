@@ -97,7 +97,8 @@ pub(super) fn expand(ground: &Ground, table: &Key<'_>, index: u32) -> Checked<Ve
     let mut faults = Vec::new();
     for (at, repetition) in begins(ground, table).into_iter().zip(0..) {
         let table = table.turn(repetition);
-        let (action, lasts) = (table.get(name), table.get("for").draw());
+        let action = table.get(name);
+        let lasts = table.get("for").draw();
         let turn = Turn { ground, table, action, at, lasts };
         for (at, lasts, fault) in turn.flapping(turn.pieces(name, make)?) {
             if limit.is_none_or(|limit| at < limit) {
@@ -147,7 +148,8 @@ fn begins(ground: &Ground, table: &Key<'_>) -> Vec<Duration> {
 
 impl Turn<'_> {
     fn pieces(&self, name: &str, make: Make) -> Checked<Vec<Piece>> {
-        let (place, node) = (self.table.get("where"), self.action.get("node"));
+        let place = self.table.get("where");
+        let node = self.action.get("node");
         match make {
             Make::AtNode(make) => {
                 place.only_if(!node.is_there(), format!("{name} already says which node"))?;
@@ -190,7 +192,8 @@ impl Turn<'_> {
             return pieces;
         };
         let on = period.mul_f64(flap.or("duty", 0.5)).max(MS);
-        let (mut all, mut offset) = (Vec::new(), Duration::ZERO);
+        let mut all = Vec::new();
+        let mut offset = Duration::ZERO;
         while offset < lasts && all.len() <= REPETITIONS_MAX {
             let length = Some(on.min(lasts - offset));
             all.extend(pieces.iter().map(|(at, _, fault)| (*at + offset, length, fault.clone())));
@@ -265,7 +268,8 @@ fn junk(of: &Key<'_>, node: usize) -> Checked<Fault> {
 }
 
 fn burst(of: &Key<'_>, node: usize) -> Checked<Fault> {
-    let (topics, channels) = (of.count("topics", 0), of.count("channels", 0));
+    let topics = of.count("topics", 0);
+    let channels = of.count("channels", 0);
     Ok(Fault::Burst { node, topics, channels, delete_after: of.get("delete_after").draw() })
 }
 
@@ -284,14 +288,17 @@ fn tombstone(Turn { ground, action, at, .. }: &Turn<'_>) -> Checked<Vec<Piece>> 
 
 /// Cuts off nodes one by one, and reconnects them in another order before `for` ends.
 fn swizzle(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let (of, node_set, ids) = (&turn.action, &turn.ground.node_set, turn.action.ids());
+    let of = &turn.action;
+    let node_set = &turn.ground.node_set;
+    let ids = turn.action.ids();
     of.get("nodes")
         .must_be_in((1, node_set.least), format!("from 1 to {} nodes", node_set.least))?;
     let all =
         node_set.some(of.count("nodes", node_set.nodes.div_ceil(2)), "fault.swizzle.who", ids);
     let there = node_set.dice.shuffled(&all, "fault.swizzle.cut", ids);
     let back = node_set.dice.shuffled(&all, "fault.swizzle.heal", ids);
-    let (gap, last) = (of.or("gap", SECOND), all.len() as u32 - 1);
+    let gap = of.or("gap", SECOND);
+    let last = all.len() as u32 - 1;
     let end = turn.at + turn.lasts.unwrap_or(gap * (2 * last + 4));
     let pieces = there.into_iter().zip(0..).map(|(node, number)| {
         let at = turn.at + gap * number;
@@ -305,7 +312,8 @@ fn swizzle(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
 fn rolling_restart(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
     let of = &turn.action;
     of.get("batch").must_be_in((1, usize::MAX), "at least one node at a time".to_owned())?;
-    let (batch, gap) = (of.count("batch", 1), of.or("gap", 5 * SECOND));
+    let batch = of.count("batch", 1);
+    let gap = of.or("gap", 5 * SECOND);
     let restart = Some(of.or("down", SECOND));
     let nodes = turn.nodes()?.unwrap_or_else(|| turn.ground.node_set.all());
     let pieces = nodes.into_iter().enumerate().map(|(number, node)| {
@@ -330,7 +338,8 @@ fn upgrade(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
 }
 
 fn link(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let (of, ground) = (&turn.action, turn.ground);
+    let of = &turn.action;
+    let ground = turn.ground;
     let is_plain = !of.has("from") && !of.has("to");
     turn.table
         .get("where")

@@ -72,7 +72,8 @@ fn delay(key: &Key<'_>) -> Option<Delay> {
 /// The links of `[[net.between]]`.
 pub(super) fn rules(net: &Key<'_>, usual: &Link, node_set: &NodeSet) -> Checked<Vec<LinkRule>> {
     let rule = |table: Key<'_>| {
-        let (from, to) = (node_set.side(&table.get("from"))?, node_set.side(&table.get("to"))?);
+        let from = node_set.side(&table.get("from"))?;
+        let to = node_set.side(&table.get("to"))?;
         let both = table.get("both").flag().unwrap_or(true);
         Ok(LinkRule { from, to, both, link: link(&table, usual) })
     };

@@ -86,7 +86,9 @@ impl NodeSet {
     /// The nodes that a key selects; `None` if the file lacks the key.
     pub(super) fn select(&self, key: &Key<'_>) -> Checked<Option<Vec<usize>>> {
         let Some(Ok(nodes)) = key.value().map(Nodes::of) else { return Ok(None) };
-        let (place, ids, least) = (key.place(), key.ids(), self.least);
+        let place = key.place();
+        let ids = key.ids();
+        let least = self.least;
         Ok(Some(match nodes {
             Nodes::List(list) => self.check(key, &list)?,
             Nodes::All => self.all(),

@@ -42,7 +42,8 @@ pub(super) fn label<'a>(key: &Key<'a>) -> &'a str {
 
 /// The faults of one turn.
 pub(super) fn pieces(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let (key, node_set) = (&turn.action, &turn.ground.node_set);
+    let key = &turn.action;
+    let node_set = &turn.ground.node_set;
     let partition = match key.word() {
         Some(word) => of_word(key, word, node_set)?,
         None => of_table(key, node_set)?,
@@ -58,7 +59,8 @@ pub(super) fn pieces(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
 }
 
 fn of_word(key: &Key<'_>, word: &str, node_set: &NodeSet) -> Checked<Partition> {
-    let (nodes, ids) = (node_set.nodes, key.ids());
+    let nodes = node_set.nodes;
+    let ids = key.ids();
     let random = word.strip_prefix("random(").and_then(|rest| rest.strip_suffix(')'));
     let share = random.and_then(|p| p.trim().parse().ok()).filter(|p| (0.0..=1.0).contains(p));
     Ok(match (word, share) {
@@ -84,7 +86,9 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
             .get(second)
             .refuse(format!("{first} and {second} are two partitions: choose one"))?,
     };
-    let (key, side, oneway) = (table.get(shape), table.get("side"), table.get("oneway"));
+    let key = table.get(shape);
+    let side = table.get("side");
+    let oneway = table.get("oneway");
     side.only_if(shape == "bridge", "a side belongs to a bridge")?;
     let is_few = shape == "minority" || shape == "isolate";
     oneway.only_if(is_few, "it goes with minority or isolate; or set from and to")?;
@@ -166,7 +170,8 @@ fn few_and_rest(key: &Key<'_>, way: Option<&str>, node_set: &NodeSet) -> Checked
     } else {
         node_set.select_some(key)?.into_iter().flatten().map(|node| vec![node]).collect()
     };
-    let (few, rest) = (groups.concat(), node_set.others(&groups.concat()));
+    let few = groups.concat();
+    let rest = node_set.others(&groups.concat());
     Ok(match way {
         None => Partition::Split(groups),
         Some("in") => Partition::Oneway { from: rest, to: few },
@@ -179,10 +184,12 @@ fn in_stages(turn: &Turn<'_>, mut groups: Vec<Vec<usize>>, gap: Duration) -> Vec
     let rest = turn.ground.node_set.others(&groups.concat());
     groups.extend(Some(rest).filter(|rest| !rest.is_empty()));
     let mut pieces = Vec::new();
-    let (mut at, mut lasts) = (turn.at, turn.lasts.unwrap_or(gap));
+    let mut at = turn.at;
+    let mut lasts = turn.lasts.unwrap_or(gap);
     while groups.len() > 1 {
         pieces.push((at, Some(lasts), Fault::Partition(Partition::Split(groups.clone()))));
-        (at, lasts) = (at + lasts, gap);
+        at = at + lasts;
+        lasts = gap;
         let second = groups.remove(1);
         groups[0].extend(second);
     }

@@ -81,7 +81,8 @@ pub fn figures(population: &Population) -> BTreeMap<String, f64> {
 /// Compares figures with a baseline. Figures that either side lacks are skipped.
 pub fn compare(before: &BTreeMap<String, f64>, now: &BTreeMap<String, f64>) -> Vec<Comparison> {
     let one = |(rule, figure, _, noise)| {
-        let (&before, &now) = (before.get(figure)?, now.get(figure)?);
+        let &before = before.get(figure)?;
+        let &now = now.get(figure)?;
         let is_kept = now <= before * (1.0 + WORSE_MAX) || now - before <= noise;
         Some(Comparison { rule, name: rules::name(rule), figure, before, now, is_kept })
     };

@@ -36,7 +36,8 @@ fn brokers_keep_their_rules_in_200_runs_with_all_kinds_of_trouble() {
 fn a_run_with_brokers_is_the_same_run_twice_also_when_it_is_recorded() {
     for seed in 0..5 {
         let mut trace = Trace::default();
-        let (first, second) = (run(seed), execute(&plan(seed), Some(&mut trace)));
+        let first = run(seed);
+        let second = execute(&plan(seed), Some(&mut trace));
         assert_eq!(first.hash, second.hash);
         assert_eq!(first.stats.messages, second.stats.messages);
         let is_of_brokers = |record: &&Record| matches!(record.what, What::Broker { .. });

@@ -11,7 +11,8 @@ const FOLDERS: [&str; 4] = ["scenarios", "scenarios/builtin", "scenarios/report"
 #[test]
 #[allow(clippy::disallowed_methods, reason = "no run")]
 fn the_plans_of_all_scenario_files_stay_the_same_for_100_seeds() {
-    let (root, mut hashes) = (Path::new(env!("CARGO_MANIFEST_DIR")), String::new());
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut hashes = String::new();
     for folder in FOLDERS {
         let entries = std::fs::read_dir(root.join(folder)).unwrap();
         let mut names = Vec::from_iter(entries.map(|it| it.unwrap().file_name()));

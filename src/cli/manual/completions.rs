@@ -91,7 +91,8 @@ fn in_bash(words: &Words) -> String {
         .iter()
         .map(|(name, _, has_value)| format!("{name}{}", if *has_value { "=" } else { "" }))
         .collect();
-    let (commands, flags) = (quoted(&commands.join(" ")), quoted(&flags.join(" ")));
+    let commands = quoted(&commands.join(" "));
+    let flags = quoted(&flags.join(" "));
     format!("    {}) commands={commands} flags={flags} ;;\n", quoted(&words.place))
 }
 
@@ -123,7 +124,8 @@ fn in_fish(words: &Words) -> String {
     }
     for (name, about, has_value) in &words.flags {
         let kind = if name.starts_with("--") { "-l" } else { "-o" };
-        let (name, about) = (name.trim_start_matches('-'), quoted(about));
+        let name = name.trim_start_matches('-');
+        let about = quoted(about);
         let value = if *has_value { " -r" } else { "" };
         text += &format!("{start} after {rest}' {kind} {name}{value} -d {about}\n");
     }

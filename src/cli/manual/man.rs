@@ -14,7 +14,8 @@ use crate::tools::command_line::{NoFlags, Started, ended, one_folder};
 /// Writes the pages and replaces those of an earlier run.
 pub(crate) fn main(_: NoFlags, words: &[String]) -> Started {
     let folder = one_folder(words, "the pages, such as ~/.local/share/man/man1")?;
-    let (written, folder) = (write(folder), folder.display());
+    let written = write(folder);
+    let folder = folder.display();
     let said =
         written.map(|pages| terminal::out(&format!("{folder}: {pages} pages, from grapevine.1\n")));
     Ok(ended("man", said.map_err(|error| format!("{folder}: {error}"))))

@@ -94,7 +94,8 @@ fn table(command: &Command, has_subjects: bool) -> String {
 
 /// Replaces the text between the two comments for `program` in `page` by `table`.
 fn with_table(page: &str, program: &str, table: &str) -> String {
-    let (begin, end) = (format!("<!-- flags of {program} -->\n"), "<!-- end -->");
+    let begin = format!("<!-- flags of {program} -->\n");
+    let end = "<!-- end -->";
     let (before, rest) = page.split_once(&begin).expect("a comment where the table begins");
     let (_, after) = rest.split_once(end).expect("a comment where it ends");
     format!("{before}{begin}{table}{end}{after}")

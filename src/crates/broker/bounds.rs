@@ -94,7 +94,8 @@ impl<D: Disk> Topic<D> {
     /// Gives every queue its rules.
     pub(crate) fn apply_policies(&mut self) {
         let policies = &self.bounds.policies;
-        let (rules, is_held_up) = (policies.rules(&self.name, None), !self.awaited.is_empty());
+        let rules = policies.rules(&self.name, None);
+        let is_held_up = !self.awaited.is_empty();
         let mut is_used = rules.is_bounded();
         let marker = policies.marker(&self.name);
         let has_new_key = self.bounds.keys.change(self.bounds.marker.as_ref(), marker.as_ref());
@@ -117,7 +118,8 @@ impl<D: Disk> Topic<D> {
         if self.bounds.marker.as_deref() != marker.as_ref() {
             self.bounds.marker = marker.map(Arc::new);
         }
-        (self.bounds.rules, self.bounds.is_used) = (rules, is_used);
+        self.bounds.rules = rules;
+        self.bounds.is_used = is_used;
         self.set_once(rules.once);
     }
 
@@ -222,9 +224,12 @@ impl<D: Disk> Topic<D> {
         let mut newer = self.backlog();
         for id in self.parts.with_backlog() {
             let Some(part) = self.parts.get_mut(id) else { continue };
-            let (from, end, waiting) = (part.released, part.log.end(), part.waiting());
+            let from = part.released;
+            let end = part.log.end();
+            let waiting = part.waiting();
             newer = newer.without(waiting);
-            let (rules, waiting) = (self.bounds.rules, (waiting, newer));
+            let rules = self.bounds.rules;
+            let waiting = (waiting, newer);
             let mut cut = Cut::new(rules, waiting, end, now, &self.settings.clock_steps);
             if !cut.is_too_long(from) && !cut.may_expire(from, part.oldest) {
                 continue;
@@ -472,12 +477,13 @@ mod tests {
             Rules { max_bytes: Some(10 * 42), ..Rules::default() },
         ] {
             let rules = Rules { overflow: Some(Overflow::DropOldest), ..rules };
-            let (mut topic, ids) = (topic_with(rules), IdSource::new(1, 0));
+            let mut topic = topic_with(rules);
+            let ids = IdSource::new(1, 0);
             consumer(&mut topic, "c", BY, 3);
             publish_numbers(&mut topic, &ids, 10..14);
             publish(&mut topic, &ids, &["99"], later(NOW, MINUTE).wall);
-            let (mut pending, limits) =
-                (Vec::new(), PullLimits { messages_max: 3, bytes_max: 1_000 });
+            let mut pending = Vec::new();
+            let limits = PullLimits { messages_max: 3, bytes_max: 1_000 };
             let mut deliver = |message: Delivery<'_>| pending.push(message.id);
             topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
             publish_numbers(&mut topic, &ids, 20..50);
@@ -504,7 +510,8 @@ mod tests {
                 message_ttl: Some(10 * MINUTE),
                 ..Rules::default()
             };
-            let (mut topic, ids) = (topic_with(rules), IdSource::new(1, 0));
+            let mut topic = topic_with(rules);
+            let ids = IdSource::new(1, 0);
             topic.keep_finished();
             consumer(&mut topic, "c", BY, 5);
             for number in 0..20 {
@@ -531,8 +538,8 @@ mod tests {
     #[test]
     fn messages_that_nobody_takes_in_time_are_dropped() {
         let ttl = Some(10 * MINUTE);
-        let (mut topic, ids) =
-            (topic_with(Rules { message_ttl: ttl, ..Rules::default() }), IdSource::new(1, 0));
+        let mut topic = topic_with(Rules { message_ttl: ttl, ..Rules::default() });
+        let ids = IdSource::new(1, 0);
         for (minute, body) in [(0, "old"), (1, "older than that"), (9, "young")] {
             publish_at(&mut topic, &ids, &[body], later(NOW, minute * MINUTE));
         }
@@ -544,7 +551,8 @@ mod tests {
     #[test]
     fn a_deferred_message_does_not_keep_those_after_it_from_expiring() {
         let rules = Rules { message_ttl: Some(10 * MINUTE), ..Rules::default() };
-        let (mut topic, ids) = (topic_with(rules), IdSource::new(1, 0));
+        let mut topic = topic_with(rules);
+        let ids = IdSource::new(1, 0);
         publish(&mut topic, &ids, &["deferred"], later(NOW, MINUTE).wall);
         publish(&mut topic, &ids, &["old"], 0);
         consumer(&mut topic, "c", BY, 5);
@@ -558,7 +566,8 @@ mod tests {
             overflow: Some(Overflow::DropOldest),
             ..Rules::default()
         };
-        let (mut topic, ids) = (topic_with(rules), IdSource::new(1, 0));
+        let mut topic = topic_with(rules);
+        let ids = IdSource::new(1, 0);
         topic.delete_channel("c");
         publish_numbers(&mut topic, &ids, 0..20);
         channel(&mut topic, "late");

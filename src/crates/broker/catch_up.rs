@@ -75,19 +75,22 @@ impl Progress {
         start_of: impl Fn(&ChannelName, &Ranges) -> Cursor,
     ) -> io::Result<Self> {
         mutant!(K10, return Ok(Self::default()));
-        let (mut searches, mut first) = (Vec::new(), log.end());
+        let mut searches = Vec::new();
+        let mut first = log.end();
         for (name, finished) in known.channels.iter().filter(|(name, _)| !name.is_ephemeral()) {
-            let (prior_attempts, start) =
-                (known.prior_attempts.get(name), start_of(name, finished));
+            let prior_attempts = known.prior_attempts.get(name);
+            let start = start_of(name, finished);
             let last_attempt = prior_attempts
                 .and_then(|prior_attempts| prior_attempts.keys().next_back())
                 .map(|seq| seq + 1);
             let last_finished = finished.iter().last().map(|(_, until)| until);
             let until = last_attempt.max(last_finished).unwrap_or(0).min(log.end().seq);
-            let (from, next_unfinished) = (start.seq, finished.first_missing(start.seq));
+            let from = start.seq;
+            let next_unfinished = finished.first_missing(start.seq);
             if from < until && next_unfinished < log.end().seq {
                 first = first.min(start);
-                let (unfinished, position) = (0, None);
+                let unfinished = 0;
+                let position = None;
                 searches.push(Search {
                     name,
                     finished,
@@ -110,7 +113,9 @@ impl Progress {
                 && searches.iter_mut().fold(false, |is, it| it.visit(&record) | is)
             {
                 let Record { cursor, id, timestamp, .. } = record;
-                let (part, attempts, deliver_at) = (PartId::OWN, 0, 0);
+                let part = PartId::OWN;
+                let attempts = 0;
+                let deliver_at = 0;
                 unfinished.push(SavedMessage { part, cursor, id, attempts, timestamp, deliver_at });
             }
             match searches.iter().any(|search| record.next.seq < search.until) {

@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn a_stored_delay_is_no_longer_than_was_asked_and_keeps_its_time() {
-        let (behind, end) = (set(NOW, -HOUR), later(NOW, MINUTE));
+        let behind = set(NOW, -HOUR);
+        let end = later(NOW, MINUTE);
         let due = behind.due(end.wall, NOW.wall);
         assert_eq!(due.moment(), end.mono);
         assert_eq!(due.stored(NOW.wall, behind), (NOW.wall, end.wall));
@@ -207,7 +208,9 @@ mod tests {
                 rules,
                 fields: Default::default(),
             }])));
-            let (at, from, to) = (NOW.mono, NOW.wall, NOW.wall + by);
+            let at = NOW.mono;
+            let from = NOW.wall;
+            let to = NOW.wall + by;
             topic.settings.clock_steps.add(ClockStep {
                 at,
                 below_id: u64::MAX,

@@ -57,7 +57,8 @@ impl Consumers {
     pub(crate) fn stats(&self) -> impl Iterator<Item = (ConsumerId, ConsumerStats)> {
         self.consumers.values().map(|it| {
             let Consumer { rdy, in_flight, message_count, finish_count, requeue_count, .. } = *it;
-            let (ready_count, in_flight_count) = (rdy, in_flight);
+            let ready_count = rdy;
+            let in_flight_count = in_flight;
             let stats = ConsumerStats {
                 ready_count,
                 in_flight_count,
@@ -168,7 +169,8 @@ impl Consumers {
     pub(crate) fn wake_for(&mut self, count: u64, wakes: &mut Wakes) {
         let mut left = count;
         let mut near = 0;
-        let (mut woken, mut room) = (0, 0);
+        let mut woken = 0;
+        let mut room = 0;
         while woken < left
             && let Some(id) = self.line.first()
             && let Some(consumer) = self.consumers.get_mut(&id)
@@ -176,7 +178,8 @@ impl Consumers {
             if consumer.rank != near {
                 left = left.saturating_sub(room);
                 near = consumer.rank;
-                (woken, room) = (0, 0);
+                woken = 0;
+                room = 0;
                 if left == 0 {
                     return;
                 }
@@ -224,7 +227,8 @@ impl Consumers {
         now: Now,
         (timeout, timeout_max): (Option<Duration>, Duration),
     ) -> Option<Moment> {
-        let (owner, id) = (self.consumers.get_mut(&entry.consumer)?, entry.pending.id);
+        let owner = self.consumers.get_mut(&entry.consumer)?;
+        let id = entry.pending.id;
         // Frequent TOUCHes must not pile up.
         owner.touched.remove(&(entry.deadline, id));
         let timeout = timeout.unwrap_or(owner.msg_timeout);
@@ -523,8 +527,8 @@ impl Line {
             return;
         }
         self.leave(consumer);
-        let (number, room) =
-            (consumer.ticket.unwrap_or(self.next_number), consumer.room().min(ROOM_MAX));
+        let number = consumer.ticket.unwrap_or(self.next_number);
+        let room = consumer.room().min(ROOM_MAX);
         consumer.standing = Standing::Waiting { number, room };
         self.waiting.insert((consumer.rank, number), consumer.id);
         self.next_number += 1;
@@ -600,7 +604,8 @@ impl Line {
     /// have waited longer.
     fn share(&self, ready: u64, rank: Rank, was_woken: bool) -> u64 {
         let taken: u64 = self.woken[..rank].iter().map(|woken| woken.room).sum();
-        let (rest, takers) = (ready.saturating_sub(taken), self.woken[rank].consumers + 1);
+        let rest = ready.saturating_sub(taken);
+        let takers = self.woken[rank].consumers + 1;
         if was_woken { rest.div_ceil(takers) } else { rest / takers }
     }
 }

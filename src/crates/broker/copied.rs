@@ -270,7 +270,8 @@ impl<D: Disk> Part<D> {
             None => {
                 let ListedChannel { finished, prior_attempts } = copied.take_known(name);
                 let mut reading = Reading::new(age, from);
-                (reading.elsewhere, reading.prior_attempts) = (finished, prior_attempts);
+                reading.elsewhere = finished;
+                reading.prior_attempts = prior_attempts;
                 channel.set_reading(id, reading);
             }
         }

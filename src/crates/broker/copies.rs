@@ -92,7 +92,8 @@ impl<D: Disk> Topic<D> {
         let new = NewPart { listed, is_early, is_side };
         let (name, mut log) = copier.begin(&new)?;
         log.set_replicated(true);
-        let (id, copied) = (self.next_part_id(is_side), Copied::begun(name, new.listed, is_early));
+        let id = self.next_part_id(is_side);
+        let copied = Copied::begun(name, new.listed, is_early);
         self.parts.insert(id, Part::new(log, Cursor::default(), Some(copied)));
         *(if is_side { &mut self.moved_to } else { &mut self.written }) = Some(id);
         Ok(id)
@@ -293,15 +294,19 @@ impl<D: Disk> Topic<D> {
     ) -> Vec<ChannelName> {
         let created = self.create_listed(id, now);
         let Some(part) = self.parts.get_mut(id) else { return created };
-        let (age, start, released) = (part.age(), part.log.start(), part.released);
+        let age = part.age();
+        let start = part.log.start();
+        let released = part.released;
         let Some(copied) = part.copies.as_mut() else { return created };
         for name in Vec::from_iter(copied.with_something_left(released.seq).cloned()) {
             let channel = self.channels.get_mut(&name).filter(|it| it.readings().get(id).is_none());
             let Some(channel) = channel else { continue };
             // A search for deferred publishes would read the whole part under the lock.
-            let (known, mut reading) = (copied.take_known(&name), Reading::new(age, start));
-            (reading.end, reading.deferred_from, reading.prior_attempts) =
-                (released, released, known.prior_attempts);
+            let known = copied.take_known(&name);
+            let mut reading = Reading::new(age, start);
+            reading.end = released;
+            reading.deferred_from = released;
+            reading.prior_attempts = known.prior_attempts;
             reading.finish_elsewhere(&known.finished);
             reading.is_handed_over = copied.is_suspended;
             channel.add_released(id, reading, wakes);
@@ -348,7 +353,8 @@ impl<D: Disk> Topic<D> {
     fn set_role(&mut self, id: PartId, role: Role) {
         self.end(id);
         if let Some(copied) = self.parts.get_mut(id).and_then(|part| part.copies.as_mut()) {
-            (copied.role, self.has_new_parts) = (role, true);
+            copied.role = role;
+            self.has_new_parts = true;
         }
     }
 
@@ -371,7 +377,9 @@ impl<D: Disk> Topic<D> {
             // Each channel drops what another node delivers, so all are asked.
             let is_read = readers.fold(false, |is_read, (_, channel)| channel.needs(id) | is_read);
             let Some(Part { log, copies: Some(copied), .. }) = self.parts.get(id) else { continue };
-            let (name, role, end) = (copied.name, copied.role, log.end());
+            let name = copied.name;
+            let role = copied.role;
+            let end = log.end();
             let is_busy = |part: &Part<D>| part.backlog() > 0 || part.unsaved.is_some();
             let is_needed = is_read
                 || self.parts.get(id).is_some_and(is_busy)

@@ -54,7 +54,8 @@ pub struct DeadLetter {
 /// `b.c`. Names have 64 characters at most, so a longer one is cut and gets the number.
 pub fn dead_topic(topic: &TopicName, channel: &ChannelName) -> TopicName {
     let plain = |name: &str| name.trim_end_matches(EPHEMERAL_SUFFIX).to_owned();
-    let (topic, channel) = (plain(topic), plain(channel));
+    let topic = plain(topic);
+    let channel = plain(channel);
     let whole = format!("{topic}.{channel}");
     if !channel.contains('.')
         && let Ok(name) = TopicName::new(format!("{whole}{DEAD_SUFFIX}"))
@@ -86,7 +87,8 @@ impl<D: Disk> Topic<D> {
     ///
     /// When the log cannot be read.
     pub fn dead_letters(&mut self) -> io::Result<Vec<DeadLetter>> {
-        let (mut letters, mut bytes) = (Vec::new(), 0);
+        let mut letters = Vec::new();
+        let mut bytes = 0;
         self.drop_letters_of_ephemeral_channels();
         for (name, channel) in &mut self.channels {
             for pending in Vec::from_iter(channel.dying().take(LETTERS_MAX).cloned()) {
@@ -178,7 +180,9 @@ impl<D: Disk> Topic<D> {
         let mut parts = self.parts.with_backlog();
         let done = from.and_then(|from| parts.iter().position(|&id| id == from.part));
         parts.drain(..done.unwrap_or(0));
-        let (mut letters, mut bytes, mut end) = (Vec::new(), 0, from.unwrap_or_default());
+        let mut letters = Vec::new();
+        let mut bytes = 0;
+        let mut end = from.unwrap_or_default();
         for id in parts {
             let Some(part) = self.parts.get_mut(id).filter(|_| letters.is_empty()) else { break };
             let first = if end.part == id { end.cursor.max(part.released) } else { part.released };
@@ -191,7 +195,8 @@ impl<D: Disk> Topic<D> {
                 first,
                 gap.map_or(u64::MAX, |(from, _)| from),
                 &mut |record: Record<'_>| {
-                    let (body, origin) = (record.body.to_vec(), record.origin.to_vec());
+                    let body = record.body.to_vec();
+                    let origin = record.origin.to_vec();
                     let key = record.marks().key;
                     letters.push(Letter {
                         id: record.id,
@@ -272,7 +277,8 @@ mod tests {
 
     /// Pulls one message and gives it back. `None`: there was none.
     fn fail(topic: &mut Topic<MemoryDisk>) -> Option<u64> {
-        let (mut got, limits) = (None, PullLimits { messages_max: 1, bytes_max: 1 });
+        let mut got = None;
+        let limits = PullLimits { messages_max: 1, bytes_max: 1 };
         let mut deliver = |message: Delivery<'_>| got = Some(message.id);
         topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
         let id = got?;
@@ -362,12 +368,14 @@ mod tests {
     #[test]
     fn the_topic_of_dead_letters_has_a_name_that_fits() {
         let name = |topic: &str, channel: &str| {
-            let (topic, channel) = (TopicName::new(topic), ChannelName::new(channel));
+            let topic = TopicName::new(topic);
+            let channel = ChannelName::new(channel);
             dead_topic(&topic.expect("valid"), &channel.expect("valid")).to_string()
         };
         assert_eq!(name("orders", "billing"), "orders.billing.dead");
         assert_eq!(name("orders#ephemeral", "c#ephemeral"), "orders.c.dead");
-        let (long, other) = ("t".repeat(60), format!("{}u", "t".repeat(59)));
+        let long = "t".repeat(60);
+        let other = format!("{}u", "t".repeat(59));
         let names = [name(&long, "billing"), name(&other, "billing")];
         assert_eq!(names.clone().map(|name| name.len()), [64, 64]);
         assert_ne!(names[0], names[1]);

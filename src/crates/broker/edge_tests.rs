@@ -167,7 +167,8 @@ fn due_in_a_minute() -> i64 {
 
 /// A topic with one unfinished message, "late", in the oldest of several files.
 pub(crate) fn topic_with_a_late_message(disk: &MemoryDisk) -> Topic<MemoryDisk> {
-    let (mut topic, ids) = (topic_named("t", disk, 100), IdSource::new(1, 0));
+    let mut topic = topic_named("t", disk, 100);
+    let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
     consumer(&mut topic, "c", BY, 10);
     publish(&mut topic, &ids, &["late"], due_in_a_minute());
@@ -240,7 +241,8 @@ fn deferred_publishes_lost_with_the_power_do_not_keep_others_waiting() {
 
 #[test]
 fn a_message_moved_to_the_side_log_survives_a_power_loss_once_the_checkpoint_is_written() {
-    let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
+    let side_disk = MemoryDisk::default();
     let mut topic = topic_with_a_late_message(&disk);
     topic.sync(PartId::OWN).expect("syncs");
 
@@ -261,7 +263,8 @@ fn a_message_moved_to_the_side_log_survives_a_power_loss_once_the_checkpoint_is_
 
 #[test]
 fn more_deferred_messages_than_are_moved_at_once_do_not_keep_a_segment_for_ever() {
-    let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
+    let side_disk = MemoryDisk::default();
     let options = LogOptions { segment_bytes_max: 1_000_000, ..log_options() };
     let log = Log::open(disk.clone(), options).expect("opens").0;
     let mut topic = Topic::new(TopicName::new("t").expect("valid"), log, settings(100));
@@ -288,7 +291,8 @@ fn more_deferred_messages_than_are_moved_at_once_do_not_keep_a_segment_for_ever(
 
 #[test]
 fn a_file_full_of_deferred_messages_does_not_keep_all_that_came_after_it() {
-    let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
+    let side_disk = MemoryDisk::default();
     let options = LogOptions { segment_bytes_max: 400_000, ..log_options() };
     let log = Log::open(disk.clone(), options).expect("opens").0;
     let mut topic = Topic::new(TopicName::new("t").expect("valid"), log, settings(100));
@@ -321,7 +325,8 @@ fn a_file_full_of_deferred_messages_does_not_keep_all_that_came_after_it() {
 
 #[test]
 fn ids_of_messages_that_were_moved_are_known_although_the_log_is_lost() {
-    let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
+    let side_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
@@ -344,7 +349,8 @@ fn ids_of_messages_that_were_moved_are_known_although_the_log_is_lost() {
 
 #[test]
 fn an_ephemeral_channel_nobody_reads_holds_no_segments() {
-    let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
+    let side_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 20);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
@@ -494,7 +500,8 @@ fn what_did_not_change_since_a_clean_stop_is_not_written() {
 
 #[test]
 fn messages_too_large_to_be_moved_are_not_read_again_and_again() {
-    let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
+    let side_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
@@ -541,7 +548,8 @@ fn messages_whose_file_is_gone_are_counted_for_who_still_wants_them() {
 
 #[test]
 fn without_a_checkpoint_only_what_was_moved_keeps_its_files() {
-    let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
+    let side_disk = MemoryDisk::default();
     let mut topic = topic_named("t", &disk, 100);
     let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
@@ -568,7 +576,8 @@ fn without_a_checkpoint_only_what_was_moved_keeps_its_files() {
 #[test]
 fn a_channel_without_its_checkpoint_gets_moved_messages_too() {
     for is_removed in [false, true] {
-        let (disk, side_disk) = (MemoryDisk::default(), MemoryDisk::default());
+        let disk = MemoryDisk::default();
+        let side_disk = MemoryDisk::default();
         let mut topic = topic_with_a_late_message(&disk);
         assert!(topic.relocate(false, &mut || Ok(open(&side_disk))).expect("moves"));
         let checkpoint = topic.checkpoint(NOW, true);
@@ -589,17 +598,19 @@ fn a_channel_without_its_checkpoint_gets_moved_messages_too() {
 #[test]
 fn a_message_that_timed_out_goes_to_a_consumer_that_waits() {
     for rdy in [1, 10] {
-        let (mut topic, hangs) = (topic_named("t", &MemoryDisk::default(), 100), ConsumerId(2));
+        let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+        let hangs = ConsumerId(2);
         channel(&mut topic, "c");
         consumer(&mut topic, "c", hangs, rdy);
         let pull = |topic: &mut Topic<MemoryDisk>, now| {
-            let (limits, wakes) =
-                (PullLimits { messages_max: 10, bytes_max: 100 }, &mut Wakes::default());
+            let limits = PullLimits { messages_max: 10, bytes_max: 100 };
+            let wakes = &mut Wakes::default();
             let pulled = topic.pull("c", hangs, limits, now, wakes, &mut |_| {}).expect("reads");
             assert!(!pulled.is_ready || topic.park("c", hangs, now, wakes));
             pulled.count
         };
-        let (ids, late) = (IdSource::new(1, 0), later(NOW, 20 * MINUTE));
+        let ids = IdSource::new(1, 0);
+        let late = later(NOW, 20 * MINUTE);
         publish(&mut topic, &ids, &["x"], 0);
         assert_eq!(pull(&mut topic, NOW), 1);
         consumer(&mut topic, "c", BY, 1);
@@ -614,11 +625,13 @@ fn a_message_that_timed_out_goes_to_a_consumer_that_waits() {
 
 #[test]
 fn a_message_is_for_the_consumer_that_was_woken_for_it() {
-    let (mut topic, busy) = (topic_named("t", &MemoryDisk::default(), 100), ConsumerId(2));
+    let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+    let busy = ConsumerId(2);
     channel(&mut topic, "c");
     consumer(&mut topic, "c", BY, 1);
     consumer(&mut topic, "c", busy, 1);
-    let (limits, wakes) = (PullLimits { messages_max: 1, bytes_max: 1 }, &mut Wakes::default());
+    let limits = PullLimits { messages_max: 1, bytes_max: 1 };
+    let wakes = &mut Wakes::default();
     assert!(topic.park("c", BY, NOW, wakes));
     publish(&mut topic, &IdSource::new(1, 0), &["x"], 0);
     assert_eq!(topic.pull("c", busy, limits, NOW, wakes, &mut |_| {}).expect("reads").count, 0);
@@ -628,8 +641,11 @@ fn a_message_is_for_the_consumer_that_was_woken_for_it() {
 
 #[test]
 fn a_consumer_waits_in_line_from_its_timeout_on() {
-    let (mut topic, ids) = (topic_named("t", &MemoryDisk::default(), 100), IdSource::new(1, 0));
-    let (hangs, late, wakes) = (ConsumerId(2), later(NOW, 2 * MINUTE), &mut Wakes::default());
+    let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+    let ids = IdSource::new(1, 0);
+    let hangs = ConsumerId(2);
+    let late = later(NOW, 2 * MINUTE);
+    let wakes = &mut Wakes::default();
     channel(&mut topic, "c");
     let woken = consumer(&mut topic, "c", hangs, 1);
     publish(&mut topic, &ids, &["x"], 0);
@@ -645,7 +661,8 @@ fn a_consumer_waits_in_line_from_its_timeout_on() {
 
 #[test]
 fn a_pull_passes_only_so_many_deferred_messages() {
-    let (mut topic, ids) = (topic_named("t", &MemoryDisk::default(), 100), IdSource::new(1, 0));
+    let mut topic = topic_named("t", &MemoryDisk::default(), 100);
+    let ids = IdSource::new(1, 0);
     channel(&mut topic, "c");
     publish(&mut topic, &ids, &["late"; 100], due_in_a_minute());
     publish(&mut topic, &ids, &["now"], 0);

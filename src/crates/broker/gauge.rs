@@ -108,7 +108,8 @@ mod tests {
     use crate::{Delivery, IdSource, Pattern, Policies, Policy, PullLimits, Rules, Wakes};
 
     fn pull(topic: &mut Topic<MemoryDisk>) -> u64 {
-        let (mut got, limits) = (0, PullLimits { messages_max: 1, bytes_max: 1 });
+        let mut got = 0;
+        let limits = PullLimits { messages_max: 1, bytes_max: 1 };
         let mut deliver = |message: Delivery<'_>| got = message.id;
         topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
         got

@@ -78,7 +78,8 @@ impl PendingMessage {
     /// A message as the journal has it.
     pub(crate) const fn saved(saved: &SavedMessage) -> Self {
         let SavedMessage { part, cursor, id, attempts, timestamp, .. } = *saved;
-        let (key, turn) = (UNKNOWN_KEY, Turn::Waits);
+        let key = UNKNOWN_KEY;
+        let turn = Turn::Waits;
         Self {
             part,
             cursor,

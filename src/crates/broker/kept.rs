@@ -187,7 +187,9 @@ mod tests {
         let mut log = Log::open(MemoryDisk::default(), options()).unwrap().0;
         let mut spans = Vec::new();
         for i in 0..10_u8 {
-            let (mut batch, mut bytes, end) = (Batch::new(), Vec::new(), log.end());
+            let mut batch = Batch::new();
+            let mut bytes = Vec::new();
+            let end = log.end();
             batch.push(&[i; 100], 0);
             log.append(&mut batch, u64::from(i), 1, 0).unwrap();
             let span = log.read_span(end, 1, &mut bytes).unwrap().unwrap();

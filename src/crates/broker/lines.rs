@@ -154,7 +154,8 @@ impl Lines {
     #[inline(never)] // channels without the policy pay for code in their way
     pub(crate) fn begin_turn(&mut self, pending: &PendingMessage) {
         let line = self.by_key.entry(self.line_of(pending.key)).or_default();
-        (line.turns, line.holder) = (line.turns + 1, (pending.id, pending.attempts));
+        line.turns = line.turns + 1;
+        line.holder = (pending.id, pending.attempts);
         self.turns += 1;
     }
 
@@ -184,7 +185,8 @@ impl Lines {
 
     /// Puts a message into the line of its key.
     pub(crate) fn push(&mut self, pending: PendingMessage) {
-        (self.len, self.fresh) = (self.len + 1, self.fresh.and(pending.counted()));
+        self.len = self.len + 1;
+        self.fresh = self.fresh.and(pending.counted());
         self.passed += usize::from(matches!(pending.turn, Turn::Passed | Turn::Fresh));
         let key = self.line_of(pending.key);
         let line = self.by_key.entry(key).or_default();
@@ -214,7 +216,8 @@ impl Lines {
                 if line.waiting.capacity() > 4 * line.waiting.len() + 16 {
                     line.waiting.shrink_to(2 * line.waiting.len());
                 }
-                (line.turns, line.holder) = (1, (pending.id, pending.attempts));
+                line.turns = 1;
+                line.holder = (pending.id, pending.attempts);
                 self.turns += 1;
                 self.forget(&pending);
                 pending.turn = Turn::Has;
@@ -264,7 +267,8 @@ impl Lines {
     }
 
     fn forget(&mut self, pending: &PendingMessage) {
-        (self.len, self.fresh) = (self.len - 1, self.fresh.without(pending.counted()));
+        self.len = self.len - 1;
+        self.fresh = self.fresh.without(pending.counted());
         self.passed -= usize::from(matches!(pending.turn, Turn::Passed | Turn::Fresh));
     }
 

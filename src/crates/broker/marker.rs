@@ -268,7 +268,8 @@ impl<'a> Json<'a> {
 
     /// Takes the next value, as it is written.
     fn value(&mut self) -> Option<&'a [u8]> {
-        let (text, mut depth) = (self.0.trim_ascii_start(), 0_usize);
+        let text = self.0.trim_ascii_start();
+        let mut depth = 0_usize;
         self.0 = text;
         loop {
             match self.sign()? {
@@ -438,7 +439,8 @@ mod tests {
         #[test]
         fn finds_what_a_parser_finds(value in json(), pointer in "(/[ab01]){1,2}", cut in 0..60) {
             let text_of = |it: &Value| it.as_str().map_or(it.to_string(), str::to_owned);
-            let (wanted, cut) = (value.pointer(&pointer).map(text_of), cut as usize);
+            let wanted = value.pointer(&pointer).map(text_of);
+            let cut = cut as usize;
             let text = value.to_string();
             prop_assert_eq!(find(&pointer, &text), wanted);
             Pointer::new(&pointer).unwrap().find(&text.as_bytes()[..cut.min(text.len())]);

@@ -281,7 +281,8 @@ impl World {
     }
 
     fn restart(&mut self) {
-        let (files, options) = (self.files.clone(), options());
+        let files = self.files.clone();
+        let options = options();
         let loaded = StoredTopic::load(topic_name(), files, options, settings(), self.now, &Owner);
         self.topic = loaded.expect("loads").0;
         self.topic.lock().set_whole_bytes_max(0);
@@ -532,7 +533,9 @@ fn pull(
     if !world.channels.contains_key(&channel) {
         return;
     }
-    let (name, by, now) = (channel_name(channel), ConsumerId(u64::from(consumer)), world.now);
+    let name = channel_name(channel);
+    let by = ConsumerId(u64::from(consumer));
+    let now = world.now;
     if joined.insert((channel, consumer)) {
         let settings = ConsumerSettings {
             id: by,

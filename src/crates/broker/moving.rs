@@ -198,7 +198,8 @@ impl<D: Disk> Topic<D> {
         let Some(part) = self.parts.get_mut(id) else { return Ok(None) };
         let mut batch = Batch::new();
         letters.iter().for_each(|it| batch.push_keyed(&it.body, (it.id, it.timestamp), 0, it.key));
-        let (first, mut all) = (part.log.append(&mut batch, 0, 0, 0)?, Vec::new());
+        let first = part.log.append(&mut batch, 0, 0, 0)?;
+        let mut all = Vec::new();
         let end = part.log.end();
         part.log.read(first, end.seq, &mut |record: Record<'_>| {
             all.push(PendingMessage::new(id, &record));
@@ -223,10 +224,12 @@ impl<D: Disk> Topic<D> {
 
     /// Reads the unfinished messages of old segments: those that have copies, or the others.
     fn gather(&mut self, copier: Option<&dyn Copier<D>>, is_thorough: bool) -> io::Result<Cargo> {
-        let (with_copies, is_ordered) = (copier.is_some(), self.is_ordered());
+        let with_copies = copier.is_some();
+        let is_ordered = self.is_ordered();
         let has_lasting = self.channels.keys().any(|name| !name.is_ephemeral());
         let has_copies = |part: &Part<D>| has_lasting && part.role() == Some(Role::Given);
-        let (mut cargo, mut pending) = (Cargo::default(), None);
+        let mut cargo = Cargo::default();
+        let mut pending = None;
         let copied = self.parts.oldest_first(|id, _| id.has_copies());
         let too_many = &copied[..copied.len().saturating_sub(PARTS_MAX)];
         let mut newer: usize = copied.iter().map(|&id| self.segments(id).len()).sum();
@@ -314,7 +317,8 @@ impl<D: Disk> Topic<D> {
     /// Files are removed in order, so a segment also keeps all newer ones. Many finished messages
     /// behind a segment therefore allow more bytes to be moved out of it.
     fn movable_bytes(&self, id: PartId, segments: &[SegmentInfo]) -> Vec<u64> {
-        let (mut movable, mut spare) = (Vec::with_capacity(segments.len()), 0);
+        let mut movable = Vec::with_capacity(segments.len());
+        let mut spare = 0;
         for segment in segments.iter().rev() {
             let most = segment.bytes / LIVE_BYTES_DIVISOR + spare;
             let pending = self.counts(id, segment).map(|(_, most)| most).max();
@@ -327,7 +331,8 @@ impl<D: Disk> Topic<D> {
 
     /// For each channel: lower and upper bound for the number of its messages in `segment`.
     fn counts(&self, id: PartId, segment: &SegmentInfo) -> impl Iterator<Item = (u64, u64)> {
-        let (first, end) = (segment.first, segment.end);
+        let first = segment.first;
+        let end = segment.end;
         self.channels.values().map(move |channel| channel.pending().places().count(id, first, end))
     }
 
@@ -358,14 +363,17 @@ impl<D: Disk> Topic<D> {
     /// holds. The others are finished for it.
     fn pass_side(&mut self, id: PartId, mut pending: impl FnMut(&str) -> Vec<u64>) {
         let Some(part) = self.parts.get_mut(id) else { return };
-        let (age, end) = (part.age(), part.log.end());
+        let age = part.age();
+        let end = part.log.end();
         let from = std::mem::replace(&mut part.released, end);
         if !id.has_copies() {
-            (self.has_unsaved_side, self.is_dirty) = (true, true);
+            self.has_unsaved_side = true;
+            self.is_dirty = true;
             return;
         }
         for (name, channel) in &mut self.channels {
-            let (mut pending, mut first) = (pending(name), from.seq);
+            let mut pending = pending(name);
+            let mut first = from.seq;
             pending.sort_unstable();
             for seq in pending.into_iter().chain([end.seq]) {
                 channel.needs_not(id, first, seq);
@@ -385,7 +393,9 @@ impl Cargo {
         wanted: &[Spot],
         bytes_max: u64,
     ) -> io::Result<Option<usize>> {
-        let (mut records, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let mut records = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
         for &spot in wanted {
             if self.bytes + bytes >= MOVED_BYTES_MAX {
                 break;

@@ -106,7 +106,8 @@ impl Once {
     /// Takes the messages out of a batch whose ids are known, or stand earlier in it.
     pub(crate) fn drop_repeats(&mut self, batch: &mut Batch, now: Now) {
         self.expire(now);
-        let (mut seen, has_several) = (FxHashSet::default(), batch.len() > 1);
+        let mut seen = FxHashSet::default();
+        let has_several = batch.len() > 1;
         let repeats = Vec::from_iter(batch.messages().filter_map(|message| {
             let id = message.marks.id?;
             let is_known = self.is_known(id);
@@ -245,7 +246,9 @@ impl<D: Disk> Topic<D> {
             is_new: true,
             ..Unsaved::default()
         });
-        (once.sets, once.is_cut, self.has_void_ids) = (VecDeque::new(), false, true);
+        once.sets = VecDeque::new();
+        once.is_cut = false;
+        self.has_void_ids = true;
     }
 
     /// The logs that publishers have written to.
@@ -260,8 +263,8 @@ impl<D: Disk> Topic<D> {
             return;
         };
         let source = part.copies.as_ref().map(|copied| copied.name);
-        let (first, unmarked) =
-            (part.log.end().seq - batch.len() as u64, &mut self.bounds.unmarked);
+        let first = part.log.end().seq - batch.len() as u64;
+        let unmarked = &mut self.bounds.unmarked;
         let noted = batch.messages().filter_map(|message| {
             unmarked[0] += u64::from(marker.fields.key.is_some() && message.marks.key.is_none());
             unmarked[1] += u64::from(marker.has_ids && message.marks.id.is_none());

@@ -59,8 +59,8 @@ impl Bench {
     }
 
     fn with(rules: Rules, limits: OrderLimits) -> Self {
-        let (disks, now) =
-            (Default::default(), Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 });
+        let disks = Default::default();
+        let now = Now { mono: Moment(1), wall: 1_800_000_000_000_000_000 };
         let topic = load(&disks, &policies(rules, None), &limits, now);
         let ids = IdSource::new(1, 0);
         Self { topic, disks, ids, rules, key: None, limits, now, got: BTreeMap::new() }
@@ -90,7 +90,8 @@ impl Bench {
 
     /// Returns the number of repeats.
     fn try_publish(&self, bodies: &str, delay: Duration) -> Result<usize, PublishError> {
-        let (mut batch, marker) = (Batch::new(), self.topic.lock().marker().unwrap_or_default());
+        let mut batch = Batch::new();
+        let marker = self.topic.lock().marker().unwrap_or_default();
         let at = if delay.is_zero() { 0 } else { self.now.wall + delay.as_nanos() as i64 };
         for body in bodies.split(' ') {
             let key = if body.starts_with('[') { "" } else { body.split(':').next().unwrap() };
@@ -107,7 +108,8 @@ impl Bench {
 
     /// All that the consumer can get.
     fn pull(&mut self) -> String {
-        let (mut bodies, mut core) = (Vec::new(), self.topic.lock());
+        let mut bodies = Vec::new();
+        let mut core = self.topic.lock();
         let limits = PullLimits { messages_max: 3, bytes_max: 200 };
         let mut deliver = |it: Delivery<'_>| {
             bodies.push(String::from_utf8_lossy(it.body).into_owned());
@@ -180,7 +182,8 @@ fn load(
     topic.recall_ids(now).unwrap();
     topic.lock().create_channel(&ChannelName::new("c").unwrap(), now, &mut Wakes::default());
     topic.save(now, &Quiet);
-    let (signal, msg_timeout) = (Arc::new(Quiet), Duration::from_secs(1 << 20));
+    let signal = Arc::new(Quiet);
+    let msg_timeout = Duration::from_secs(1 << 20);
     let consumer = ConsumerSettings {
         id: BY,
         signal,
@@ -288,13 +291,16 @@ fn no_key_skips_a_message_or_has_two_in_flight() {
     for seed in 0..60 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let limits = OrderLimits { channel_max: rng.random_range(2..40), ..OrderLimits::default() };
-        let (mut bench, mut in_flight) = (Bench::with(IN_ORDER, limits), Vec::<String>::new());
-        let (mut published, mut finished) = ([0; 5], [0; 5]);
+        let mut bench = Bench::with(IN_ORDER, limits);
+        let mut in_flight = Vec::<String>::new();
+        let mut published = [0; 5];
+        let mut finished = [0; 5];
         let parts = |body: &str| {
             (usize::from(body.as_bytes()[0] - b'0'), body[2..].parse::<u32>().unwrap())
         };
         for step in 0..20_000 {
-            let (key, at) = (rng.random_range(0..5), rng.random_range(0..in_flight.len().max(1)));
+            let key = rng.random_range(0..5);
+            let at = rng.random_range(0..in_flight.len().max(1));
             let got = match rng.random_range(0..100) {
                 0..40 if step < 400 => {
                     bench.publish(&format!("{key}:{}", published[key]));

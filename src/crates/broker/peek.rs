@@ -95,7 +95,8 @@ impl<D: Disk> Topic<D> {
         let Some(channel) = self.channels.get(channel).filter(|_| !self.is_exiting) else {
             return Ok(None);
         };
-        let (mut all, mut bytes_left) = (Vec::new(), READ_BYTES_MAX);
+        let mut all = Vec::new();
+        let mut bytes_left = READ_BYTES_MAX;
         for (pending, seen) in pending_in(channel.pending(), state, now) {
             if all.len() >= limits.messages_max || bytes_left == 0 {
                 break;
@@ -183,7 +184,8 @@ fn peek_ahead<D: Disk>(
     all: &mut Vec<Seen>,
 ) -> io::Result<()> {
     let mut jumps = reading.jumps.iter().peekable();
-    let (mut next, released) = (reading.next, reading.end);
+    let mut next = reading.next;
+    let released = reading.end;
     while all.len() < limits.messages_max && *bytes_left > 0 {
         while let Some(jump) = jumps.next_if(|jump| jump.at <= next.seq) {
             next = next.max(jump.to);
@@ -292,7 +294,8 @@ mod tests {
         publish(&mut topic, &ids, &["held", "back"], 0);
         publish(&mut topic, &ids, &["late"], later(NOW, MINUTE).wall);
         publish(&mut topic, &ids, &["one", "second"], 0);
-        let (mut got, pull) = (Vec::new(), PullLimits { messages_max: 2, bytes_max: 1 << 20 });
+        let mut got = Vec::new();
+        let pull = PullLimits { messages_max: 2, bytes_max: 1 << 20 };
         let mut deliver = |message: Delivery<'_>| got.push(message.id);
         topic.pull("c", BY, pull, NOW, &mut Wakes::default(), &mut deliver).expect("reads");
         topic.requeue("c", BY, got[1], Duration::ZERO, NOW, &mut Wakes::default()).expect("held");

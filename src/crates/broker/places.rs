@@ -59,8 +59,10 @@ impl Places {
 
     /// Bounds for the number of messages held from `first` to `end`: at least, and at most.
     pub(crate) fn count(&self, part: PartId, first: Cursor, end: Cursor) -> (u64, u64) {
-        let (from, to) = (first.offset / STRETCH_BYTES, end.offset / STRETCH_BYTES);
-        let (mut least, mut most) = (0, 0);
+        let from = first.offset / STRETCH_BYTES;
+        let to = end.offset / STRETCH_BYTES;
+        let mut least = 0;
+        let mut most = 0;
         for (&(_, number), stretch) in self.0.range((part, from)..=(part, to)) {
             most += stretch.messages;
             if from < number && number < to {

@@ -89,7 +89,8 @@ impl Reading {
 
     /// Skips all that the channel has got.
     pub(crate) fn skip_all(&mut self) {
-        (self.next, self.deferred_ahead) = (self.end, 0);
+        self.next = self.end;
+        self.deferred_ahead = 0;
         self.jumps.clear();
         self.prior_attempts.clear();
     }

@@ -46,11 +46,13 @@ impl<D: Disk> Topic<D> {
         let ids = states().flat_map(|state| state.readings.keys()).chain(found.parts.keys());
         topic.last_part = ids.copied().fold(topic.last_part, PartId::max);
         topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);
-        (topic.is_dirty, topic.known_released) = (false, known);
+        topic.is_dirty = false;
+        topic.known_released = known;
         if found.topic.is_none() && found.channels.is_empty() {
             topic.bring_back_moved()?;
         }
-        let (start, end) = (topic.parts.own.log.start(), topic.parts.own.log.end());
+        let start = topic.parts.own.log.start();
+        let end = topic.parts.own.log.end();
         let is_held_back = topic.is_paused || found.channels.is_empty();
         let released = if is_held_back { known.clamp(start, end) } else { end };
         let is_lost = states().count() < found.channels.len();
@@ -95,7 +97,8 @@ impl<D: Disk> Topic<D> {
     fn only_in_side(&mut self, from: Cursor) -> io::Result<Vec<SavedMessage>> {
         let side = self.parts.get_mut(PartId::SIDE).map(|side| &mut side.log);
         let Some(side) = side.filter(|side| from < side.end()) else { return Ok(Vec::new()) };
-        let (mut only, mut older) = (BTreeMap::new(), BTreeSet::new());
+        let mut only = BTreeMap::new();
+        let mut older = BTreeSet::new();
         side.read(side.start(), side.end().seq, &mut |record: Record<'_>| {
             let Record { cursor, id, timestamp, deliver_at, .. } = record;
             let part = PartId::SIDE;
@@ -109,7 +112,8 @@ impl<D: Disk> Topic<D> {
             }
             ControlFlow::Continue(())
         })?;
-        let (last, log) = (only.last_key_value().map_or(0, |(&id, _)| id), &mut self.parts.own.log);
+        let last = only.last_key_value().map_or(0, |(&id, _)| id);
+        let log = &mut self.parts.own.log;
         log.read(log.start(), log.end().seq, &mut |record: Record<'_>| {
             only.remove(&record.id);
             match record.id < last {
@@ -124,7 +128,8 @@ impl<D: Disk> Topic<D> {
     /// is no channel that could hold them.
     fn bring_back_moved(&mut self) -> io::Result<()> {
         for moved in self.only_in_side(Cursor::default())? {
-            let (pending, mut batch) = (PendingMessage::saved(&moved), Batch::new());
+            let pending = PendingMessage::saved(&moved);
+            let mut batch = Batch::new();
             let stamp = (moved.id, moved.timestamp);
             self.parts.keyed_body_of(&pending, &mut |body, key| {
                 batch.push_keyed(body, stamp, moved.deliver_at, key)
@@ -200,7 +205,8 @@ fn places(pending: &[SavedMessage], part: PartId) -> impl Iterator<Item = Cursor
 /// Messages within the gap that the channel has not finished.
 fn lacks(reading: &SavedReading, pending: &[SavedMessage], gap: &Gap) -> u64 {
     let next = reading.next.seq;
-    let (from, until) = (gap.from.max(next), gap.until);
+    let from = gap.from.max(next);
+    let until = gap.until;
     let jumps = reading.jumps.iter();
     let skipped = jumps.map(|jump| jump.to.seq.min(until).saturating_sub(jump.at.max(from)));
     let ahead = until.saturating_sub(from).saturating_sub(skipped.sum());

@@ -19,7 +19,8 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn release(&mut self, id: PartId, now: Now, wakes: &mut Wakes) {
         let is_held_back = self.is_held_back();
         let Some(part) = self.parts.get_mut(id) else { return };
-        let (from, to) = (part.released, part.log.end());
+        let from = part.released;
+        let to = part.log.end();
         if from == to {
             return;
         }

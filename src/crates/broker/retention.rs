@@ -38,7 +38,8 @@ impl<D: Disk> Topic<D> {
             return floor;
         };
         let until = now.wall.saturating_sub(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
-        let (segments, end) = (part.log.segments(), part.log.end());
+        let segments = part.log.segments();
+        let end = part.log.end();
         let last = *part.retention.last.get_or_insert(now.mono);
         let mut kept = segments.first().map_or_else(|| part.log.start(), |first| first.first);
         for segment in segments.iter().skip(1) {
@@ -88,7 +89,8 @@ impl<D: Disk> Topic<D> {
     fn oldest_history_file(&mut self) -> Option<(u64, PartId, SegmentInfo)> {
         let ids = self.parts.oldest_first(|_, part| part.retention.from.is_some());
         let files = ids.into_iter().filter_map(|id| {
-            let (floor, part) = (self.floor(id), self.parts.get_mut(id)?);
+            let floor = self.floor(id);
+            let part = self.parts.get_mut(id)?;
             let from = part.retention.from?.max(part.retention.given_up);
             let oldest = part.log.segments().into_iter().find(|segment| segment.end > from)?;
             let message = part.published_at(oldest.first).map_or(0, |(message, _)| message);
@@ -106,7 +108,8 @@ impl<D: Disk> Part<D> {
         {
             return Some(at);
         }
-        let (mut found, end) = (None, self.log.end().seq);
+        let mut found = None;
+        let end = self.log.end().seq;
         let read = self.log.read(place, end, &mut |record: Record<'_>| {
             found = Some((record.id, record.timestamp));
             ControlFlow::Break(())
@@ -151,7 +154,8 @@ mod tests {
     #[test]
     fn finished_messages_stay_for_their_time_unless_the_disk_is_full() {
         let disk = MemoryDisk::default();
-        let (mut topic, ids) = (topic_on(&disk), IdSource::new(1, 0));
+        let mut topic = topic_on(&disk);
+        let ids = IdSource::new(1, 0);
         // The messages of one minute fill about one file.
         for minute in 0..30 {
             let now = later(NOW, minute * MINUTE);
@@ -174,7 +178,8 @@ mod tests {
     #[test]
     fn a_topic_that_gets_no_messages_any_more_forgets_the_last_ones_too() {
         let disk = MemoryDisk::default();
-        let (mut topic, ids) = (topic_on(&disk), IdSource::new(1, 0));
+        let mut topic = topic_on(&disk);
+        let ids = IdSource::new(1, 0);
         publish_at(&mut topic, &ids, &["one", "two"], NOW);
         assert_eq!(drain(&mut topic, "c", NOW).len(), 2);
         topic.give_up_last();
@@ -189,7 +194,8 @@ mod tests {
     #[test]
     fn history_makes_room_file_by_file_and_unfinished_messages_stay() {
         let disk = MemoryDisk::default();
-        let (mut topic, ids) = (topic_on(&disk), IdSource::new(1, 0));
+        let mut topic = topic_on(&disk);
+        let ids = IdSource::new(1, 0);
         (0..60).for_each(|_| publish_at(&mut topic, &ids, &["x".repeat(30).as_str()], NOW));
         drain(&mut topic, "c", NOW);
         publish_at(&mut topic, &ids, &["waits"], NOW);

@@ -114,7 +114,8 @@ impl<D: Disk> Topic<D> {
         else {
             return Ok(true);
         };
-        let (released, target) = (part.released, seek.target);
+        let released = part.released;
+        let target = seek.target;
         let begun =
             Search { from: Cursor::default(), until: u64::MAX, is_over: false, found: None };
         let seek = seek.searches.entry(id).or_insert(begun);
@@ -128,14 +129,17 @@ impl<D: Disk> Topic<D> {
             .retain(|file| file.first > seek.from && file.first.seq < seek.until.min(released.seq));
         let middle = files.get(files.len() / 2).map(|file| file.first);
         let (from, bytes_max) = middle.map_or((seek.from, STEP_BYTES_MAX), |first| (first, 0));
-        let (steps, mut found, mut has_passed) = (&self.settings.clock_steps, None, false);
+        let steps = &self.settings.clock_steps;
+        let mut found = None;
+        let mut has_passed = false;
         part.log.read(from, released.seq, &mut |record: Record<'_>| {
             let stamp = (record.id, steps.published((record.id, record.timestamp), now));
             if !target.is_after(stamp) {
                 found = Some(stamp);
                 return ControlFlow::Break(());
             }
-            (seek.from, has_passed) = (record.next, true);
+            seek.from = record.next;
+            has_passed = true;
             match record.next.offset - from.offset < bytes_max {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
@@ -153,8 +157,10 @@ impl<D: Disk> Topic<D> {
     /// What [`seek`](Self::seek) would do. `None`: there is no such channel.
     pub fn preview(&self, channel: &str, seek: &Seek) -> Option<Moved> {
         let channel = self.channels.get(channel).filter(|_| !self.is_exiting)?;
-        let (before, steps) = (channel.unfinished(), self.steps(channel, seek));
-        let (mut waiting, mut dropped) = (channel.readings().depth(), 0);
+        let before = channel.unfinished();
+        let steps = self.steps(channel, seek);
+        let mut waiting = channel.readings().depth();
+        let mut dropped = 0;
         for (&id, step) in &steps {
             let mut passed = step.to.seq.saturating_sub(step.next.seq);
             if let Some(reading) = channel.readings().get(id) {
@@ -164,7 +170,8 @@ impl<D: Disk> Topic<D> {
                 passed = passed.saturating_sub(skipped + finished);
                 waiting -= reading.depth();
             }
-            (waiting, dropped) = (waiting + step.end.seq - step.to.seq, dropped + passed);
+            waiting = waiting + step.end.seq - step.to.seq;
+            dropped = dropped + passed;
         }
         for (_, pending) in channel.pending().iter() {
             let step = steps.get(&pending.part);
@@ -211,7 +218,8 @@ impl<D: Disk> Topic<D> {
         let steps = seek.searches.iter().filter_map(|(&id, search)| {
             let part = self.parts.get(id).filter(|part| part.role() != Some(Role::Ceased))?;
             // Files may have been removed since the search.
-            let (to, end) = (search.from.max(part.log.start()).min(part.released), part.released);
+            let to = search.from.max(part.log.start()).min(part.released);
+            let end = part.released;
             let next = channel.readings().get(id).map_or(end, |reading| reading.next);
             (seek.drops || to < next).then_some((id, Step { to, next, end }))
         });
@@ -235,7 +243,8 @@ impl Reading {
         self.new_from = self.new_from.max(self.next);
         self.end = step.end;
         self.skip_all();
-        (self.next, self.deferred_from) = (step.to, step.end);
+        self.next = step.to;
+        self.deferred_from = step.end;
         // The marks on other nodes stay, so a replay ends when one of them takes over.
         self.elsewhere = self.elsewhere.without(&Ranges::from_iter([(step.to.seq, u64::MAX)]));
     }
@@ -264,9 +273,11 @@ mod tests {
         topic.keep_finished();
         channel(&mut topic, "c");
         consumer(&mut topic, "c", BY, 10);
-        let (source, mut ids) = (IdSource::new(1, 0), Vec::new());
+        let source = IdSource::new(1, 0);
+        let mut ids = Vec::new();
         for i in 0..100_u64 {
-            let (now, mut batch) = (later(NOW, Duration::from_secs(i)), Batch::new());
+            let now = later(NOW, Duration::from_secs(i));
+            let mut batch = Batch::new();
             batch.push(i.to_string().as_bytes(), 0);
             topic.publish(&mut batch, &source, now, &mut Wakes::default()).expect("writes");
             ids.push(source.high_water() - IdSource::STEP);
@@ -340,7 +351,8 @@ mod tests {
     #[test]
     fn old_messages_that_were_moved_come_once() {
         for is_removed in [false, true] {
-            let (disk, side) = (MemoryDisk::default(), MemoryDisk::default());
+            let disk = MemoryDisk::default();
+            let side = MemoryDisk::default();
             let mut topic = topic_with_a_late_message(&disk);
             assert!(topic.relocate(false, &mut || Ok(open(&side))).expect("moves"));
             if is_removed {

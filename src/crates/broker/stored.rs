@@ -509,7 +509,8 @@ impl<D: Disk> StoredTopic<D> {
             self.lock().parts.get_mut(id).map_or(Ok(()), |part| part.log.flush())?;
             self.sync(id, owner)?;
         }
-        let (_files, device) = (self.files.lock(), self.device(id));
+        let _files = self.files.lock();
+        let device = self.device(id);
         let _no_sync = device.lock();
         let log = self.lock().remove_part(id, wakes);
         log.iter().for_each(|log| log.disk().close_idle());
@@ -737,7 +738,8 @@ mod tests {
 
     #[test]
     fn an_orderly_stop_brings_to_the_device_what_was_only_in_memory() {
-        let (files, owner) = (files(), Owner::default());
+        let files = files();
+        let owner = Owner::default();
         let topic = topic(&files, Mode::WriteBehind { messages_max: 10 });
         publish(&topic);
         assert!(topic.sync_now(&owner).is_some(), "the message is only in memory");
@@ -830,7 +832,9 @@ mod tests {
 
     #[test]
     fn no_journal_is_written_while_older_builds_could_open_the_topic() {
-        let (files, owner, options) = (files(), Owner::default(), options(Mode::WriteThrough));
+        let files = files();
+        let owner = Owner::default();
+        let options = options(Mode::WriteThrough);
         let topic = StoredTopic::create(name(), files.clone(), options, settings()).unwrap();
         let has_journal = || files.journal.read("journal").unwrap().is_some();
         owner.refuses_journal.store(true, Ordering::Relaxed);
@@ -841,7 +845,8 @@ mod tests {
 
     #[test]
     fn nothing_is_written_after_a_deletion() {
-        let (files, owner) = (files(), Owner::default());
+        let files = files();
+        let owner = Owner::default();
         let topic = topic(&files, Mode::WriteThrough);
         publish(&topic);
         topic.delete(|| {

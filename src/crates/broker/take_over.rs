@@ -82,8 +82,10 @@ impl<D: Disk> Searched<D> {
         let firsts = known.channels.values().map(|done| done.first_missing(0));
         let mut wanted = Vec::from_iter(firsts.chain([known.backlog_from()]));
         wanted.sort_unstable_by(|a, b| b.cmp(a));
-        let (from, end) = (from.clamp(log.start(), log.end()), log.end());
-        let (mut deferred, mut places) = (Vec::new(), BTreeMap::new());
+        let from = from.clamp(log.start(), log.end());
+        let end = log.end();
+        let mut deferred = Vec::new();
+        let mut places = BTreeMap::new();
         let mut last_end = from;
         if wanted.last().is_some_and(|&first| first < end.seq) || from > log.start() {
             log.read(from, end.seq, &mut |record| {
@@ -110,7 +112,8 @@ impl<D: Disk> Searched<D> {
         saved: &BTreeMap<ChannelName, Cursor>,
     ) -> io::Result<()> {
         let Self { log, from, places, .. } = self;
-        let (start, end) = (log.start(), log.end());
+        let start = log.start();
+        let end = log.end();
         self.progress = Progress::find(log, known, |name, finished| match saved.get(name) {
             Some(position) => (*position).clamp(start, end),
             None => first_unfinished(places, finished, *from, start..end),
@@ -173,8 +176,10 @@ impl<D: Disk> Topic<D> {
         if self.resting_id(name).is_some() {
             return;
         }
-        let (id, topic) = (self.next_part_id(false), found.topic.unwrap_or_default());
-        let (mut released, has_channels) = (topic.released, !found.channels.is_empty());
+        let id = self.next_part_id(false);
+        let topic = found.topic.unwrap_or_default();
+        let mut released = topic.released;
+        let has_channels = !found.channels.is_empty();
         for (name, found) in found.channels {
             let (Some(channel), Some(mut state)) = (self.channels.get_mut(&*name), found.state)
             else {
@@ -260,7 +265,8 @@ impl<D: Disk> Topic<D> {
         self.stop_awaiting(name);
         searched.deferred.iter_mut().for_each(|publish| publish.pending.part = id);
         let Searched { mut log, from, mut deferred, places, progress } = searched;
-        let (start, end) = (log.start(), log.end());
+        let start = log.start();
+        let end = log.end();
         let told = place_of(&places, known.backlog_from(), start..end);
         let backlog_from = match saved.as_ref().and_then(|saved| saved.backlog_from) {
             Some(own) if known.channels.contains_key(BACKLOG) => Some(told.max(own)),
@@ -278,7 +284,8 @@ impl<D: Disk> Topic<D> {
 
         let created = self.create_listed(id, now);
         let Some(part) = self.parts.get_mut(id) else { return Ok(created) };
-        let (age, has_backlog) = (part.age(), part.backlog() > 0);
+        let age = part.age();
+        let has_backlog = part.backlog() > 0;
         let Some(copied) = &mut part.copies else { return Ok(created) };
         for (name, channel) in &mut self.channels {
             let saved_end = channel.resting(id).map(|saved| saved.reading.known_end);
@@ -293,7 +300,8 @@ impl<D: Disk> Topic<D> {
                     saved.reading.deferred_ahead = ahead.count() as u64;
                 }
                 let mut reading = Reading::new(age, released);
-                (reading.elsewhere, reading.prior_attempts) = (finished, prior_attempts);
+                reading.elsewhere = finished;
+                reading.prior_attempts = prior_attempts;
                 reading.deferred_from =
                     if saved_end.unwrap_or(first) < from { from } else { start };
                 channel.add_part((id, &part.log), (reading, saved), &deferred, (now, wakes));

@@ -212,7 +212,8 @@ impl<D: Disk> Topic<D> {
         now: Now,
         wakes: &mut Wakes,
     ) -> Result<Cursor, PublishError> {
-        let (count, bytes) = (batch.len() as u64, batch.body_bytes());
+        let count = batch.len() as u64;
+        let bytes = batch.body_bytes();
         let is_ephemeral = self.name.is_ephemeral();
         if is_ephemeral && self.is_held_back() {
             batch.truncate(self.settings.mem_queue_size.saturating_sub(self.depth()) as usize);

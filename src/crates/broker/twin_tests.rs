@@ -127,7 +127,9 @@ impl Twin {
     fn take(&mut self, step: Step) -> Vec<Got> {
         // Each step has its own moment, so that no two delays end together.
         self.now = later(self.now, Duration::from_micros(1));
-        let (now, wakes, server) = (self.now, &mut Wakes::default(), &mut self.server);
+        let now = self.now;
+        let wakes = &mut Wakes::default();
+        let server = &mut self.server;
         match step {
             Step::Publish { count, delay_ms } => self.publish(count, delay_ms),
             Step::Create(channel) => {
@@ -200,7 +202,8 @@ impl Twin {
     }
 
     fn pull(&mut self, channel: &'static str, rdy: u64) -> Vec<Got> {
-        let (mut topic, mut got) = (self.server.lock(), Vec::new());
+        let mut topic = self.server.lock();
+        let mut got = Vec::new();
         if !topic.has_channel(channel) {
             return got;
         }
@@ -266,7 +269,8 @@ impl Twin {
 /// Runs a history. Returns the first difference.
 fn difference(kind: Kind, steps: &[Step]) -> Option<String> {
     let twin = |has_copies| Twin::new(Server::new(has_copies, &policies(kind)), NOW);
-    let (mut plain, mut copied) = (twin(false), twin(true));
+    let mut plain = twin(false);
+    let mut copied = twin(true);
     for &step in steps {
         let [a, b] = [&mut plain, &mut copied].map(|twin| {
             let mut got = twin.take(step);
@@ -313,7 +317,8 @@ fn compare(kind: Kind) {
             let shorter = [steps.get(..index), steps.get(index + 1..)];
             let shorter = shorter.map(Option::unwrap_or_default).concat();
             if let Some(text) = difference(kind, &shorter) {
-                (steps, found) = (shorter, text);
+                steps = shorter;
+                found = text;
             }
         }
         panic!("{kind:?}, seed {seed}: {steps:?}\n{found}");

@@ -15,7 +15,8 @@ const LIMITS: PullLimits = PullLimits { messages_max: 1, bytes_max: 1 };
 
 /// Runs `work` with 500 and with 5,000 consumers. Its steps must grow in proportion.
 fn grows_with_the_work(work: fn(u64)) {
-    let (few, many) = (steps_of(|| work(500)), steps_of(|| work(5_000)));
+    let few = steps_of(|| work(500));
+    let many = steps_of(|| work(5_000));
     assert!(few > 500, "{few} steps: nothing was counted");
     assert!(many < 20 * few, "{few} steps for 500 consumers, {many} for 5,000");
 }

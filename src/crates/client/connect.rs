@@ -194,7 +194,8 @@ impl Dialer {
     }
 
     fn introduction(&self) -> Vec<u8> {
-        let (options, on_behalf) = (&*self.options, self.on_behalf.as_deref());
+        let options = &*self.options;
+        let on_behalf = self.on_behalf.as_deref();
         let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         go_json(&Introduction {
             client_id: &options.client_id,

@@ -93,7 +93,8 @@ impl Consumer {
         let nodes = Nodes::new(&subscription.nodes, subscription.options.lookupd_poll_interval);
         let place = ConsumerShared { subscription, dialer, flow, inbox, is_stopping };
         let place = Arc::new(place);
-        let (flow, inbox) = (Arc::clone(&place.flow), Arc::clone(&place.inbox));
+        let flow = Arc::clone(&place.flow);
+        let inbox = Arc::clone(&place.inbox);
         let mut keeper =
             Keeper { place, nodes, links: Tasks::default(), losses: watch::Sender::new(()) };
         if keeper.place.subscription.must_reach_nodes {
@@ -214,7 +215,8 @@ impl Keeper {
         for (index, lookup) in lookups.into_iter().enumerate() {
             let options = Arc::clone(&self.place.dialer.options);
             let topic = self.place.subscription.topic.clone();
-            let (found, losses) = (found.clone(), self.losses.subscribe());
+            let found = found.clone();
+            let losses = self.losses.subscribe();
             watching.spawn(watch_lookup(index, lookup, topic, options, found, losses));
         }
         let place = Arc::clone(&self.place);

@@ -113,7 +113,9 @@ impl Flow {
     pub(crate) fn answered(&self, id: NodeId, answers: &Answers) {
         let state = &mut *self.state.lock();
         let Shares { slots, backoff, .. } = &mut state.shares;
-        let (before, now, random) = (backoff.appetite(), self.now(), rand::random());
+        let before = backoff.appetite();
+        let now = self.now();
+        let random = rand::random();
         if answers.count > 0 {
             slots.answered(id, answers.count, now);
         }

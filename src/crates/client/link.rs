@@ -120,14 +120,17 @@ impl Link {
 
     /// Passes on all messages that have been read.
     fn hand_out(&mut self) -> Result<(), ClientError> {
-        let (before, mut has_rung) = (self.in_flight, false);
+        let before = self.in_flight;
+        let mut has_rung = false;
         while let Some(frame) = self.wire.frame()? {
             match frame {
                 Frame::Message(message) => {
-                    (self.in_flight, has_rung) = (self.in_flight + 1, false);
+                    self.in_flight = self.in_flight + 1;
+                    has_rung = false;
                     let delivery = Delivery::new(message, &self.way_back);
                     if self.max_attempts > 0 && delivery.attempts() > self.max_attempts {
-                        let (id, attempts) = (delivery.id(), delivery.attempts());
+                        let id = delivery.id();
+                        let attempts = delivery.attempts();
                         warn!("msg {id} attempted {attempts} times, giving up");
                         delivery.finish();
                     } else {

@@ -225,7 +225,8 @@ impl Producer {
         let publish = Publish { topic: topic.clone(), what, answer };
         let queue = &self.0.queue;
         if !queue.add(publish) {
-            let (address, options) = (Arc::clone(&self.0.address), self.0.options.clone());
+            let address = Arc::clone(&self.0.address);
+            let options = self.0.options.clone();
             task::spawn(run(address, options, Task(Arc::clone(queue))));
         }
         answered.await.unwrap_or_else(|_| {
@@ -384,7 +385,8 @@ impl Link<'_> {
             return 1;
         };
         // A node reads nothing after a command that it refuses.
-        let (topic, is_about_message) = (oldest.topic.clone(), ABOUT_MESSAGES.contains(&code));
+        let topic = oldest.topic.clone();
+        let is_about_message = ABOUT_MESSAGES.contains(&code);
         oldest.answer(Err(error.clone()));
         let (innocent, refused): (Vec<_>, Vec<_>) =
             sent.partition(|publish| is_about_message || publish.topic != topic);

@@ -65,8 +65,8 @@ impl<H: Host> Executor<'_, H> {
             let chapter = Chapter::of(topic.name(), name);
             let replicator = self.host().replicator();
             let is_served = replicator.state(&chapter).is_some_and(|(_, it)| it == Role::Serving);
-            let (is_expected, is_over) =
-                (replicator.is_expected(&chapter), replicator.is_over(&chapter));
+            let is_expected = replicator.is_expected(&chapter);
+            let is_over = replicator.is_over(&chapter);
             drop(replicator);
             if !is_expected {
                 self.host().with_topic(topic, |core, _, _| core.drop_resting(name));

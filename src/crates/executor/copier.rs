@@ -61,7 +61,8 @@ impl<H: Host> TopicCopier<'_, H> {
 
 impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
     fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<DiskOf<H>>), PublishError> {
-        let (host, name) = (self.executor.host(), self.topic.name());
+        let host = self.executor.host();
+        let name = self.topic.name();
         let wanted = host.wanted(name);
         let begun =
             host.replicator().begin(self.now.mono, name, (&part.listed, part.is_early), wanted);
@@ -78,7 +79,8 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
     }
 
     fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
-        let (host, chapter) = (self.executor.host(), Chapter::of(self.topic.name(), part));
+        let host = self.executor.host();
+        let chapter = Chapter::of(self.topic.name(), part);
         let is_listed = host.replicator().list(self.now.mono, &chapter, channel, first);
         host.wake_driver();
         is_listed

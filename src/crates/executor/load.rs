@@ -45,7 +45,8 @@ impl<H: Host> Executor<'_, H> {
     pub fn load_chapters(self) -> io::Result<bool> {
         let host = self.host();
         let is_old = self.time_away()? >= self.replicas().config().forget_after;
-        let (chapters, mut has_chapters) = (host.chapters()?, false);
+        let chapters = host.chapters()?;
+        let mut has_chapters = false;
         let in_chapter = |chapter: &Chapter, error: io::Error| {
             io::Error::new(error.kind(), format!("chapter {chapter}: {error}"))
         };
@@ -73,7 +74,8 @@ impl<H: Host> Executor<'_, H> {
 
     /// Loads one chapter. Returns `false` if it was only an empty folder.
     fn load_chapter(self, chapter: &Chapter, is_old: bool) -> io::Result<bool> {
-        let (host, me) = (self.host(), self.replicas().me());
+        let host = self.host();
+        let me = self.replicas().me();
         let disk = host.chapter_disk(chapter)?;
         let file = read_chapter_state(&disk)?;
         if file.is_none() {
@@ -128,7 +130,8 @@ impl<H: Host> Executor<'_, H> {
     /// journal may lack the last one, and its files of ids the last messages.
     fn find_own_chapter(self, chapter: &Chapter) -> io::Result<()> {
         mutant!(C26, return Ok(()));
-        let (host, me) = (self.host(), self.replicas().me());
+        let host = self.host();
+        let me = self.replicas().me();
         let Some(topic) = host.topic(&chapter.topic).filter(|it| it.stored().minds_parts()) else {
             return Ok(());
         };
@@ -174,7 +177,8 @@ impl<H: Host> Executor<'_, H> {
         let finished = channels.filter_map(|(name, it)| Some((name.clone(), it.state.as_ref()?)));
         state.join_finished(finished.map(|(name, saved)| (name, format_1::finished(saved))));
         let is_saved = host.topic(&chapter.topic).is_none_or(|topic| {
-            let (stored, owner) = (topic.stored(), host.owner(&topic));
+            let stored = topic.stored();
+            let owner = host.owner(&topic);
             stored.lock().adopt_part(chapter.name(), found);
             stored.save(host.now(), &owner) && stored.sync_all(&owner).is_ok()
         });

@@ -45,7 +45,8 @@ impl<H: Host> Executor<'_, H> {
 
     /// Tells all nodes of a pause, of its end, or of a deletion.
     pub fn order(self, subject: &Subject, is_paused: bool) {
-        let (now, node) = (self.host().now(), self.replicas().me());
+        let now = self.host().now();
+        let node = self.replicas().me();
         let mut replicator = self.host().replicator();
         let before = replicator.orders().get(subject);
         let deleted_at = replicator.orders().deleted_at(subject.topic());
@@ -61,7 +62,8 @@ impl<H: Host> Executor<'_, H> {
     /// Sets the replication factor of a topic, at every node; 0: as policies and flags say. Returns
     /// `false` if there are too many such topics.
     pub fn set_factor(self, topic: &TopicName, replicas: u8) -> bool {
-        let (now, node) = (self.host().now(), self.replicas().me());
+        let now = self.host().now();
+        let node = self.replicas().me();
         let mut replicator = self.host().replicator();
         let before = replicator.factor_setting(topic).map_or(0, |factor_setting| factor_setting.at);
         let at = u64::try_from(now.wall / NS_PER_MS).unwrap_or(0).max(before.saturating_add(1));
@@ -73,7 +75,8 @@ impl<H: Host> Executor<'_, H> {
 
     /// Writes the files that lack new orders or replication factors.
     pub fn save_orders(self) {
-        let (host, unsaved) = (self.host(), self.replicas().unsaved_orders());
+        let host = self.host();
+        let unsaved = self.replicas().unsaved_orders();
         if unsaved.has_orders.swap(false, Ordering::Relaxed) {
             let text = String::from_iter(host.replicator().orders().iter().map(|(of, order)| {
                 let Order { at, node, is_paused } = order;

@@ -125,7 +125,8 @@ impl<H: Host> Executor<'_, H> {
         for (from, end) in written {
             let end = synced.as_ref().and(end.as_ref().copied());
             self.host().report_write(&chapter.topic, end.err());
-            let (is_written, end) = (end.is_ok(), end.unwrap_or_default());
+            let is_written = end.is_ok();
+            let end = end.unwrap_or_default();
             self.answer(Input::Written { chapter, from, end, is_written });
         }
     }

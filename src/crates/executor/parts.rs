@@ -33,7 +33,8 @@ impl<H: Host> Executor<'_, H> {
     pub fn pass_on_updates(self, topic: &H::Topic, core: &mut Topic<DiskOf<H>>) {
         for (name, updates) in core.updates() {
             let PartUpdates { ended, finished, tried, must_save, damage, is_answered } = updates;
-            let (chapter, now) = (&Chapter::of(topic.name(), name), self.host().now().mono);
+            let chapter = &Chapter::of(topic.name(), name);
+            let now = self.host().now().mono;
             let mut replicator = self.host().replicator();
             if let Some(end) = ended {
                 replicator.handle(now, Input::Ended { chapter, end });

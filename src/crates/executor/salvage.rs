@@ -11,7 +11,8 @@ use crate::{Executor, Host};
 
 impl<H: Host> Executor<'_, H> {
     pub(crate) fn salvage(mut self, job: &SalvageJob) {
-        let (chapter, was_diverged) = (job.chapter(), job.is_diverged());
+        let chapter = job.chapter();
+        let was_diverged = job.is_diverged();
         let closed = if was_diverged { self.close(chapter) } else { Ok(()) };
         let salvaged = match closed {
             Ok(()) => job.run(&mut self),

@@ -68,7 +68,8 @@ impl Scrubber {
 impl<H: Host> Executor<'_, H> {
     /// Does one second's work of the scrub. It may run beside any output.
     pub fn scrub(self) {
-        let (scrubber, config) = (self.replicas().scrubber(), self.replicas().config());
+        let scrubber = self.replicas().scrubber();
+        let config = self.replicas().config();
         let progress = &mut *scrubber.progress.lock();
         // That is part of a repair, which ends when the surplus replica is dropped.
         let mut spent = 0;

@@ -69,7 +69,8 @@ impl<H: Host> Executor<'_, H> {
     /// Whether this node lacks the topic, and it was deleted after the chapter's last message.
     /// Nothing is removed for that: a deletion is about one node.
     fn is_withheld(self, chapter: &Chapter) -> io::Result<bool> {
-        let (deleted, topic) = (self.replicas().deleted(), &chapter.topic);
+        let deleted = self.replicas().deleted();
+        let topic = &chapter.topic;
         let deleted_at = self.host().replicator().orders().deleted_at(topic);
         if deleted_at == 0 || self.host().topic(topic).is_some() {
             return Ok(false);
@@ -105,7 +106,8 @@ impl<H: Host> Executor<'_, H> {
         }
         let messages = self.add_part(chapter, &topic, known)?;
         if chapter.writer != self.replicas().me() && messages > 0 {
-            let (topic, writer) = (&chapter.topic, chapter.writer);
+            let topic = &chapter.topic;
+            let writer = chapter.writer;
             info!(%topic, %writer, messages, "failover: serving the messages of another node");
         }
         Ok(())
@@ -158,7 +160,8 @@ impl<H: Host> Executor<'_, H> {
     /// Forgets a finished chapter. Its log stays if its topic needs it (rule K7).
     pub(crate) fn forget(self, chapter: &Chapter) {
         self.wake(chapter);
-        let (host, name) = (self.host(), chapter.name());
+        let host = self.host();
+        let name = chapter.name();
         let is_needed = |topic: &Arc<H::Topic>| {
             host.with_topic(topic, |core, now, wakes| {
                 core.forget_part(name, wakes);

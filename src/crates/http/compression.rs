@@ -41,7 +41,8 @@ impl Coding {
     }
 
     fn pack(self, body: &[u8]) -> io::Result<Vec<u8>> {
-        let (room, level) = (Vec::with_capacity(body.len() / 4), Compression::fast());
+        let room = Vec::with_capacity(body.len() / 4);
+        let level = Compression::fast();
         match self {
             Self::Gzip => {
                 let mut encoder = GzEncoder::new(room, level);
@@ -104,7 +105,8 @@ mod tests {
     #[test]
     fn what_is_packed_can_be_read() {
         let text = "a topic ".repeat(1_000);
-        let (mut gzip, mut deflate) = (String::new(), String::new());
+        let mut gzip = String::new();
+        let mut deflate = String::new();
         let packed = Coding::Gzip.pack(text.as_bytes()).unwrap();
         flate2::read::GzDecoder::new(&packed[..]).read_to_string(&mut gzip).unwrap();
         let packed = Coding::Deflate.pack(text.as_bytes()).unwrap();

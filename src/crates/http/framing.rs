@@ -193,7 +193,8 @@ impl<'a> RequestLine<'a> {
     fn of(bytes: &'a [u8]) -> Result<Self, Refusal> {
         let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let mut words = line.strip_suffix(b"\r").unwrap_or(line).splitn(3, |byte| *byte == b' ');
-        let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let method = words.next().unwrap_or_default();
+        let target = words.next().unwrap_or_default();
         let is_http = matches!(words.next(), Some(b"HTTP/1.1" | b"HTTP/1.0"));
         if !is_http || method.is_empty() || !method.iter().all(is_token) {
             return Err(Refusal::NotHttp);
@@ -225,7 +226,8 @@ enum Body {
 impl Body {
     /// Source: `parseTransferEncoding` and `fixLength`, Go's net/http/transfer.go.
     fn of(is_http_1_1: bool, headers: &[Header<'_>]) -> Result<Self, Refusal> {
-        let (mut length, mut is_chunked) = (None, false);
+        let mut length = None;
+        let mut is_chunked = false;
         for Header { name, value } in headers {
             if name.eq_ignore_ascii_case("Content-Length") {
                 let this = decimal(value.trim_ascii());

@@ -64,7 +64,9 @@ impl Line {
     /// Writes the line when the request is answered.
     pub(crate) fn write(self, status: StatusCode, remote: &Remote) {
         let Some((method, uri)) = self.request else { return };
-        let (code, took, from) = (status.as_u16(), self.started.elapsed(), &*remote.0);
+        let code = status.as_u16();
+        let took = self.started.elapsed();
+        let from = &*remote.0;
         let is_refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status);
         let user = self.user.as_deref();
         match self.logged == Logged::Always || (self.logged == Logged::IfRefused && is_refused) {

@@ -39,7 +39,8 @@ pub(crate) struct Requests<IO> {
 
 impl<IO: AsyncRead + Unpin> Requests<IO> {
     pub(crate) fn new(io: IO) -> Self {
-        let (held, head) = (BytesMut::new(), Bytes::new());
+        let held = BytesMut::new();
+        let head = Bytes::new();
         Self { io, held, head, settled: 0, framing: Framing::default(), refusal: None }
     }
 
@@ -131,7 +132,8 @@ impl<IO: AsyncRead + Unpin> Requests<IO> {
             Ok(Front::Settled(settled)) => self.settled = settled,
             Ok(Front::Head { head_bytes, text, body_bytes }) => {
                 self.held.advance(head_bytes);
-                (self.head, self.settled) = (text.into(), body_bytes);
+                self.head = text.into();
+                self.settled = body_bytes;
             }
             Ok(Front::Empty(count)) => self.held.advance(count),
             Err(refusal) => self.refusal = Some(refusal),

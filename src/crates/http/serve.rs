@@ -53,9 +53,11 @@ where
         begun = requests.begun() => begun?,
         () = stop.as_mut() => return Ok(()),
     }
-    let (mut io, presence) = (Watched::new(requests), Presence::default());
+    let mut io = Watched::new(requests);
+    let presence = Presence::default();
     let service = service_fn(|request: http::Request<hyper::body::Incoming>| {
-        let (remote, mut request) = (&remote, request.map(Body::new));
+        let remote = &remote;
+        let mut request = request.map(Body::new);
         request.extensions_mut().insert(presence.clone());
         Box::pin(async move { Ok::<_, Infallible>(api.answer(remote, request).await) })
     });

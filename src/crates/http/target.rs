@@ -31,7 +31,8 @@ pub(crate) fn normal_target<'a>(method: &[u8], target: &'a [u8]) -> Option<Cow<'
 /// The part after the host in a target that begins with a scheme.
 fn without_host(target: &[u8]) -> Option<&[u8]> {
     let scheme_bytes = target.iter().position(|byte| *byte == b':')?;
-    let (scheme, rest) = (&target[..scheme_bytes], &target[scheme_bytes + 1..]);
+    let scheme = &target[..scheme_bytes];
+    let rest = &target[scheme_bytes + 1..];
     let is_scheme = scheme.first().is_some_and(u8::is_ascii_alphabetic)
         && scheme.iter().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte));
     if !is_scheme {

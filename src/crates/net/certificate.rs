@@ -202,7 +202,8 @@ impl<'a> Certificate<'a> {
         let now = Timestamp::from_second(i64::try_from(now.as_secs()).ok()?).ok()?;
         let now = now.strftime("%Y%m%d%H%M%SZ").to_string();
         let mut times = Values(self.validity);
-        let (begin, end) = (digits(&times.next()?)?, digits(&times.next()?)?);
+        let begin = digits(&times.next()?)?;
+        let end = digits(&times.next()?)?;
         Some(match now {
             now if now < begin => Ordering::Less,
             now if now > end => Ordering::Greater,

@@ -166,7 +166,8 @@ pub(super) mod tests {
         wire: &[u8],
         piece: usize,
     ) -> io::Result<Vec<u8>> {
-        let (mut incoming, mut plain) = (BytesMut::new(), Vec::new());
+        let mut incoming = BytesMut::new();
+        let mut plain = Vec::new();
         for piece in wire.chunks(piece) {
             incoming.extend_from_slice(piece);
             loop {

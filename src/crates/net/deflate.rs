@@ -37,7 +37,8 @@ impl Deflate {
 impl Codec for Deflate {
     fn decode(&mut self, incoming: &mut BytesMut, plain: &mut ReadBuf<'_>) -> io::Result<Stream> {
         let room = plain.initialize_unfilled_to(plain.remaining().min(DECODE_BYTES_MAX));
-        let (used, made) = (self.inflate.total_in(), self.inflate.total_out());
+        let used = self.inflate.total_in();
+        let made = self.inflate.total_out();
         let status = self
             .inflate
             .decompress(incoming, room, FlushDecompress::None)
@@ -79,7 +80,8 @@ mod tests {
     use crate::codec::tests::{bodies, decode_all, decode_in_pieces};
 
     fn packed(level: u32, body: &[u8]) -> Vec<u8> {
-        let (mut codec, mut out) = (Deflate::new(level), Vec::new());
+        let mut codec = Deflate::new(level);
+        let mut out = Vec::new();
         codec.encode(body, &mut out).unwrap();
         codec.flush(&mut out).unwrap();
         out
@@ -103,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_flush_ends_with_the_marker_and_only_follows_data() {
-        let (mut codec, mut out) = (Deflate::new(6), Vec::new());
+        let mut codec = Deflate::new(6);
+        let mut out = Vec::new();
         codec.flush(&mut out).unwrap();
         assert!(out.is_empty());
         for body in bodies() {
@@ -129,7 +132,8 @@ mod tests {
     #[test]
     fn a_bomb_is_unpacked_only_as_far_as_there_is_room() {
         let mut bomb = BytesMut::from(&packed(9, &vec![0; 50_000_000])[..]);
-        let (mut codec, mut room) = (Deflate::new(1), vec![0; 1 << 20]);
+        let mut codec = Deflate::new(1);
+        let mut room = vec![0; 1 << 20];
         let mut plain = ReadBuf::new(&mut room);
         codec.decode(&mut bomb, &mut plain).unwrap();
         assert_eq!(plain.filled().len(), DECODE_BYTES_MAX);

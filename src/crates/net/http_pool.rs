@@ -239,7 +239,8 @@ mod tests {
             let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
             let url = format!("http://{}/x", listener.local_addr().unwrap());
             let connections = Arc::new(AtomicUsize::new(0));
-            let (counted, answer) = (Arc::clone(&connections), Arc::new(answer));
+            let counted = Arc::clone(&connections);
+            let answer = Arc::new(answer);
             tokio::spawn(async move {
                 while let Ok((stream, _)) = listener.accept().await {
                     let connection = counted.fetch_add(1, Ordering::Relaxed) + 1;
@@ -299,7 +300,8 @@ mod tests {
                 if number == 1 { EMPTY.to_owned() } else { String::new() }
             },
         );
-        let (server, pool) = (server.await, pool(1));
+        let server = server.await;
+        let pool = pool(1);
         for _ in 0..5 {
             assert_eq!(get(&pool, &server.url).await.unwrap(), 204);
         }

@@ -361,7 +361,8 @@ mod tests {
         let port = all.socket.local_addr().unwrap().port();
         let four = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         four.send_to(b"hi", ("127.0.0.1", port)).await.unwrap();
-        let (mut room, mut heard) = ([0; 9], None);
+        let mut room = [0; 9];
+        let mut heard = None;
         while heard.is_none() {
             all.readable().await.unwrap();
             heard = all.try_recv_from(&mut room).ok();

@@ -79,7 +79,8 @@ impl Trust {
                 let anchors = self.authorities(now, usage);
                 let anchors = anchors.filter_map(|(der, _)| anchor_from_trusted_cert(der).ok());
                 let anchors: Vec<_> = anchors.collect();
-                let (algorithms, usage) = (self.algorithms.all, Usage(usage));
+                let algorithms = self.algorithms.all;
+                let usage = Usage(usage);
                 return parsed
                     .verify_for_usage(algorithms, &anchors, intermediates, now, usage, None, None)
                     .map_or_else(|error| Err(refused(error)), |_| Ok(()));

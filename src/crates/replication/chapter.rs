@@ -25,7 +25,8 @@ impl Chapter {
     pub fn in_folder(topic: &TopicName, name: &str) -> Option<Self> {
         let mut parts = name.splitn(3, '-');
         let writer = NodeId(u64::from_str_radix(parts.next()?, 16).ok()?);
-        let (epoch, number) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let epoch = parts.next()?.parse().ok()?;
+        let number = parts.next()?.parse().ok()?;
         let chapter = Self { topic: topic.clone(), writer, epoch, number };
         (chapter.folder() == name).then_some(chapter)
     }

@@ -227,7 +227,8 @@ impl Updates {
             holders: state.holders.iter().copied().take(HOLDERS_MAX).collect(),
             channels: Vec::new(),
         };
-        let (mut parts, mut left) = (vec![head], PART_RANGES_MAX);
+        let mut parts = vec![head];
+        let mut left = PART_RANGES_MAX;
         for (name, done) in &state.channels {
             let all: Vec<(u64, u64)> = done.iter().take(of_channel_max).collect();
             let mut rest = &all[..];
@@ -241,7 +242,8 @@ impl Updates {
                 if let Some(part) = parts.last_mut() {
                     part.channels.push((name.to_string(), some.to_vec()));
                 }
-                (left, rest) = (left - some.len(), others);
+                left = left - some.len();
+                rest = others;
                 if rest.is_empty() {
                     break;
                 }
@@ -318,7 +320,8 @@ mod tests {
             number: u32::MAX,
         };
         for (channels, ranges) in [(0, 0), (1, 0), (2, 3), (1, 20_000), (700, 0), (450, 7)] {
-            let (state, mut joined) = (state(channels, ranges), Updates::default());
+            let state = state(channels, ranges);
+            let mut joined = Updates::default();
             for part in (Updates { state: state.clone(), is_whole: true }).parts() {
                 let frame = Frame::new(u64::MAX, &chapter, Word::State(part)).encode();
                 assert!(
@@ -335,7 +338,8 @@ mod tests {
             assert_eq!(ChapterState::decode(&state.encode()), Some(state));
         }
         let bytes = [7; PIECE_BYTES_MAX];
-        let (first, end) = ((u64::MAX, u64::MAX), (u64::MAX, u64::MAX));
+        let first = (u64::MAX, u64::MAX);
+        let end = (u64::MAX, u64::MAX);
         let word = Word::Records { index_base: u64::MAX, first, end, bytes: &bytes };
         assert!(Frame::new(u64::MAX, &chapter, word).encode().len() + 64 <= FRAME_BYTES_MAX);
     }

@@ -171,7 +171,8 @@ impl Replicator {
             Input::Saved { chapter, is_saved: false, .. } => self.not_saved(now, chapter),
             Input::NotServed(chapter) => {
                 if let Some(copy) = self.copies.get_mut(chapter) {
-                    (copy.is_given, copy.give_at) = (false, now + SERVE_AGAIN_AFTER);
+                    copy.is_given = false;
+                    copy.give_at = now + SERVE_AGAIN_AFTER;
                 }
             }
             Input::ServeAgain(chapter) => {
@@ -196,7 +197,8 @@ impl Replicator {
                 self.next_tend = now;
             }
             Input::Leaving(leaving) => {
-                (self.leaving, self.leaving_since) = (leaving, now);
+                self.leaving = leaving;
+                self.leaving_since = now;
                 self.next_tend = now;
             }
             Input::Wake => self.wake(now),
@@ -319,7 +321,8 @@ impl Replicator {
             copy.assume_unacknowledged(self.me);
         }
         if mutant!(C03) && chapter.writer == self.me {
-            (copy.role, copy.is_written) = (Role::Serving, true);
+            copy.role = Role::Serving;
+            copy.is_written = true;
             self.open.insert(chapter.clone());
         }
         self.active.insert(&chapter);

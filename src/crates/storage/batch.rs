@@ -92,7 +92,8 @@ impl Batch {
     /// As [`push_keyed`](Self::push_keyed), for a dead letter. Its record has `origin` too, or
     /// the first [`ORIGIN_BYTES_MAX`] bytes of it.
     pub fn push_letter(&mut self, body: &[u8], stamp: (u64, i64), origin: &[u8], key: Option<u32>) {
-        let (at, origin) = (self.buffer.len(), &origin[..origin.len().min(ORIGIN_BYTES_MAX)]);
+        let at = self.buffer.len();
+        let origin = &origin[..origin.len().min(ORIGIN_BYTES_MAX)];
         let len = (origin.len() as u16).to_le_bytes();
         self.push_keyed(&[body, origin, &len].concat(), stamp, 0, key);
         mark_origin(&mut self.buffer[at..]);
@@ -161,10 +162,12 @@ impl Batch {
     pub fn messages(&self) -> impl Iterator<Item = BatchedMessage<'_>> {
         let mut next = 0;
         (0..self.len()).map_while(move |index| {
-            let (offset, header) = (next, Header::decode(self.buffer.get(next..)?)?);
+            let offset = next;
+            let header = Header::decode(self.buffer.get(next..)?)?;
             next += HEADER_BYTES + header.len as usize;
             let (prefix, body, _) = header.split(self.buffer.get(offset + HEADER_BYTES..next)?);
-            let (Header { id, timestamp, deliver_at, .. }, marks) = (header, Marks::decode(prefix));
+            let Header { id, timestamp, deliver_at, .. } = header;
+            let marks = Marks::decode(prefix);
             Some(BatchedMessage { index, offset, id, timestamp, deliver_at, body, marks })
         })
     }
@@ -272,7 +275,9 @@ impl Batch {
     /// Completes every record: indexes count from `first_index`, ids from `first_id` by `id_step`.
     /// Stored messages keep their ids and timestamps.
     pub(crate) fn seal(&mut self, first_index: u32, first_id: u64, id_step: u64, timestamp: i64) {
-        let (mut rest, mut index, mut id) = (self.buffer.as_mut_slice(), first_index, first_id);
+        let mut rest = self.buffer.as_mut_slice();
+        let mut index = first_index;
+        let mut id = first_id;
         for &body_crc in &self.body_crcs {
             let Some((header, after)) = rest.split_first_chunk_mut::<HEADER_BYTES>() else { break };
             match self.is_stored.then(|| Header::decode(header)).flatten() {

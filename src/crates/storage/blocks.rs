@@ -112,7 +112,9 @@ impl Blocks {
             if found.records > 0 {
                 block.last_use = self.uses;
                 let run = &mut block.run;
-                (run.index_base, run.first, run.end) = (segment.index_base, from, found.end);
+                run.index_base = segment.index_base;
+                run.first = from;
+                run.end = found.end;
                 return Ok(Loaded::Good(found));
             }
             match found.stop {

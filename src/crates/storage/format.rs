@@ -92,7 +92,8 @@ impl DataPath {
     }
 
     fn write_note(&self, end: &str) -> io::Result<()> {
-        let (dir, note) = (self.dir().join(STAGING_DIR), [NOTE_START, end].concat());
+        let dir = self.dir().join(STAGING_DIR);
+        let note = [NOTE_START, end].concat();
         if read_file(&dir.join(COMMIT_FILE))?.is_some_and(|found| found == note.as_bytes()) {
             return Ok(());
         }

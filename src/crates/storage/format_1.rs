@@ -146,7 +146,8 @@ fn sound<T>(decoded: Result<T, DecodeError>, file: &str, flaws: &mut Vec<Flaw>) 
 
 fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
     let mut input = Decoder::sealed(bytes, TOPIC_MAGIC)?;
-    let (is_paused, released) = (input.bool()?, input.cursor()?);
+    let is_paused = input.bool()?;
+    let released = input.cursor()?;
     input.finish().map(|()| SavedTopic { is_paused, released, side_end: ALL_OF_SIDE })
 }
 
@@ -171,8 +172,11 @@ fn encode_channel(state: &SavedChannel, part: PartId) -> Option<Vec<u8>> {
 
 fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
     let input = &mut Decoder::sealed(bytes, CHANNEL_MAGIC)?;
-    let (is_paused, next, known_end) = (input.bool()?, input.cursor()?, input.cursor()?);
-    let (deferred_ahead, jumps) = (input.u64()?, Jump::decode_all(input)?);
+    let is_paused = input.bool()?;
+    let next = input.cursor()?;
+    let known_end = input.cursor()?;
+    let deferred_ahead = input.u64()?;
+    let jumps = Jump::decode_all(input)?;
     let pending = decode_pending(input)?;
     let readings = [(PartId::OWN, SavedReading { next, known_end, deferred_ahead, jumps })].into();
     input.finish().map(|()| SavedChannel { is_paused, readings, pending })
@@ -207,7 +211,8 @@ fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result
             }
             let input = &mut Decoder::new(content);
             let places = (input.cursor()?, input.cursor()?, input.u64()?);
-            let (gone, new) = (input.list(8, Decoder::u64)?, decode_pending(input)?);
+            let gone = input.list(8, Decoder::u64)?;
+            let new = decode_pending(input)?;
             (reading.next, reading.known_end, reading.deferred_ahead) = places;
             for id in &gone {
                 pending.remove(id);
@@ -236,7 +241,8 @@ mod tests {
     }
 
     fn written() -> MemoryDisk {
-        let (disk, topic) = (MemoryDisk::default(), SavedTopic::default());
+        let disk = MemoryDisk::default();
+        let topic = SavedTopic::default();
         write(&disk, (PartId::OWN, &topic), [("c", &channel())]).unwrap();
         disk
     }

@@ -35,7 +35,8 @@ pub struct IdLine {
 
 impl IdLine {
     fn encode(&self, bytes: &mut Vec<u8>) {
-        let (mut out, part) = (Encoder::default(), self.part.unwrap_or_default());
+        let mut out = Encoder::default();
+        let part = self.part.unwrap_or_default();
         out.bool(self.part.is_some());
         out.u64(part.epoch);
         out.u64(part.writer);
@@ -64,7 +65,8 @@ impl IdLine {
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let has_part = input.bool()?;
         let part = PartName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
-        let (covered, wall) = (input.cursor()?, input.u64()?.cast_signed());
+        let covered = input.cursor()?;
+        let wall = input.u64()?.cast_signed();
         let ids = input
             .list(16, |input| Ok(u128::from(input.u64()?) | u128::from(input.u64()?) << 64))?;
         Ok(Self { part: has_part.then_some(part), covered, wall, ids })
@@ -118,7 +120,8 @@ impl<D: Disk> IdFiles<D> {
                 self.disk.read(&file.name()).map_err(|error| of_file(&file.name(), error))?;
             let mut rest = bytes.as_deref().unwrap_or_default();
             while let Some(line) = IdLine::take(&mut rest) {
-                (file.walls.1, file.ids) = (file.walls.1.max(line.wall), file.ids + line.ids.len());
+                file.walls.1 = file.walls.1.max(line.wall);
+                file.ids = file.ids + line.ids.len();
                 visit(line);
             }
             self.files.push_back(file);
@@ -130,7 +133,8 @@ impl<D: Disk> IdFiles<D> {
     /// Lets the next [`write`](Self::write) remove all that is there.
     pub fn forget(&mut self) {
         self.files.iter_mut().for_each(|file| file.walls.1 = i64::MIN);
-        (self.bytes, self.unwritten) = (None, VecDeque::new());
+        self.bytes = None;
+        self.unwritten = VecDeque::new();
     }
 
     /// Adds `lines`, then removes the files beyond the window or beyond `ids_max`.
@@ -191,7 +195,8 @@ impl<D: Disk> IdFiles<D> {
             return Err(error);
         }
         for line in self.unwritten.drain(..) {
-            (file.walls.1, file.ids) = (file.walls.1.max(line.wall), file.ids + line.ids.len());
+            file.walls.1 = file.walls.1.max(line.wall);
+            file.ids = file.ids + line.ids.len();
         }
         self.bytes = Some(at + bytes.len() as u64);
         Ok(())

@@ -126,13 +126,15 @@ impl<D: Disk> Journal<D> {
     ///
     /// The disk's error. Then the journal [wants the whole state](Self::wants_whole) again.
     pub fn rewrite(&mut self, whole: &Frame, is_durable: bool) -> io::Result<()> {
-        (self.bytes, self.number) = (None, self.number.wrapping_add(1));
+        self.bytes = None;
+        self.number = self.number.wrapping_add(1);
         let mut header = Encoder::sealed(MAGIC);
         header.u32(self.number);
         let mut bytes = header.seal().repeat(2);
         // Each channel has a frame of its own, so that damage costs the state of one.
         let of_topic = Frame { topic: whole.topic, ..Frame::default() };
-        let (parts, created) = (whole.parts.clone(), whole.created.clone());
+        let parts = whole.parts.clone();
+        let created = whole.created.clone();
         self.encode(&Frame { parts, created, ..of_topic.clone() }, &mut bytes);
         for channel in &whole.channels {
             self.encode(&Frame { channels: vec![channel.clone()], ..of_topic.clone() }, &mut bytes);
@@ -148,7 +150,8 @@ impl<D: Disk> Journal<D> {
             format_1::remove(&self.disk)?;
             self.has_format_1 = false;
         }
-        (self.bytes, self.is_unsynced) = (Some(bytes.len() as u64), false);
+        self.bytes = Some(bytes.len() as u64);
+        self.is_unsynced = false;
         Ok(())
     }
 
@@ -174,7 +177,8 @@ impl<D: Disk> Journal<D> {
         }
         let synced = self.disk.sync_handle(&[JOURNAL_FILE]).sync();
         self.disk.close_idle();
-        (self.bytes, self.is_unsynced) = (self.bytes.filter(|_| synced.is_ok()), false);
+        self.bytes = self.bytes.filter(|_| synced.is_ok());
+        self.is_unsynced = false;
         synced
     }
 

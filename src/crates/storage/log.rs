@@ -246,7 +246,8 @@ impl<D: Disk> Log<D> {
         while let Some(segment) = self.files.list().front()
             && !self.files.device.needs_files()
         {
-            let (is_finished, end) = (segment.end.seq <= self.floor.seq, segment.end.offset);
+            let is_finished = segment.end.seq <= self.floor.seq;
+            let end = segment.end.offset;
             if !is_finished || (self.files.list().len() == 1 && !self.may_drop_last()) {
                 break;
             }

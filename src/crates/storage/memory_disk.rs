@@ -84,7 +84,8 @@ impl MemoryDisk {
     /// reported once. The pages then count as clean, and a power loss drops their data.
     pub fn set_bad_syncs(&self, are_bad: bool) {
         let mut state = self.state.lock();
-        (state.has_bad_syncs, state.is_second) = (are_bad, false);
+        state.has_bad_syncs = are_bad;
+        state.is_second = false;
     }
 
     /// Lets only `room` more bytes be written. The write that exceeds this is cut short and fails
@@ -314,7 +315,8 @@ impl Disk for MemoryDisk {
         let is_stored = is_synced && !state.lies;
         let file = state.files.entry(name.to_owned()).or_default();
         let synced_before = file.on_device();
-        let (bytes, is_named) = (bytes.to_vec(), file.is_named);
+        let bytes = bytes.to_vec();
+        let is_named = file.is_named;
         let new =
             File { synced: if is_stored { bytes.len() } else { 0 }, bytes, ..File::default() };
         if durable && is_stored {

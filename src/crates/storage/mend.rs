@@ -43,7 +43,8 @@ pub fn mend<D: Disk>(disk: &D, damage: &[Damage]) -> io::Result<usize> {
 
 /// Copies the records behind the damage to a file of their own, if there are any.
 fn keep_rest<D: Disk>(disk: &D, segment: &Segment, part: &Damage) -> io::Result<()> {
-    let (from, end) = (part.offset + part.bytes, disk.len(&part.segment)?);
+    let from = part.offset + part.bytes;
+    let end = disk.len(&part.segment)?;
     let mut header = [0; HEADER_BYTES];
     if from >= end || disk.read_at(&part.segment, from, &mut header)? < HEADER_BYTES {
         return Ok(());
@@ -105,7 +106,8 @@ mod tests {
 
     /// Bodies and places of all records, and the damage between them.
     fn read<D: Disk>(disk: D) -> (Vec<(Cursor, Vec<u8>)>, Vec<Damage>) {
-        let (mut log, mut all) = (open(disk), Vec::new());
+        let mut log = open(disk);
+        let mut all = Vec::new();
         log.read(Cursor::default(), u64::MAX, &mut |record| {
             all.push((record.cursor, record.body.to_vec()));
             ControlFlow::Continue(())

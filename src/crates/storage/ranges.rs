@@ -155,7 +155,9 @@ mod tests {
             let ranges = |parts: &[(u64, u64)]| -> Ranges {
                 parts.iter().map(|&(from, len)| (from, from + len)).collect()
             };
-            let (want, other, mut have) = (numbers(&a), numbers(&b), ranges(&a));
+            let want = numbers(&a);
+            let other = numbers(&b);
+            let mut have = ranges(&a);
             prop_assert_eq!(set(&have), want.clone());
             let gaps = have.ranges.windows(2).all(|two| two[0].1 < two[1].0);
             prop_assert!(gaps, "neighbours are one range: {:?}", have);

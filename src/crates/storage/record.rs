@@ -161,7 +161,8 @@ pub(crate) fn encode(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64) {
 
 /// As [`encode`], with `marks` before the body.
 pub(crate) fn encode_marked(buffer: &mut Vec<u8>, body: &[u8], deliver_at: i64, marks: Marks) {
-    let (at, mut flags) = (buffer.len(), 0);
+    let at = buffer.len();
+    let mut flags = 0;
     buffer.extend_from_slice(&[0; HEADER_BYTES]);
     if let Some(key) = marks.key {
         flags |= HAS_KEY;

@@ -65,7 +65,8 @@ impl<D: Disk> Rewrite<D> {
     }
 
     fn copy(&self, old: &Segment, new: &Segment, temporary: &str) -> io::Result<()> {
-        let (name, mut buffer) = (old.name(), Vec::new());
+        let name = old.name();
+        let mut buffer = Vec::new();
         self.disk.len(&name)?;
         self.disk.append(temporary, 0, &new.encode_header())?;
         let mut offset = new.first.offset;
@@ -89,7 +90,8 @@ impl<D: Disk> Rewrite<D> {
             let from = offset.max(*first);
             let to = end.min(first + bytes.len() as u64);
             if from < to {
-                let (at, source) = ((from - offset) as usize, (from - first) as usize);
+                let at = (from - offset) as usize;
+                let source = (from - first) as usize;
                 let count = (to - from) as usize;
                 buffer[at..at + count].copy_from_slice(&bytes[source..source + count]);
             }

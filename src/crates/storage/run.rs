@@ -25,7 +25,8 @@ impl Span {
 
     /// The fingerprint of the last record in `bytes`, which are the records of this span.
     pub fn fingerprint(&self, bytes: &[u8]) -> Option<Fingerprint> {
-        let (mut at, mut last) = (self.first, None);
+        let mut at = self.first;
+        let mut last = None;
         let mut rest = bytes;
         while let Some(header) = Header::decode(rest) {
             last = Some(Fingerprint { at, checksum: header.crc });
@@ -59,7 +60,8 @@ impl Run {
     /// one. Returns their place.
     pub(crate) fn copy(&self, first: Cursor, bytes_max: usize, bytes: &mut Vec<u8>) -> Span {
         let all = self.bytes_from(first.offset);
-        let (mut end, mut length) = (first, 0);
+        let mut end = first;
+        let mut length = 0;
         while let Some(header) = Header::decode(&all[length..]) {
             let next = length + header.record_bytes() as usize;
             if next > all.len() || length > 0 && next > bytes_max {

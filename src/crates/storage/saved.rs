@@ -145,12 +145,16 @@ impl ChannelEntry {
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let is_paused = input.bool()?;
         let readings = input.list(READING_BYTES, |input| {
-            let (part, next, known_end) = (PartId(input.u32()?), input.cursor()?, input.cursor()?);
-            let (deferred_ahead, jumps) = (input.u64()?, Jump::decode_all(input)?);
+            let part = PartId(input.u32()?);
+            let next = input.cursor()?;
+            let known_end = input.cursor()?;
+            let deferred_ahead = input.u64()?;
+            let jumps = Jump::decode_all(input)?;
             Ok((part, SavedReading { next, known_end, deferred_ahead, jumps }))
         })?;
         let pending = input.list(MESSAGE_BYTES, |input| {
-            let (part, cursor) = (PartId(input.u32()?), input.cursor()?);
+            let part = PartId(input.u32()?);
+            let cursor = input.cursor()?;
             SavedMessage::decode_figures(part, cursor, input)
         })?;
         let has_left = input.bool()?;
@@ -185,8 +189,10 @@ impl SavedMessage {
         cursor: Cursor,
         input: &mut Decoder<'_>,
     ) -> Result<Self, DecodeError> {
-        let (id, attempts) = (input.u64()?, input.u16()?);
-        let (timestamp, deliver_at) = (input.u64()?.cast_signed(), input.u64()?.cast_signed());
+        let id = input.u64()?;
+        let attempts = input.u16()?;
+        let timestamp = input.u64()?.cast_signed();
+        let deliver_at = input.u64()?.cast_signed();
         Ok(Self { part, cursor, id, attempts, timestamp, deliver_at })
     }
 }
@@ -245,7 +251,9 @@ impl Frame {
     /// [`DecodeError`]; never panics, never allocates more than a small multiple of the input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut Decoder::new(bytes);
-        let (is_paused, released, side_end) = (input.bool()?, input.cursor()?, input.cursor()?);
+        let is_paused = input.bool()?;
+        let released = input.cursor()?;
+        let side_end = input.cursor()?;
         let part = |input: &mut Decoder<'_>| Ok((PartId(input.u32()?), SavedPart::decode(input)?));
         let parts = if input.bool()? { Some(input.list(PART_BYTES, part)?) } else { None };
         let deleted = input.list(NAME_BYTES, Decoder::name)?;

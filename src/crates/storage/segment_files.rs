@@ -125,7 +125,8 @@ impl<D: Disk> SegmentFiles<D> {
             let (here, rest) = bytes.split_at(bytes.len().min(room));
             self.restore_header(&segment)?;
             self.disk.overwrite(&segment.name(), segment.position(offset), here)?;
-            (offset, bytes) = (segment.end.offset, rest);
+            offset = segment.end.offset;
+            bytes = rest;
         }
         Ok(())
     }
@@ -162,7 +163,8 @@ impl<D: Disk> SegmentFiles<D> {
             let old = &mut self.segments[i];
             if old.first != copy.first {
                 old.end = copy.first;
-                let (name, position) = (old.name(), old.position(copy.first.offset));
+                let name = old.name();
+                let position = old.position(copy.first.offset);
                 // If this fails, the next start ignores the old end: the copy begins before it.
                 drop(self.disk.truncate(&name, position));
                 self.segments.insert(i + 1, *copy);

@@ -98,7 +98,8 @@ impl Staging {
     /// The disk's error, or `AlreadyExists` if a topic that is not empty has the place. The caller
     /// may retry.
     pub fn take_place(&self, topic: &str) -> io::Result<()> {
-        let (staged, place) = (self.topic_dir(topic), self.data_path.topic_dir(topic));
+        let staged = self.topic_dir(topic);
+        let place = self.data_path.topic_dir(topic);
         if !staged.path().try_exists()? {
             return Ok(());
         }

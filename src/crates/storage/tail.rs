@@ -25,7 +25,8 @@ pub(crate) struct Tail {
 
 impl Tail {
     pub(crate) fn new(budget: Arc<CacheBudget>) -> Self {
-        let (chunks, spare) = (VecDeque::new(), None);
+        let chunks = VecDeque::new();
+        let spare = None;
         Self { chunks, spare, next_capacity: CHUNK_BYTES_MIN, budget, taken: 0 }
     }
 

@@ -31,7 +31,8 @@ impl Wait {
     /// Does `work` through the runner.
     pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
         let Some(runner) = RUNNER.get() else { return work() };
-        let (mut work, mut result) = (Some(work), None);
+        let mut work = Some(work);
+        let mut result = None;
         runner(self, &mut || result = work.take().map(|work| work()));
         result.expect("a runner calls its work once")
     }

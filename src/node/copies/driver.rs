@@ -20,8 +20,11 @@ use crate::node::registry::Registry;
 /// Drives the core for ever: passes in events, and carries out its outputs.
 pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<TcpStream>) {
     let cluster = registry.cluster.clone();
-    let (now, grace) = (Instant::now(), registry.init_grace());
-    let (look_at, report_at, note_at) = (now, now, now);
+    let now = Instant::now();
+    let grace = registry.init_grace();
+    let look_at = now;
+    let report_at = now;
+    let note_at = now;
     let mut driver = Driver {
         registry,
         look_at,
@@ -44,7 +47,8 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
         }
         tokio::select! {
             () = &mut joined, if !driver.is_in_cluster => {
-                (driver.is_in_cluster, driver.look_at) = (true, Instant::now());
+                driver.is_in_cluster = true;
+                driver.look_at = Instant::now();
             }
             () = driver.registry.replication.has_work.notified() => {}
             Some(stream) = accepted.recv() => {

@@ -164,7 +164,8 @@ async fn greet(
     is_opener: bool,
 ) -> io::Result<(TcpStream, Side)> {
     sockets::limit_unread(&stream);
-    let (gossip, me) = (registry.cluster.handle(), registry.replication.identity());
+    let gossip = registry.cluster.handle();
+    let me = registry.replication.identity();
     let side = gossip.greet(&mut stream, side::COPIES, me, is_opener).await?;
     Ok((stream, side))
 }
@@ -273,7 +274,8 @@ async fn write(
     mut frames: mpsc::UnboundedReceiver<Vec<u8>>,
     mut side: side::Gives,
 ) -> io::Result<()> {
-    let (mut together, mut bytes) = (Vec::new(), BytesMut::new());
+    let mut together = Vec::new();
+    let mut bytes = BytesMut::new();
     while frames.recv_many(&mut together, FRAMES_TOGETHER_MAX).await > 0 {
         for frame in together.drain(..) {
             let sealed = side.seal(&frame);
@@ -300,7 +302,8 @@ mod tests {
     }
 
     fn member(host: u8, epoch: u64) -> agent::Member {
-        let (address, state) = (address(host), MemberState::Alive);
+        let address = address(host);
+        let state = MemberState::Alive;
         agent::Member { node: NODE, address, state, epoch, version: 1, record: None }
     }
 
@@ -310,7 +313,8 @@ mod tests {
             [(1, member(2, 5), false), (9, member(2, 5), true), (1, member(9, 6), true)]
         {
             let mut streams = Streams::default();
-            let (ends, frames) = (Ends::of(address(1), &member(2, 5)), mpsc::unbounded_channel().0);
+            let ends = Ends::of(address(1), &member(2, 5));
+            let frames = mpsc::unbounded_channel().0;
             streams.open.insert(NODE, Open { number: 1, opener: NODE, ends, frames });
             assert_eq!(streams.close_if_outdated(NODE, &Ends::of(address(own), &other)), is_closed);
             assert_eq!(streams.begin_opening(NODE), is_closed);

@@ -97,7 +97,8 @@ impl Directory {
         }
         let (sender, receiver) = watch::channel(None);
         watched.insert(topic.clone(), sender.clone());
-        let (directory, topic) = (self.clone(), topic.clone());
+        let directory = self.clone();
+        let topic = topic.clone();
         task::spawn(async move {
             let tell = |nodes: Vec<String>| {
                 sender.send_if_modified(|known| known.replace(nodes.clone()) != Some(nodes));
@@ -128,7 +129,8 @@ impl Directory {
             Source::Gossip(registry) => loop {
                 let watch = registry.cluster().handle().watch(topic);
                 let found = registry.cluster().view().lookup(topic).unwrap_or_default().producers;
-                let (count, has_topic) = (found.len(), registry.existing_topic(topic).is_some());
+                let count = found.len();
+                let has_topic = registry.existing_topic(topic).is_some();
                 let mut nodes = Vec::from_iter(self.others(found).into_iter().map(|it| it.tcp));
                 // The own node announces a topic before it has made all of its channels.
                 let is_coming = nodes.len() < count && !has_topic;
@@ -146,10 +148,13 @@ impl Directory {
             },
             Source::Lookups { lookups, named, .. } => {
                 let options = Arc::new(super::program::lookup_options());
-                let ((found, mut answers), losses) = (mpsc::channel(1), watch::Sender::new(()));
+                let (found, mut answers) = mpsc::channel(1);
+                let losses = watch::Sender::new(());
                 let mut asking = Tasks::default();
                 for (index, lookup) in lookups.iter().cloned().enumerate() {
-                    let (topic, options, found) = (topic.clone(), options.clone(), found.clone());
+                    let topic = topic.clone();
+                    let options = options.clone();
+                    let found = found.clone();
                     let losses = losses.subscribe();
                     asking.spawn(watch_lookup(index, lookup, topic, options, found, losses));
                 }
@@ -242,7 +247,8 @@ impl Directory {
         let path = format!("/channel/create?topic={}&channel={}", escaped(topic), escaped(channel));
         let mut asking = Tasks::default();
         for lookup in lookups.iter().filter(|_| !topic.is_ephemeral() && !channel.is_ephemeral()) {
-            let (http, url) = (http.clone(), format!("{}{path}", lookup.base()));
+            let http = http.clone();
+            let url = format!("{}{path}", lookup.base());
             // Without it, the first node keeps its messages until the leg makes the channel.
             asking.spawn(async move { drop(http.post(&url, &[], Bytes::new()).await) });
         }
@@ -254,7 +260,8 @@ impl Directory {
         let Source::Lookups { lookups, http, .. } = &self.source else { return Vec::new() };
         let mut asking = Tasks::default();
         for lookup in lookups {
-            let (http, url) = (http.clone(), format!("{}{path}", lookup.base()));
+            let http = http.clone();
+            let url = format!("{}{path}", lookup.base());
             asking.spawn(async move {
                 let answer = http.get(&url, &[]).await.ok().filter(|it| it.status == 200)?;
                 read_go_json::<T>(&answer.body).ok()

@@ -94,7 +94,8 @@ impl HttpConsumers {
             return Ok(http_consumer);
         }
         topic.create_channel_for_client(channel).await;
-        let (names, mut open) = ((topic.name().clone(), channel.clone()), self.open.lock());
+        let names = (topic.name().clone(), channel.clone());
+        let mut open = self.open.lock();
         if let Some(http_consumer) =
             open.get(&names).filter(|http_consumer| !http_consumer.client.wake.is_closed())
         {
@@ -158,7 +159,8 @@ impl HttpConsumer {
         client.set_subscription(topic.name().clone(), channel.clone());
         client.set_state(ClientState::Subscribed);
         registry.add_client(&client);
-        let (registry, channel) = (Arc::clone(registry), channel.clone());
+        let registry = Arc::clone(registry);
+        let channel = channel.clone();
         let needed_until = AtomicU64::new((registry.clock().moment() + LINGER).as_nanos());
         let deliveries = Deliveries::new(rand::random()).into();
         Ok(Self {
@@ -208,7 +210,8 @@ impl HttpConsumer {
         timeout: Duration,
         mut take: impl FnMut(Receipt, Delivery<'_>) -> bool,
     ) -> io::Result<()> {
-        let (channel, by) = (&self.channel, self.client.id);
+        let channel = &self.channel;
+        let by = self.client.id;
         let (node, _) = self.registry.replication.identity();
         let limits = PullLimits { messages_max: 1, bytes_max: 64 * 1024 };
         let mut wants_more = true;
@@ -221,7 +224,8 @@ impl HttpConsumer {
                 core.set_ready(channel, by, u64::MAX);
                 let pulled = core.pull(channel, by, limits, now, wakes, &mut |message| {
                     let Delivery { id, attempts, .. } = message;
-                    let (topic, channel) = (self.topic.name().clone(), channel.clone());
+                    let topic = self.topic.name().clone();
+                    let channel = channel.clone();
                     taken = Some(id);
                     let serial = deliveries.begin(id, now.mono, timeout);
                     wants_more =
@@ -263,7 +267,9 @@ impl HttpConsumer {
         verdict: Verdict,
     ) -> Result<(), AnswerError> {
         self.topic.unlocked().await;
-        let (channel, by, id) = (&self.channel, self.client.id, receipt.id);
+        let channel = &self.channel;
+        let by = self.client.id;
+        let id = receipt.id;
         self.topic.with_at(self.registry.now(), |core, now, wakes| {
             let mut deliveries = self.deliveries.lock();
             let is_in_flight = core.attempts(channel, id) == Some(receipt.attempts);

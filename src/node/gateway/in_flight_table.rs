@@ -115,7 +115,8 @@ impl InFlightTable {
 
     /// Delivers nothing more. Waiting messages go back.
     pub(super) const fn end(&mut self) {
-        (self.ready, self.is_closing) = (0, true);
+        self.ready = 0;
+        self.is_closing = true;
     }
 
     pub(super) fn rang(&mut self, node: NodeId) {

@@ -151,7 +151,8 @@ impl Legs {
     /// Passes the client's answers on. Writes an error for each message that it does not have, and
     /// returns whether there was one.
     pub(crate) fn answer(&mut self, answers: &mut Vec<Answer>, output: &mut BytesMut) -> bool {
-        let (now, before) = (self.gateway.clock.moment(), output.len());
+        let now = self.gateway.clock.moment();
+        let before = output.len();
         for answer in answers.drain(..) {
             let (verb, id, node) = match answer {
                 Answer::Ready(_) if self.is_closing => continue,
@@ -249,13 +250,15 @@ impl Legs {
     fn poll(&mut self, cx: &mut Context<'_>, output: &mut BytesMut) -> bool {
         self.poll_nodes(cx);
         let now = self.gateway.clock.moment();
-        let (mut has_more, mut ended) = (false, Vec::new());
+        let mut has_more = false;
+        let mut ended = Vec::new();
         let ids = self.legs.range(self.first..).chain(self.legs.range(..self.first));
         for id in Vec::from_iter(ids.map(|(&id, _)| id)) {
             match self.read(id, cx, output, now) {
                 Ok(false) => {}
                 Ok(true) => {
-                    (has_more, self.first) = (true, id + 1);
+                    has_more = true;
+                    self.first = id + 1;
                     break;
                 }
                 Err(error) => ended.push((id, error)),
@@ -360,8 +363,10 @@ impl Legs {
         loop {
             let now = self.gateway.clock.moment();
             for node in self.nodes.take_due(now) {
-                let (gateway, dialer) = (Arc::clone(&self.gateway), self.dialer.clone());
-                let ((topic, channel), client) = (self.names.clone(), Arc::clone(&self.client));
+                let gateway = Arc::clone(&self.gateway);
+                let dialer = self.dialer.clone();
+                let (topic, channel) = self.names.clone();
+                let client = Arc::clone(&self.client);
                 self.opening += 1;
                 self.events.spawn(async move {
                     let subscribed = async {

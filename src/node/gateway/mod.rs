@@ -160,7 +160,8 @@ impl Gateway {
         tasks: &mut Tasks<()>,
     ) {
         info!(address = listener.address(), "gateway TCP: listening");
-        let (registry, gateway) = (self.registry().cloned(), Some(Arc::clone(self)));
+        let registry = self.registry().cloned();
+        let gateway = Some(Arc::clone(self));
         let port = Port { clock: self.clock, options, registry, gateway, behind: None };
         tasks.spawn(listener::serve(listener, port, self.handles(), self.stop.subscribe()));
     }
@@ -185,7 +186,8 @@ impl Gateway {
     /// Makes connections in the name of a client, with its own secret. Those for publishes have no
     /// heartbeats: they are read only while a publish waits.
     pub(crate) fn dialer(&self, client: &Client, secret: &[u8], is_consumer: bool) -> Dialer {
-        let (settings, own) = (client.settings(), &self.options);
+        let settings = client.settings();
+        let own = &self.options;
         let heartbeat = LEG_HEARTBEAT.min(own.max_heartbeat_interval).max(Duration::from_secs(1));
         // IDENTIFY refuses other timeouts, although they may be a node's default.
         let timeouts = Duration::from_secs(1)..=own.max_msg_timeout;
@@ -247,7 +249,8 @@ impl Gateway {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
         if let Some(port) = self.own.clone() {
             let port = Port { behind: Some(Arc::clone(client)), ..port };
-            let (remote, stop) = (self.options.broadcast_address.clone(), self.stop.subscribe());
+            let remote = self.options.broadcast_address.clone();
+            let stop = self.stop.subscribe();
             task::spawn(listener::welcome(Transport::Pipe(far), remote, port, stop));
         }
         near

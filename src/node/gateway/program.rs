@@ -25,7 +25,8 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// How the lookups are asked.
 pub(super) fn lookup_options() -> grapevine_client::Options {
-    let (lookupd_poll_interval, lookupd_poll_timeout) = (POLL_INTERVAL, POLL_INTERVAL);
+    let lookupd_poll_interval = POLL_INTERVAL;
+    let lookupd_poll_timeout = POLL_INTERVAL;
     grapevine_client::Options { lookupd_poll_interval, lookupd_poll_timeout, ..Default::default() }
 }
 
@@ -58,7 +59,8 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
         node: None,
         auth: file.map(|file| HttpAuth::new(file, None)),
     };
-    let ((stop, stopped), mut serving) = (watch::channel(false), Tasks::default());
+    let (stop, stopped) = watch::channel(false);
+    let mut serving = Tasks::default();
     let session = session_options(&options, tls.server, auth.clone());
     listeners.serve(outside, session, &stopped, &mut serving);
     let watching = auth.map(|auth| task::spawn(auth.watch()));

@@ -100,13 +100,17 @@ impl Letters {
         let bytes = letter.body.len();
         let shown = if self.ids.len() == 1 { bytes } else { bytes.min(BODY_BYTES_MAX) };
         let (encoding, body) = readable(&letter.body[..shown], bytes as u64);
-        let (timestamp, bytes, encoding) = (letter.timestamp, bytes as u64, encoding.to_owned());
+        let timestamp = letter.timestamp;
+        let bytes = bytes as u64;
+        let encoding = encoding.to_owned();
         LetterView { timestamp, bytes, encoding, body, ..self.origin(letter) }
     }
 
     /// The oldest ones, and the number of all. Reads files.
     fn find(&self) -> std::io::Result<(Vec<LetterView>, u64)> {
-        let (mut shown, mut count, mut from) = (Vec::new(), 0, None);
+        let mut shown = Vec::new();
+        let mut count = 0;
+        let mut from = None;
         loop {
             let (letters, end) = self.dead.kept_letters(from, usize::MAX)?;
             for letter in letters.iter().filter(|letter| self.has(letter)) {
@@ -157,7 +161,8 @@ impl Letters {
         let _one_at_a_time = self.dead.lock_letters().await;
         let counting = Arc::clone(self);
         let mut left = blocking(move || counting.count_to_pass()).await?;
-        let (mut from, mut count) = (None, 0);
+        let mut from = None;
+        let mut count = 0;
         while left > 0 {
             let reading = Arc::clone(&self.dead);
             let (letters, end) = blocking(move || reading.kept_letters(from, left)).await?;
@@ -167,7 +172,8 @@ impl Letters {
             // Each letter has its new place before it leaves the old one. So none is lost, but some
             // may come twice.
             if let Some(to) = to.as_ref().filter(|_| more > 0) {
-                let (taking, name) = (Arc::clone(to), self.channel.clone());
+                let taking = Arc::clone(to);
+                let name = self.channel.clone();
                 let Some(stored) = blocking(move || taking.take_back(&name, taken)).await? else {
                     break;
                 };
@@ -177,7 +183,8 @@ impl Letters {
             if !self.dead.drop_kept(end) && !self.dead.consuming_channels().is_empty() {
                 break;
             }
-            (from, count) = (Some(end), count + more);
+            from = Some(end);
+            count = count + more;
         }
         let dead = Arc::clone(&self.dead);
         task::blocking(move || dead.measure(true)).await.map_err(failed)?;
@@ -204,7 +211,8 @@ impl Letters {
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let wanted = Letters::of(&node, &query).await?;
     blocking(move || -> std::io::Result<_> {
-        let ((letters, count), topic) = (wanted.find()?, wanted.dead.name().to_string());
+        let (letters, count) = wanted.find()?;
+        let topic = wanted.dead.name().to_string();
         let channels = wanted.dead.consuming_channels().iter().map(ToString::to_string).collect();
         Ok(json(&LettersDocument { topic, channels, count, letters }))
     })
@@ -215,7 +223,8 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Outcome
 /// other. Their attempts begin anew.
 pub(super) async fn give_back(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let wanted = Letters::of(&node, &query).await?;
-    let (registry, Letters { topic, channel, .. }) = (&node.registry, &*wanted);
+    let registry = &node.registry;
+    let Letters { topic, channel, .. } = &*wanted;
     let is_known =
         || registry.cluster().channels_for_new_topic(topic).iter().any(|it| **it == **channel);
     let topic = match registry.existing_topic(topic) {

@@ -152,14 +152,16 @@ async fn nodes(State(door): State<Arc<Door>>, headers: HeaderMap) -> Response {
 /// Lets the own node store a publish. Gives all that it does not take to another node.
 async fn pass_on(State(door): State<Arc<Door>>, client: Presence, request: Request) -> Response {
     let Outside { gateway, node, .. } = &door.outside;
-    let ((parts, mut body), options) = (request.into_parts(), gateway.options());
+    let (parts, mut body) = request.into_parts();
+    let options = gateway.options();
     let bytes_max = options.max_body_size.max(options.max_msg_size);
     let Ok(bytes) = read_body(&mut body, bytes_max.try_into().unwrap_or(usize::MAX)).await else {
         return publish::answer(Err(BODY_TOO_BIG), body).await;
     };
     let mut refusal = NEEDS_LOOKUP;
     if let Some(node) = node {
-        let (query, body) = (parts.uri.query(), &mut Body::from(bytes.clone()));
+        let query = parts.uri.query();
+        let body = &mut Body::from(bytes.clone());
         let stored = match parts.uri.path() {
             "/pub" => publish::store_one(node, query, body).await,
             _ => publish::store_many(node, query, body).await,

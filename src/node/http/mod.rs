@@ -181,11 +181,13 @@ async fn accept_until(
     tls: Option<Arc<ServerConfig>>,
     stop: watch::Receiver<bool>,
 ) {
-    let (api, room) = (Arc::new(api), handles.room(Caller::Http, CONNECTIONS_MAX));
+    let api = Arc::new(api);
+    let room = handles.room(Caller::Http, CONNECTIONS_MAX);
     let stopped = stop.clone();
     let converse = |transport: Transport, remote: String| {
         transport.limit_unread();
-        let (reached, remote) = (transport.reached(), Remote(remote.into()));
+        let reached = transport.reached();
+        let remote = Remote(remote.into());
         let served = converse(transport, remote, Arc::clone(&api), tls.clone(), stop.clone());
         gateway::REACHED.scope(reached, served)
     };

@@ -20,7 +20,8 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
     if query.first("format") != Some("json") {
         return text(document.text);
     }
-    let (version, origin) = (document.version, document.origin);
+    let version = document.version;
+    let origin = document.origin;
     json(&PolicyDocument { version, origin, text: document.text })
 }
 

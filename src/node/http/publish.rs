@@ -127,7 +127,8 @@ pub(super) async fn store_many(
     })?;
     let is_binary = !matches!(query.first("binary"), None | Some("false" | "0"));
     let deliver_at = deliver_at(node, &query)?;
-    let (marker, named) = (topic.marker(), named(&query));
+    let marker = topic.marker();
+    let named = named(&query);
     if marker.as_ref().is_some_and(|it| it.has_ids) && !named.id.is_empty() {
         return Err(ApiError::bad_request("ONE_ID_FOR_SEVERAL_MESSAGES"));
     }
@@ -166,7 +167,8 @@ fn binary_batch(
     push: impl Fn(&mut Batch, &[u8]),
 ) -> Result<Batch, ApiError> {
     let limit = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
-    let (msg_max, body_max) = (limit(node.options.max_msg_size), limit(node.options.max_body_size));
+    let msg_max = limit(node.options.max_msg_size);
+    let body_max = limit(node.options.max_body_size);
     let messages = parse_mpub(content, msg_max, body_max)
         .map_err(|error| ApiError::too_large(error.code.http_message()))?;
     let mut batch = Batch::with_capacity(content.len() + messages.len() * RECORD_BYTES);

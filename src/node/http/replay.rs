@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_place_is_a_word_an_id_a_time_or_how_long_ago() {
-        let (now, hour) = (1_800_000_000_000_000_000, 3_600_000_000_000);
+        let now = 1_800_000_000_000_000_000;
+        let hour = 3_600_000_000_000;
         for (text, wanted) in [
             ("oldest", Some(Target::Oldest)),
             ("newest", Some(Target::Newest)),

@@ -35,14 +35,16 @@ pub(super) fn own_health(node: &Node) -> Health {
 
 /// Takes no lock that is held across file work.
 fn report(node: &Node, selection: &Selection) -> Report {
-    let (registry, now) = (&node.registry, node.registry.clock().now());
+    let registry = &node.registry;
+    let now = node.registry.clock().now();
     let topics = registry.all_topics();
     let mut queues = Vec::from_iter(topics.iter().flat_map(|topic| topic.queues(now)));
     let found = selection.apply(&mut queues);
     if let Selection::One { topic, channel } = selection {
         // The settings hold also for a queue that is too new to be measured.
-        let (settings, topic, channel) =
-            (settings(registry, topic, channel), topic.clone(), channel.clone());
+        let settings = settings(registry, topic, channel);
+        let topic = topic.clone();
+        let channel = channel.clone();
         queues.push(Queue { topic, channel, settings, ..Queue::default() });
     }
     let backlog = registry.backlog();
@@ -77,7 +79,8 @@ fn down(registry: &Registry, now: i64) -> Vec<Down> {
 /// The settings that apply to a topic or to its channel, each with its origin.
 fn settings(registry: &Registry, topic: &str, channel: &str) -> Vec<String> {
     let policies = registry.policies.policies();
-    let (mut names, mut settings) = (vec!["replicas"], Vec::new());
+    let mut names = vec!["replicas"];
+    let mut settings = Vec::new();
     for (number, policy) in policies.matching(topic, Some(channel).filter(|it| !it.is_empty())) {
         for (name, value) in settings_of(policy) {
             if !names.contains(&name) {

@@ -190,7 +190,8 @@ impl Clients {
     }
 
     fn client(&self, client: &Client, pub_counts: Vec<PubCount>) -> ClientStats {
-        let (settings, layers) = (client.settings(), client.layers());
+        let settings = client.settings();
+        let layers = client.layers();
         let tls = layers.tls.unwrap_or_default();
         let granted = client.permissions().filter(|granted| !granted.is_empty());
         let (identity, identity_url) = granted

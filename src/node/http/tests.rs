@@ -176,7 +176,8 @@ async fn every_form_of_publishing_stores_its_messages() {
 #[tokio::test]
 async fn topics_and_channels_are_created_changed_and_deleted() {
     let bench = Bench::new().await;
-    let (topic, channel) = ("topic=t", "topic=t&channel=c");
+    let topic = "topic=t";
+    let channel = "topic=t&channel=c";
     for (path, want) in [
         (format!("/channel/create?{channel}"), error(404, "TOPIC_NOT_FOUND")),
         (format!("/topic/create?{topic}"), "200 ".into()),
@@ -402,7 +403,8 @@ async fn a_producer_lists_every_topic_it_published_to() {
         assert_eq!(producer["remote_address"], "10.0.0.1:5");
         producer["pub_counts"].to_string()
     };
-    let (a, b) = (r#"{"topic":"a","count":1}"#, r#"{"topic":"b","count":2}"#);
+    let a = r#"{"topic":"a","count":1}"#;
+    let b = r#"{"topic":"b","count":2}"#;
     assert_eq!(counts("").await, format!("[{a},{b}]"));
     assert_eq!(counts("&topic=b").await, format!("[{b}]"));
     assert!(bench.stats("&include_clients=false").await["producers"].is_null());

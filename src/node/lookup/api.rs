@@ -287,7 +287,8 @@ mod tests {
             let value = response.headers().get(name);
             value.map_or("-".to_owned(), |value| value.to_str().unwrap().to_owned())
         };
-        let (index, age) = (header("x-nsq-gossip-index"), header("x-nsq-gossip-age"));
+        let index = header("x-nsq-gossip-index");
+        let age = header("x-nsq-gossip-age");
         (response.status().as_u16(), index, age)
     }
 

@@ -75,7 +75,8 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let mut serving = Tasks::default();
     serving.spawn({
         let port = Port { name: "HTTP", address: options.http_address.clone(), listener: http };
-        let (server, stopped) = (server.clone(), stopped.clone());
+        let server = server.clone();
+        let stopped = stopped.clone();
         async move {
             if let Some(listener) = port.listening(stopped.clone()).await {
                 http::serve_lookup(listener, server, stopped).await;

@@ -193,7 +193,8 @@ impl Peer {
     }
 
     fn identified(&mut self, producer: Producer) {
-        let (remote, address) = (&self.remote, &producer.broadcast_address);
+        let remote = &self.remote;
+        let address = &producer.broadcast_address;
         let maybe_member = producer.version.contains(GRAPEVINE);
         if maybe_member && self.handle.is_member(&producer) {
             info!(
@@ -297,7 +298,8 @@ mod tests {
 
     /// The answers to `bytes`, and the error that ends the connection, if one does.
     fn answers(peer: &mut Peer, bytes: &[u8]) -> (Vec<String>, Option<String>) {
-        let (mut input, mut output) = (BytesMut::from(bytes), BytesMut::new());
+        let mut input = BytesMut::from(bytes);
+        let mut output = BytesMut::new();
         let end = match peer.commands(&mut input, &mut output, b"us") {
             Ok(_) => None,
             Err(End::Closed) => Some("closed".to_owned()),

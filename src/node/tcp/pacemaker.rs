@@ -69,7 +69,8 @@ pub(crate) struct Pacemaker {
 impl Pacemaker {
     /// Sends a heartbeat at `next`, and then one each `interval`.
     fn start(mut transport: Transport, clock: Clock, mut next: Moment, interval: Duration) -> Self {
-        let ((stop, mut stopped), mut task) = (oneshot::channel(), Tasks::default());
+        let (stop, mut stopped) = oneshot::channel();
+        let mut task = Tasks::default();
         task.spawn(async move {
             while timeout_at(clock.instant(next), &mut stopped).await.is_err() {
                 let mut beat = BytesMut::new();

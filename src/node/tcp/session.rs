@@ -268,7 +268,9 @@ impl Session {
         };
         let mut progress = self.end_of_turn(progress).await;
         if let Some(from) = self.again_from.take() {
-            (consumed, progress, self.decoder) = (from, Progress::MayContinue, Decoder::default());
+            consumed = from;
+            progress = Progress::MayContinue;
+            self.decoder = Decoder::default();
         }
         input.advance(consumed);
         Done { progress, commands }

@@ -154,7 +154,8 @@ impl Topic {
 
     /// Logs when new messages begin to have too few copies, and when that ends.
     fn report_copies(&self, copies: usize, is_degraded: bool) {
-        let (topic, was_degraded) = (&self.name, &self.copies.is_degraded);
+        let topic = &self.name;
+        let was_degraded = &self.copies.is_degraded;
         if was_degraded.load(Ordering::Relaxed) == is_degraded
             || was_degraded.swap(is_degraded, Ordering::Relaxed) == is_degraded
         {

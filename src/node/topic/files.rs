@@ -326,8 +326,8 @@ mod tests {
     async fn a_topic_whose_folder_cannot_be_made_is_told_until_it_can() {
         let folder = tempfile::tempdir().unwrap();
         let registry = registry(folder.path()).await;
-        let (name, in_the_way) =
-            (TopicName::new("t").unwrap(), folder.path().join("topics/t.topic"));
+        let name = TopicName::new("t").unwrap();
+        let in_the_way = folder.path().join("topics/t.topic");
         std::fs::create_dir(folder.path().join("topics")).unwrap();
         std::fs::write(&in_the_way, "").unwrap();
         registry.topic(&name).await.err().expect("its folder cannot be made");

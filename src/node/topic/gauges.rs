@@ -68,7 +68,8 @@ const fn counters(gauge: &Gauge) -> Counters {
 
 impl Watched {
     fn new(gauge: Gauge, now: Moment) -> Self {
-        let (past, turns_since) = (VecDeque::new(), vec![now; gauge.blocked.len()]);
+        let past = VecDeque::new();
+        let turns_since = vec![now; gauge.blocked.len()];
         Self { gauge, waits_since: now, stands_since: now, past, turns_since, told: None }
     }
 
@@ -151,7 +152,8 @@ impl Watched {
     }
 
     fn queue(&self, topic: &str, now: Now) -> Queue {
-        let (gauge, [rate_in, rate_out, growth, overflow]) = (&self.gauge, self.rates());
+        let gauge = &self.gauge;
+        let [rate_in, rate_out, growth, overflow] = self.rates();
         let since = |moment| if gauge.waiting > 0 { now.mono.since(moment).as_secs() } else { 0 };
         let oldest = gauge.oldest.map_or(0, |at| age(at, now));
         let blocking = self.blocking(now.mono);
@@ -247,8 +249,10 @@ impl Topic {
         let measured = self.gauges.0.lock();
         let mut queues = Vec::from_iter(measured.queues.iter().map(|it| it.queue(&self.name, now)));
         if let (Some(letter), [own, ..]) = (&measured.letter, &mut queues[..]) {
-            let (topic, channel) = (letter.topic.clone(), letter.channel.clone());
-            let (dead, oldest) = (own.waiting, age(letter.died, now));
+            let topic = letter.topic.clone();
+            let channel = letter.channel.clone();
+            let dead = own.waiting;
+            let oldest = age(letter.died, now);
             *own = Queue { topic, channel, dead, oldest, ..Queue::default() };
         }
         queues

@@ -119,7 +119,8 @@ impl Topic {
         channel: &str,
         mut letters: Vec<Letter>,
     ) -> Result<Option<super::Stored>, StoreError> {
-        let (now, mut wakes) = (self.now(), Wakes::default());
+        let now = self.now();
+        let mut wakes = Wakes::default();
         for letter in &mut letters {
             // The same letter may be stored twice, so each copy gets a new id.
             letter.id = self.registry.ids.reserve(1, now.wall);

@@ -126,7 +126,8 @@ impl Topic {
         if !self.registry.is_fsync || self.core.lock().is_synced(first.part, first.end) {
             return Ok(());
         }
-        let (_turn, topic) = (self.registry.syncs.acquire().await, Arc::clone(self));
+        let _turn = self.registry.syncs.acquire().await;
+        let topic = Arc::clone(self);
         let synced = task::blocking(move || topic.core.sync(first.part, &topic.owner())).await;
         Ok(synced.map_err(io::Error::other).flatten().map_err(PublishError::Disk)?)
     }
@@ -171,7 +172,8 @@ impl Topic {
     /// Logs once what keeps a policy from working.
     pub(super) fn tell_of_marks(&self) {
         let Some((marker, figures)) = self.marker().zip(self.once_figures()) else { return };
-        let (topic, fields) = (&self.name, &marker.fields);
+        let topic = &self.name;
+        let fields = &marker.fields;
         if let Some(key) = fields
             .key
             .as_ref()
@@ -193,7 +195,8 @@ impl Topic {
             );
         }
         if self.marks.tells(Warning::TooManyIds, figures.is_cut) {
-            let (ids, seconds) = (figures.ids, figures.window.as_secs());
+            let ids = figures.ids;
+            let seconds = figures.window.as_secs();
             warn!(
                 %topic, ids, seconds,
                 "the policy once forgets ids before its window ends; raise -max-once-ids"

@@ -18,7 +18,8 @@ pub(crate) struct Owner<'a> {
 
 impl TopicOwner for Owner<'_> {
     fn tell(&self, notice: Notice<'_>) {
-        let (topic, health) = (self.name, &self.registry.health);
+        let topic = self.name;
+        let health = &self.registry.health;
         match notice {
             Notice::Tried(task, it) => health.tried(task.into(), Some(topic), it.as_ref().err()),
             Notice::Deleted => health.forget(topic),
@@ -68,7 +69,8 @@ fn report_loss(topic: &TopicName, loss: &Loss<'_>) {
             "the topic's state is lost; it is not paused, and its next channels get all messages"
         ),
         Loss::Messages(lost) => {
-            let (file, messages) = (&lost.file, lost.messages);
+            let file = &lost.file;
+            let messages = lost.messages;
             warn!(
                 %topic, file, messages,
                 "messages are missing; their file was deleted or truncated"

@@ -34,7 +34,8 @@ pub(crate) enum SeekError {
 impl Topic {
     /// Sets the policies of the topic and its channels.
     pub(crate) fn set_policies(&self, policies: &Arc<Policies>) {
-        let (mut core, mut wakes) = (self.core.lock(), grapevine_broker::Wakes::default());
+        let mut core = self.core.lock();
+        let mut wakes = grapevine_broker::Wakes::default();
         core.set_policies(policies);
         core.wake_for_free_keys(&mut wakes);
         self.marks.set(core.marker());
@@ -119,7 +120,8 @@ impl Topic {
         channel: &ChannelName,
         (target, drops): (Target, bool),
     ) -> Result<Seek, SeekError> {
-        let (mut seek, now) = (Seek::new(target, drops), self.now());
+        let mut seek = Seek::new(target, drops);
+        let now = self.now();
         match target {
             Target::Newest => return Ok(seek),
             Target::Time(at) if at > now.wall => return Err(SeekError::Future),

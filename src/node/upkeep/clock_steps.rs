@@ -68,7 +68,8 @@ impl Registry {
             return now;
         }
         let started = watch.started.load(Ordering::Acquire);
-        let (from, to) = (started.saturating_add_unsigned(now.mono.as_nanos()), now.wall);
+        let from = started.saturating_add_unsigned(now.mono.as_nanos());
+        let to = now.wall;
         let next_id = self.ids.reserve(1, to);
         // A publish that has read the clock before a step forwards may take its ids after it.
         let below_id = if to > from { self.ids.mark() } else { next_id };

@@ -21,7 +21,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Stores dead letters, for ever. Does nothing until a policy has `max_attempts`.
 pub(crate) async fn run(registry: Arc<Registry>) {
     // Messages that were set aside stay so when the policy goes.
-    let (mut told, mut was_used) = (String::new(), false);
+    let mut told = String::new();
+    let mut was_used = false;
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
         was_used |= registry.policies.policies().has_dead_letters();

@@ -122,7 +122,8 @@ impl Handles {
             return permit;
         }
         if !self.is_full.swap(true, Ordering::Relaxed) {
-            let (limit, connections) = (self.share.limit, self.in_use());
+            let limit = self.share.limit;
+            let connections = self.in_use();
             warn!(
                 connections,
                 limit,

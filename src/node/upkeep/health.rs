@@ -285,8 +285,8 @@ impl Registry {
     /// What an operator should know about the node itself, one sentence each. `unfinished`: its
     /// messages.
     pub(crate) fn troubles(&self, unfinished: u64) -> Vec<OwnTrouble> {
-        let (gossip, missing) =
-            (self.cluster.handle(), self.replication.messages_short_of_copies());
+        let gossip = self.cluster.handle();
+        let missing = self.replication.messages_short_of_copies();
         let storage = || match self.health.lacks_room() {
             true => "the disk is full; publishes are refused".to_owned(),
             false => self.health.text().trim_start_matches("NOK - ").to_owned(),
@@ -295,7 +295,8 @@ impl Registry {
             let why = "too few nodes are reachable or have disk space";
             format!("{} with fewer replicas than configured; {why}", counted(missing, "message"))
         };
-        let (is_ok, seeds) = (self.health.is_ok(), gossip.troubles());
+        let is_ok = self.health.is_ok();
+        let seeds = gossip.troubles();
         let fixed = [
             (self.room.is_over(), Kind::DiskBound, BOUND_REACHED),
             (self.replication.lacks_nodes(self.clock.moment()), Kind::TooFewNodes, TOO_FEW_NODES),
@@ -338,7 +339,8 @@ mod tests {
     #[test]
     fn a_trouble_lasts_until_the_same_task_works_for_the_same_topic() {
         let health = Health::default();
-        let (a, b) = (topic("a"), topic("b"));
+        let a = topic("a");
+        let b = topic("b");
         health.failed(Task::Create, Some(&a), &io::Error::other("no"));
         health.failed(Task::Write, Some(&b), &io::Error::other("full"));
         health.succeeded(Task::Write, Some(&a));

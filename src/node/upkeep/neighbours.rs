@@ -69,8 +69,10 @@ impl Neighbours {
 /// Tells and listens, for ever.
 pub(in crate::node) async fn run(registry: Arc<Registry>) {
     let mut streams = registry.cluster.handle().take_streams(side::BACKLOG);
-    let (mut own, mut calls) = (registry.neighbours.own.subscribe(), Tasks::default());
-    let (mut moved_at, mut repeats) = (0, 0_u32);
+    let mut own = registry.neighbours.own.subscribe();
+    let mut calls = Tasks::default();
+    let mut moved_at = 0;
+    let mut repeats = 0_u32;
     loop {
         let interval = if repeats > 0 { AFTER_MOVE.1 } else { REPEAT_INTERVAL };
         tokio::select! {
@@ -87,7 +89,8 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
         repeats = if is_new { AFTER_MOVE.0 } else { repeats.saturating_sub(1) };
         let frame = serde_json::to_vec(&backlog).unwrap_or_default();
         for to in neighbours(registry.cluster.handle().members()) {
-            let (gossip, frame) = (registry.cluster.handle().clone(), frame.clone());
+            let gossip = registry.cluster.handle().clone();
+            let frame = frame.clone();
             calls.spawn(async move {
                 if let Err(error) =
                     exchange::call(&gossip, side::BACKLOG, to.address, |_| frame.to_vec()).await

@@ -81,7 +81,8 @@ impl Document {
         let (&length, rest) = rest.split_first()?;
         let (origin, text) = rest.split_at_checked(length.into())?;
         let text_of = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
-        let (text, origin) = (text_of(text)?, text_of(origin)?);
+        let text = text_of(text)?;
+        let origin = text_of(origin)?;
         Some(Self { version: u64::from_be_bytes(*version), text, origin })
     }
 }
@@ -271,7 +272,8 @@ impl PolicyFile {
         if self.text.as_ref() == Some(&text) {
             return Ok(());
         }
-        let (known, origin) = (registry.policies.document(), origin(&self.path));
+        let known = registry.policies.document();
+        let origin = origin(&self.path);
         if text.trim().is_empty() && text != known.text {
             // A file looks like this while it is written, too.
             warn!(path = %self.path.display(), "an empty policy file removes no policies");

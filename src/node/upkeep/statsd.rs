@@ -39,7 +39,8 @@ pub(crate) async fn run(node: Arc<Node>, mut stopped: watch::Receiver<bool>) {
     let mut rounds = tokio::time::interval_at(Instant::now() + interval, interval);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut reported = Reported::default();
-    let (address, mut is_failing) = (&node.options.statsd_address, false);
+    let address = &node.options.statsd_address;
+    let mut is_failing = false;
     // Each change is logged once.
     let mut log = |pushed: io::Result<()>| {
         let was_failing = std::mem::replace(&mut is_failing, pushed.is_err());
@@ -104,7 +105,8 @@ fn gather(node: &Node, before: Reported) -> (Vec<Vec<u8>>, Reported) {
 /// Opens a socket for each address, for one round, so that a changed address is found.
 async fn open(address: &str) -> io::Result<Vec<UdpSocket>> {
     let found = tokio::time::timeout(RESOLVE_TIME_MAX, sockets::resolve(address)).await??;
-    let (mut opened, mut failed) = (Vec::new(), None);
+    let mut opened = Vec::new();
+    let mut failed = None;
     for to in found {
         match connect(to).await {
             Ok(socket) => opened.push(socket),

@@ -81,8 +81,10 @@ where
 {
     let mut load = Load::new();
     for index in 0..count {
-        let (address, options) = (target.tcp_address.clone(), target.options.clone());
-        let (tally, work) = (Arc::clone(tally), work.clone());
+        let address = target.tcp_address.clone();
+        let options = target.options.clone();
+        let tally = Arc::clone(tally);
+        let work = work.clone();
         load.spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a thread can have a runtime").block_on(async {
@@ -177,7 +179,8 @@ pub(super) async fn consume(
             () = &mut over => break,
             message = connection.message() => message?,
         };
-        let (mut next, mut count) = (Some(first), 0);
+        let mut next = Some(first);
+        let mut count = 0;
         while let Some(message) = next {
             seen(&message);
             connection.note_finish(&message.id);

@@ -107,7 +107,9 @@ async fn rounds(
         // heavy one, so later growth would not show.
         for &workload in flags.workloads.iter().rev() {
             for (index, target) in targets.iter().enumerate() {
-                let (of, name, address) = (flags.rounds, workload.name(), &target.address);
+                let of = flags.rounds;
+                let name = workload.name();
+                let address = &target.address;
                 progress.say(&format!("round {round} of {of}: {name}, {address}"));
                 let figures = workloads::run(workload, flags, target, halt).await?;
                 results.add(workload, index, figures);

@@ -101,13 +101,15 @@ impl BenchDocument {
 
     /// Adds a round of a server.
     pub(super) fn add(&mut self, workload: Workload, server: usize, figures: Vec<(Figure, f64)>) {
-        let (all, count) = (&mut self.figures, self.servers.len());
+        let all = &mut self.figures;
+        let count = self.servers.len();
         for (figure, value) in figures {
             let found =
                 all.binary_search_by_key(&(workload, figure), |it| (it.workload, it.figure));
             let (Ok(index) | Err(index)) = found;
             if found.is_err() {
-                let (values, rounds) = (vec![None; count], vec![Vec::new(); count]);
+                let values = vec![None; count];
+                let rounds = vec![Vec::new(); count];
                 all.insert(index, FigureDocument { workload, figure, values, rounds });
             }
             all[index].rounds[server].push((value * 1e4).round() / 1e4);

@@ -35,7 +35,8 @@ pub(super) fn text(document: &BenchDocument, flags: &BenchFlags) -> String {
     if document.servers.len() == 2 {
         head.push("ratio".to_owned());
     }
-    let (mut rows, mut last) = (vec![head], None);
+    let mut rows = vec![head];
+    let mut last = None;
     // The number of messages is for scripts: beside the rate it tells a reader nothing.
     for figure in document.figures.iter().filter(|it| it.figure != Figure::PublishCount) {
         if last.replace(figure.workload) != Some(figure.workload) {

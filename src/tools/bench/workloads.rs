@@ -106,7 +106,8 @@ impl Work<'_> {
         let start = |tally: &_| load::on_threads(self.target, clients, tally, consume);
         let spent = self.spend(&tally, CONSUMED_MAX, start).await?;
         if tally.count() < published * each {
-            let (count, wanted) = (tally.count(), published * each);
+            let count = tally.count();
+            let wanted = published * each;
             let what = format!("{count} of {wanted} messages have come after {CONSUMED_MAX:?}");
             return Err(self.target.unfit(what));
         }
@@ -154,8 +155,10 @@ impl Work<'_> {
 
     async fn topics(&mut self) -> Result<(), Broken> {
         let count = self.flags.topics;
-        let (before, started) = (self.target.usage(), Instant::now());
-        let (mut topics, channels) = (Vec::new(), names(1));
+        let before = self.target.usage();
+        let started = Instant::now();
+        let mut topics = Vec::new();
+        let channels = names(1);
         for _ in 0..count {
             self.halt.check()?;
             topics.push(self.target.make_topic(&channels).await?);
@@ -163,7 +166,8 @@ impl Work<'_> {
         self.note(Figure::Make, started.elapsed().as_secs_f64() * 1e3 / count as f64);
         self.note_memory(before.as_ref(), count);
 
-        let (before, started) = (self.target.usage(), Instant::now());
+        let before = self.target.usage();
+        let started = Instant::now();
         let _ = timeout(self.flags.duration, self.halt.called()).await;
         if let Some((before, after)) = before.zip(self.target.usage()) {
             let share = after.cpu_since(&before).as_secs_f64() / started.elapsed().as_secs_f64();
@@ -177,7 +181,8 @@ impl Work<'_> {
     /// there are too many for one each.
     async fn connections(&mut self) -> Result<(), Broken> {
         let topic = self.target.make_topic(&names(1)).await?;
-        let (before, mut open) = (self.target.usage(), Vec::new());
+        let before = self.target.usage();
+        let mut open = Vec::new();
         for _ in 0..self.flags.connections {
             self.halt.check()?;
             let target = self.target;
@@ -185,11 +190,14 @@ impl Work<'_> {
         }
         self.note_memory(before.as_ref(), self.flags.connections);
 
-        let (topics, body) = (Arc::new([topic]), self.body());
+        let topics = Arc::new([topic]);
+        let body = self.body();
         let start = |tally: &Arc<Tally>| {
             let mut load = Load::new();
             for mut connection in open {
-                let (topics, body, tally) = (topics.clone(), body.clone(), Arc::clone(tally));
+                let topics = topics.clone();
+                let body = body.clone();
+                let tally = Arc::clone(tally);
                 load.spawn(async move {
                     let manner = Manner::OneByOne(1);
                     Ok(load::publish(&mut connection, &*topics, manner, &body, &tally).await?)
@@ -215,7 +223,8 @@ impl Work<'_> {
         let publish = async move |_: u64, connection: &mut Connection, tally: &Tally| {
             load::publish(connection, &topics, manner, &body, tally).await
         };
-        let (target, clients) = (self.target, self.flags.clients);
+        let target = self.target;
+        let clients = self.flags.clients;
         self.publish_with(wanted, |tally| load::on_threads(target, clients, tally, publish)).await
     }
 
@@ -242,7 +251,8 @@ impl Work<'_> {
         time: Duration,
         start: impl FnOnce(&Arc<Tally>) -> Load,
     ) -> Result<Spent, Broken> {
-        let (before, started) = (self.target.usage(), Instant::now());
+        let before = self.target.usage();
+        let started = Instant::now();
         load::finish(start(tally), tally, time, self.target, self.halt).await?;
         let time = started.elapsed();
         let after = self.target.wait_until_quiet(self.halt).await?;

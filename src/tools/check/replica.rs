@@ -32,7 +32,8 @@ pub(super) fn findings<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
 
 /// Counts the unfinished messages before the end of the log that are damaged, or in no file.
 fn unreadable<D: Disk>(disk: &D, state: &ChapterState) -> io::Result<u64> {
-    let (mut needed, mut next) = (0, 0);
+    let mut needed = 0;
+    let mut next = 0;
     for (from, until) in readable_records(disk)?.iter() {
         needed += state.count_needed(next, from);
         next = until;

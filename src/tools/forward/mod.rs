@@ -120,7 +120,8 @@ impl Forwarder {
         outlet: &impl Outlet,
         touch: impl Fn(),
     ) -> Result<(), Blame> {
-        let (mut tried, mut unclear) = (Vec::new(), Vec::new());
+        let mut tried = Vec::new();
+        let mut unclear = Vec::new();
         let mut blame = Blame::Message;
         while let Some(index) = self.choose(&tried) {
             if !tried.is_empty() {
@@ -285,7 +286,8 @@ mod tests {
     ) -> ([Option<Blame>; 3], Vec<usize>) {
         let names = vec![String::new(); N];
         let forwarder = Forwarder::new(&names, mode, 0, &Options::default());
-        let (outlet, body) = (Fixed::new(answers), Bytes::new());
+        let outlet = Fixed::new(answers);
+        let body = Bytes::new();
         let mut outcomes = [None; 3];
         for outcome in &mut outcomes {
             *outcome = match mode {

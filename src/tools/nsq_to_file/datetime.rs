@@ -36,7 +36,8 @@ pub(super) struct DateTimeFormat {
 impl DateTimeFormat {
     /// Reads a format. Every text is valid.
     pub(super) fn new(text: &str) -> Self {
-        let (mut format, mut pattern) = (String::new(), String::new());
+        let mut format = String::new();
+        let mut pattern = String::new();
         let mut rest = text.chars().peekable();
         while let Some(next) = rest.next() {
             let directive = DIRECTIVES.iter().find(|(name, _)| rest.peek() == Some(name));

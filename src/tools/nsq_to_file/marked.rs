@@ -59,7 +59,8 @@ impl MarkedFile {
 
     /// Whether `path` still is this file.
     pub(super) fn is_at(&self, path: &Path) -> io::Result<bool> {
-        let (open, named) = (self.file.metadata()?, path.metadata());
+        let open = self.file.metadata()?;
+        let named = path.metadata();
         Ok(named.is_ok_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino())))
     }
 
@@ -134,7 +135,8 @@ fn replace_mark(file: &File, mark: Mark) -> bool {
 }
 
 fn mend_end(file: &File, has_lines: bool) -> io::Result<()> {
-    let (mark, len) = (Mark::from_text(&attribute::get(file)), file.metadata()?.len());
+    let mark = Mark::from_text(&attribute::get(file));
+    let len = file.metadata()?.len();
     let mut last = [0];
     if has_lines && len > 0 {
         file.read_exact_at(&mut last, len - 1)?;

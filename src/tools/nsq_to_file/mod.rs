@@ -67,7 +67,8 @@ async fn run(settings: Arc<Settings>) -> ExitCode {
     let mut stopped = std::pin::pin!(stopped());
     let mut hangups = signal(SignalKind::hangup()).expect("the runtime listens for signals");
     let orders = watch::Sender::new(Orders::default());
-    let (mut known, mut topics) = (HashSet::new(), Tasks::default());
+    let mut known = HashSet::new();
+    let mut topics = Tasks::default();
     let (found, mut finds) = mpsc::channel(FOUND_MAX);
     let _finding = find_topics(&settings, &found);
     let mut code = None;
@@ -117,7 +118,8 @@ fn is_wanted(settings: &Settings, topic: &TopicName) -> bool {
 fn find_topics(settings: &Settings, found: &mpsc::Sender<TopicName>) -> Tasks<()> {
     let mut tasks = Tasks::default();
     if !settings.topics.is_empty() {
-        let (topics, found) = (settings.topics.clone(), found.clone());
+        let topics = settings.topics.clone();
+        let found = found.clone();
         tasks.spawn(async move { send(topics, &found).await });
         return tasks;
     }
@@ -126,7 +128,8 @@ fn find_topics(settings: &Settings, found: &mpsc::Sender<TopicName>) -> Tasks<()
         Servers::new(flags.http_client_connect_timeout, flags.http_client_request_timeout);
     let servers = flags.sources.secret.given_to(servers);
     for address in flags.sources.lookupd_http_addresses.clone() {
-        let (servers, found) = (servers.clone(), found.clone());
+        let servers = servers.clone();
+        let found = found.clone();
         let mut ticks = interval(flags.topic_refresh);
         tasks.spawn(async move {
             loop {
@@ -164,7 +167,8 @@ async fn archive(
 ) -> Result<(), String> {
     let channel = settings.channel.clone();
     let failed = |why: &dyn Display| format!("[{topic}/{}] {why}", settings.channel);
-    let (files, name) = (Arc::clone(&settings.files), topic.clone());
+    let files = Arc::clone(&settings.files);
+    let name = topic.clone();
     let files = task::blocking(move || Archive::new(files, &name)).await;
     let files = files.map_err(|panic| failed(&panic))?.map_err(|error| failed(&error))?;
     let subscription = settings.flags.sources.subscription(topic.clone(), channel, "nsq_to_file");

@@ -149,7 +149,8 @@ impl Finder {
 
     /// The name and the revision of a file that was found.
     pub(super) fn read(&self, path: &Path) -> Option<(DatedName, u32)> {
-        let (mut revision, mut names) = (None, Vec::new());
+        let mut revision = None;
+        let mut names = Vec::new();
         for (pattern, part) in self.levels.iter().zip(path.iter()) {
             let part = part.to_str()?;
             let groups = pattern.captures(part)?;
@@ -240,7 +241,8 @@ mod tests {
     fn files_of_other_runs_are_found_by_their_names() {
         let flags = flags("a/<DATETIME>/<TOPIC>.<PID><REV>.log");
         let names = FileNames::new(&flags, "t.x").unwrap();
-        let (finder, path) = (names.finder(), "a/2025-01-02_03/t.x.4-000012.log");
+        let finder = names.finder();
+        let path = "a/2025-01-02_03/t.x.4-000012.log";
         assert_eq!(finder.depth(), 3);
         for (level, part) in path.split('/').enumerate() {
             assert!(finder.matches(level, part), "{part}");

@@ -50,7 +50,8 @@ impl Folder {
 
     fn gzip() -> Self {
         let mut new = Self::new(true);
-        (new.flags.gzip, new.flags.names.is_gzip) = (Some(6), true);
+        new.flags.gzip = Some(6);
+        new.flags.names.is_gzip = true;
         new
     }
 
@@ -192,7 +193,8 @@ fn an_unfinished_line_of_unknown_origin_stays_a_line_of_its_own() {
 #[test]
 fn a_run_mends_no_file_that_another_writes_to() {
     let folder = Folder::new(false);
-    let (mut one, mut other) = (folder.start(), folder.start());
+    let mut one = folder.start();
+    let mut other = folder.start();
     add(&mut one, &["a"]);
     add(&mut other, &["b"]);
     add_and_sync(&mut one, &["c"]);

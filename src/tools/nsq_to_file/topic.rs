@@ -82,7 +82,8 @@ impl Topic {
     async fn write_all(&mut self) -> Result<(), FileError> {
         let mut ticks = interval_at(Instant::now() + self.sync_interval, self.sync_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut hangups, mut is_stopping) = (self.orders.borrow().hangups, false);
+        let mut hangups = self.orders.borrow().hangups;
+        let mut is_stopping = false;
         loop {
             let waiting = &mut self.writer.as_mut().expect("no work is under way").waiting;
             tokio::select! {

@@ -119,7 +119,8 @@ async fn forward(flags: ToHttpFlags) -> Result<(), String> {
     let forwarder = Arc::new(Forwarder::new(&names, mode, every, &subscription.options));
     let at_once = usize::try_from(flags.n).unwrap_or(1);
     run(vec![subscription], at_once, move |message| {
-        let (forwarder, endpoints) = (Arc::clone(&forwarder), Arc::clone(&endpoints));
+        let forwarder = Arc::clone(&forwarder);
+        let endpoints = Arc::clone(&endpoints);
         async move {
             if flags.sample < 1.0 && rand::random::<f64>() > flags.sample {
                 return message.finish();

@@ -44,7 +44,9 @@ impl Endpoint {
     pub(super) fn get(address: &str) -> Result<Self, String> {
         let bad = |what: &str| format!("invalid GET address {address:?} - {what}");
         let one = "must be a printf string with one %s for the message";
-        let (mut before, mut part, mut rest) = (None, String::new(), address);
+        let mut before = None;
+        let mut part = String::new();
+        let mut rest = address;
         while let Some((plain, after)) = rest.split_once('%') {
             part.push_str(plain);
             rest = match after.as_bytes() {
@@ -126,7 +128,8 @@ pub(super) fn headers(texts: &[String]) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     for text in texts {
         let read = text.split_once(':').and_then(|(name, value)| {
-            let (name, value) = (name.trim(), value.trim());
+            let name = name.trim();
+            let value = value.trim();
             let value = HeaderValue::from_bytes(value.as_bytes()).ok();
             HeaderName::from_bytes(name.as_bytes()).ok().zip(value.filter(|it| !it.is_empty()))
         });
@@ -259,7 +262,8 @@ mod tests {
         let answer =
             Response::builder().status(status).header(LOCATION, location).body(()).unwrap();
         let next = redirected(&request, &answer)?;
-        let (uri, body) = (next.uri(), String::from_utf8_lossy(next.body()));
+        let uri = next.uri();
+        let body = String::from_utf8_lossy(next.body());
         Some(format!("{} {uri} {body} {}", next.method(), next.headers().len()))
     }
 

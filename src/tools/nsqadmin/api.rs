@@ -87,7 +87,8 @@ impl Admin {
         }
         let (names, nodes) =
             tokio::join!(self.upstreams.topics(patience), self.upstreams.nodes(patience));
-        let (names, nodes) = (names?, nodes?);
+        let names = names?;
+        let nodes = nodes?;
         let inactive = nsqadmin::inactive(names.value, &nodes.value);
         Ok(Answers { value: inactive, missing: names.missing }.after(nodes.missing))
     }
@@ -320,7 +321,8 @@ pub(super) async fn tombstone(
         Failure::NoJson(_) => ApiError::bad_request("INVALID_BODY").into(),
         other => other,
     })?;
-    let (topic, node) = (request.topic.as_str(), Some(node.as_str()));
+    let topic = request.topic.as_str();
+    let node = Some(node.as_str());
     let change = Change { node, ..Change::of(Action::Tombstone, topic, None) };
     change.check()?;
     answer(&admin, &caller, &change).await

@@ -145,7 +145,8 @@ impl<'a> Change<'a> {
     }
 
     async fn create(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        let (topic, mut report) = (Self { channel: None, ..*self }, Report::default());
+        let topic = Self { channel: None, ..*self };
+        let mut report = Report::default();
         if upstreams.has_only_nodes() {
             let nodes = &upstreams.named_nodes;
             report.add(upstreams.post(nodes, &topic.path("create")).await, &[]);
@@ -213,7 +214,8 @@ impl<'a> Change<'a> {
     }
 
     async fn publish(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        let (nodes, query) = (self.any_nodes(upstreams).await?, query_of(&[("topic", self.topic)]));
+        let nodes = self.any_nodes(upstreams).await?;
+        let query = query_of(&[("topic", self.topic)]);
         let body = Bytes::copy_from_slice(self.body.as_bytes());
         let report = match upstreams.servers.publish(&nodes, &query, body).await {
             // A person who sends the form must not believe that the message is on its way.
@@ -264,8 +266,8 @@ impl<'a> Change<'a> {
     }
 
     async fn set_policies(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
-        let (node, body) =
-            (self.node.unwrap_or_default(), Bytes::copy_from_slice(self.body.as_bytes()));
+        let node = self.node.unwrap_or_default();
+        let body = Bytes::copy_from_slice(self.body.as_bytes());
         let method = if body.is_empty() { Method::DELETE } else { Method::PUT };
         match upstreams.servers.send(method, node, "/config/policy", body).await {
             Ok(_) => Ok(Report { done: vec![node.to_owned()], ..Report::default() }),
@@ -279,7 +281,8 @@ impl<'a> Change<'a> {
         upstreams: &Upstreams,
         is_preview: bool,
     ) -> Result<Report, Failure> {
-        let (mut report, servers) = (Report::default(), &upstreams.servers);
+        let mut report = Report::default();
+        let servers = &upstreams.servers;
         let nodes = self.nodes(upstreams, &mut report).await?;
         let channel = escaped(self.channel.unwrap_or_default());
         let query = format!("topic={}&channel={channel}", escaped(self.topic));

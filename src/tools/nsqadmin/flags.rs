@@ -176,7 +176,8 @@ impl NsqadminOptions {
     }
 
     fn read_tls(&mut self) -> Result<Option<Arc<ClientConfig>>, String> {
-        let (certificate, key) = (&self.http_client_tls_cert, &self.http_client_tls_key);
+        let certificate = &self.http_client_tls_cert;
+        let key = &self.http_client_tls_key;
         let ca = &self.http_client_tls_root_ca_file;
         let identity = match (certificate.is_empty(), key.is_empty()) {
             (true, true) => None,

@@ -68,7 +68,8 @@ impl<'a> Form<'a> {
     /// Makes a change, then redirects to `back`. If a server failed, shows which ones.
     async fn make(&self, change: Change<'_>, back: &str) -> Answer {
         change.check()?;
-        let (visit, action) = (self.visit, change.action);
+        let visit = self.visit;
+        let action = change.action;
         let report = visit.admin.change(&visit.caller, &change).await?;
         if report.failed.is_empty() {
             let mut to = format!("{}{back}?done={}", visit.admin.options.base_path, action.name());
@@ -87,7 +88,8 @@ impl<'a> Form<'a> {
         let is_once =
             matches!(action, Action::Empty | Action::Seek | Action::Drop | Action::Publish);
         let again = (!is_once).then(|| self.fields.pairs());
-        let (what, back) = (format!("{} {names}", action.title()), format!("{}{back}", visit.base));
+        let what = format!("{} {names}", action.title());
+        let back = format!("{}{back}", visit.base);
         let frame = visit.frame(&[]).await;
         Ok(html(
             StatusCode::OK,
@@ -131,8 +133,8 @@ impl<'a> Form<'a> {
                 (status, Err(format!("{what}. {advice}")), &[][..])
             }
         };
-        let (frame, preview) =
-            (self.visit.frame(missing).await, preview.as_ref().copied().map_err(String::as_str));
+        let frame = self.visit.frame(missing).await;
+        let preview = preview.as_ref().copied().map_err(String::as_str);
         Ok(html(
             status,
             pages::replay(&frame, (change.topic, channel), self.field("to"), preview, oldest),
@@ -145,7 +147,8 @@ pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) ->
     use Action::{
         Copies, Create, Delete, Drop, Empty, Make, Pause, Publish, Return, Seek, Unpause,
     };
-    let (topic, of_path) = (&*names.topic, names.channel.as_deref());
+    let topic = &*names.topic;
+    let of_path = names.channel.as_deref();
     visit
         .page(async {
             let allowed: &[Action] = match of_path {
@@ -160,8 +163,8 @@ pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) ->
                 (Some(channel), _) => format!("/topics/{}/{}", escaped(topic), escaped(channel)),
             };
             let channel = of_path.or(form.fields.first("channel").filter(|_| action == Create));
-            let (to, body) =
-                (form.fields.first("to").filter(|_| action == Seek), &form.text("body"));
+            let to = form.fields.first("to").filter(|_| action == Seek);
+            let body = &form.text("body");
             let more = &query_of(&[("n", form.field("n")), ("id", form.field("id"))]);
             let change = Change { to, more, body, ..Change::of(action, topic, channel) };
             match (action, channel) {
@@ -196,7 +199,8 @@ pub(super) async fn create(visit: Visit, body: Body) -> Response {
     visit
         .page(async {
             let form = Form::read(&visit, body, &[Action::Create]).await?;
-            let (topic, channel) = (form.field("topic"), Some(form.field("channel")));
+            let topic = form.field("topic");
+            let channel = Some(form.field("channel"));
             let change = Change::of(form.action, topic, channel.filter(|name| !name.is_empty()));
             form.make(change, &format!("/topics/{}", escaped(topic))).await
         })
@@ -241,8 +245,8 @@ pub(super) async fn policies(visit: Visit, body: Body) -> Response {
                     (StatusCode::OK, format!("Not saved yet: {risk}. Save again to allow that."))
                 }
             };
-            let (frame, draft) =
-                (visit.frame(&found.missing).await, Draft { text: &text, why: &why, warned_of });
+            let frame = visit.frame(&found.missing).await;
+            let draft = Draft { text: &text, why: &why, warned_of };
             Ok(html(status, pages::policies(&frame, &found.value, Some(draft))))
         })
         .await

@@ -98,7 +98,8 @@ impl Looks {
         let found = subject.find(admin).await;
         let mut past = latest.take().map(|look| look.past).unwrap_or_default();
         if let Ok(found) = &found {
-            let (at, figures) = (asked - self.started, found.content.figures());
+            let at = asked - self.started;
+            let figures = found.content.figures();
             Arc::make_mut(&mut past).add(at, found.answered, figures);
         }
         let look = Look { found: Arc::new(found), past, asked, took: asked.elapsed() };

@@ -101,7 +101,8 @@ async fn serve(options: NsqadminOptions) -> Result<(), String> {
                 sockets::ready(&stream);
                 sockets::limit_unread(&stream);
                 let remote = Remote(sockets::canonical(remote).to_string().into());
-                let (api, mut stopping) = (Arc::clone(&api), stopping.clone());
+                let api = Arc::clone(&api);
+                let mut stopping = stopping.clone();
                 connections.spawn(async move {
                     let stopped = async { drop(stopping.wait_for(|stop| *stop).await) };
                     if let Err(error) = serve_connection(stream, remote, &api, stopped).await {
@@ -172,7 +173,9 @@ pub(crate) const PATH_OF_NODE: &str = "/admin";
 /// The same pages and JSON for a node, which needs no lookup. Requests to other nodes use this
 /// node's TLS files.
 pub(crate) fn of_node(gossip: Arc<dyn LookupSource>, node: &Node) -> Api {
-    let (http_port, auth, tls) = (node.http_port, node.http_auth.as_ref(), node.gateway.tls());
+    let http_port = node.http_port;
+    let auth = node.http_auth.as_ref();
+    let tls = node.gateway.tls();
     let node = &node.options;
     let options = NsqadminOptions::of_node(PATH_OF_NODE);
     let mut servers =

@@ -43,7 +43,8 @@ impl Admin {
         let Some(secret) = visitor.and_then(|visitor| visitor.secret.as_ref()) else {
             return Arc::clone(self);
         };
-        let (digest, now) = (Digest::of(secret.as_bytes()), Instant::now());
+        let digest = Digest::of(secret.as_bytes());
+        let now = Instant::now();
         let mut callers = self.callers.by_secret.lock();
         if !callers.contains_key(&digest) && callers.len() >= CALLERS_MAX {
             let oldest =

@@ -144,7 +144,8 @@ impl Admin {
         let upstreams = &self.upstreams;
         let (names, nodes) =
             tokio::join!(upstreams.topics(Patience::Page), upstreams.nodes(Patience::Page));
-        let (names, nodes) = (names?, nodes?);
+        let names = names?;
+        let nodes = nodes?;
         let mut list = TopicList {
             all: names.value.len(),
             nodes: nodes.value.len(),
@@ -202,7 +203,8 @@ impl Admin {
         let is_known = known.is_some_and(|names| names.iter().any(|it| it == name));
         let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
         let nodes = Vec::from_iter(nodes.map(|node| node.node.clone()));
-        let (topic, name) = (topic.to_owned(), name.to_owned());
+        let topic = topic.to_owned();
+        let name = name.to_owned();
         let page = |sums| Content::Channel(ChannelPage { topic, name, sums, is_known, queue });
         Ok(Found::new(found.map(page), nodes))
     }

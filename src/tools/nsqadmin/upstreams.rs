@@ -348,7 +348,8 @@ impl Upstreams {
     /// Sends a POST for `path` to each of `addresses`.
     pub(super) async fn post(&self, addresses: &[String], path: &str) -> Replies<SeekDocument> {
         side_by_side(addresses, Patience::Full, |address| {
-            let (servers, path) = (self.servers.clone(), path.to_owned());
+            let servers = self.servers.clone();
+            let path = path.to_owned();
             async move { servers.post(&address, &path).await }
         })
         .await

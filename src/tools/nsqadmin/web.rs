@@ -105,7 +105,8 @@ impl Visit {
 
     /// Checks that the visitor may read messages.
     fn check_reader(&self) -> Result<(), Failure> {
-        let (status, code) = (StatusCode::FORBIDDEN, "MESSAGES_FORBIDDEN");
+        let status = StatusCode::FORBIDDEN;
+        let code = "MESSAGES_FORBIDDEN";
         if self.caller.may_change { Ok(()) } else { Err(ApiError { status, code }.into()) }
     }
 
@@ -207,13 +208,15 @@ pub(super) async fn messages(Path(names): Path<Names>, visit: Visit) -> Response
     visit
         .page(async {
             visit.check_reader()?;
-            let (upstreams, filter) = (&visit.admin.upstreams, visit.filter("state"));
+            let upstreams = &visit.admin.upstreams;
+            let filter = visit.filter("state");
             let hosts = upstreams.hosts_of(&topic, Patience::Page).await?;
             let nodes = Vec::from_iter(hosts.value.into_iter().map(|host| host.node));
             let path = format!("/{kind}/peek?{}", filtered((&topic, &name), "state", &filter));
             let (found, sums) =
                 tokio::join!(upstreams.messages(&nodes, &path), visit.admin.queue(&topic, &name));
-            let (found, sums) = (found?.after(hosts.missing), sums.unwrap_or_default());
+            let found = found?.after(hosts.missing);
+            let sums = sums.unwrap_or_default();
             let all =
                 i64::try_from(sums.waiting + sums.in_flight + sums.deferred).unwrap_or(i64::MAX);
             let frame = visit.frame(&found.missing).await;
@@ -247,7 +250,8 @@ pub(super) async fn letters(Path((topic, name)): Path<(String, String)>, visit: 
     visit
         .page(async {
             visit.check_reader()?;
-            let (upstreams, filter) = (&visit.admin.upstreams, visit.filter("reason"));
+            let upstreams = &visit.admin.upstreams;
+            let filter = visit.filter("reason");
             let hosts = upstreams.hosts_of_letters(&topic, &name).await?;
             let query = filtered((&topic, &name), "reason", &filter);
             let found = upstreams.letters(&hosts.value, &query).await.after(hosts.missing);

@@ -40,7 +40,9 @@ pub(super) async fn look(
     let first: MembersDocument = servers.get(&asked, "/members").await.unwrap_or_default();
     let servers = reaching(servers, &asked, &first);
     let mut new = survey::roll(nsqadmin::nodes(vec![(asked.clone(), nodes)]), &first.members);
-    let (mut heard, mut figures, mut views) = (Vec::<Heard>::new(), Figures::new(), Views::new());
+    let mut heard = Vec::<Heard>::new();
+    let mut figures = Figures::new();
+    let mut views = Views::new();
     while !new.is_empty() {
         views.extend(ask(&servers, &mut new, &mut figures, progress).await);
         heard.append(&mut new);
@@ -78,7 +80,8 @@ async fn ask(
 async fn figures_of(servers: &Servers, nodes: &[String], progress: &mut Progress) -> Figures {
     let done = Arc::new(AtomicUsize::new(0));
     let mut asking = std::pin::pin!(side_by_side(nodes, Patience::Full, |address| {
-        let (servers, done) = (servers.clone(), Arc::clone(&done));
+        let servers = servers.clone();
+        let done = Arc::clone(&done);
         async move {
             let stats = servers.get(&address, STATS).await;
             done.fetch_add(1, Relaxed);

@@ -53,7 +53,8 @@ pub(super) fn text(cluster: &ClusterDocument, now: i64) -> String {
     if !cluster.disagreements.is_empty() {
         text += "\nnodes disagree:\n";
         for disagreement in cluster.disagreements.iter().take(DISAGREEMENTS_MAX) {
-            let (node, about) = (&disagreement.node, &disagreement.about);
+            let node = &disagreement.node;
+            let about = &disagreement.about;
             text += &match disagreement.what {
                 Mistake::Missing => format!("  {node} does not see {about}\n"),
                 Mistake::Outdated => {
@@ -134,7 +135,9 @@ fn channels(channels: &[ChannelStatus]) -> String {
 /// `3d 4h`, `5m 6s`: the two largest units.
 fn age(seconds: i64) -> String {
     let seconds = seconds.max(0);
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3_600 % 24;
+    let minutes = seconds / 60 % 60;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds}s"),
         (0, 0, _) => format!("{minutes}m {}s", seconds % 60),

@@ -64,7 +64,8 @@ fn measure(admin: &Stock, node: &str, bound: Bound, tries: usize, is_whole: bool
             let made = b"action=create&topic=t0000";
             let made = request(admin.http(), "POST", "/lookup", &form, made);
             assert!(made.expect("an answer").status < 400);
-            let (before, started) = (admin.cpu(), Instant::now());
+            let before = admin.cpu();
+            let started = Instant::now();
             let page = request(admin.http(), "GET", &path, &[], b"").expect("an answer");
             took = took.min(started.elapsed());
             cpu = cpu.min(admin.cpu() - before);

@@ -31,7 +31,8 @@ impl Viewer {
     /// Reads until `text` comes.
     #[track_caller]
     fn wait_for(&mut self, text: &str) {
-        let (started, mut line) = (Instant::now(), String::new());
+        let started = Instant::now();
+        let mut line = String::new();
         while !line.contains(text) {
             line.clear();
             let len = self.0.read_line(&mut line).expect("the stream goes on");

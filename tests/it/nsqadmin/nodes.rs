@@ -62,7 +62,8 @@ impl Nodes {
 
     fn start_with(count: usize, change: impl Fn(&mut [Answers])) -> Self {
         let runtime = Runtime::new().expect("a runtime");
-        let (hanging, asked) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let hanging = Arc::new(AtomicUsize::new(0));
+        let asked = Arc::new(AtomicUsize::new(0));
         let listeners: Vec<TcpListener> = runtime.block_on(async {
             let mut listeners = Vec::new();
             for _ in 0..count {
@@ -75,11 +76,13 @@ impl Nodes {
         let mut answers = answers(&ports);
         change(&mut answers);
         for (index, (listener, answers)) in listeners.into_iter().zip(answers).enumerate() {
-            let (hanging, answers) = (Arc::clone(&hanging), Arc::new(answers));
+            let hanging = Arc::clone(&hanging);
+            let answers = Arc::new(answers);
             let asked = Arc::clone(&asked);
             runtime.spawn(async move {
                 while let Ok((stream, _)) = listener.accept().await {
-                    let (hanging, answers) = (Arc::clone(&hanging), Arc::clone(&answers));
+                    let hanging = Arc::clone(&hanging);
+                    let answers = Arc::clone(&answers);
                     let asked = Arc::clone(&asked);
                     tokio::spawn(async move {
                         let hangs = || index + hanging.load(Ordering::Relaxed) >= count;
@@ -132,7 +135,8 @@ fn answers(ports: &[u16]) -> Vec<Answers> {
     };
     let members: Vec<Member> = producers.iter().map(member).collect();
     let lookup = LookupDocument { channels: vec!["c".to_owned()], producers: producers.clone() };
-    let (nodes, lookup) = (Arc::new(go_json(&nodes)), Arc::new(go_json(&lookup)));
+    let nodes = Arc::new(go_json(&nodes));
+    let lookup = Arc::new(go_json(&lookup));
     let stats = Arc::default();
     let topics = Arc::new(go_json(&TopicsDocument { topics: topic_names() }));
     let answers = producers.iter().map(|producer| Answers {
@@ -166,7 +170,8 @@ async fn converse(
     hangs: impl Fn() -> bool,
     asked: &AtomicUsize,
 ) -> std::io::Result<()> {
-    let (mut request, mut room) = (Vec::new(), [0; 16 << 10]);
+    let mut request = Vec::new();
+    let mut room = [0; 16 << 10];
     loop {
         while !request.ends_with(b"\r\n\r\n") {
             match stream.read(&mut room).await? {

@@ -168,7 +168,8 @@ fn a_node_that_hangs_costs_its_own_row() {
         assert!(page.contains(&hanging.http()) && page.contains("no answer"), "{path}: {page}");
     }
     let answer = bench.ask("POST", "/topics/t/c", &[FORM], "action=pause");
-    let (text, others) = (answer.text(), [0, 2].map(|index| bench.cluster.nodes[index].http()));
+    let text = answer.text();
+    let others = [0, 2].map(|index| bench.cluster.nodes[index].http());
     hanging.thaw();
     assert!(text.contains("not done everywhere") && text.contains("Done by 2 servers"), "{text}");
     assert!(others.iter().all(|node| text.contains(&format!("<li>{node}</li>"))), "{text}");
@@ -195,7 +196,8 @@ fn the_cluster_remembers_who_came_and_went() {
     let mut cluster = Cluster::of(3);
     cluster.wait_until_known(SPREAD_MAX, &[0, 1, 2]);
     // Of a node that has left, only the gossip address is known.
-    let (killed, stopped) = (cluster.nodes[1].http(), cluster.nodes[2].gossip());
+    let killed = cluster.nodes[1].http();
+    let stopped = cluster.nodes[2].gossip();
     cluster.nodes[2].terminate();
     cluster.nodes[1].kill();
     let is_told = |found: &serde_json::Value, member: &str, what: &str| {

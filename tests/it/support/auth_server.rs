@@ -45,10 +45,13 @@ impl AuthServer {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("an address").port();
         let asked: Arc<Mutex<Vec<Asked>>> = Arc::default();
-        let (answer, all) = (Arc::new(answer), Arc::clone(&asked));
+        let answer = Arc::new(answer);
+        let all = Arc::clone(&asked);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (answer, all, tls) = (Arc::clone(&answer), Arc::clone(&all), tls.clone());
+                let answer = Arc::clone(&answer);
+                let all = Arc::clone(&all);
+                let tls = tls.clone();
                 std::thread::spawn(move || {
                     let answer = |request: &Asked| {
                         all.lock().expect("nobody panicked").push(request.clone());

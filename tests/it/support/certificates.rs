@@ -55,7 +55,8 @@ impl Certificates {
 
     /// A node with the server's certificate and these flags.
     pub(crate) fn node(&self, flags: &[&str]) -> Nsqd {
-        let (cert, key) = (self.flag("tls-cert", "server.pem"), self.flag("tls-key", "server.key"));
+        let cert = self.flag("tls-cert", "server.pem");
+        let key = self.flag("tls-key", "server.key");
         Nsqd::start(&[&[cert.as_str(), &key, "-https-address=127.0.0.1:0"], flags].concat())
     }
 

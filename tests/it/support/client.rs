@@ -102,7 +102,8 @@ impl RawClient {
     /// Uses a connected stream that already has a timeout.
     pub(crate) fn over(stream: impl Stream + 'static) -> Self {
         let shared = Shared(Arc::new(Mutex::new(stream)));
-        let (reader, writer) = (Box::new(shared.clone()), Box::new(shared));
+        let reader = Box::new(shared.clone());
+        let writer = Box::new(shared);
         Self { socket: None, reader, writer, buffer: Vec::new() }
     }
 

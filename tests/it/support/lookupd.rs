@@ -182,7 +182,8 @@ fn listen(
     let state = Arc::clone(state);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (serve, state) = (serve.clone(), Arc::clone(&state));
+            let serve = serve.clone();
+            let state = Arc::clone(&state);
             std::thread::spawn(move || serve(stream, state));
         }
     });
@@ -200,7 +201,8 @@ fn serve(stream: TcpStream, state: &Mutex<State>, http_port: u16) {
 
 fn converse(stream: &TcpStream, state: &Mutex<State>, http_port: u16) -> std::io::Result<()> {
     let lock = || state.lock().expect("no thread of a fake panics");
-    let (mut input, mut output) = (BufReader::new(stream), stream);
+    let mut input = BufReader::new(stream);
+    let mut output = stream;
     if matches!(lock().manner, Manner::Closes) {
         return Ok(());
     }

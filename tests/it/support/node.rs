@@ -78,7 +78,8 @@ pub(crate) struct Outcome {
 #[track_caller]
 pub(crate) fn run_to_exit(mut command: Command) -> Outcome {
     let dir = TempDir::new().expect("temporary folder");
-    let (out, err) = (dir.path().join("stdout"), dir.path().join("stderr"));
+    let out = dir.path().join("stdout");
+    let err = dir.path().join("stderr");
     let mut child = command
         .stdout(File::create(&out).expect("stdout file"))
         .stderr(File::create(&err).expect("stderr file"))

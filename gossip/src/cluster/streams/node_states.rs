@@ -77,7 +77,8 @@ impl Cluster {
         let seeds = [self.boot.seed, now.0, id.0];
         let mut sent = 0;
         // Most node states are small, so one frame holds many.
-        let (mut frame, mut frame_bytes) = (Vec::new(), 0);
+        let mut frame = Vec::new();
+        let mut frame_bytes = 0;
         for (owner, (epoch, have)) in wanted {
             let serves = owner == self.boot.node || self.membership.active().contains_key(&owner);
             let Some(node_state) = self.catalogue.node_state(owner).filter(|_| serves) else {
@@ -153,7 +154,8 @@ impl Cluster {
 /// Returns all writes after `have`, in deltas that each fit into a frame. `None`: a snapshot is
 /// needed.
 fn deltas_since(node_state: &NodeState, have: u64) -> Option<Vec<Delta>> {
-    let (mut deltas, mut from) = (Vec::new(), have);
+    let mut deltas = Vec::new();
+    let mut from = have;
     while from < node_state.ver {
         let delta = node_state.delta_since(from, usize::MAX, FRAME_OPS_BYTES_MAX)?;
         from = delta.to;

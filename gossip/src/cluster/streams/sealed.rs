@@ -23,7 +23,9 @@ impl Cluster {
     /// Sends the greeting of a sealed stream, which the other end must answer with a proof of the
     /// key. Returns false if this node does not seal.
     pub(super) fn greet(&mut self, id: ConnId) -> bool {
-        let (seals, mark, me) = (self.seals(), self.seal.mark(), self.membership.me());
+        let seals = self.seals();
+        let mark = self.seal.mark();
+        let me = self.membership.me();
         let Some(conn) = self.streams.conns.get_mut(&id) else { return false };
         conn.version = Some(mark.version);
         let Some(sealer) = self.sealer.as_mut().filter(|_| seals) else {
@@ -45,7 +47,8 @@ impl Cluster {
     ) -> Result<Option<Cow<'a, [u8]>>, OpenError> {
         let is_open = self.is_open() && !is_sealed(bytes);
         let Some(conn) = self.streams.conns.get_mut(&id) else { return Ok(None) };
-        let (mark, is_acceptor) = (self.seal.mark(), conn.is_acceptor());
+        let mark = self.seal.mark();
+        let is_acceptor = conn.is_acceptor();
         let version = bytes.first().copied().filter(|&version| mark.speaks(version));
         let mark = mark.in_version(*conn.version.get_or_insert(version.unwrap_or(mark.version)));
         if is_open && is_acceptor && matches!(conn.seal, StreamSeal::None) {
@@ -70,7 +73,8 @@ impl Cluster {
                 self.begin(id);
             }
             StreamSeal::None if is_acceptor => {
-                let (me, nonce) = (self.membership.me(), sealer.nonce());
+                let me = self.membership.me();
+                let nonce = sealer.nonce();
                 let me = (me.node, me.epoch);
                 let (stream, answer) = SealedStream::answer(sealer.ring(), mark, me, nonce, bytes)?;
                 conn.seal = StreamSeal::Sealed(stream);
@@ -84,7 +88,8 @@ impl Cluster {
 
     /// Puts a frame into the stream's next envelope. `None`: the key is not proven yet.
     pub(super) fn sealed_frame(&mut self, id: ConnId, body: &[u8]) -> Option<Vec<u8>> {
-        let (me, mark) = (self.membership.me(), self.seal.mark());
+        let me = self.membership.me();
+        let mark = self.seal.mark();
         let conn = self.streams.conn(id)?;
         let version = conn.version.unwrap_or(mark.version);
         match &mut conn.seal {

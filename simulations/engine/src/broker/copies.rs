@@ -171,7 +171,8 @@ impl CopyLedger {
             return Ok(());
         }
         self.redelivered += 1;
-        let (name, (chapter, seq)) = (names::channel(channel), &message.places[0]);
+        let name = names::channel(channel);
+        let (chapter, seq) = &message.places[0];
         let what = format!("chapter={chapter} record={seq} channel={name}");
         let has = |done: &Done, seq: u64| done.get(&name).is_some_and(|done| done.contains(seq));
         let is_told = |(of, seq): &(Chapter, u64)| told(of).is_some_and(|done| has(&done, *seq));
@@ -271,8 +272,8 @@ impl CopyLedger {
                     && !self.order.is_behind(message.home, channel, *number, now)
             });
             if let Some(channel) = missing.filter(|_| is_owed) {
-                let (Message { promised, lost, .. }, (chapter, seq)) =
-                    (message, &message.places[0]);
+                let Message { promised, lost, .. } = message;
+                let (chapter, seq) = &message.places[0];
                 let what = format!(
                     "message={number} chapter={chapter} record={seq} channel=c{channel} \
                      never-came copies={promised} lost={lost}"
@@ -335,7 +336,8 @@ pub(crate) fn are_in_order(
     }
     for (&node, report) in all() {
         let Report { chapter, finished, records, holders, .. } = report;
-        let (servers, is_open) = (servers[chapter], finished < records);
+        let servers = servers[chapter];
+        let is_open = finished < records;
         if is_open && servers != 1 {
             let what = format!("chapter={chapter} servers={servers}");
             return Err(violation("R6", "one-server", node, what));

@@ -218,9 +218,11 @@ impl Ledger {
         self.redelivered += u64::from(copy.is_delivered);
         // A message that was finished before a crash is not owed, even if it comes again: its file
         // may have been removed, without a sync of the folder.
-        let (saved, is_owed) = (copy.saved, copy.is_owed || !is_acknowledged);
+        let saved = copy.saved;
+        let is_owed = copy.is_owed || !is_acknowledged;
         *copy = Copy::taken(attempts, conn, now.mono + msg_timeout);
-        (copy.saved, copy.is_owed) = (saved, is_owed);
+        copy.saved = saved;
+        copy.is_owed = is_owed;
         owner.open.insert(number);
         Ok(())
     }

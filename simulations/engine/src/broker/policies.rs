@@ -75,7 +75,8 @@ impl Shell {
     /// Queues of a topic from which policies have dropped messages since the last call.
     pub(crate) fn dropped(&mut self, topic: u32, now: Now) -> io::Result<Vec<Dropped>> {
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Vec::new()) };
-        let (mut core, mut all) = (hosted.stored.lock(), Vec::new());
+        let mut core = hosted.stored.lock();
+        let mut all = Vec::new();
         if !core.is_bounded() {
             return Ok(all);
         }
@@ -112,7 +113,8 @@ impl Shell {
         }
         let mut core = hosted.stored.lock();
         stored.iter().for_each(|letter| core.bury(&letter.channel, letter.id));
-        let (next, mut wakes) = (core.dead_letters()?, Wakes::default());
+        let next = core.dead_letters()?;
+        let mut wakes = Wakes::default();
         core.wake_for_free_keys(&mut wakes);
         wakes.wake();
         self.letters.insert(topic, next.clone());
@@ -122,7 +124,8 @@ impl Shell {
     /// Ends and returns the messages of a channel that wait to become dead letters.
     pub(crate) fn end_set_aside(&self, topic: u32, channel: u32) -> io::Result<Vec<u64>> {
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Vec::new()) };
-        let (letters, name) = (hosted.stored.lock().dead_letters()?, names::channel(channel));
+        let letters = hosted.stored.lock().dead_letters()?;
+        let name = names::channel(channel);
         let of_channel = letters.iter().filter(|letter| letter.channel == name);
         of_channel.clone().for_each(|letter| hosted.stored.lock().bury(&name, letter.id));
         Ok(of_channel.filter_map(|letter| number(&letter.body)).collect())
@@ -170,7 +173,8 @@ pub(crate) fn json_body(number: u64, id: u64, bytes: usize) -> Vec<u8> {
 
 /// Opens a log for the rules, which only read it.
 pub(crate) fn open_to_read(disk: MemoryDisk) -> io::Result<Log<MemoryDisk>> {
-    let (mode, cache) = (Mode::WriteThrough, Arc::default());
+    let mode = Mode::WriteThrough;
+    let cache = Arc::default();
     Ok(Log::open(disk, LogOptions { mode, segment_bytes_max: u64::MAX, cache })?.0)
 }
 

@@ -228,7 +228,8 @@ impl Shell {
     pub(crate) fn replace(&mut self, later: &Self) {
         self.conns = self.conns.max(later.conns);
         self.armed_at = u64::MAX;
-        (self.is_synced, self.is_grace_over) = (later.is_synced, later.is_grace_over);
+        self.is_synced = later.is_synced;
+        self.is_grace_over = later.is_grace_over;
         self.held.clear();
     }
 
@@ -266,7 +267,8 @@ impl Shell {
             Some(dir) => dir,
             None => store.create_dir(topic)?,
         };
-        let (options, settings) = (self.file_options(), Arc::clone(&self.settings));
+        let options = self.file_options();
+        let settings = Arc::clone(&self.settings);
         let stored = StoredTopic::create(names::topic(topic), dir.files(), options, settings)?;
         stored.lock().set_policies(&self.options.policies);
         let mut hosted = Hosted::new(topic, stored);
@@ -334,7 +336,8 @@ impl Shell {
         let result = begun.and_then(|syncing| syncing.map_or(Ok(()), end_sync));
         let log_end = hosted.stored.lock().end_of(PartId::OWN).offset;
         hosted.waited.ended(end, log_end, &result);
-        let (mut done, mut refused) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut refused = Vec::new();
         for (through, numbers) in std::mem::take(&mut hosted.waiting) {
             match hosted.waited.outcome(through) {
                 Some(Ok(())) => done.extend(numbers),
@@ -409,7 +412,8 @@ impl Shell {
         answer: Answer,
         now: Now,
     ) -> Result<(), Unanswered> {
-        let (name, by) = (names::channel(channel), ConsumerId(conn));
+        let name = names::channel(channel);
+        let by = ConsumerId(conn);
         let answered = self.with(topic, |core, wakes| match answer {
             Answer::Finish => core.finish(&name, by, id, now),
             Answer::Requeue(delay) => core.requeue(&name, by, id, delay, now, wakes),

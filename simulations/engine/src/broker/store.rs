@@ -33,7 +33,8 @@ pub(crate) struct TopicDir {
 impl TopicDir {
     /// The disks of the topic.
     pub(crate) fn files(&self) -> TopicFiles<MemoryDisk> {
-        let (log, side) = (self.main.clone(), self.side.clone());
+        let log = self.main.clone();
+        let side = self.side.clone();
         TopicFiles { log, side, journal: self.main.clone() }
     }
 

@@ -29,7 +29,8 @@ impl Cuts {
 
     /// Cuts the links of `partition`.
     pub(super) fn add(&mut self, partition: &Partition) {
-        let (nodes, sides) = (self.nodes, partition.sides(self.nodes));
+        let nodes = self.nodes;
+        let sides = partition.sides(self.nodes);
         match partition {
             Partition::Split(_) => self.cut_where(|from, to| sides[from] != sides[to]),
             Partition::Oneway { from, to } => {

@@ -18,7 +18,8 @@ pub(crate) fn delay_ns(delay: &Delay, draw: Draw, field: u64) -> u64 {
     let delay = match delay {
         Delay::Const(delay) => ns(delay),
         Delay::Uniform(least, most) => {
-            let (least, most) = (ns(least), ns(most));
+            let least = ns(least);
+            let most = ns(most);
             least + (most - least).max(0.0) * draw.unit(field)
         }
         Delay::Exp { min, mean } => ns(min) + draw.exponential(field, ns(mean)),

@@ -55,7 +55,8 @@ impl NodeStates {
     }
 
     pub(super) fn started(&mut self, node: usize, catalogue: &Catalogue) {
-        let (id, epoch) = (catalogue.me(), catalogue.own().epoch);
+        let id = catalogue.me();
+        let epoch = catalogue.own().epoch;
         let owner = self.truth.owner(id, node);
         let lost = self.lost_epoch(node, id);
         let (log, broken) = self.begin(owner, epoch, node, None);
@@ -182,7 +183,8 @@ impl NodeStates {
                 return Err(Broken::new(&EPOCH, what));
             }
             let (log, broken) = self.begin(life.owner, own.epoch, node, Some(life.log));
-            (life.log, life.epoch) = (log, own.epoch);
+            life.log = log;
+            life.epoch = own.epoch;
             broken.map_or(Ok(()), Err)?;
         }
         let log = self.truth.log_mut(life.log);

@@ -266,7 +266,8 @@ impl Views {
     /// Notes since when all nodes agree.
     fn note_agreement(&mut self, now: Moment) {
         if !self.table.is_agreed() {
-            (self.members_agreed, self.lookups_agreed) = (None, None);
+            self.members_agreed = None;
+            self.lookups_agreed = None;
             return;
         }
         if self.healed_at.is_some() {

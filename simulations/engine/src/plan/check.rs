@@ -57,7 +57,8 @@ impl Amount {
                 Some(format!("{share} is not from 0 to 1"))
             }
             Self::Rate(rate) if rate != 0.0 && !RATES.contains(&rate) => {
-                let (least, most) = (RATES.start(), RATES.end());
+                let least = RATES.start();
+                let most = RATES.end();
                 Some(format!("{rate:?} per second is not 0, nor from {least:?} to {most}"))
             }
             Self::Count(count, most) if count > most => {
@@ -124,7 +125,8 @@ fn stray(plan: &Plan) -> Option<Problem> {
 
 fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
     use Amount::{Count, Rate, Share, Span};
-    let (work, knobs) = (&plan.workload, &plan.knobs);
+    let work = &plan.workload;
+    let knobs = &plan.knobs;
     let mut all = vec![
         ("topics.count", Count(plan.topics, TOPICS_MAX)),
         ("workload.churn.rate", Rate(work.churn)),

@@ -57,7 +57,8 @@ fn partition_renumber(partition: &Partition, new: Renumber<'_>) -> Option<Partit
             (!groups.is_empty()).then_some(Partition::Split(groups))?
         }
         Partition::Oneway { from, to } => {
-            let (from, to) = (moved(from, new), moved(to, new));
+            let from = moved(from, new);
+            let to = moved(to, new);
             (!from.is_empty() && !to.is_empty()).then_some(Partition::Oneway { from, to })?
         }
         Partition::Bridge { bridge, side } => {

@@ -14,7 +14,8 @@ impl World<'_> {
         // The cause is for the oracle, kind and payload are for the hash chain.
         let (input, cause, kind, payload) = match arrival {
             Arrival::Datagram(ref parcel) => {
-                let (from, bytes) = (parcel.source, &parcel.bytes);
+                let from = parcel.source;
+                let bytes = &parcel.bytes;
                 self.oracle.views.received(index, from, bytes.len());
                 (Input::Datagram { from, bytes }, Cause::Datagram, 0, summary(bytes))
             }

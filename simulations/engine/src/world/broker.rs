@@ -220,7 +220,8 @@ impl World<'_> {
         let pause = draw.exponential(0, 1.0 / b.plan.publish);
         self.broker_after(super::pause(pause), BrokerEvent::Publish { number: number + 1 });
         let topic = draw.pick(1, b.topics as usize) as u32;
-        let (first, count) = (draw.pick(2, self.nodes.len()), self.nodes.len());
+        let first = draw.pick(2, self.nodes.len());
+        let count = self.nodes.len();
         let mut candidates = (0..count).map(|step| (first + step) % count);
         let node = candidates
             .find(|&node| self.nodes[node].is_up() && b.opens_at(topic, node) <= self.now);
@@ -256,7 +257,8 @@ impl World<'_> {
         };
         let count = if draw.chance(5, BATCH_SHARE) { BATCH_MAX } else { 1 };
         let numbers: Vec<u64> = (0..count).map(|at| number * BATCH_MAX + at).collect();
-        let (mut batch, ids) = (Batch::new(), order::ids(b, (index, topic), &numbers));
+        let mut batch = Batch::new();
+        let ids = order::ids(b, (index, topic), &numbers);
         let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
         let topic_core = b.hosts[index].shell.as_ref().and_then(|shell| shell.topic(topic));
         let marker = topic_core.and_then(|it| it.lock().marker()).filter(|_| b.has_json_bodies());

@@ -216,7 +216,9 @@ impl World<'_> {
     /// Sets the state of each node that results from all active faults.
     pub(super) fn update_nodes(&mut self) -> Result<(), Violation> {
         for index in 0..self.nodes.len() {
-            let (mut slow, mut wire, mut troubles) = (None, Wire::OWN, Vec::new());
+            let mut slow = None;
+            let mut wire = Wire::OWN;
+            let mut troubles = Vec::new();
             for fault in in_force(&self.plan, &self.active) {
                 match fault {
                     Fault::SlowCpu { node, per_input } if *node == index => {

@@ -30,7 +30,8 @@ impl World<'_> {
         let begins = nanos(change) + STEP / 2 * index as u64 / self.nodes.len() as u64;
         let past = self.now.checked_sub(begins);
         let step = past.map_or(0, |past| (1 + past / STEP).min(3) as usize);
-        let (node, now) = (&mut self.nodes[index], self.now);
+        let node = &mut self.nodes[index];
+        let now = self.now;
         let Some(cluster) = node.cluster.as_mut() else { return };
         let ring = ring(step);
         if cluster.keys() == Some(&ring) {

@@ -122,7 +122,8 @@ impl World<'_> {
 
     /// Writes the topics of the node's nsqd and of its foreign producers into its node state.
     fn describe_node(&mut self, index: usize) {
-        let (node, mut own) = (&mut self.nodes[index], producer(index, 0));
+        let node = &mut self.nodes[index];
+        let mut own = producer(index, 0);
         own.remote_address = node.addr().to_string();
         // Ephemeral channels ended with the process that had them.
         node.made.items.retain(|made| made.topic < Made::BURST || made.channel.is_none());

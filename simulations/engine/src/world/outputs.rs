@@ -91,7 +91,8 @@ impl World<'_> {
         // Without its own seal: the overhead has room for one, whether there is a key or not.
         let len = revealed.len();
         self.count_bytes(from, len + DATAGRAM_OVERHEAD, false);
-        let (mark, target) = (self.mark(from as u32), self.index_of(to));
+        let mark = self.mark(from as u32);
+        let target = self.index_of(to);
         self.record_send(mark, target, &bytes, false);
         let Some(to) = target else { return Ok(()) };
         let node = &self.nodes[from];
@@ -104,7 +105,8 @@ impl World<'_> {
             }
             Fate::Arrives { after, again, damage } => {
                 damage.apply(&mut parcel.bytes);
-                let (parcel, to) = (Rc::new(parcel), to as u32);
+                let parcel = Rc::new(parcel);
+                let to = to as u32;
                 for after in [after].into_iter().chain(again) {
                     let parcel = Rc::clone(&parcel);
                     self.queue.add(self.now + after, Event::Datagram { to, parcel });

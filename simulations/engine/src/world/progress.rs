@@ -44,7 +44,9 @@ impl World<'_> {
 
     /// Notes that something is about to happen, and at which node. Returns the node noted before.
     pub(super) fn note_progress(&self, node: Option<u32>) -> Option<u32> {
-        let (now, events, hash) = (self.now, self.stats.events, self.hash);
+        let now = self.now;
+        let events = self.stats.events;
+        let hash = self.hash;
         self.progress.replace(Progress { now, events, hash, node }).node
     }
 

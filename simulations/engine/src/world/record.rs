@@ -75,7 +75,8 @@ impl World<'_> {
     ) {
         if self.recorder.is_some() {
             let msg = if stream { describe_frame(bytes) } else { self.describe(to, bytes) };
-            let (id, sz) = (mark.id, bytes.len() as u32);
+            let id = mark.id;
+            let sz = bytes.len() as u32;
             let to = to.map_or(OUTSIDE, |to| to as u32);
             self.record(Some(mark.from as usize), What::Send { id, to, msg, sz, stream });
         }
@@ -126,7 +127,8 @@ impl World<'_> {
             return;
         }
         let Node { cluster: Some(cluster), recorded, .. } = &mut self.nodes[index] else { return };
-        let (catalogue, mut learned) = (cluster.catalogue(), Vec::new());
+        let catalogue = cluster.catalogue();
+        let mut learned = Vec::new();
         let own = catalogue.own();
         let before = std::mem::replace(&mut recorded.own, (own.epoch, own.ver));
         if before != recorded.own {

@@ -24,7 +24,8 @@ impl World<'_> {
                 return NodeSample { bytes, ..NodeSample::default() };
             };
             let own = truth.get(&node.id).map_or(0, |(_, count)| *count);
-            let (mut phantom, mut missing) = (0, all - own);
+            let mut phantom = 0;
+            let mut missing = all - own;
             for (owner, replica) in cluster.catalogue().replicas().filter(is_shown) {
                 let held = &replica.node_state;
                 let right = match truth.get(&owner) {

@@ -238,7 +238,8 @@ impl World<'_> {
     pub(super) fn deliver(&mut self, number: u32, side: u8) -> Result<(), Violation> {
         let now = self.now;
         let Some(pipe) = self.pipes.by_number.get_mut(&number) else { return Ok(()) };
-        let (to, from) = (pipe.ends[usize::from(side)], pipe.ends[1 - usize::from(side)]);
+        let to = pipe.ends[usize::from(side)];
+        let from = pipe.ends[1 - usize::from(side)];
         let is_cut = to.node != OUTSIDE
             && from.node != OUTSIDE
             && !self.network.connects(from.node as usize, to.node as usize);
@@ -284,7 +285,9 @@ impl World<'_> {
             }
             return Ok(());
         }
-        let (index, life, conn) = (end.node as usize, end.life, end.conn);
+        let index = end.node as usize;
+        let life = end.life;
+        let conn = end.conn;
         if self.nodes[index].life != life {
             return Ok(());
         }
@@ -310,7 +313,8 @@ impl World<'_> {
     /// Handles an attempt to open a stream at the machine that it is meant for.
     fn knock(&mut self, number: u32) -> Result<(), Violation> {
         let Some(pipe) = self.pipes.by_number.get_mut(&number) else { return Ok(()) };
-        let (from, to) = (pipe.ends[0].node, pipe.ends[1].node as usize);
+        let from = pipe.ends[0].node;
+        let to = pipe.ends[1].node as usize;
         let node = &mut self.nodes[to];
         if node.cluster.is_none() {
             let (delay, is_refused) = if node.is_dark {

@@ -59,7 +59,8 @@ impl Clerk<'_, '_> {
 
     /// A producer creates or deletes a topic or channel of the workload.
     pub(super) fn change(&mut self, producer: ProducerId, made: Made, is_made: bool) {
-        let (topic, channel) = (&*made.topic_name(), made.channel_name());
+        let topic = &*made.topic_name();
+        let channel = made.channel_name();
         let channel = channel.as_deref();
         if is_made {
             self.register(producer, topic, channel);
@@ -123,7 +124,8 @@ impl World<'_> {
             (true, true) => &[true, false, true],
             (true, false) => &[false, true, false],
         };
-        let (now, node) = (self.now, &mut self.nodes[index]);
+        let now = self.now;
+        let node = &mut self.nodes[index];
         let (producer, had) = match draw.pick(field::ACTOR, 1 + node.foreign.len()).checked_sub(1) {
             None => (Some(ProducerId::NSQD), &mut node.made),
             Some(at) if draw.chance(field::HANGUP, HANGUP_SHARE) => return self.hang_up(index, at),
@@ -189,7 +191,8 @@ impl World<'_> {
 
     /// Gives a new node its first topics.
     pub(super) fn make_initial(&mut self, index: usize) {
-        let (count, topics) = (self.plan.workload.initial, self.plan.topics);
+        let count = self.plan.workload.initial;
+        let topics = self.plan.topics;
         if topics == 0 || self.nodes[index].starts > 1 {
             return;
         }
@@ -218,7 +221,8 @@ impl World<'_> {
                 whole.chain(channels.clone().map(move |c| Made { topic, channel: Some(c) }))
             })
             .collect();
-        let (now, node) = (self.now, &mut self.nodes[index]);
+        let now = self.now;
+        let node = &mut self.nodes[index];
         if !node.is_up() {
             return Ok(());
         }
@@ -238,14 +242,17 @@ impl World<'_> {
         of: usize,
         topic: usize,
     ) -> Result<(), Violation> {
-        let (topic, node) = (topic_name(topic), producer(of, 0).node());
+        let topic = topic_name(topic);
+        let node = producer(of, 0).node();
         self.oracle.node_states.did(of, &Deed::Hides { topic: &topic }, Moment(self.now));
         self.local(at, |clerk| clerk.own.tombstone(&topic, &node))
     }
 
     /// Writes into a node's state, if its process runs. The outputs of the core stay in it.
     pub(super) fn register(&mut self, index: usize, write: impl FnOnce(&mut Clerk<'_, '_>)) {
-        let (node, oracle, now) = (&mut self.nodes[index], &mut self.oracle, Moment(self.now));
+        let node = &mut self.nodes[index];
+        let oracle = &mut self.oracle;
+        let now = Moment(self.now);
         let Some(cluster) = node.cluster.as_mut() else { return };
         cluster
             .local(node.clock.read(self.now), |own| write(&mut Clerk { own, oracle, index, now }));
@@ -270,7 +277,8 @@ impl World<'_> {
     fn after_local(&mut self, index: usize) -> Result<(), Violation> {
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(()) };
         let own = cluster.catalogue().own();
-        let (epoch, ver) = (own.epoch, own.ver);
+        let epoch = own.epoch;
+        let ver = own.ver;
         self.link(kind::LOCAL, index, epoch ^ ver);
         self.take_outputs(index, Cause::Local)
     }

@@ -80,7 +80,8 @@ impl Feed {
 impl Stage<'_> {
     fn run(&mut self) {
         let plan = &self.feed.plan;
-        let (end, nodes) = (plan.end.as_nanos() as u64, plan.nodes);
+        let end = plan.end.as_nanos() as u64;
+        let nodes = plan.nodes;
         let (cut, healed) = self.feed.cut;
         for node in 0..nodes {
             self.tell(0, Some(node), What::Life { to: "up", epoch: 1 });
@@ -133,7 +134,8 @@ impl Stage<'_> {
     }
 
     fn change_minds(&mut self, t: u64) {
-        let (nodes, (cut, healed)) = (self.feed.plan.nodes, self.feed.cut);
+        let nodes = self.feed.plan.nodes;
+        let (cut, healed) = self.feed.cut;
         // Views change only just after these times, and a look at all pairs of nodes takes long.
         let changes = [100 * MS, cut + 4_700 * MS, healed + 750 * MS];
         if !changes.iter().any(|&from| (from..from + 600 * MS).contains(&t)) {
@@ -166,7 +168,8 @@ impl Stage<'_> {
         {
             return;
         }
-        let (id, delay) = (self.message, 100_000 + self.draw(900_000));
+        let id = self.message;
+        let delay = 100_000 + self.draw(900_000);
         let msg = ["ping", "ack", "gossip", "digest"][self.draw(4) as usize];
         let sz = 60 + self.draw(300) as u32;
         self.message += 1;

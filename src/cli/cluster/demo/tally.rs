@@ -50,7 +50,8 @@ mod tests {
     #[test]
     fn missing_is_what_was_acknowledged_and_not_consumed() {
         let mut tally = Tally::default();
-        let (first, second) = (tally.next(), tally.next());
+        let first = tally.next();
+        let second = tally.next();
         tally.acknowledge(0, &[first, second]);
         tally.consume(first);
         tally.consume(first);

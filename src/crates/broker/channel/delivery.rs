@@ -84,7 +84,8 @@ impl Channel {
             true => filling.fill_in_order(self, parts, steps, deliver),
             false => filling.fill(self, parts, deliver),
         };
-        let (count, fresh) = (filling.count, filling.fresh);
+        let count = filling.count;
+        let fresh = filling.fresh;
         let is_ready = !self.is_paused && taker.room() > 0;
         let rank = self.consumers.end_pull(taker, count);
         result?;
@@ -257,14 +258,16 @@ impl Channel {
         mut cut: Cut<'_>,
         bytes_left: &mut usize,
     ) -> io::Result<()> {
-        let (before, first_new) = (reading.next, reading.first_new());
+        let before = reading.next;
+        let first_new = reading.first_new();
         let has_replay = before < first_new;
         if !cut.is_too_long(first_new) && (has_replay || !cut.may_expire(before, reading.oldest)) {
             return Ok(());
         }
         let mut is_over = false;
         while *bytes_left > 0 && !is_over {
-            let (until, from) = (reading.take_jumps(), reading.next);
+            let until = reading.take_jumps();
+            let from = reading.next;
             let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
                 cut.pass_lost(reading.first_new(), record.cursor);
                 let is_replayed = record.cursor < first_new;
@@ -350,7 +353,8 @@ impl Filling<'_> {
         }
         // A message that is requeued again and again gets every second pull.
         channel.is_turn_of_new = !channel.is_turn_of_new;
-        let (cut, all) = (Cut::by_age(channel.rules, self.now, steps), self.left);
+        let cut = Cut::by_age(channel.rules, self.now, steps);
+        let all = self.left;
         self.fill_requeued(
             channel,
             parts,
@@ -418,7 +422,8 @@ impl Filling<'_> {
     ) -> io::Result<bool> {
         let Some(part) = parts.get_mut(id) else { return Ok(false) };
         let Some(mut reading) = channel.readings.take(id) else { return Ok(false) };
-        let (from, before) = (reading.next, self.count);
+        let from = reading.next;
+        let before = self.count;
         let read = self.read(channel, (id, &mut part.log), &mut reading, stop_at, deliver);
         reading.waits_for_repair |= reading.has_unread() && part.log.waits_at(reading.next);
         let has_moved = reading.next != from || reading.waits_for_repair;
@@ -440,7 +445,9 @@ impl Filling<'_> {
         stop_at: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        let (until, from, mut is_early) = (reading.take_jumps(), reading.next, false);
+        let until = reading.take_jumps();
+        let from = reading.next;
+        let mut is_early = false;
         let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
             if channel.is_ordered() && reading.next > from && !id.is_side() {
                 is_early = record.id > self.until_id || channel.reads_no_further();
@@ -528,7 +535,8 @@ impl Filling<'_> {
             self.bytes_left = self.bytes_left.saturating_sub(body.len() + 1);
             return;
         }
-        let (timestamp, id) = (pending.timestamp, pending.id);
+        let timestamp = pending.timestamp;
+        let id = pending.id;
         let attempts = channel.start(pending, self.consumer, self.now);
         self.count += 1;
         self.left -= 1;

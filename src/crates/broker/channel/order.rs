@@ -238,7 +238,8 @@ impl Channel {
         let Some(part) = parts.get_mut(pending.part) else { return Ok(pending) };
         let is_read = part.log.read_one(pending.cursor, &mut |record: Record<'_>| {
             let PendingMessage { key, bytes, .. } = PendingMessage::new(pending.part, &record);
-            (pending.key, pending.bytes) = (key, bytes);
+            pending.key = key;
+            pending.bytes = bytes;
             if pending.attempts == 0 && record.deliver_at == 0 {
                 // A side part also has letters that were given back, and these do not expire.
                 pending.turn = if pending.part.is_side() { Turn::Passed } else { Turn::Fresh };
@@ -274,7 +275,8 @@ impl Channel {
     /// Makes the first message of a free key ready. Returns whether there was one. Messages that
     /// are too old by `cut` go instead.
     pub(super) fn give_turn(&mut self, cut: &Cut<'_>) -> bool {
-        let (readings, mut expired) = (&self.readings, Vec::new());
+        let readings = &self.readings;
+        let mut expired = Vec::new();
         let has_given = self.pending.give_turn(|pending| {
             // A deferred publish must not pass older messages that are not read yet.
             let is_ahead = readings

@@ -53,12 +53,14 @@ impl Channel {
         publish: &DeferredPublish,
         now: Now,
     ) {
-        let (mut pending, mut due) = (publish.pending.clone(), publish.due.after_step(now));
+        let mut pending = publish.pending.clone();
+        let mut due = publish.due.after_step(now);
         if reading.elsewhere.contains(pending.cursor.seq) {
             return;
         }
         if let Some(tried) = reading.prior_attempts.remove(&pending.cursor.seq) {
-            (pending.attempts, due) = (tried.attempts, now.due(tried.due, pending.timestamp));
+            pending.attempts = tried.attempts;
+            due = now.due(tried.due, pending.timestamp);
             pending.turn = Turn::Has;
         }
         reading.deferred_ahead += u64::from(pending.cursor.seq >= reading.next.seq);
@@ -246,7 +248,8 @@ impl Channel {
         reading: &mut Reading,
         end: Cursor,
     ) -> io::Result<()> {
-        let (mut left, mut bytes_left) = (MOVED_MESSAGES_MAX, MOVED_BYTES_MAX);
+        let mut left = MOVED_MESSAGES_MAX;
+        let mut bytes_left = MOVED_BYTES_MAX;
         let mut until = reading.take_jumps();
         while left > 0 && bytes_left > 0 && reading.next < end {
             let from = reading.next;

@@ -211,7 +211,8 @@ impl Channel {
         now: Now,
     ) {
         // After lost power a part with copies may be shorter. The copies bring the rest.
-        let (end, finished) = (reading.end, std::mem::take(&mut reading.elsewhere));
+        let end = reading.end;
+        let finished = std::mem::take(&mut reading.elsewhere);
         reading.next = saved.next.max(log.start()).min(end);
         self.is_dirty |= reading.next != saved.next;
         self.has_grown |= saved.known_end != end;
@@ -234,7 +235,8 @@ impl Channel {
             {
                 // Other nodes are not told when a delay is over.
                 let deliver_at = if tried.due > now.wall { tried.due } else { 0 };
-                (pending.attempts, pending.deliver_at) = (tried.attempts, deliver_at);
+                pending.attempts = tried.attempts;
+                pending.deliver_at = deliver_at;
             }
             self.take_in(&pending, now);
         }

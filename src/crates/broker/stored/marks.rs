@@ -14,7 +14,8 @@ impl<D: Disk> StoredTopic<D> {
     ///
     /// A file cannot be read.
     pub fn recall_ids(&self, now: Now) -> io::Result<()> {
-        let (mut files, mut core) = (self.files.lock(), self.lock());
+        let mut files = self.files.lock();
+        let mut core = self.lock();
         core.begin_recall();
         files.ids.read(&mut |line| core.recall_line(line, now))?;
         if let Some(search) = core.search_ids(None, now) {
@@ -63,7 +64,8 @@ impl<D: Disk> StoredTopic<D> {
         if self.side.is_none() || !is_void && core.once.is_none() {
             return Ok(());
         }
-        let (lines, limits) = (core.safe_ids(now), core.id_limits());
+        let lines = core.safe_ids(now);
+        let limits = core.id_limits();
         drop(core);
         if is_void {
             files.forget();
@@ -77,7 +79,8 @@ impl<D: Disk> StoredTopic<D> {
 
     /// See [`Topic::sweep_lines`](crate::Topic::sweep_lines).
     pub(super) fn sweep_lines(&self, now: Now) {
-        let (mut core, mut wakes) = (self.lock(), Wakes::default());
+        let mut core = self.lock();
+        let mut wakes = Wakes::default();
         core.sweep_lines(now);
         core.wake_for_free_keys(&mut wakes);
         drop(core);

@@ -85,7 +85,8 @@ fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
     let mut writer = with_messages(1);
     let mut heir = heir_of(&mut writer);
     heir.server.topic.sync_all(&Owner).expect("syncs");
-    let (name, short) = (first_part(&heir).0, first_part(&heir).1.disk.snapshot());
+    let name = first_part(&heir).0;
+    let short = first_part(&heir).1.disk.snapshot();
     writer.publish(5, 0);
     send(&writer, &heir);
     heir.server.copies.iter_mut().flat_map(|it| it.parts.get_mut(&name)).for_each(|part| {
@@ -151,7 +152,8 @@ pub(super) fn a_deletion_spares_records_that_this_node_never_had() {
 #[test]
 pub(super) fn two_messages_with_one_id_come_one_after_the_other() {
     let mut writer = with_messages(1);
-    let (mut heir, (name, part)) = (heir_of(&mut writer), first_part(&writer));
+    let mut heir = heir_of(&mut writer);
+    let (name, part) = first_part(&writer);
     heir.server.add(PartName { writer: 7, ..name }, &part.disk.snapshot(), part.known, NOW);
     for _ in 0..2 {
         assert_eq!(heir.pull("c", 100), [(0, 1)]);

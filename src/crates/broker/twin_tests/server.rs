@@ -94,7 +94,8 @@ impl Server {
         let topic = StoredTopic::create(name(), files.clone(), options(), settings(MEM_QUEUE_SIZE));
         let topic = topic.expect("a memory disk opens");
         topic.lock().set_policies(policies);
-        let (ids, copies) = (IdSource::new(1, 0), has_copies.then(Copies::default));
+        let ids = IdSource::new(1, 0);
+        let copies = has_copies.then(Copies::default);
         Self { files, topic, ids, policies: Arc::clone(policies), copies }
     }
 
@@ -105,7 +106,8 @@ impl Server {
 
     /// Returns whether the batch was taken.
     pub(super) fn publish(&mut self, batch: &mut Batch, now: Now) -> bool {
-        let (mut core, wakes) = (self.topic.lock(), &mut Wakes::default());
+        let mut core = self.topic.lock();
+        let wakes = &mut Wakes::default();
         self.topic.touch();
         match &mut self.copies {
             Some(copies) => core.publish_with_copies(batch, &self.ids, now, wakes, copies).is_ok(),
@@ -172,7 +174,8 @@ impl Server {
         self.lock().end_parts();
         self.tell_updates();
         assert!(self.topic.save_last(now, &Owner));
-        let (files, settings) = (self.files.clone(), settings(MEM_QUEUE_SIZE));
+        let files = self.files.clone();
+        let settings = settings(MEM_QUEUE_SIZE);
         let loaded = StoredTopic::load(name(), files, options(), settings, now, &Owner);
         self.topic = loaded.expect("loads").0;
         self.lock().set_policies(&self.policies);
@@ -182,7 +185,8 @@ impl Server {
             self.add(name, disk, KnownPart::default(), now);
         }
         for (&name, part) in &mut copies.parts {
-            (part.is_ended, part.shipped) = (true, None);
+            part.is_ended = true;
+            part.shipped = None;
             self.add(name, &part.disk, part.known.clone(), now);
         }
         let resting = self.lock().resting_parts();
@@ -205,7 +209,8 @@ impl Server {
         heir.lock().set_paused(self.topic.lock().is_paused(), now, &mut Wakes::default());
         for (&name, part) in self.copies.iter().flat_map(|copies| &copies.parts) {
             let (disk, end) = part.shipped.clone().unwrap_or((part.disk.clone(), part.end));
-            let (disk, known) = (disk.snapshot(), part.known.clone());
+            let disk = disk.snapshot();
+            let known = part.known.clone();
             heir.add(name, &disk, known.clone(), now);
             copies.parts.insert(name, Part { disk, known, end, is_ended: true, shipped: None });
         }

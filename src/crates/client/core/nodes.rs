@@ -127,7 +127,8 @@ mod tests {
     #[test]
     fn a_named_node_is_tried_for_ever_ever_more_slowly() {
         let mut nodes = Nodes::new(&names(&["a:1"]), Duration::from_secs(1));
-        let (mut now, mut pauses) = (Moment(1), Vec::new());
+        let mut now = Moment(1);
+        let mut pauses = Vec::new();
         for _ in 0..6 {
             assert_eq!(nodes.take_due(now), ["a:1"]);
             assert!(nodes.take_due(now).is_empty() && nodes.next_due().is_none());

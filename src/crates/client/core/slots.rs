@@ -115,7 +115,8 @@ impl Node {
 impl Slots {
     /// No slots, and no nodes. `visit`: [`VISIT`], or less.
     pub const fn new(visit: Duration) -> Self {
-        let (must_share, has_news) = (false, false);
+        let must_share = false;
+        let has_news = false;
         Self { count: 0, visit, nodes: Vec::new(), visits: 0, must_share, has_news, due: None }
     }
 
@@ -141,7 +142,8 @@ impl Slots {
     /// Notes `count` messages from a node.
     pub fn received(&mut self, id: NodeId, count: usize, now: Moment) {
         self.change(id, |node, visit| {
-            (node.in_flight, node.has_rung) = (node.in_flight + count, false);
+            node.in_flight = node.in_flight + count;
+            node.has_rung = false;
             node.was_full |= !node.terms.rings && node.open() == 0;
             node.note_activity(visit, now);
         });
@@ -175,14 +177,16 @@ impl Slots {
         if self.must_share {
             self.share(now);
         }
-        (self.must_share, self.has_news) = (false, false);
+        self.must_share = false;
+        self.has_news = false;
         self.balance(now);
         let mut orders = Vec::new();
         for gets_less in [true, false] {
             let is_next = |it: &&mut Node| it.ready != it.told && (it.ready < it.told) == gets_less;
             for node in self.nodes.iter_mut().filter(is_next) {
                 // After a RDY, a node rings again.
-                (node.told, node.has_rung) = (node.ready, false);
+                node.told = node.ready;
+                node.has_rung = false;
                 orders.push(Order { node: node.id, ready: node.ready });
             }
         }
@@ -224,7 +228,8 @@ impl Slots {
 
     /// Gives all nodes equal shares, as far as messages in flight leave room.
     fn share(&mut self, now: Moment) {
-        let (count, len) = (self.count, self.nodes.len());
+        let count = self.count;
+        let len = self.nodes.len();
         let mut order = Vec::from_iter(0..len);
         if count < len {
             let key = |node: &Node| (node.ready == 0, !node.has_rung, node.visit);
@@ -244,9 +249,11 @@ impl Slots {
     fn balance(&mut self, now: Moment) {
         let mut excess = self.claimed().saturating_sub(self.count);
         for node in &mut self.nodes {
-            (node.asks, node.was_full) = (node.would_ask(), false);
+            node.asks = node.would_ask();
+            node.was_full = false;
             let closed = node.open().min(excess);
-            (node.ready, excess) = (node.ready - closed, excess - closed);
+            node.ready = node.ready - closed;
+            excess = excess - closed;
         }
         let is_taker = |node: &&Node| node.asks || node.is_active(now);
         let takers = self.nodes.iter().filter(is_taker).count();
@@ -284,7 +291,8 @@ impl Slots {
         for node in self.nodes.iter_mut().filter(|node| node.ready > 0) {
             let held = now.since(node.raised_at);
             if has_turns && poorest == 0 && held >= self.visit * VISITS_PER_TURN {
-                (node.ready, node.was_busy) = (0, true);
+                node.ready = 0;
+                node.was_busy = true;
             } else if held >= self.visit {
                 node.ready = node.ready.min(fair);
             }
@@ -326,9 +334,11 @@ impl Slots {
         }
         if node.open() == 0 && node.may_have_more() {
             self.visits += 1;
-            (node.visit, node.idle_at) = (self.visits, now + self.visit);
+            node.visit = self.visits;
+            node.idle_at = now + self.visit;
         }
-        (node.ready, node.raised_at) = (node.claims() + more, now);
+        node.ready = node.claims() + more;
+        node.raised_at = now;
         more
     }
 }

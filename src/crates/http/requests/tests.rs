@@ -105,7 +105,8 @@ async fn exchange(stream: &[u8], cuts: &[usize]) -> (Vec<(String, String)>, Stri
     let served = serve_connection(server, Remote("test".into()), &api, std::future::pending());
     let (mut reader, mut writer) = tokio::io::split(client);
     let write = async {
-        let (mut rest, mut cuts) = (stream, cuts.iter().cycle());
+        let mut rest = stream;
+        let mut cuts = cuts.iter().cycle();
         while let (false, Some(cut)) = (rest.is_empty(), cuts.next()) {
             let (piece, after) = rest.split_at(rest.len().min(*cut));
             if writer.write_all(piece).await.is_err() {
@@ -165,7 +166,8 @@ fn refusal(stream: &str) -> String {
 #[test]
 fn a_body_whose_end_is_in_doubt_is_refused() {
     let head = "POST /read?topic=t HTTP/1.1\r\n";
-    let (length, chunked) = ("Content-Length: 5\r\n", "Transfer-Encoding: chunked\r\n");
+    let length = "Content-Length: 5\r\n";
+    let chunked = "Transfer-Encoding: chunked\r\n";
     for (headers, text) in [
         (
             format!("{length}Content-Length: 6\r\n"),
@@ -185,7 +187,8 @@ fn a_body_whose_end_is_in_doubt_is_refused() {
 
 #[test]
 fn chunks_count_where_a_length_is_given_too_and_the_connection_ends() {
-    let (length, chunked) = ("Content-Length: 3\r\n", "Transfer-Encoding: chunked\r\n");
+    let length = "Content-Length: 3\r\n";
+    let chunked = "Transfer-Encoding: chunked\r\n";
     for headers in [[length, chunked], [chunked, length]] {
         let request = format!("POST /read?topic=t HTTP/1.1\r\n{}\r\n", headers.concat());
         let stream = format!("{request}2\r\nhi\r\n0\r\n\r\n{request}1\r\nx\r\n0\r\n\r\n");

@@ -112,7 +112,8 @@ fn handshake_of(
 fn clients_are_let_in_whom_go_lets_in() {
     let authority = own("authority", ca);
     let leaf = own("leaf", |_| {});
-    let (expired, old_authority) = (own("expired", old), own("old", old_ca));
+    let expired = own("expired", old);
+    let old_authority = own("old", old_ca);
     let between = below(&authority, ca);
     let last = below(&authority, |params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -150,7 +151,8 @@ fn clients_are_let_in_whom_go_lets_in() {
         ("a stranger", vec![&own("stranger", ca)], false),
     ] {
         for version in [&TLS12, &TLS13] {
-            let (client, server) = (shown(&chain), shown(&[&authority]));
+            let client = shown(&chain);
+            let server = shown(&[&authority]);
             let vouched = ClientVerifier::vouched_for(trust(&named));
             let result = handshake((&trust(&named), &client), (vouched, &server), version);
             assert_eq!(result.is_ok(), is_in, "{what}: {result:?}");
@@ -188,7 +190,8 @@ fn a_server_is_believed_that_is_named_and_has_the_right_name() {
         params.subject_alt_names =
             vec!["other.example".try_into().map(rcgen::SanType::DnsName).unwrap()];
     });
-    let (good, stranger) = (own("server", ca), own("server", ca));
+    let good = own("server", ca);
+    let stranger = own("server", ca);
     let named = trust(&[good.der().clone(), elsewhere.der().clone()]);
     for (server, is_believed) in [(&good, true), (&elsewhere, false), (&stranger, false)] {
         let verifier = ClientVerifier::any(named.algorithms);

@@ -55,8 +55,10 @@ impl Pair {
             core.handle(NOW, Input::Opened { node: other, epoch: 1 });
             core
         };
-        let (mut writer, replica) = (core(WRITER, REPLICA), core(REPLICA, WRITER));
-        let (topic, channel) = (TopicName::new("t").unwrap(), ChannelName::new("c").unwrap());
+        let mut writer = core(WRITER, REPLICA);
+        let replica = core(REPLICA, WRITER);
+        let topic = TopicName::new("t").unwrap();
+        let channel = ChannelName::new("c").unwrap();
         let wanted = Wanted { replicas: 2, min: 1 };
         let chapter =
             writer.begin(NOW, &topic, (&BTreeSet::from([channel]), false), wanted).unwrap();
@@ -125,7 +127,8 @@ impl Pair {
     }
 
     fn has_written(&mut self, end: u64, is_written: bool) {
-        let (chapter, end) = (&self.chapter, cursor(end));
+        let chapter = &self.chapter;
+        let end = cursor(end);
         self.replica.handle(NOW, Input::Written { chapter, from: WRITER, end, is_written });
     }
 
@@ -258,7 +261,8 @@ fn the_next_server_knows_how_often_messages_were_tried() {
     let mut pair = Pair::with_records(3);
     let channel = ChannelName::new("c").unwrap();
     let prior_attempts = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
-    let (chapter, told) = (&pair.chapter, prior_attempts.clone());
+    let chapter = &pair.chapter;
+    let told = prior_attempts.clone();
     pair.writer.handle(NOW, Input::Tried { chapter, channel: &channel, prior_attempts: told });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::Wake);
     pair.append(3);
@@ -315,7 +319,8 @@ fn check(is_kept: fn() -> bool, bug: Mutant) {
 }
 
 fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64>) {
-    let (channel, mut done) = (ChannelName::new("c").unwrap(), Ranges::new());
+    let channel = ChannelName::new("c").unwrap();
+    let mut done = Ranges::new();
     done.insert(records.start, records.end);
     core.handle(NOW, Input::Finished { chapter, channel: &channel, done: &done });
 }
@@ -386,8 +391,10 @@ fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
 fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() {
     const THIRD: NodeId = NodeId(3);
     let mut pair = Pair::new();
-    let (writer, chapter) = (&mut pair.writer, pair.chapter.clone());
-    let (replica, third) = (member(REPLICA), member(THIRD));
+    let writer = &mut pair.writer;
+    let chapter = pair.chapter.clone();
+    let replica = member(REPLICA);
+    let third = member(THIRD);
     writer.handle(NOW, Input::Members(vec![replica, third]));
     writer.handle(NOW, Input::Opened { node: THIRD, epoch: 1 });
     let mut settled = Vec::new();
@@ -431,8 +438,10 @@ fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() 
 #[test]
 fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
     let mut pair = Pair::new();
-    let (writer, first) = (&mut pair.writer, pair.chapter.clone());
-    let (topic, wanted) = (TopicName::new("other").unwrap(), Wanted { replicas: 2, min: 1 });
+    let writer = &mut pair.writer;
+    let first = pair.chapter.clone();
+    let topic = TopicName::new("other").unwrap();
+    let wanted = Wanted { replicas: 2, min: 1 };
     let second = writer.begin(NOW, &topic, (&Default::default(), true), wanted).unwrap();
     let members = |is_suspect| {
         Input::Members(
@@ -443,7 +452,8 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
     writer.handle(NOW, Input::Opened { node: NodeId(3), epoch: 1 });
     // Returns how many chapters were settled, and how many ended.
     let mut at = |seconds, input: Input<'_>| {
-        let (now, mut counts) = (NOW + Duration::from_secs(seconds), (0, 0));
+        let now = NOW + Duration::from_secs(seconds);
+        let mut counts = (0, 0);
         writer.handle(now, input);
         while let Some(output) = writer.poll() {
             match output {
@@ -471,7 +481,8 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
 
 #[test]
 fn a_replica_syncs_a_new_channel_before_it_writes_later_records() {
-    let (mut pair, new) = (Pair::with_records(2), ChannelName::new("new").unwrap());
+    let mut pair = Pair::with_records(2);
+    let new = ChannelName::new("new").unwrap();
     assert!(pair.writer.list(NOW, &pair.chapter, &new, 2));
     pair.append(3);
     let Some(Output::Save { state, is_durable: true, .. }) = pair.replica.poll() else {

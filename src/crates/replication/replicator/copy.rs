@@ -237,7 +237,8 @@ impl Copy {
 
     /// Returns what `to` lacks of the state, or all of it with `is_whole`. Marks it as sent.
     pub(super) fn updates_for(&mut self, to: NodeId, is_whole: bool) -> Option<Updates> {
-        let (version, recent_from) = (self.version, self.recent_from);
+        let version = self.version;
+        let recent_from = self.recent_from;
         let told = std::mem::replace(&mut self.peer(to).told, version);
         if is_whole || told < recent_from {
             if self.state.range_count() > RANGES_MAX {
@@ -258,7 +259,8 @@ impl Copy {
 
     /// The end of the chapter. Finished records past this copy's end count too: they need no copy.
     pub(super) fn last(&self) -> u64 {
-        let (end, heard) = (self.end.seq, self.end.seq.max(self.heard_end));
+        let end = self.end.seq;
+        let heard = self.end.seq.max(self.heard_end);
         if self.state.first_needed(end, heard) == heard { heard } else { end }
     }
 
@@ -299,7 +301,8 @@ impl Copy {
 
     /// Sets the role that follows from a new claim, and forgets earlier answers.
     pub(super) fn claimed(&mut self, role: Role, now: Moment) {
-        (self.role, self.claimed) = (role, now);
+        self.role = role;
+        self.claimed = now;
         self.answered.clear();
         self.handover = Handover::default();
         self.gone_since = None;
@@ -308,7 +311,8 @@ impl Copy {
 
     /// Lets this node ask others at once, because something has changed.
     pub(super) const fn hurry(&mut self, now: Moment) {
-        (self.ask_at, self.ask_every) = (now, Duration::ZERO);
+        self.ask_at = now;
+        self.ask_every = Duration::ZERO;
     }
 
     /// Forgets what `node` has reported, because the stream to it has ended.
@@ -327,7 +331,9 @@ impl Peer {
     pub(super) fn has_nothing(&mut self, seen: u64, now: Moment) {
         self.heard(seen, u64::MAX);
         self.ends_at(Cursor::default(), now);
-        (self.is_leaving, self.is_compared, self.told) = (false, false, 0);
+        self.is_leaving = false;
+        self.is_compared = false;
+        self.told = 0;
     }
 
     /// Notes the end of the node's copy. Records that were sent but not stored are sent again.
@@ -355,7 +361,8 @@ impl Peer {
     pub(super) fn heard(&mut self, seen: u64, clear: u64) {
         let is_after = seen >= self.given || mutant!(C16);
         if is_after {
-            (self.clear, self.given) = (clear, 0);
+            self.clear = clear;
+            self.given = 0;
         } else {
             self.clear = 0;
         }

@@ -151,8 +151,9 @@ impl Replicator {
             && now.since(search.round_at) >= ASK_AGAIN_AFTER
             && search.needed(&copy.state) > 0
         {
-            (search.asked, search.lacking, search.round_at) =
-                (BTreeSet::new(), BTreeSet::new(), now);
+            search.asked = BTreeSet::new();
+            search.lacking = BTreeSet::new();
+            search.round_at = now;
         }
         let Some(node) = in_reach.into_iter().find(|node| search.asked.insert(*node)) else {
             return;
@@ -186,7 +187,8 @@ impl Replicator {
             unknown.all(|node| self.is_given_up(now, *node)) || mutant!(C22) && is_out_of_reach;
         // The records that this node has set aside may have them.
         let is_lost = is_lost && copy.repair.is_none() || mutant!(C21);
-        let (span, needed) = (search.span, search.needed(&copy.state));
+        let span = search.span;
+        let needed = search.needed(&copy.state);
         let is_overdue = now.since(search.waits_since) >= patience;
         let must_skip =
             !search.is_skipped && (is_lost || is_out_of_reach || is_overdue || needed == 0);
@@ -241,7 +243,8 @@ impl Replicator {
             return;
         }
         if let Some((Span { index_base, first, end }, bytes)) = records {
-            let (first, end) = (place(first), place(end));
+            let first = place(first);
+            let end = place(end);
             self.send_in_pieces(to, chapter, bytes, |bytes| Word::Repair {
                 index_base,
                 first,

@@ -151,7 +151,8 @@ impl Replicator {
             }
         }
         if copy.shipped.is_some() {
-            let (chapter, through) = (chapter.clone(), copy.end.seq.max(copy.settled));
+            let chapter = chapter.clone();
+            let through = copy.end.seq.max(copy.settled);
             self.outputs.push_back(Output::Acknowledge { chapter, through, copies: 1 });
         }
         self.figures.diverged += 1;

@@ -37,7 +37,8 @@ impl Replicator {
     /// Handles a frame. An invalid frame ends the stream.
     pub(super) fn hear(&mut self, now: Moment, from: NodeId, bytes: &[u8]) {
         let Some(stream) = self.streams.get_mut(&from) else { return };
-        (stream.heard_at, stream.is_silent) = (now, false);
+        stream.heard_at = now;
+        stream.is_silent = false;
         if let Err(error) = self.take(now, from, bytes) {
             self.lost(now, from);
             self.outputs.push_back(Output::Close { node: from, reason: error.to_string() });

@@ -69,7 +69,8 @@ impl Replicator {
     /// row, which one sync can serve.
     pub fn io_batch(&mut self, first: Output, jobs_max: usize) -> Vec<Vec<Output>> {
         let Some(chapter) = first.chapter().cloned() else { return vec![vec![first]] };
-        let (mut jobs, mut closed) = (BTreeMap::from([(chapter, vec![first])]), BTreeSet::new());
+        let mut jobs = BTreeMap::from([(chapter, vec![first])]);
+        let mut closed = BTreeSet::new();
         // A newer state may pass the outputs that only read.
         let mut saves_only = BTreeSet::new();
         let is_write = |output: &Output| matches!(output, Output::Write { .. });
@@ -122,8 +123,8 @@ mod tests {
             version: 1,
             is_durable: true,
         };
-        let (send, end) =
-            (|| Output::Send { to: NodeId(2), frame: vec![] }, || Output::End(chapter(3)));
+        let send = || Output::Send { to: NodeId(2), frame: vec![] };
+        let end = || Output::End(chapter(3));
         let mut core = Replicator::new(NodeId(1), 1, Config::default());
         core.outputs.extend([send(), save(1), save(2), end(), save(3), save(4), save(5)]);
         assert_eq!(core.io_batch(save(1), 3), [[save(1)], [save(2)], [save(4)]]);

@@ -261,7 +261,8 @@ mod tests {
 
     #[test]
     fn the_later_order_counts_and_a_deletion_ends_earlier_pauses() {
-        let (mut orders, channel) = (Orders::default(), Subject::of(topic(0), "c").unwrap());
+        let mut orders = Orders::default();
+        let channel = Subject::of(topic(0), "c").unwrap();
         assert!(
             orders.insert(&channel, order(5, true)) && !orders.insert(&channel, order(4, false))
         );

@@ -55,7 +55,8 @@ impl Replicator {
         if in_sync.len().min(others) + 1 < usize::from(wanted.min) {
             return Err(TooFew);
         }
-        let (chapter, epoch) = (self.next_chapter(topic), self.epoch);
+        let chapter = self.next_chapter(topic);
+        let epoch = self.epoch;
         let followed = self.replicas_to_follow(now, &chapter, wanted.replicas.into());
         in_sync.sort_by_key(|&node| {
             let rank = self.rank_of_topic(topic, node);
@@ -71,11 +72,15 @@ impl Replicator {
             is_deleted: false,
         };
         let mut copy = Copy::new(state, Cursor::default(), now);
-        (copy.role, copy.is_written, copy.is_given) = (Role::Serving, true, true);
-        (copy.min, copy.shipped) = (wanted.min, Some(0));
+        copy.role = Role::Serving;
+        copy.is_written = true;
+        copy.is_given = true;
+        copy.min = wanted.min;
+        copy.shipped = Some(0);
         for &node in &in_sync {
             let peer = copy.peer(node);
-            (peer.has, peer.is_compared) = (Some(Cursor::default()), true); // the chapter is new
+            peer.has = Some(Cursor::default());
+            peer.is_compared = true; // the chapter is new
             peer.is_from_start = true;
         }
         copy.in_sync = in_sync;
@@ -89,7 +94,9 @@ impl Replicator {
     /// The name for a new chapter of this process.
     pub(super) fn next_chapter(&mut self, topic: &TopicName) -> Chapter {
         self.chapters_begun = self.chapters_begun.wrapping_add(1);
-        let (writer, epoch, number) = (self.me, self.epoch, self.chapters_begun);
+        let writer = self.me;
+        let epoch = self.epoch;
+        let number = self.chapters_begun;
         Chapter { topic: topic.clone(), writer, epoch, number }
     }
 

@@ -134,7 +134,8 @@ impl Replicator {
             return;
         }
         repair.next_at = Moment::MAX;
-        let (state, end) = (copy.state.clone(), copy.end);
+        let state = copy.state.clone();
+        let end = copy.end;
         let new = is_overdue.then(|| self.next_chapter(&chapter.topic));
         let job = SalvageJob::new(chapter.clone(), state, end, new);
         self.outputs.push_back(Output::Salvage(job));

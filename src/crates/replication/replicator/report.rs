@@ -99,7 +99,8 @@ impl Replicator {
         let mut all = BTreeMap::new();
         let served = self.copies.iter().filter(|(_, copy)| copy.role == Role::Serving);
         for (chapter, copy) in served.filter(|(_, copy)| !copy.state.is_finished(copy.last())) {
-            let (copies, behind) = (copy.whole_copies(), self.short_of_copies(chapter, copy));
+            let copies = copy.whole_copies();
+            let behind = self.short_of_copies(chapter, copy);
             let new = Summary { copies_min: copies, behind: 0 };
             let summary = all.entry(chapter.topic.clone()).or_insert(new);
             summary.copies_min = summary.copies_min.min(copies);

@@ -44,7 +44,8 @@ impl Saving {
 
     /// Notes that `version` is on its way. `first_kept` finds the first record that it needs.
     pub(super) fn begin(&mut self, version: u64, first_kept: impl FnOnce(u64) -> u64) {
-        (self.version, self.kept) = (version, first_kept(self.freed));
+        self.version = version;
+        self.kept = first_kept(self.freed);
     }
 
     /// Returns whether a durable save must begin, because `version` has finished all below `end`.
@@ -57,7 +58,8 @@ impl Saving {
 
     /// Notes that the state has a channel which the file lacks.
     pub(super) const fn lacks_a_channel(&mut self) {
-        (self.cleared, self.clearing) = (None, None);
+        self.cleared = None;
+        self.clearing = None;
     }
 
     /// Lets this copy count, or not. Returns whether that is a change.
@@ -70,12 +72,14 @@ impl Saving {
     pub(super) fn done(&mut self, version: u64) -> (bool, Option<u64>) {
         let cleared = self.clearing.take_if(|(wanted, _)| *wanted <= version).map(|(_, end)| end);
         let below = (self.version == version && self.kept > self.freed).then_some(self.kept);
-        (self.cleared, self.freed) = (cleared.or(self.cleared), below.unwrap_or(self.freed));
+        self.cleared = cleared.or(self.cleared);
+        self.freed = below.unwrap_or(self.freed);
         (cleared.is_some(), below)
     }
 
     /// The disk has refused the state. The next round saves it again.
     pub(super) const fn refused(&mut self) {
-        (self.version, self.clearing) = (0, None);
+        self.version = 0;
+        self.clearing = None;
     }
 }

@@ -97,7 +97,8 @@ impl Replicator {
             let sent = self.streams.get(&node).map_or(0, |stream| stream.sent);
             if let Some(copy) = self.copies.get_mut(chapter) {
                 let peer = copy.peer(node);
-                (peer.given, peer.clear) = (sent, 0);
+                peer.given = sent;
+                peer.clear = 0;
             }
         }
         !in_reach.is_empty()
@@ -107,7 +108,8 @@ impl Replicator {
         let Some(copy) = self.copies.remove(chapter) else { return };
         if copy.settled < copy.end.seq {
             // All records are finished, so publishers need no copies.
-            let (through, copies) = (copy.end.seq, usize::from(copy.state.replicas));
+            let through = copy.end.seq;
+            let copies = usize::from(copy.state.replicas);
             self.outputs.push_back(Output::Acknowledge {
                 chapter: chapter.clone(),
                 through,

@@ -38,7 +38,8 @@ impl Allowance {
         let more = i64::try_from(self.rate.saturating_mul(ms) / 1000).unwrap_or(i64::MAX);
         if more > 0 {
             let most = i64::try_from(self.rate).unwrap_or(i64::MAX);
-            (self.left, self.at) = (self.left.saturating_add(more).min(most), now);
+            self.left = self.left.saturating_add(more).min(most);
+            self.at = now;
         }
         self.left > 0
     }
@@ -179,7 +180,8 @@ impl Replicator {
         let has_none = self.copies.get(chapter).is_some_and(|copy| copy.has_none(to));
         self.send_updates(to, chapter, has_none);
         let Span { index_base, first, end } = span;
-        let (first, end) = (place(first), place(end));
+        let first = place(first);
+        let end = place(end);
         self.send_in_pieces(to, chapter, bytes, |bytes| match bytes {
             [] => Word::Unreadable { index_base, first, end },
             bytes => Word::Records { index_base, first, end, bytes },
@@ -191,9 +193,12 @@ impl Replicator {
             copy.last_record = span.fingerprint(bytes).or(copy.last_record);
         }
         let peer = copy.peer(to);
-        (peer.sent, peer.given, peer.clear) = (span.end, sent, 0);
+        peer.sent = span.end;
+        peer.given = sent;
+        peer.clear = 0;
         mutant!(C01, peer.has = Some(span.end));
-        let (is_repair, has_more) = (copy.is_repair_at(to), copy.lacks(to).is_some());
+        let is_repair = copy.is_repair_at(to);
+        let has_more = copy.lacks(to).is_some();
         if is_repair {
             self.repairs.spend(bytes.len());
             self.figures.repair_bytes += bytes.len() as u64;

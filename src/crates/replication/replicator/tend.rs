@@ -34,7 +34,8 @@ impl Replicator {
     pub(super) fn tend(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         copy.peers.values_mut().for_each(|peer| peer.has_refused = false);
-        let (role, was_refused) = (copy.role, copy.saving.is_refused());
+        let role = copy.role;
+        let was_refused = copy.saving.is_refused();
         let is_doubt_over = copy.doubted_until.take_if(|until| *until <= now).is_some();
         if was_refused || is_doubt_over {
             self.save(chapter, was_refused);
@@ -78,7 +79,8 @@ impl Replicator {
             return self.claim(now, chapter);
         }
         let Some(copy) = self.copies.get(chapter) else { return };
-        let (claim, is_void) = (copy.state.claim, copy.void == Some(copy.state.claim));
+        let claim = copy.state.claim;
+        let is_void = copy.void == Some(copy.state.claim);
         if self.has_other_server(copy) {
             let mut asked = BTreeSet::from([claim.node]);
             // The server may leave too. Then this node must hear that another one has it all.
@@ -141,7 +143,8 @@ impl Replicator {
     /// Changes this node's role after a new claim.
     pub(super) fn yield_to(&mut self, now: Moment, chapter: &Chapter, role: Role) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let (before, server) = (copy.role, copy.state.claim.node);
+        let before = copy.role;
+        let server = copy.state.claim.node;
         copy.claimed(role, now);
         if role == Role::Holder {
             copy.in_sync = vec![server]; // publishers wait for the server's copy
@@ -181,7 +184,8 @@ impl Replicator {
         if is_written_to || !(is_late || asked.is_subset(&copy.answered) || mutant!(C02)) {
             return;
         }
-        (copy.role, copy.wanted_since) = (Role::Serving, None);
+        copy.role = Role::Serving;
+        copy.wanted_since = None;
         copy.hurry(now);
         self.forget_wants(chapter);
         self.give(now, chapter);
@@ -197,8 +201,10 @@ impl Replicator {
             copy.filter(is_due).filter(|copy| !copy.is_over() && !copy.handover.is_suspended())
         {
             copy.is_given = true;
-            let (channels, is_early) = (copy.state.channels.clone(), copy.state.is_early);
-            let (chapter, prior_attempts) = (chapter.clone(), copy.prior_attempts.clone());
+            let channels = copy.state.channels.clone();
+            let is_early = copy.state.is_early;
+            let chapter = chapter.clone();
+            let prior_attempts = copy.prior_attempts.clone();
             self.outputs.push_back(Output::Serve { chapter, channels, is_early, prior_attempts });
         }
     }

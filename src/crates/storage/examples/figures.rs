@@ -39,8 +39,9 @@ fn run(disk: &DirDisk, mode: Mode, lag_batches: usize) -> Result<(), Box<dyn Err
     let options = LogOptions { mode, segment_bytes_max: 100 << 20, cache: cache.clone() };
     let (mut log, _) = Log::open(disk.clone(), options)?;
     let mut batch = Batch::new();
-    let (mut building, mut appending, mut reading) =
-        (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+    let mut building = Duration::ZERO;
+    let mut appending = Duration::ZERO;
+    let mut reading = Duration::ZERO;
     let mut cursor = Cursor::default();
     let mut sum = 0_u64;
     for i in 0..BATCHES + lag_batches {

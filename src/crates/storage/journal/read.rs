@@ -78,7 +78,8 @@ fn frame_at(bytes: &[u8], number: u32) -> Option<(Frame, usize)> {
 
 impl Replay {
     fn apply(&mut self, frame: Frame) {
-        (self.found.topic, self.side_end) = (Some(frame.topic), frame.topic.side_end);
+        self.found.topic = Some(frame.topic);
+        self.side_end = frame.topic.side_end;
         if let Some(parts) = frame.parts {
             self.found.parts = parts;
         }
@@ -128,6 +129,7 @@ impl Channel {
             pending.remove(place);
         }
         pending.extend(new.pending.into_iter().map(by_place));
-        (state.is_paused, state.readings) = (new.is_paused, new.readings);
+        state.is_paused = new.is_paused;
+        state.readings = new.readings;
     }
 }

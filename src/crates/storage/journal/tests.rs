@@ -19,8 +19,8 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
     let reading =
         SavedReading { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
     let message = |&id: &u64| SavedMessage { id, cursor: place(id), ..SavedMessage::default() };
-    let (readings, pending) =
-        ([(PartId::OWN, reading)].into(), pending.iter().map(message).collect());
+    let readings = [(PartId::OWN, reading)].into();
+    let pending = pending.iter().map(message).collect();
     let left = left.map(|left| left.iter().map(|&seq| (PartId::OWN, seq)).collect());
     ChannelEntry { state: SavedChannel { is_paused: false, readings, pending }, left }
 }

@@ -108,7 +108,8 @@ impl<D: Disk> Log<D> {
         }
         self.flush()?;
         self.files.write(span, &[])?;
-        (self.end, self.written) = (span.end, span.end);
+        self.end = span.end;
+        self.written = span.end;
         self.roll();
         self.unrepaired.iter_mut().for_each(|spans| spans.insert(span));
         Ok(())
@@ -167,13 +168,15 @@ impl<D: Disk> Log<D> {
     /// When the disk fails for another reason than damage.
     pub fn contradicts(&mut self, other: Fingerprint) -> io::Result<bool> {
         if let Some(segment) = self.files.at(other.at.offset) {
-            let (mut bytes, position) = ([0; HEADER_BYTES], segment.position(other.at.offset));
+            let mut bytes = [0; HEADER_BYTES];
+            let position = segment.position(other.at.offset);
             let there = self.disk().read_at(&segment.name(), position, &mut bytes).unwrap_or(0);
             if Header::decode(&bytes[..there]).is_some_and(|it| it.crc == other.checksum) {
                 return Ok(false);
             }
         }
-        let (seq, mut differs) = (other.at.seq, false);
+        let seq = other.at.seq;
+        let mut differs = false;
         let from = self.first_for_seq(seq).max(self.start());
         self.read(from, seq.saturating_add(1), &mut |record| {
             let own = Fingerprint { at: record.cursor, checksum: record.checksum };
@@ -254,7 +257,8 @@ mod tests {
     #[test]
     fn damaged_bytes_repair_nothing_and_skipped_records_stay_known() {
         let disk = filled_disk();
-        let (mut good, mut log) = (open(&disk.snapshot()), open(&disk));
+        let mut good = open(&disk.snapshot());
+        let mut log = open(&disk);
         disk.damage(&log.files.list()[0].name(), |bytes| *bytes.last_mut().unwrap() ^= 1);
         let damaged = scrub(&mut log)[0].span;
         let mut bytes = Vec::new();

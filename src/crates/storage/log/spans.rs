@@ -44,7 +44,8 @@ impl<D: Disk> Log<D> {
         let span = Span { first: known.end, ..span };
         self.flush()?;
         self.files.write(span, bytes)?;
-        (self.end, self.written) = (end, end);
+        self.end = end;
+        self.written = end;
         self.highest_found_id = self.highest_found_id.max(walked.highest_id);
         self.roll();
         self.gives_up_last = false;
@@ -118,7 +119,8 @@ impl<D: Disk> Log<D> {
         let segments = self.files.list();
         let mut gaps = Vec::new();
         let mut add = |first: u64, last: u64, file: String| {
-            let (from, until) = (first.max(from.seq), last.min(until.seq));
+            let from = first.max(from.seq);
+            let until = last.min(until.seq);
             if from < until {
                 gaps.push(Gap { from, until, file });
             }

@@ -229,13 +229,16 @@ impl Device {
         self.check()?;
         self.through = self.through.max(through);
         if self.through.offset - self.mark.offset >= BLOCK_BYTES {
-            (self.before, self.mark) = (self.mark, self.through);
+            self.before = self.mark;
+            self.mark = self.through;
         }
         Ok(())
     }
 
     fn failed(&mut self, error: &io::Error) {
-        let (code, kind, text) = (error.raw_os_error(), error.kind(), error.to_string());
+        let code = error.raw_os_error();
+        let kind = error.kind();
+        let text = error.to_string();
         self.doubt = Some(Doubt { code, kind, text });
     }
 

@@ -186,7 +186,8 @@ impl World {
     fn answer(&mut self, pick: usize, with: Answer) {
         // Without a message, the client names one that it has had, or never had.
         let id = pick_from(&self.client, pick).unwrap_or(pick as u64);
-        let (named, now) = (MessageId::from_u64(id), self.now);
+        let named = MessageId::from_u64(id);
+        let now = self.now;
         let source = self.client.get(&id).map(|it| it.arrival.node);
         let (node, command) = match with {
             Answer::Finish => (self.in_flight_table.answered(named, now), Command::Fin(id)),

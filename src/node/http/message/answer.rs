@@ -130,7 +130,8 @@ pub(super) async fn answer(
     let Ok(lines) = read_body(&mut body, BODY_BYTES_MAX).await else {
         return Ok(publish::answer(Err(BODY_TOO_BIG), body).await);
     };
-    let (path, query) = (parts.uri.path(), Query::parse(parts.uri.query())?);
+    let path = parts.uri.path();
+    let query = Query::parse(parts.uri.query())?;
     let verdict = verdict(&node, path, &query)?;
     let lines = String::from_utf8_lossy(&lines);
     let lines = lines.trim_start_matches('\u{feff}').split_ascii_whitespace();
@@ -141,7 +142,8 @@ pub(super) async fn answer(
         _ => return Err(ApiError::bad_request("TOO_MANY_RECEIPTS")),
     }
     let (own, _) = node.registry.replication.identity();
-    let (mut answered, mut far) = (Answered::default(), BTreeMap::<_, Vec<_>>::new());
+    let mut answered = Answered::default();
+    let mut far = BTreeMap::<_, Vec<_>>::new();
     for text in texts {
         let receipt = Receipt::parse(text).ok_or(INVALID_RECEIPT);
         match receipt.and_then(|it| caller.check(&it.topic, &it.channel).map(|()| it)) {

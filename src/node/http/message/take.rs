@@ -67,7 +67,8 @@ impl TakenMessage {
             Ok(text) if !is_base64 => ("utf-8".to_owned(), text.to_owned()),
             Ok(_) | Err(_) => ("base64".to_owned(), BASE64.encode(body)),
         };
-        let (receipt, id) = (receipt.to_string(), MessageId::from_u64(id).to_string());
+        let receipt = receipt.to_string();
+        let id = MessageId::from_u64(id).to_string();
         Self { receipt, id, timestamp, attempts, encoding, body }
     }
 
@@ -152,7 +153,8 @@ impl Take {
         caller.check(&topic, &channel)?;
         let count = query.first("count").map_or(Some(1), |count| count.parse().ok());
         let count = count.filter(|count| (1..=if is_raw { 1 } else { COUNT_MAX }).contains(count));
-        let (options, invalid) = (&node.options, "INVALID_ARG_TIMEOUT");
+        let options = &node.options;
+        let invalid = "INVALID_ARG_TIMEOUT";
         let timeout = time(query, "timeout", options.max_msg_timeout, invalid)?;
         if timeout.is_some_and(|timeout| timeout < Duration::from_millis(1)) {
             return Err(ApiError::bad_request(invalid));
@@ -246,9 +248,10 @@ impl Take {
             if !self.wants_more() {
                 break;
             }
-            let (count, timeout) =
-                (self.count - self.taken.messages.len(), self.timeout.as_millis());
-            let (room, encoding) = (self.room, if self.is_base64 { "base64" } else { "utf-8" });
+            let count = self.count - self.taken.messages.len();
+            let timeout = self.timeout.as_millis();
+            let room = self.room;
+            let encoding = if self.is_base64 { "base64" } else { "utf-8" };
             let query =
                 format!("count={count}&timeout={timeout}ms&room={room}&encoding={encoding}");
             let url = self.url(&peer, "node", &(query + new));
@@ -260,8 +263,10 @@ impl Take {
     }
 
     fn url(&self, peer: &Peer, scope: &str, more: &str) -> String {
-        let (host, path) = (&peer.http, PATHS[0]);
-        let (topic, channel) = (escaped(&self.topic), escaped(&self.channel));
+        let host = &peer.http;
+        let path = PATHS[0];
+        let topic = escaped(&self.topic);
+        let channel = escaped(&self.channel);
         format!("http://{host}{path}?topic={topic}&channel={channel}&scope={scope}&{more}")
     }
 
@@ -297,7 +302,8 @@ impl Take {
         let wait = until.saturating_duration_since(Instant::now());
         for peer in self.node.gateway.directory().peers_of(&self.topic) {
             let url = self.url(&peer, "bell", &format!("wait={}ms", wait.as_millis().max(1)));
-            let (node, caller) = (Arc::clone(&self.node), self.caller.clone());
+            let node = Arc::clone(&self.node);
+            let caller = self.caller.clone();
             ready_notifications.spawn(async move {
                 let answer = caller.ask(&node, &url, Bytes::new(), wait).await;
                 if answer.is_none_or(|answer| answer.status != 200) {

@@ -8,7 +8,8 @@ use crate::node::ClusterLink;
 /// Writes the metrics of the cluster.
 pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
     let figures = link.handle().figures();
-    let (node, cluster) = (figures.node.to_string(), figures.cluster_name.as_str());
+    let node = figures.node.to_string();
+    let cluster = figures.cluster_name.as_str();
     let help = "Always 1. The labels are this member's id, its cluster and its version.";
     let labels = [("node", node.as_str()), ("cluster", cluster), ("version", VERSION)];
     page.metric("grapevine_node_info", help).add(&labels, 1);
@@ -29,7 +30,8 @@ pub(super) fn write(page: &mut Exposition, link: &ClusterLink) {
     let help = "Times that a member went down without leaving cleanly.";
     let mut downs = page.metric("grapevine_gossip_member_downs_total", help);
     for (member, (address, count)) in &figures.moves.downs {
-        let (member, address) = (member.to_string(), address.to_string());
+        let member = member.to_string();
+        let address = address.to_string();
         downs.add(&[("member", &member), ("address", &address)], count);
     }
     downs.add(&[("member", "other"), ("address", "")], figures.moves.other_downs);

@@ -20,11 +20,13 @@ pub(super) enum Format {
 impl Format {
     /// The format that an `Accept` header prefers; [`Format::Prometheus`] if it names neither.
     pub(super) fn wanted_by(accept: &str) -> Self {
-        let (mut open, mut plain) = (0.0_f32, 0.0_f32);
+        let mut open = 0.0_f32;
+        let mut plain = 0.0_f32;
         for range in accept.split(',') {
             let mut words = range.split(';').map(str::trim);
             let media = words.next().unwrap_or_default();
-            let (mut weight, mut version) = (1.0, None);
+            let mut weight = 1.0;
+            let mut version = None;
             for (key, value) in words.filter_map(|word| word.split_once('=')) {
                 match key.trim() {
                     "q" => weight = value.trim().parse().unwrap_or(0.0),

@@ -41,7 +41,8 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
         gauge("process_resident_memory_bytes", "Resident memory of the process.", resident);
     }
     let is_well = registry.health().is_ok();
-    let (is_ready, is_draining) = (registry.why_not_ready().is_none(), registry.drain.is_on());
+    let is_ready = registry.why_not_ready().is_none();
+    let is_draining = registry.drain.is_on();
     gauge(
         "grapevine_ready",
         "1 if the node accepts messages, as in /health/ready.",
@@ -76,7 +77,8 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     page.metric("grapevine_log_dropped_lines_total", help)
         .add(&[], crate::cli::logging::dropped_lines());
     let help = "Troubles that this node detects, as in grapevine status, by kind.";
-    let (mut samples, mut counts) = (page.metric("grapevine_troubles", help), BTreeMap::new());
+    let mut samples = page.metric("grapevine_troubles", help);
+    let mut counts = BTreeMap::new();
     for it in super::report::own_health(node).troubles {
         *counts.entry((it.kind, it.topic, it.channel)).or_insert(0) += 1;
     }
@@ -119,7 +121,8 @@ fn api(write: impl Fn(Format, bool) -> String + Send + Sync + 'static) -> Api {
 async fn scrape(State(page): State<Page>, headers: HeaderMap) -> Outcome {
     let accepts = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let format = Format::wanted_by(&accepts.collect::<Vec<_>>().join(","));
-    let (write, turn) = (Arc::clone(&page.write), page.turn.acquire_owned());
+    let write = Arc::clone(&page.write);
+    let turn = page.turn.acquire_owned();
     let fresh = async {
         let turn = turn.await;
         task::blocking(move || (write(format, true), turn).0).await

@@ -177,7 +177,8 @@ fn write_policies(
         (may_count || figures != BoundFigures::default()).then(|| (topic.name().clone(), figures))
     });
     let mut lossy: Vec<_> = lossy.take(names_max).collect();
-    let (mut dead, mut dropping) = (0..names_max, 0..names_max);
+    let mut dead = 0..names_max;
+    let mut dropping = 0..names_max;
     for of_ephemeral in [false, true] {
         for (_, figures) in &mut lossy {
             figures

@@ -72,7 +72,8 @@ async fn metrics_tell_what_a_node_has_in_both_formats() {
     assert_eq!(value("grapevine_unsynced_messages", ""), 2.0);
     assert_eq!(value("grapevine_storage_failures_total", r#"{task="sync"}"#), 1.0);
     assert_eq!((value("grapevine_storage_ok", ""), value("grapevine_ready", "")), (0.0, 0.0));
-    let (size, available) = ("grapevine_disk_size_bytes", "grapevine_disk_available_bytes");
+    let size = "grapevine_disk_size_bytes";
+    let available = "grapevine_disk_available_bytes";
     assert!(value(size, "") > value(available, "") && value(available, "") > 0.0);
     assert_eq!(value("grapevine_gossip_members", r#"{state="alive"}"#), 1.0);
     assert_eq!(value("grapevine_gossip_events_total", r#"{event="dropped_flood"}"#), 0.0);

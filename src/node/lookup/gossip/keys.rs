@@ -79,7 +79,8 @@ mod tests {
             std::fs::write(dir.path().join("new"), text).unwrap();
             std::fs::rename(dir.path().join("new"), &path).unwrap();
         };
-        let (first, second) = (key_entry(1, &[1; 32], true), key_entry(2, &[2; 32], false));
+        let first = key_entry(1, &[1; 32], true);
+        let second = key_entry(2, &[2; 32], false);
         write(&first);
         let (mut file, keys) = KeyFile::open(path.to_str().unwrap()).unwrap();
         assert_eq!((keys.used(), file.look()), (1, None));

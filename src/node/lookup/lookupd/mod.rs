@@ -86,7 +86,8 @@ impl Lookupds {
             }
             for address in wanted {
                 self.standings.want(&address);
-                let (me, lookupds) = (Arc::clone(&me), Arc::clone(&self));
+                let me = Arc::clone(&me);
+                let lookupds = Arc::clone(&self);
                 peers.entry(address.clone()).or_insert_with(|| {
                     let mut task = Tasks::default();
                     task.spawn(Peer { address, me, answer_bytes_max, lookupds }.run());

@@ -89,7 +89,8 @@ impl Peer {
             let Err(error) = self.attend().await;
             if begun.elapsed() > PING_INTERVAL {
                 // The connection worked for a while: log this failure, and retry soon.
-                (pause, told) = (RETRY_MIN, String::new());
+                pause = RETRY_MIN;
+                told = String::new();
             }
             let reason = error.to_string();
             let address = &self.address;
@@ -128,7 +129,8 @@ impl Peer {
         for part in list.chunks(COMMANDS_MAX) {
             connection.command_all(part).await?;
         }
-        let (address, version) = (&self.address, &identity.version);
+        let address = &self.address;
+        let version = &identity.version;
         info!(address, version, registrations = list.len(), "registered with nsqlookupd");
         Ok((connection, position))
     }
@@ -192,7 +194,8 @@ impl Connection {
         for command in commands {
             let answer = self.answer().await?;
             if answer[..] != *b"OK" {
-                let (command, answer) = (command.to_string(), shown(&answer));
+                let command = command.to_string();
+                let answer = shown(&answer);
                 return Err(PeerError::Refused { command, answer });
             }
         }

@@ -211,9 +211,11 @@ mod tests {
             portion in 1_usize..5,
         ) {
             let mut held = Registrations::default();
-            let (mut table, mut position) = (Table::default(), None);
+            let mut table = Table::default();
+            let mut position = None;
             for (what, t, c) in steps {
-                let (t, c) = (topic(&t.to_string()), channel(&c.to_string()));
+                let t = topic(&t.to_string());
+                let c = channel(&c.to_string());
                 match what {
                     0 => held.topic_created(&t),
                     1 => held.topic_deleted(&t),

@@ -109,7 +109,8 @@ impl Session {
             return Err(ClientError::auth_first(verb));
         };
         if !holds {
-            let (before, secret) = (granted.clone(), auth.secret.clone());
+            let before = granted.clone();
+            let secret = auth.secret.clone();
             let again = self.ask(secret, Some(before)).await?;
             self.granted(again);
         }
@@ -147,7 +148,8 @@ impl Session {
             auth.secret = secret.to_vec();
         }
         self.granted(granted);
-        let (identity, url) = (&permissions.identity, &permissions.identity_url);
+        let identity = &permissions.identity;
+        let url = &permissions.identity_url;
         self.respond(&auth_response(identity, url, permissions.len()));
         Ok(())
     }
@@ -164,7 +166,8 @@ impl Session {
         let Some(auth) = &self.auth else {
             return Err(ClientError::auth_disabled());
         };
-        let (authenticator, clock) = (&auth.authenticator, self.port.clock);
+        let authenticator = &auth.authenticator;
+        let clock = self.port.clock;
         let question = self.question(secret);
         let asking = async {
             match &before {

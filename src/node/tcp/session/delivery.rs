@@ -123,8 +123,10 @@ impl Session {
         if self.answers.is_empty() {
             return;
         }
-        let (channel, id) = (&subscription.channel, self.client.id);
-        let (answers, output) = (&mut self.answers, &mut self.output);
+        let channel = &subscription.channel;
+        let id = self.client.id;
+        let answers = &mut self.answers;
+        let output = &mut self.output;
         let now = subscription.topic.now();
         let refused = subscription.topic.with_at(now, |core, now, wakes| {
             refuse(answers, (core, now, wakes), channel, id, output)
@@ -142,8 +144,10 @@ impl Session {
         let Some(subscription) = &self.subscription else {
             return Ok(());
         };
-        let (channel, id) = (&subscription.channel, self.client.id);
-        let (answers, output) = (&mut self.answers, &mut self.output);
+        let channel = &subscription.channel;
+        let id = self.client.id;
+        let answers = &mut self.answers;
+        let output = &mut self.output;
         let room = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
         let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: room };
         let now = subscription.topic.now();

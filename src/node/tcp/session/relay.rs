@@ -17,7 +17,8 @@ impl Session {
     pub(super) fn refused(&mut self, verb: Verb, reason: String, from: usize) -> ClientError {
         let error = ClientError::publish_failed(verb, &reason);
         if let Some(gateway) = self.port.gateway.as_ref().filter(|_| !is_final(&reason)) {
-            (self.relay, self.again_from) = (Some(Relay::new(gateway, reason)), Some(from));
+            self.relay = Some(Relay::new(gateway, reason));
+            self.again_from = Some(from);
         }
         error
     }
@@ -48,7 +49,8 @@ impl Session {
             self.permit(verb, topic, "").await?;
         }
         let Some(mut relay) = self.relay.take() else { return Ok(()) };
-        let (client, secret) = (&self.client, self.secret());
+        let client = &self.client;
+        let secret = self.secret();
         let dialer = |gateway: &Gateway| gateway.dialer(client, secret, false);
         tokio::select! {
             published = relay.publish((verb, &bytes), dialer) => published?,

@@ -65,7 +65,8 @@ impl Tls {
             .clone()
             .map(|it| tls::server(it, admitted(options, authorities.clone())?, versions));
         let believed = authorities.clone().map_or(Believed::BySystem, Believed::By);
-        let (server, client) = (server.transpose()?, tls::client(believed, None, versions)?);
+        let server = server.transpose()?;
+        let client = tls::client(believed, None, versions)?;
         let peer = authorities.map(|it| tls::client(Believed::By(it), identity.clone(), versions));
         let peer = peer.transpose()?.unwrap_or_else(|| Arc::clone(&client));
         Ok(Self { server, client, peer, identity })

@@ -130,7 +130,8 @@ fn frame_for(registry: &Registry, node: NodeId) -> Vec<u8> {
 /// Addresses of random members that are alive.
 fn some_members(registry: &Registry, count: usize) -> Vec<SocketAddr> {
     let handle = registry.cluster().handle();
-    let (me, members) = (handle.identity().0, handle.members());
+    let me = handle.identity().0;
+    let members = handle.members();
     let others =
         members.iter().filter(|member| member.node != me && member.state == MemberState::Alive);
     others.map(|member| member.address).sample(&mut rand::rng(), count)

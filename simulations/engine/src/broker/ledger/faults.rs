@@ -85,7 +85,8 @@ impl Ledger {
                 let what = format!("topic=m{topic:03} is-gone");
                 return Err(violation("M1", "nothing-lost", node, what));
             }
-            let (messages, is_blurred) = (std::mem::take(&mut owner.messages), true);
+            let messages = std::mem::take(&mut owner.messages);
+            let is_blurred = true;
             *owner = Owner { messages, is_blurred, ..Owner::default() };
             owner.messages.values_mut().for_each(|message| message.copies.clear());
         }

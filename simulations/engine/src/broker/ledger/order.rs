@@ -107,7 +107,8 @@ impl Ledger {
     /// Q7: checks that a channel has no message with a free key. A consumer with room waits there.
     pub(crate) fn has_no_free_key(&self, home: Home, channel: u32) -> Result {
         let Some(owner) = self.owners.get(&home).filter(|it| !it.is_blurred) else { return Ok(()) };
-        let (mut busy, mut waiting) = (BTreeSet::new(), Vec::new());
+        let mut busy = BTreeSet::new();
+        let mut waiting = Vec::new();
         for (number, message, copy) in owner.unfinished(channel) {
             let is_new = message.deliver_at == 0 && !copy.is_delivered && copy.is_exact;
             if is_new && copy.is_owed {

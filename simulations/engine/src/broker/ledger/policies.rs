@@ -47,7 +47,8 @@ impl Ledger {
             Some(channel) => message.copies.contains_key(&channel) && message.counts(),
         });
         let newest: Vec<u64> = newest.map(|(number, _)| stored(number).0).collect();
-        let (mut sure, is_blurred) = (0, owner.is_blurred);
+        let mut sure = 0;
+        let is_blurred = owner.is_blurred;
         for number in &gone {
             let Some(message) = owner.messages.get_mut(number) else { continue };
             let (order, wall) = stored(number);
@@ -68,7 +69,8 @@ impl Ledger {
                     _ => "",
                 };
                 if !message.may_be_gone {
-                    (copy.place, copy.is_owed) = (Whereabouts::Finished, false);
+                    copy.place = Whereabouts::Finished;
+                    copy.is_owed = false;
                 }
             }
             if why.is_empty() && !is_old && !is_beyond {
@@ -206,7 +208,8 @@ impl Ledger {
             let channel = names::channel_number(&letter.channel);
             let copies = message.map(|message| &mut message.copies);
             if let Some(copy) = copies.zip(channel).and_then(|(all, it)| all.get_mut(&it)) {
-                (copy.place, copy.is_owed) = (Whereabouts::Finished, false);
+                copy.place = Whereabouts::Finished;
+                copy.is_owed = false;
             }
         }
     }

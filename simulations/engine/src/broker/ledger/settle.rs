@@ -44,13 +44,15 @@ impl Ledger {
         for stats in stats {
             let Some(channel) = names::channel_number(&stats.name) else { continue };
             let has = stats.depth + stats.deferred_count + stats.in_flight_count;
-            let (mut least, mut most) = (0, 0);
+            let mut least = 0;
+            let mut most = 0;
             for (_, _, copy) in owner.unfinished(channel) {
                 least += u64::from(copy.must_be_there());
                 most += 1;
             }
             let what = || {
-                let (depth, deferred) = (stats.depth, stats.deferred_count);
+                let depth = stats.depth;
+                let deferred = stats.deferred_count;
                 let in_flight = stats.in_flight_count;
                 format!(
                     "topic=m{topic:03} channel=c{channel} depth={depth} deferred={deferred} \

@@ -24,7 +24,8 @@ impl Shell {
         let mut shell = Self::empty(options, ids);
         for topic in store.topics() {
             let Some(dir) = store.dir(topic) else { continue };
-            let (options, settings) = (shell.file_options(), Arc::clone(&shell.settings));
+            let options = shell.file_options();
+            let settings = Arc::clone(&shell.settings);
             let name = names::topic(topic);
             let loaded = StoredTopic::load(name, dir.files(), options, settings, now, &NoLog);
             let (stored, highest_id) = loaded?;

@@ -37,8 +37,10 @@ impl<'a> Machine<'a> {
         now: Now,
         known_channels: &'a dyn Fn(u32) -> Vec<u32>,
     ) -> Option<Self> {
-        let (copies, ids) = (Rc::clone(shell.copies.as_ref()?), Arc::clone(&shell.ids));
-        let (shell, store) = (RefCell::new(shell), RefCell::new(store));
+        let copies = Rc::clone(shell.copies.as_ref()?);
+        let ids = Arc::clone(&shell.ids);
+        let shell = RefCell::new(shell);
+        let store = RefCell::new(store);
         Some(Self { shell, store, copies, ids, now, known_channels })
     }
 }

@@ -123,7 +123,9 @@ impl Copied<'_> {
                 continue;
             };
             let told = || {
-                let (node, key, is) = (log.node, name(&touch.key), state(entry.value.as_ref()));
+                let node = log.node;
+                let key = name(&touch.key);
+                let is = state(entry.value.as_ref());
                 format!("owner={node} key={key} ver={} is={is}", entry.ver)
             };
             let write = log
@@ -163,7 +165,9 @@ impl Copied<'_> {
             // Keys went and the version stayed. Being unlike its owner is then the worse fault.
             self.check_like_owner(log)?;
         }
-        let (node, key, floor) = (log.node, name(&touch.key), self.node_state.floor);
+        let node = log.node;
+        let key = name(&touch.key);
+        let floor = self.node_state.floor;
         let is = state(write.value.as_ref());
         let what = format!("owner={node} key={key} ver={had} is={is} held=none floor={floor}");
         Err(Broken::new(&LOST, what))
@@ -176,7 +180,8 @@ impl Copied<'_> {
             while put.next_if(|&other| other < ver).is_some() {}
             let is_put = put.next_if_eq(&ver).is_some();
             if !is_put && !write.is_overwritten && !self.may_lack(ver, write) {
-                let (node, key) = (log.node, name(&write.key));
+                let node = log.node;
+                let key = name(&write.key);
                 let held = self.node_state.entry(&write.key).map(|entry| entry.ver);
                 let held = held.map_or_else(|| "none".to_owned(), |ver| ver.to_string());
                 let is = state(write.value.as_ref());

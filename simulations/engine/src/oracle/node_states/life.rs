@@ -97,7 +97,8 @@ pub(super) fn take_writes(
 /// Checks that the owner forgets only deletions, by its own timer, and at or below the floor.
 fn check_forgetting(log: &Log, own: &NodeState, touch: &Touch, cause: Cause) -> Result<(), Broken> {
     let ver = touch.before.unwrap_or(0);
-    let (key, floor) = (name(&touch.key), own.floor);
+    let key = name(&touch.key);
+    let floor = own.floor;
     if cause != Cause::Wake {
         return Err(Broken::new(&OUTSIDER, format!("key={key} ver={ver} cause={cause:?}")));
     }

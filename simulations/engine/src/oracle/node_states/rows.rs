@@ -145,7 +145,8 @@ impl Rows {
         if is_right {
             return Ok(());
         }
-        let (is, must) = (state(is), if must.is_some() { "live" } else { "deleted" });
+        let is = state(is);
+        let must = if must.is_some() { "live" } else { "deleted" };
         Err(Broken::new(&ROWS, format!("key={} is={is} must={must}", name(key))))
     }
 

@@ -45,7 +45,8 @@ impl Stage {
     }
 
     fn of(plan: &Plan) -> Self {
-        let (owner, holder) = (catalogue(OWNER, EPOCH), catalogue(HOLDER, 1));
+        let owner = catalogue(OWNER, EPOCH);
+        let holder = catalogue(HOLDER, 1);
         let mut node_states = NodeStates::new(plan);
         node_states.started(0, &owner);
         node_states.started(1, &holder);
@@ -60,7 +61,8 @@ impl Stage {
 
     fn write(&mut self, steps: &[&str]) -> Result<(), Violation> {
         for step in steps {
-            let (producer, channel) = (ProducerId::NSQD, None);
+            let producer = ProducerId::NSQD;
+            let channel = None;
             let (deed, value) = match step.strip_prefix('-') {
                 Some(topic) => (Deed::Deletes { topic, channel }, None),
                 None => {
@@ -76,7 +78,8 @@ impl Stage {
 
     fn owner_handled(&mut self, cause: Cause) -> Result<(), Violation> {
         let touched = self.owner.take_touched();
-        let (none, now) = (BTreeMap::new(), Moment::default());
+        let none = BTreeMap::new();
+        let now = Moment::default();
         self.node_states.handled(0, &self.owner, &none, &touched, now, cause)
     }
 
@@ -373,7 +376,8 @@ fn v3_an_owner_that_left_is_not_shown_again_in_that_epoch() {
 #[test]
 fn v4_a_registration_that_is_not_there_or_should_not_be_is_noticed() {
     let mut stage = Stage::new();
-    let (producer, topic) = (ProducerId::NSQD, "a");
+    let producer = ProducerId::NSQD;
+    let topic = "a";
     let deed = Deed::Registers { producer, topic, channel: Some("c") };
     stage.node_states.did(0, &deed, Moment::default());
     stage.owner.write(key("a"), Some(Value::REGISTERED), Moment::default());

@@ -126,7 +126,8 @@ impl Log {
             self.writes[*last as usize - 1].is_overwritten = true;
         }
         versions.push(entry.ver);
-        let (key, value) = (key.clone(), entry.value.clone());
+        let key = key.clone();
+        let value = entry.value.clone();
         self.writes.push(Write { key, is_overwritten: false, value });
         true
     }

@@ -146,7 +146,8 @@ impl Figures {
         {
             self.joined_ms.push(now.since(since).as_secs_f32() * 1e3);
         }
-        let (before, after) = (step.before.ver, step.after.ver);
+        let before = step.before.ver;
+        let after = step.after.ver;
         if after > before && step.after.shown != 0 {
             let staleness = &mut self.staleness_ms;
             self.changes.retain_mut(|change| {

@@ -191,12 +191,14 @@ impl Views {
     }
 
     fn what_is_wrong(&self, at: usize, index: usize) -> Option<String> {
-        let (owner, cell) = (&self.table.owners[index], self.table.cell(at, index)?);
+        let owner = &self.table.owners[index];
+        let cell = self.table.cell(at, index)?;
         let who = named(owner.node);
         match owner.standing {
             Standing::Member if cell.epoch.is_none() => Some(format!("peer={who} listed=no")),
             Standing::Member if cell.epoch != Some(owner.epoch) => {
-                let (listed, epoch) = (cell.epoch.unwrap_or_default(), owner.epoch);
+                let listed = cell.epoch.unwrap_or_default();
+                let epoch = owner.epoch;
                 Some(format!("peer={who} listed={listed} epoch={epoch}"))
             }
             Standing::Member if cell.shown != owner.head => {

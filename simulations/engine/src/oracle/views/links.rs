@@ -92,7 +92,8 @@ fn later_than(delay: &Delay, most: Duration) -> f64 {
         Delay::Const(delay) => is_later(delay),
         Delay::Uniform(least, most) if most <= least => is_later(least),
         Delay::Uniform(least, most) => {
-            let (least, most) = (least.as_secs_f64(), most.as_secs_f64());
+            let least = least.as_secs_f64();
+            let most = most.as_secs_f64();
             ((most - most_s) / (most - least)).clamp(0.0, 1.0)
         }
         Delay::Exp { min, mean } => {
@@ -100,7 +101,8 @@ fn later_than(delay: &Delay, most: Duration) -> f64 {
             if rest <= 0.0 { is_later(min) } else { libm::exp(-rest / mean.as_secs_f64()) }
         }
         Delay::Lognormal { median, p99 } => {
-            let (median, p99) = (median.as_secs_f64(), p99.as_secs_f64());
+            let median = median.as_secs_f64();
+            let p99 = p99.as_secs_f64();
             let sigma = libm::log((p99 / median).max(1.0)) / NORMAL_P99;
             0.5 * libm::erfc(libm::log(most_s / median) / (sigma * std::f64::consts::SQRT_2))
         }

@@ -57,7 +57,8 @@ impl Answered {
 /// S6: each producer that `/lookup?topic=` lists at `node` was registered by a current member, in
 /// that member's present epoch.
 fn check(node: usize, topic: &str, cluster: &Cluster) -> Result<(), Violation> {
-    let (catalogue, active) = (cluster.catalogue(), cluster.membership().active());
+    let catalogue = cluster.catalogue();
+    let active = cluster.membership().active();
     let Some(row) = catalogue.row(topic) else { return Ok(()) };
     let others = catalogue.other_owners(topic).into_iter().filter(|owner| {
         let epoch = active.get(owner).map(|id| id.epoch);

@@ -234,7 +234,8 @@ impl Table {
             owner.since = now;
             owner.is_admitted = false;
             owner.left_at = None;
-            (owner.head, owner.ver) = (0, 0);
+            owner.head = 0;
+            owner.ver = 0;
             owner.writes.clear();
         });
     }
@@ -355,7 +356,8 @@ impl Table {
             self.live(index, own.epoch, now);
         }
         self.update(index, |owner| {
-            (owner.head, owner.ver) = (fingerprint(own), own.ver);
+            owner.head = fingerprint(own);
+            owner.ver = own.ver;
             if owner.writes.back().is_none_or(|(ver, _)| *ver < own.ver) {
                 owner.writes.push_back((own.ver, now));
             }

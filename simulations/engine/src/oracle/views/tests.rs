@@ -477,7 +477,8 @@ fn a_datagram_counts_as_lost_if_it_is_overtaken_or_takes_an_eighth_of_a_suspicio
 /// Whether all views agree and are current, counted from every cell.
 fn counted(table: &Table) -> (bool, bool) {
     let judged: Vec<usize> = (0..table.viewers.len()).filter(|&at| table.is_judged(at)).collect();
-    let (mut agreed, mut current) = (!judged.is_empty(), true);
+    let mut agreed = !judged.is_empty();
+    let mut current = true;
     for &at in &judged {
         for (index, owner) in table.owners.iter().enumerate() {
             let Some(cell) = table.cell(at, index) else { continue };

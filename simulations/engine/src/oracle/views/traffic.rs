@@ -181,7 +181,9 @@ impl Meter {
         let second = now.as_nanos() / 1_000_000_000;
         if second != self.second {
             self.second = second;
-            (self.datagrams, self.probes, self.inputs) = (0, 0, 0);
+            self.datagrams = 0;
+            self.probes = 0;
+            self.inputs = 0;
         }
     }
 

@@ -25,7 +25,8 @@ impl World<'_> {
         index: usize,
         work: impl FnOnce(&Machine<'_>) -> R,
     ) -> Option<R> {
-        let (host, cluster) = (&mut b.hosts[index], self.nodes[index].cluster.as_ref());
+        let host = &mut b.hosts[index];
+        let cluster = self.nodes[index].cluster.as_ref();
         let known = |topic| cluster.map(|cluster| channels_for(cluster, topic)).unwrap_or_default();
         let now = self.broker_now(index);
         Some(work(&Machine::new(host.shell.as_mut()?, &mut host.store, now, &known)?))
@@ -53,8 +54,10 @@ impl World<'_> {
 
     /// Loads the replicas of a broker that starts.
     pub(super) fn begin_copies(&mut self, b: &mut Brokers, index: usize) -> Result {
-        let (host, node) = (&mut b.hosts[index], &self.nodes[index]);
-        (host.leaving, host.is_stopping) = (Leaving::No, false);
+        let host = &mut b.hosts[index];
+        let node = &self.nodes[index];
+        host.leaving = Leaving::No;
+        host.is_stopping = false;
         host.io_batch.clear();
         host.answers.clear();
         host.answers_received.clear();

@@ -24,8 +24,8 @@ impl World<'_> {
         whose @ (index, _, channel, _): (usize, u32, u32, u64),
         message: Delivered,
     ) -> Result {
-        let (now, is_calm) =
-            (self.broker_now(index), self.quiet_since == 0 && b.plan.operations == 0.0);
+        let now = self.broker_now(index);
+        let is_calm = self.quiet_since == 0 && b.plan.operations == 0.0;
         if is_calm || !b.copies.was_moved(message.number) {
             b.copies.handed.delivered(whose, message, (now, b.plan.msg_timeout))?;
         } else {
@@ -118,7 +118,8 @@ impl World<'_> {
         if is_held_back || is_held_up {
             return Ok(());
         }
-        let (given, name) = (shell.given(topic), names::channel(channel));
+        let given = shell.given(topic);
+        let name = names::channel(channel);
         let Some(replicator) = shell.replicator() else { return Ok(()) };
         b.copies.has_no_free_key((index, channel), |(chapter, seq)| {
             let finished = replicator.finished(chapter).and_then(|all| all.get(&name));
@@ -139,8 +140,8 @@ impl World<'_> {
         else {
             return Ok(());
         };
-        let (now, topic) =
-            (self.broker_now(index), names::topic_number(&chapter.topic).unwrap_or(0));
+        let now = self.broker_now(index);
+        let topic = names::topic_number(&chapter.topic).unwrap_or(0);
         let Some(end) = shell.given(topic).get(chapter).copied().filter(|_| b.is_planned) else {
             return Ok(());
         };
@@ -156,7 +157,8 @@ impl World<'_> {
                 .filter(|(seq, it)| it.due > now.wall && !done.contains(**seq));
             let delayed = delayed.count() as u64;
             if stats.deferred_count < delayed {
-                let (name, deferred) = (stats.name, stats.deferred_count);
+                let name = stats.name;
+                let deferred = stats.deferred_count;
                 let what =
                     format!("chapter={chapter} channel={name} deferred={deferred} of={delayed}");
                 return Err(violation("R11", "as-after-a-restart", index, what));
@@ -179,7 +181,8 @@ impl World<'_> {
         if b.plan.consumers > 0 && b.plan.requeue < 0.9 {
             b.copies.all_delivered(self.now)?;
         }
-        let (mut reports, mut replicas) = (Vec::new(), Vec::new());
+        let mut reports = Vec::new();
+        let mut replicas = Vec::new();
         for (index, host) in b.hosts.iter().enumerate() {
             let Some(replicator) = host.shell.as_ref().and_then(Shell::replicator) else {
                 continue;

@@ -88,7 +88,9 @@ impl World<'_> {
     /// Sends SUB and RDY. Creates the topic and the channel if they are missing.
     pub(super) fn subscribe(&mut self, b: &mut Brokers, number: u32, index: usize) -> Result {
         let consumer = &mut b.clients.consumers[number as usize];
-        let (topic, channel, rdy) = (consumer.topic, consumer.channel, consumer.rdy);
+        let topic = consumer.topic;
+        let channel = consumer.channel;
+        let rdy = consumer.rdy;
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
         if !shell.has_topic(topic) {
             if !shell.may_create() {
@@ -198,7 +200,8 @@ impl World<'_> {
         }
         let life = self.nodes[index].life;
         for (after, answer) in answers {
-            let (id, number) = (message.id, message.number);
+            let id = message.id;
+            let number = message.number;
             let letter = Reply { node: index, life, conn, id, number, answer };
             self.broker_after(after, BrokerEvent::Answer { letter });
         }

@@ -89,7 +89,8 @@ impl World<'_> {
         self.disconnect(b, index, |_| true);
         self.end_copies(b, index);
         let before = readable(&b.hosts[index].store);
-        let (host, snapshot) = (&mut b.hosts[index], &mut earlier.hosts[index]);
+        let host = &mut b.hosts[index];
+        let snapshot = &mut earlier.hosts[index];
         if let Some((restored, later)) = snapshot.shell.as_mut().zip(host.shell.as_ref()) {
             restored.replace(later);
             for (conn, state) in earlier.clients.hang_up(index, |_| true) {

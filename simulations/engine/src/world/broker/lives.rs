@@ -211,13 +211,15 @@ impl World<'_> {
 
     /// Handles lost power at a node's machine.
     pub(in crate::world) fn broker_loses_power(&mut self, index: usize) {
-        let (starts, torn) = (u64::from(self.nodes[index].starts), self.nodes[index].disk.torn());
+        let starts = u64::from(self.nodes[index].starts);
+        let torn = self.nodes[index].disk.torn();
         let Some(b) = self.brokers.as_deref_mut() else { return };
         let is_fsync = b.is_fsync();
         let host = &mut b.hosts[index];
         let before = readable(&host.store);
         host.store.lose_power(b.rng.draw(&[POWER, index as u64, starts]), torn);
-        let (after, has_lied) = (readable(&host.store), host.has_lied);
+        let after = readable(&host.store);
+        let has_lied = host.has_lied;
         if !is_fsync || has_lied || after != before {
             b.disk_changed(index, &before, &after);
         }
@@ -231,7 +233,8 @@ impl World<'_> {
 
     /// Applies the planned fate to the disk of a node that starts.
     pub(in crate::world) fn befall_broker(&mut self, index: usize, fate: DiskFate) {
-        let (now, id) = (self.now, self.nodes[index].id);
+        let now = self.now;
+        let id = self.nodes[index].id;
         let Some(b) = self.brokers.as_deref_mut() else { return };
         let before = readable(&b.hosts[index].store);
         match fate {

@@ -24,8 +24,8 @@ impl World<'_> {
         let draw = b.rng.draw(&[OPERATION, u64::from(number)]);
         let pause = crate::world::pause(draw.exponential(0, 1.0 / b.plan.operations));
         self.broker_after(pause, BrokerEvent::Operation { number: number + 1 });
-        let (index, topic) =
-            (draw.pick(1, self.nodes.len()), draw.pick(2, b.topics as usize) as u32);
+        let index = draw.pick(1, self.nodes.len());
+        let topic = draw.pick(2, b.topics as usize) as u32;
         let channel = draw.pick(3, b.plan.channels.max(1)) as u32;
         let host = &b.hosts[index];
         let is_there = host.shell.as_ref().is_some_and(|it| it.may_create() && !it.is_exiting);
@@ -34,8 +34,8 @@ impl World<'_> {
         }
         match draw.pick(4, 10) {
             kind @ 0..=3 => {
-                let (channel, is_paused) =
-                    ((kind % 2 == 0).then(|| names::channel(channel)), kind < 2);
+                let channel = (kind % 2 == 0).then(|| names::channel(channel));
+                let is_paused = kind < 2;
                 self.on_machine(b, index, |machine| set_paused(machine, topic, channel, is_paused));
             }
             4 => self.delete_channel(b, index, topic, channel),
@@ -65,7 +65,8 @@ impl World<'_> {
         if !self.is_healed {
             return;
         }
-        let (me, now) = (self.nodes[index].id, self.broker_now(index));
+        let me = self.nodes[index].id;
+        let now = self.broker_now(index);
         self.on_machine(b, index, |machine| {
             for topic in machine.topics() {
                 let stats = topic.lock().stats(now, &|_| true);
@@ -94,7 +95,8 @@ impl World<'_> {
         shell.forget_dropped(topic, |it| it == Some(channel));
         self.disconnect(b, index, |conn| (conn.topic, conn.channel) == (topic, channel));
         self.on_topic(b, index, topic, |machine, topic| {
-            let (executor, name) = (Executor::new(machine), names::channel(channel));
+            let executor = Executor::new(machine);
+            let name = names::channel(channel);
             executor.change(topic, |core, _, _| core.delete_channel(&name));
             topic.save_channel(&name, machine.now(), &NoLog);
             executor.order(&Subject::Channel(names::topic(topic.number()), name), false);
@@ -108,7 +110,8 @@ impl World<'_> {
         self.disconnect(b, index, |conn| conn.topic == topic);
         let alone = b.hosts[index].shell.as_ref().map(|shell| shell.alone(topic));
         let served = self.on_topic(b, index, topic, |machine, topic| {
-            let (executor, name) = (Executor::new(machine), names::topic(topic.number()));
+            let executor = Executor::new(machine);
+            let name = names::topic(topic.number());
             let mut reports = machine.replicator().report();
             reports.retain(|it| it.chapter.topic == name && it.role == Role::Serving);
             executor.change(topic, |core, _, _| drop(core.exit()));
@@ -130,7 +133,8 @@ impl World<'_> {
 
 /// Pauses or resumes a channel, or without one the topic.
 fn set_paused(machine: &Machine<'_>, topic: u32, channel: Option<ChannelName>, is_paused: bool) {
-    let (executor, name) = (Executor::new(machine), names::topic(topic));
+    let executor = Executor::new(machine);
+    let name = names::topic(topic);
     let Some(topic) = machine.topic(&name) else { return };
     executor.change(&topic, |core, now, wakes| match &channel {
         Some(channel) => drop(core.set_channel_paused(channel, is_paused, wakes)),

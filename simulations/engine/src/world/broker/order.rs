@@ -29,7 +29,8 @@ pub(super) fn sort_out(
     (batch, numbers, ids): (&Batch, &[u64], &[u64]),
     now: Now,
 ) -> Result<(Vec<u64>, Vec<u64>)> {
-    let (mut stored, mut repeats) = (numbers.to_vec(), Vec::new());
+    let mut stored = numbers.to_vec();
+    let mut repeats = Vec::new();
     let host = &b.hosts[home.0];
     for (at, (&number, &id)) in numbers.iter().zip(ids).enumerate() {
         if !batch.repeats().contains(&at) {

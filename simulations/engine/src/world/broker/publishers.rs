@@ -24,7 +24,8 @@ impl World<'_> {
         (batch, numbers, ids): (&mut Batch, &[u64], &[u64]),
         deliver_at: i64,
     ) -> Result {
-        let (now, is_refused) = (self.broker_now(index), b.hosts[index].leaving != Leaving::No);
+        let now = self.broker_now(index);
+        let is_refused = b.hosts[index].leaving != Leaving::No;
         let published = self.on_topic(b, index, topic, |machine, topic| {
             let mut copier = Executor::new(machine).copier(topic, now);
             let stored =
@@ -39,7 +40,8 @@ impl World<'_> {
             self.record_broker(index, "refused", numbers[0]);
             return self.keep_copies(b, index);
         };
-        let (mut stored, mut repeats) = (Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut repeats = Vec::new();
         for (place, &number) in numbers.iter().enumerate() {
             if batch.repeats().contains(&place) {
                 repeats.push(ids[place]);
@@ -88,8 +90,8 @@ impl World<'_> {
     /// Answers the publishers of a node that need not wait any longer.
     pub(super) fn answer_publishers(&self, b: &mut Brokers, index: usize) -> Result {
         for mut publish in std::mem::take(&mut b.hosts[index].publishers) {
-            let (name, count) =
-                (names::topic(publish.topic), publish.stored.len() + publish.repeats.len());
+            let name = names::topic(publish.topic);
+            let count = publish.stored.len() + publish.repeats.len();
             if !publish.originals.is_empty() {
                 self.look_at_originals(b, index, &mut publish);
             }

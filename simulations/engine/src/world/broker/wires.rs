@@ -20,8 +20,10 @@ impl World<'_> {
     /// Tells a broker which members are alive, and opens missing streams to them.
     pub(super) fn look_at_members(&mut self, b: &mut Brokers, index: usize) -> Result {
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(()) };
-        let (mut members, mut reached) = (Vec::new(), Vec::new());
-        let (states, zones) = (cluster.membership().states(), b.plan.zones);
+        let mut members = Vec::new();
+        let mut reached = Vec::new();
+        let states = cluster.membership().states();
+        let zones = b.plan.zones;
         for (&node, identity) in cluster.membership().active() {
             let Some(other) = self.copies_at(node) else { continue };
             let takes_copies = b.hosts[other].leaving == Leaving::No;
@@ -44,7 +46,8 @@ impl World<'_> {
         for other in reached {
             b.wires.open(index, other);
             for (at, to) in [(index, other), (other, index)] {
-                let (node, epoch) = (self.nodes[to].id, self.nodes[to].epoch);
+                let node = self.nodes[to].id;
+                let epoch = self.nodes[to].epoch;
                 self.tell_copies(b, at, Input::Opened { node, epoch });
                 self.keep_copies(b, at)?;
             }
@@ -86,7 +89,8 @@ impl World<'_> {
         from: u32,
         number: u32,
     ) -> Result {
-        let (now, other) = (self.now, from as usize);
+        let now = self.now;
+        let other = from as usize;
         let is_cut = !self.network.connects(other, index);
         let Some(way) = b.wires.way(other, index, number) else { return Ok(()) };
         if is_cut {

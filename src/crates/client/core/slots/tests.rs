@@ -47,12 +47,16 @@ impl Bench {
             }
             for Order { node, ready } in self.slots.take_orders(self.now) {
                 let node = &mut self.nodes[node as usize];
-                (node.ready, node.has_rung, self.orders) = (ready, false, self.orders + 1);
+                node.ready = ready;
+                node.has_rung = false;
+                self.orders = self.orders + 1;
             }
             for (id, node) in self.nodes.iter_mut().enumerate() {
                 while node.waiting > 0 && node.in_flight < node.ready {
-                    (node.waiting, node.in_flight) = (node.waiting - 1, node.in_flight + 1);
-                    (node.delivered, node.has_rung) = (node.delivered + 1, false);
+                    node.waiting = node.waiting - 1;
+                    node.in_flight = node.in_flight + 1;
+                    node.delivered = node.delivered + 1;
+                    node.has_rung = false;
                     self.slots.received(id as u64, 1, self.now);
                     self.hand.push_back(id);
                 }
@@ -107,7 +111,8 @@ fn one_slot_follows_the_notification_of_fifty_nodes() {
 #[test]
 fn idle_nodes_without_a_notification_are_visited_and_do_not_hold_up_a_backlog() {
     let mut bench = Bench::new(1, 20, false);
-    (bench.nodes[0].waiting, bench.nodes[19].waiting) = (1 << 20, 1);
+    bench.nodes[0].waiting = 1 << 20;
+    bench.nodes[19].waiting = 1;
     bench.run(10_000, 1);
     assert!(bench.nodes[0].delivered > 6_500, "{}", bench.nodes[0].delivered);
     assert_eq!(bench.nodes[19].delivered, 1);
@@ -127,7 +132,8 @@ fn busy_nodes_take_turns() {
 fn a_consumer_that_answers_nothing_gets_all_that_it_may_have() {
     for seed in 0..300 {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let (count, len) = (rng.random_range(1..12), rng.random_range(1..7));
+        let count = rng.random_range(1..12);
+        let len = rng.random_range(1..7);
         let mut bench = Bench::new(count, len, seed % 2 == 0);
         for _ in 0..6 {
             bench.nodes[rng.random_range(0..len)].waiting += rng.random_range(0..8);

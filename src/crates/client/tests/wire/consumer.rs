@@ -37,7 +37,8 @@ async fn many_messages_come_in_one_batch_and_their_answers_in_one_write() {
 
 #[tokio::test]
 async fn a_second_node_gets_its_share_at_once() {
-    let (one, two) = (Node::new().await, Node::new().await);
+    let one = Node::new().await;
+    let two = Node::new().await;
     let _consumer = start(subscription(&[&one, &two], 10)).await;
     let (mut first, ready) = one.accept_consumer().await;
     let (_second, of_second) = two.accept_consumer().await;
@@ -103,7 +104,8 @@ async fn a_stop_hands_out_what_still_comes_and_waits_for_answers() {
 
 #[tokio::test]
 async fn a_stop_waits_for_no_node_that_is_down_or_hangs() {
-    let (connecting, subscribed) = (Node::new().await, Node::new().await);
+    let connecting = Node::new().await;
+    let subscribed = Node::new().await;
     let mut wanted = subscription(&[&connecting, &subscribed], 2);
     let down = Down::new();
     wanted.nodes.push(down.address());

@@ -35,7 +35,9 @@ fn producers(nodes: &[&Node]) -> String {
 
 #[tokio::test]
 async fn a_new_node_is_found_at_once_where_the_lookup_tells_of_changes() {
-    let (lookup, one, two) = (Node::new().await, Node::new().await, Node::new().await);
+    let lookup = Node::new().await;
+    let one = Node::new().await;
+    let two = Node::new().await;
     let mut wanted = subscription(&[], 10);
     wanted.lookups = vec![lookup.address()];
     let _consumer = Consumer::start(wanted).await.unwrap();
@@ -54,7 +56,9 @@ async fn a_new_node_is_found_at_once_where_the_lookup_tells_of_changes() {
 
 #[tokio::test]
 async fn a_lookup_that_is_down_does_not_matter_beside_another() {
-    let (down, lookup, node) = (Down::new(), Node::new().await, Node::new().await);
+    let down = Down::new();
+    let lookup = Node::new().await;
+    let node = Node::new().await;
     let mut wanted = subscription(&[], 10);
     wanted.lookups = vec![down.address(), lookup.address()];
     wanted.options.auth_secret = "sesame".to_owned();
@@ -68,7 +72,8 @@ async fn a_lookup_that_is_down_does_not_matter_beside_another() {
 
 #[tokio::test]
 async fn a_lookup_that_fails_is_asked_again() {
-    let (lookup, node) = (Node::new().await, Node::new().await);
+    let lookup = Node::new().await;
+    let node = Node::new().await;
     let mut wanted = subscription(&[], 10);
     wanted.lookups = vec![format!("http://{}/lookup?a=b", lookup.address())];
     wanted.options.lookupd_poll_interval = Duration::from_millis(20);

@@ -13,7 +13,8 @@ use tokio::time::timeout;
 async fn publish(producer: &Producer, bodies: &[&'static str]) -> Vec<Publishing> {
     let mut publishing = Vec::new();
     for body in bodies {
-        let (producer, topic) = (producer.clone(), TopicName::new("t").unwrap());
+        let producer = producer.clone();
+        let topic = TopicName::new("t").unwrap();
         let body = Bytes::from(*body);
         let task = async move { producer.publish(&topic, body).await };
         publishing.push(tokio::spawn(task));

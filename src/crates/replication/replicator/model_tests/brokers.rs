@@ -24,7 +24,8 @@ impl World {
 
     /// Gives served chapters without channels to the topic's channels, if there are any.
     pub(super) fn release(&mut self, x: usize) -> Checked {
-        let (machine, channels) = (&self.machines[x], self.channels.clone());
+        let machine = &self.machines[x];
+        let channels = self.channels.clone();
         let Some(core) = machine.core.as_ref().filter(|_| !channels.is_empty()) else {
             return Ok(());
         };

@@ -46,7 +46,8 @@ impl World {
         if !self.is_open[x][y] {
             return Ok(());
         }
-        (self.is_open[x][y], self.is_open[y][x]) = (false, false);
+        self.is_open[x][y] = false;
+        self.is_open[y][x] = false;
         for (x, y) in [(x, y), (y, x)] {
             self.streams[x][y].clear();
             self.parts.remove(&(x, y));
@@ -63,13 +64,15 @@ impl World {
         self.log(|| format!("{x} crashes, power {is_power}, disk {is_disk}"));
         self.count("crashes");
         let machine = &mut self.machines[x];
-        (machine.core, machine.writes) = (None, None);
+        machine.core = None;
+        machine.writes = None;
         (machine.work, machine.served) = Default::default();
         machine.pending.clear();
         for y in 0..SLOTS {
             self.hang_up(x, y)?;
         }
-        let (machine, mut lost) = (&mut self.machines[x], Vec::new());
+        let machine = &mut self.machines[x];
+        let mut lost = Vec::new();
         machine.disk.retain(|_, file| {
             let kept = match file.synced_state.is_some() {
                 _ if is_disk => 0,

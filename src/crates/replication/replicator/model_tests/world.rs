@@ -275,7 +275,8 @@ impl World {
         let chapter = match self.machines[x].writes.clone() {
             Some(chapter) => chapter,
             None => {
-                let (topic, channels) = (TopicName::new("t").unwrap(), self.channels.clone());
+                let topic = TopicName::new("t").unwrap();
+                let channels = self.channels.clone();
                 let wanted = Wanted { replicas: self.replicas, min: self.replicas_min };
                 let Some(core) = &mut self.machines[x].core else { return Ok(()) };
                 let Ok(chapter) =
@@ -391,9 +392,11 @@ impl World {
         let seen = (self.machines[y].id, self.machines[y].epoch);
         self.machines[x].view[y] = is_alive.then_some(seen);
         if is_alive && !self.is_open[x][y] {
-            (self.is_open[x][y], self.is_open[y][x]) = (true, true);
+            self.is_open[x][y] = true;
+            self.is_open[y][x] = true;
             for (x, y) in [(x, y), (y, x)] {
-                let (node, epoch) = (self.machines[y].node(), self.machines[y].epoch);
+                let node = self.machines[y].node();
+                let epoch = self.machines[y].epoch;
                 self.tell(x, Input::Opened { node, epoch }).expect("no rule is about that");
             }
         }
@@ -440,7 +443,8 @@ impl World {
         for (chapter, file) in &machine.disk {
             let state = file.remembered();
             self.told.insert((chapter.clone(), machine.id), state.channels.clone());
-            let (chapter, end) = (chapter.clone(), file.end());
+            let chapter = chapter.clone();
+            let end = file.end();
             let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
             core.handle(self.now, found);
             if chapter.writer == machine.node() && machine.epoch.is_multiple_of(3) {
@@ -457,7 +461,9 @@ impl World {
     }
 
     fn step(&mut self) -> Checked {
-        let (x, y, what) = (self.draw(SLOTS), self.draw(SLOTS), self.draw(1000));
+        let x = self.draw(SLOTS);
+        let y = self.draw(SLOTS);
+        let what = self.draw(1000);
         self.now = self.now + Duration::from_millis(1);
         if what >= 970 && self.faults > 0 {
             return self.fault(x, y, what - 970);

@@ -85,7 +85,8 @@ fn topics_and_channels_are_found_again_whatever_their_valid_names() {
         let topic_dir = data_path.topic_dir(topic);
         topic_dir.create(true).unwrap();
         topic_dir.create(false).unwrap();
-        let (topic, channel) = (SavedTopic::default(), channel());
+        let topic = SavedTopic::default();
+        let channel = channel();
         let channels = names.map(|name| (name, &channel));
         format_1::write(&topic_dir.disk(), (PartId::OWN, &topic), channels).unwrap();
     }

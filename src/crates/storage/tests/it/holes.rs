@@ -34,7 +34,8 @@ fn written() -> (MemoryDisk, Vec<String>) {
 
 /// The ids of the records that the log has.
 fn records(disk: &MemoryDisk) -> Vec<u64> {
-    let (mut log, mut ids) = (open(disk), Vec::new());
+    let mut log = open(disk);
+    let mut ids = Vec::new();
     log.read(Cursor::default(), u64::MAX, &mut |record| {
         ids.push(record.id);
         ControlFlow::Continue(())
@@ -138,7 +139,8 @@ fn records_go_back_into_the_log_once_the_hole_is_filled() {
     let disk = whole.snapshot();
     disk.damage(&names[2], |bytes| bytes[80 + 2 * 64 + 50] ^= 1);
     set_aside_behind_hole(&disk, |_, _| true).unwrap();
-    let (mut log, salvage) = (open(&disk), Salvage::find(disk.clone()).unwrap().unwrap());
+    let mut log = open(&disk);
+    let salvage = Salvage::find(disk.clone()).unwrap().unwrap();
     assert_eq!(salvage.end().unwrap(), RECORDS);
     let restore = |log: &mut Log<MemoryDisk>| {
         let mut end = log.end();

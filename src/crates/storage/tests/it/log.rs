@@ -140,7 +140,8 @@ fn everything_survives_the_death_of_the_process() {
     for i in 0..40 {
         append(&mut log, i * 10..i * 10 + 10).unwrap();
     }
-    let (end, segments) = (log.end(), log.segments());
+    let end = log.end();
+    let segments = log.segments();
     drop(log);
 
     let (mut log, recovery) = open(&disk);
@@ -281,7 +282,8 @@ fn a_new_segment_starts_before_the_bound_is_passed_and_a_large_batch_gets_its_ow
     assert!(segments.windows(2).all(|pair| pair[0].end == pair[1].first));
 
     log.go_idle();
-    let (mut lens, from) = (Vec::new(), log.start());
+    let mut lens = Vec::new();
+    let from = log.start();
     log.read(from, u64::MAX, &mut |record| {
         lens.push(record.body.len());
         ControlFlow::Continue(())
@@ -368,7 +370,8 @@ fn what_was_synced_survives_a_power_loss_across_segments() {
                 log.sync().unwrap();
             }
         }
-        let (synced, end) = (290, log.end());
+        let synced = 290;
+        let end = log.end();
         disk.crash(&mut |_| kept);
 
         let (mut log, _) = open(&disk);
@@ -481,7 +484,8 @@ fn a_reader_at_the_tail_reads_no_file_and_a_lagging_one_reads_blocks() {
     }
     assert_eq!(disk.reads(), reads);
 
-    let (mut first, mut second) = (Cursor::default(), Cursor::default());
+    let mut first = Cursor::default();
+    let mut second = Cursor::default();
     while first < at {
         let until = first.seq + 7;
         first = log.read(first, until, &mut |_| ControlFlow::Continue(())).unwrap();

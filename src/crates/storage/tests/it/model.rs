@@ -82,7 +82,8 @@ impl Model {
         let disk = MemoryDisk::new();
         let (log, _) = Log::open(disk.clone(), options.clone()).expect("a memory disk can be read");
         let channels = [Cursor::default(); CHANNELS];
-        let (messages, floor) = (Vec::new(), Cursor::default());
+        let messages = Vec::new();
+        let floor = Cursor::default();
         Self { disk, options, log, messages, channels, floor, next_id: 1 }
     }
 

@@ -40,8 +40,10 @@ fn records(log: &mut Log<MemoryDisk>) -> Vec<(u64, u64, Vec<u8>)> {
 #[test]
 fn a_copy_has_the_same_files_byte_for_byte_from_memory_and_from_the_disk() {
     for mode in [Mode::WriteThrough, Mode::WriteBehind { messages_max: 1_000 }] {
-        let (disk, copied) = (MemoryDisk::new(), MemoryDisk::new());
-        let (mut log, mut copy) = (open(&disk, mode), open(&copied, Mode::WriteThrough));
+        let disk = MemoryDisk::new();
+        let copied = MemoryDisk::new();
+        let mut log = open(&disk, mode);
+        let mut copy = open(&copied, Mode::WriteThrough);
         for (round, bytes_max) in [(0, 1), (1, 1_000), (2, 100_000)] {
             append(&mut log, round * 50, 20);
             append(&mut log, round * 50 + 20, 30);
@@ -61,8 +63,10 @@ fn a_copy_has_the_same_files_byte_for_byte_from_memory_and_from_the_disk() {
 
 #[test]
 fn a_copy_goes_on_after_a_gap_and_over_a_restart() {
-    let (disk, copied) = (MemoryDisk::new(), MemoryDisk::new());
-    let (mut log, mut copy) = (open(&disk, Mode::WriteThrough), open(&copied, Mode::WriteThrough));
+    let disk = MemoryDisk::new();
+    let copied = MemoryDisk::new();
+    let mut log = open(&disk, Mode::WriteThrough);
+    let mut copy = open(&copied, Mode::WriteThrough);
     append(&mut log, 0, 10);
     ship(&mut log, &mut copy, 500);
     (1..10).for_each(|round| append(&mut log, round * 10, 10));
@@ -73,7 +77,8 @@ fn a_copy_goes_on_after_a_gap_and_over_a_restart() {
     assert_eq!(copy.end(), log.end());
     append(&mut log, 100, 10);
     ship(&mut log, &mut copy, 1_000);
-    let (have, want) = (records(&mut copy), records(&mut log));
+    let have = records(&mut copy);
+    let want = records(&mut log);
     assert_eq!(have[have.len() - want.len()..], want, "and the ten from before the gap");
     assert_eq!(have.len(), want.len() + 10);
 
@@ -88,8 +93,10 @@ fn a_copy_goes_on_after_a_gap_and_over_a_restart() {
 
 #[test]
 fn records_that_were_damaged_or_do_not_fit_are_refused() {
-    let (disk, copied) = (MemoryDisk::new(), MemoryDisk::new());
-    let (mut log, mut copy) = (open(&disk, Mode::WriteThrough), open(&copied, Mode::WriteThrough));
+    let disk = MemoryDisk::new();
+    let copied = MemoryDisk::new();
+    let mut log = open(&disk, Mode::WriteThrough);
+    let mut copy = open(&copied, Mode::WriteThrough);
     append(&mut log, 0, 3);
     let mut bytes = Vec::new();
     let span = log.read_span(Cursor::default(), 10_000, &mut bytes).unwrap().unwrap();
@@ -116,8 +123,10 @@ fn records_that_were_damaged_or_do_not_fit_are_refused() {
 
 #[test]
 fn records_that_are_here_already_are_passed_over() {
-    let (disk, copied) = (MemoryDisk::new(), MemoryDisk::new());
-    let (mut log, mut copy) = (open(&disk, Mode::WriteThrough), open(&copied, Mode::WriteThrough));
+    let disk = MemoryDisk::new();
+    let copied = MemoryDisk::new();
+    let mut log = open(&disk, Mode::WriteThrough);
+    let mut copy = open(&copied, Mode::WriteThrough);
     append(&mut log, 0, 3);
     ship(&mut log, &mut copy, 10_000);
     append(&mut log, 3, 3);

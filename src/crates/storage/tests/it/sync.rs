@@ -184,7 +184,9 @@ proptest! {
     ) {
         let disk = MemoryDisk::new();
         let mut log = open(&disk, segment_bytes_max, cache_bytes);
-        let (mut next, mut released, mut safe) = (0, 0, Vec::new());
+        let mut next = 0;
+        let mut released = 0;
+        let mut safe = Vec::new();
         let mut appended = Vec::new();
         for step in steps {
             match step {
@@ -209,7 +211,8 @@ proptest! {
                 Step::Release(count) => {
                     let mut to = log.start();
                     log.read(to, to.seq + count, &mut |record| {
-                        (to, released) = (record.next, released.max(record.id + 1));
+                        to = record.next;
+                        released = released.max(record.id + 1);
                         ControlFlow::Continue(())
                     }).unwrap();
                     for name in log.release(to) {
