@@ -96,7 +96,9 @@ mod tests {
             let text: String = (0..lines).map(|line| format!("line {line}\n")).collect();
             let mut packed = Vec::new();
             let mut packer = Packer::new(&mut packed);
-            text.lines().for_each(|line| writeln!(packer, "{line}").unwrap());
+            for line in text.lines() {
+                writeln!(packer, "{line}").unwrap();
+            }
             packer.flush().unwrap();
             if lines > 0 {
                 assert_eq!(unpack(&packed).unwrap(), text.as_bytes(), "{lines}");

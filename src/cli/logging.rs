@@ -40,7 +40,9 @@ pub(super) struct Flush;
 
 impl Drop for Flush {
     fn drop(&mut self) {
-        QUEUE.get().into_iter().for_each(Queue::flush);
+        for queue in QUEUE.get() {
+            queue.flush();
+        }
     }
 }
 

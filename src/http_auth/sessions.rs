@@ -188,7 +188,9 @@ mod tests {
         let mut logouts = Logouts::default();
         let of_bob = log_in(b"bob");
         let of_ann = Vec::from_iter((0..2 * LOGOUTS_OF_CLIENT_MAX).map(|_| log_in(b"ann")));
-        of_ann.iter().for_each(|cookie| logouts.add(&open(cookie).unwrap()));
+        for cookie in of_ann.iter() {
+            logouts.add(&open(cookie).unwrap());
+        }
         assert!(of_ann.iter().all(|cookie| logouts.admit(open(cookie).unwrap(), 0).is_none()));
         assert!(logouts.admit(open(&of_bob).unwrap(), 0).is_some());
     }

@@ -314,7 +314,9 @@ fn attempts_beyond_the_limit_start_over_and_no_message_is_lost() {
     write_metadata(folder.path(), r#"{"name":"t","channels":[{"name":"c"}]}"#);
     let tried = ATTEMPTS_MAX as u64 + 3;
     let mut all = messages(1, tried + 2);
-    all[..tried as usize].iter_mut().for_each(|message| message.attempts = 2);
+    for message in all[..tried as usize].iter_mut() {
+        message.attempts = 2;
+    }
     write_queue(folder.path(), "t:c", &all);
     let limits = ImportLimits { segment_bytes_max: 100 << 20, ..LIMITS };
     take_over(&DataPath::open(folder.path()).unwrap(), &ids(), &limits, &Startup::default())

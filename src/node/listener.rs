@@ -211,9 +211,13 @@ pub(super) async fn welcome(
     let settings = ClientSettings::new(&host_of(&remote), &port.options.server);
     let client = Client::connected(remote, settings);
     port.behind.take().inspect(|behind| client.stand_for(behind));
-    port.registry.iter().for_each(|registry| registry.add_client(&client));
+    for registry in port.registry.iter() {
+        registry.add_client(&client);
+    }
     if *stop.borrow() {
-        port.registry.iter().for_each(|registry| registry.remove_client(client.id));
+        for registry in port.registry.iter() {
+            registry.remove_client(client.id);
+        }
         return;
     }
     debug!(client = %client.remote_address, "client connected");

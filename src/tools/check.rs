@@ -122,7 +122,9 @@ fn check(flags: &CheckFlags, path: &str) -> Result<Found, String> {
             false => of_topic(&name, &files, flags.repair),
         };
         let findings = findings.map_err(|error| format!("topic {name}: {error}"))?;
-        findings.iter().for_each(|line| terminal::out(&format!("{name}: {line}\n")));
+        for line in findings.iter() {
+            terminal::out(&format!("{name}: {line}\n"));
+        }
         *if is_copy { &mut found.replicas } else { &mut found.own } += findings.len();
     }
     if flags.write_format.is_some() && found == Found::default() {
@@ -264,7 +266,9 @@ mod tests {
         let files = DataPath::open(folder.path()).unwrap().topic_dir("t").files();
         let (mut log, _) = Log::open(files.log.clone(), options()).unwrap();
         let mut batch = Batch::new();
-        (0..10).for_each(|_| batch.push(&[b'x'; 50], 0));
+        for _ in (0..10) {
+            batch.push(&[b'x'; 50], 0);
+        }
         log.append(&mut batch, 1 << 16, 1 << 16, 1).unwrap();
         let topic = SavedTopic { released: log.end(), ..SavedTopic::default() };
         Journal::new(files.journal.clone())

@@ -201,7 +201,9 @@ impl Nodes {
 /// The lines of `text` that `other` does not have as often.
 fn lacking<'a>(text: &'a str, other: &str) -> Vec<&'a str> {
     let mut others = BTreeMap::<&str, usize>::new();
-    other.lines().for_each(|line| *others.entry(line.trim()).or_default() += 1);
+    for line in other.lines() {
+        *others.entry(line.trim()).or_default() += 1;
+    }
     let mut is_there = |line: &str| {
         others.get_mut(line).filter(|left| **left > 0).map(|left| *left -= 1).is_some()
     };

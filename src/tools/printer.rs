@@ -112,7 +112,9 @@ impl Printing {
             () = reader_gone() => Err(ExitCode::from(EXIT_PIPE)),
             Some(Ok(ended)) = topics.join_next() => ended,
         };
-        stoppers.iter().for_each(Stopper::stop);
+        for stopper in stoppers.iter() {
+            stopper.stop();
+        }
         let all = async { while topics.join_next().await.is_some() {} };
         let _ = tokio::time::timeout(END_WAIT, all).await;
         ended
@@ -130,7 +132,9 @@ impl Printing {
         while consumer.next_batch(&mut batch, BATCH_MAX).await > 0 {
             let left = self.left.unwrap_or(usize::MAX);
             let shown = if self.is_over.load(Relaxed) { 0 } else { left.min(batch.len()) };
-            batch.drain(shown..).for_each(give_back);
+            for delivery in batch.drain(shown..) {
+                give_back(delivery);
+            }
             if shown == 0 {
                 continue;
             }
@@ -140,7 +144,9 @@ impl Printing {
             }
             result = self.print(lines(self.format, &batch)).await;
             let answer = if result.is_ok() { Delivery::finish } else { give_back };
-            batch.drain(..).for_each(answer);
+            for delivery in batch.drain(..) {
+                answer(delivery);
+            }
             if result.is_err() || self.left == Some(0) {
                 self.is_over.store(true, Relaxed);
                 // Messages that are still on their way are requeued, then the consumer ends.

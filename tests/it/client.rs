@@ -18,7 +18,9 @@ fn topic(name: &str) -> TopicName {
 
 fn options(texts: &[&str]) -> Options {
     let mut options = Options::default();
-    texts.iter().for_each(|text| options.set(text).expect("an option"));
+    for text in texts.iter() {
+        options.set(text).expect("an option");
+    }
     options
 }
 
@@ -138,7 +140,9 @@ async fn consumers_that_follow_each_other_lose_and_repeat_nothing() {
         let end = taken.len() + 1_500;
         while timeout(MESSAGE_MAX, consumer.next_batch(&mut batch, 50)).await.unwrap() > 0 {
             taken.extend(batch.iter().map(|delivery: &Delivery| delivery.body().clone()));
-            batch.drain(..).for_each(Delivery::finish);
+            for delivery in batch.drain(..) {
+                delivery.finish();
+            }
             if taken.len() >= end || taken.len() == COUNT {
                 consumer.stopper().stop();
             }

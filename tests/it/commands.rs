@@ -208,7 +208,9 @@ fn bury(node: &Nsqd, count: u64) {
 #[test]
 fn some_dead_letters_are_returned_or_dropped_and_the_others_stay() {
     let mut cluster = two_with(b"keep\nback\ngone");
-    cluster.nodes.iter().for_each(|node| bury(node, 3));
+    for node in cluster.nodes.iter() {
+        bury(node, 3);
+    }
     let node = &cluster.nodes[0];
     assert_says(node, "dead return -contains back t c", 0, "returned: 1 dead letter");
     assert_says(node, "dead drop -contains gone t c", 1, "drops 2 dead letters permanently");

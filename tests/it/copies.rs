@@ -24,7 +24,9 @@ fn cluster(flags: &[&str]) -> Cluster {
         node.create_channel("t", "c");
     }
     // Messages get copies once their node has a stream to another one.
-    cluster.nodes.iter().for_each(|node| wait_for_copies(node, "first"));
+    for node in cluster.nodes.iter() {
+        wait_for_copies(node, "first");
+    }
     cluster
 }
 
@@ -140,7 +142,9 @@ fn node_after_node_may_die_with_its_disk_under_load() {
         return;
     }
     let mut cluster = cluster(&["-replicas=2", "-takeover-after=1s", "-repair-after=1s"]);
-    cluster.nodes.iter().for_each(|node| node.create_channel("backlog", "c"));
+    for node in cluster.nodes.iter() {
+        node.create_channel("backlog", "c");
+    }
     let mut backlog = BTreeSet::new();
     for round in 0..kills() {
         let victim = round % 3;
@@ -376,7 +380,9 @@ fn a_topic_gets_copies_when_an_operator_asks_any_node() {
         return;
     }
     let mut cluster = Cluster::with(3, &["-takeover-after=1s"]);
-    cluster.nodes.iter().for_each(|node| node.create_channel("t", "c"));
+    for node in cluster.nodes.iter() {
+        node.create_channel("t", "c");
+    }
     cluster.nodes[2].post_ok("/topic/replicas?topic=t&n=2", b"");
     for node in &cluster.nodes {
         eventually(TAKEOVER_MAX, "every node has heard of it", || {
@@ -411,7 +417,9 @@ fn a_policy_gives_topics_copies_and_a_request_wins_over_it() {
             found["replicas"] == replicas && found["by"] == by
         });
     }
-    cluster.nodes.iter().for_each(|node| node.create_channel("t", "c"));
+    for node in cluster.nodes.iter() {
+        node.create_channel("t", "c");
+    }
     wait_for_copies(&cluster.nodes[0], "t");
     cluster.nodes[0].post_ok("/mpub?topic=t", b"1\n2\n3");
     cluster.nodes[0].kill();

@@ -49,7 +49,9 @@ fn many_publishers_need_no_threads_and_keep_their_order() {
     let mut publishers = connect(&node);
     for round in 0..ROUNDS {
         send_from_each(&mut publishers, "t", round);
-        publishers.iter_mut().for_each(RawClient::expect_ok);
+        for publisher in publishers.iter_mut() {
+            publisher.expect_ok();
+        }
     }
     assert_small(&node, resident, CLIENTS);
 
@@ -86,7 +88,9 @@ fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
     assert_small(&node, resident, 3 * CLIENTS);
 
     disk.end();
-    publishers.iter_mut().chain(&mut late).for_each(RawClient::expect_ok);
+    for publisher in publishers.iter_mut().chain(&mut late) {
+        publisher.expect_ok();
+    }
     node.wait_for_stat("t", "c", "in_flight_count", CLIENTS as u64);
 }
 

@@ -39,7 +39,9 @@ fn consumer(node: &Nsqd, rdy: u32) -> RawClient {
 
 fn cluster(count: usize, flags: &[&str]) -> Cluster {
     let cluster = Cluster::with(count, &[&PORTS, flags].concat());
-    cluster.nodes.iter().for_each(|node| node.create_channel("t", "c"));
+    for node in cluster.nodes.iter() {
+        node.create_channel("t", "c");
+    }
     let has_all =
         |node: &Nsqd| node.get("/lookup?topic=t").json()["producers"][count - 1].is_object();
     eventually(SOON, "all know the topic's nodes", || cluster.nodes.iter().all(has_all));
@@ -193,7 +195,9 @@ fn a_client_that_does_not_read_holds_the_nodes_back() {
     let cluster = cluster(2, &[]);
     let _client = consumer(&cluster.nodes[0], 2_500);
     let body = vec![b'x'; 1 << 20];
-    (0..100).for_each(|_| cluster.nodes[1].post_ok("/pub?topic=t", &body));
+    for _ in (0..100) {
+        cluster.nodes[1].post_ok("/pub?topic=t", &body);
+    }
     let waits = || cluster.nodes[1].channel_stats("t", "c")["depth"].as_u64() > Some(30);
     for_a_while(Duration::from_millis(500), "the messages stay at their node", waits);
 }
@@ -212,7 +216,9 @@ fn publishes_under_way_when_a_drain_begins_are_all_stored_once() {
             cluster.nodes[0].post_ok("/drain", b"");
         }
     }
-    (0..600).for_each(|_| client.expect_ok());
+    for _ in (0..600) {
+        client.expect_ok();
+    }
     let outside = gateway(&cluster.nodes[0], "HTTP");
     assert_eq!(post(&outside, "/pub?topic=t", b"600").expect("an answer").text(), "OK");
     let depth = |node: &Nsqd| node.channel_stats("t", "c")["depth"].as_u64().expect("a number");
@@ -316,7 +322,9 @@ fn an_answer_ends_before_it_is_too_long() {
         return;
     }
     let node = Nsqd::start(&["-max-msg-size=1000", "-max-body-size=5000"]);
-    (0..9).for_each(|_| node.post_ok("/pub?topic=t", &[b'x'; 1000]));
+    for _ in (0..9) {
+        node.post_ok("/pub?topic=t", &[b'x'; 1000]);
+    }
     let answer = node.post("/message/take?topic=t&channel=c&count=9", b"");
     let count = answer.json()["messages"].as_array().expect("a list").len() as u64;
     assert!(count > 1 && answer.text().len() <= 5_000, "{count}");
@@ -347,7 +355,9 @@ fn a_client_has_its_own_rights_at_each_node() {
         let secret = ["Authorization: Bearer s"];
         request(&cluster.nodes[node].http(), "POST", path, &secret, b"x").expect("an answer")
     };
-    (0..2).for_each(|_| assert_eq!(ask(1, "/pub?topic=t").status, 200));
+    for _ in (0..2) {
+        assert_eq!(ask(1, "/pub?topic=t").status, 200);
+    }
     assert_eq!(cluster.nodes[0].post("/message/take?topic=t&channel=c", b"").status, 401);
     assert_eq!(ask(0, "/message/take?topic=t&channel=other").status, 403);
     assert_eq!(

@@ -34,7 +34,9 @@ fn publishers_name_keys_and_ids_over_tcp_and_http() {
     let mut client = node.client();
     let lines = ["PUB t key=7 id=e1", "PUB t id=e1", "PUB t id=e2 key=8"];
     client.send(&lines.map(|line| command(line, Some(line.as_bytes()))).concat());
-    lines.iter().for_each(|_| client.expect_ok());
+    for _ in lines.iter() {
+        client.expect_ok();
+    }
     client.command("MPUB t key=7", Some(&mpub_body(&["a", "a", "b"])));
     client.expect_ok();
     node.post_ok("/pub?topic=t&id=e2", b"repeat");
@@ -61,7 +63,9 @@ fn a_full_queue_answers_repeats_and_refuses_the_rest() {
     client.send(
         &[b"a", b"a", b"b", b"a", b"c", b"b"].map(|body| command("PUB t", Some(body))).concat(),
     );
-    (0..4).for_each(|_| client.expect_ok());
+    for _ in (0..4) {
+        client.expect_ok();
+    }
     client.expect_error("E_PUB_FAILED PUB failed a queue of topic t is full");
 }
 

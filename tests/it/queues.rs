@@ -230,7 +230,9 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
                  overflow = \"drop_oldest\"\n";
     let changed = request(&cluster.nodes[0].http(), "PUT", "/config/policy", &[], text);
     assert_eq!(changed.expect("an answer").status, 200);
-    cluster.nodes.iter().for_each(|node| node.create_channel("t", "c"));
+    for node in cluster.nodes.iter() {
+        node.create_channel("t", "c");
+    }
     let node = &cluster.nodes[0];
     // Number of finished messages that the other node knows.
     let finished = || {

@@ -59,7 +59,9 @@ fn pipelined_publishes_fill_a_queue_and_counters_begin_at_zero() {
     wait_for_metric(&node, r#"grapevine_rejected_messages_total{topic="t"} 0"#);
     let mut client = node.client();
     client.send(&command("PUB t", Some(b"x")).repeat(8));
-    (0..5).for_each(|_| client.expect_ok());
+    for _ in (0..5) {
+        client.expect_ok();
+    }
     client.expect_error("E_PUB_FAILED PUB failed a queue of topic t is full");
     wait_for_metric(&node, r#"grapevine_channel_depth_messages{topic="t",channel="c"} 5"#);
 }
@@ -183,7 +185,9 @@ fn the_admin_counts_before_a_replay_also_if_its_node_has_no_address() {
 fn the_messages_of_a_pause_reach_all_channels_after_a_takeover() {
     let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2", "-takeover-after=1s"]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
-    ["a", "b"].iter().for_each(|channel| first.create_channel("t", channel));
+    for channel in ["a", "b"].iter() {
+        first.create_channel("t", channel);
+    }
     first.post_ok("/topic/pause?topic=t", b"");
     eventually(SPREAD_MAX, "a copy", || first.post("/pub?topic=t", b"x").status == 200);
     eventually(SPREAD_MAX, "both channels", || {

@@ -249,7 +249,9 @@ fn split_and_heal() {
     }
 
     let (left, right) = nodes.split_at(NODES / 2);
-    right.iter().for_each(|node| ip(&format!("link set c{} master part", node.number)));
+    for node in right.iter() {
+        ip(&format!("link set c{} master part", node.number));
+    }
     let seen = Mutex::new(BTreeSet::new());
     let sides = [(left, "left"), (right, "right")];
     let during: BTreeSet<String> = std::thread::scope(|scope| {
@@ -273,7 +275,9 @@ fn split_and_heal() {
     let page = get(&nodes[0].http(), "/admin").expect("a page").text();
     assert!(page.contains("network partition since "), "{page}");
 
-    right.iter().for_each(|node| ip(&format!("link set c{} master whole", node.number)));
+    for node in right.iter() {
+        ip(&format!("link set c{} master whole", node.number));
+    }
     wait_for_members(&nodes, NODES);
     eventually_ok(WAIT_MAX, "one node delivers each part of the topic", || {
         let parts = delivered_parts(&nodes);

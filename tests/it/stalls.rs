@@ -38,7 +38,9 @@ fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
         assert_eq!(waits.bytes(19)[8..], *b"_heartbeat_");
     }
     disk.end();
-    publishers.iter_mut().for_each(|client| client.expect_ok());
+    for client in publishers.iter_mut() {
+        client.expect_ok();
+    }
 }
 
 #[test]
@@ -64,7 +66,9 @@ fn a_publisher_gets_heartbeats_when_a_fast_device_stops_syncing() {
     let disk = Trouble::new("SYNCS_HANG");
     let node = disk.node_with(&["-durability=fsync"]);
     let mut publisher = node.client();
-    (0..50).for_each(|_| publisher.publish("t", b"x"));
+    for _ in (0..50) {
+        publisher.publish("t", b"x");
+    }
     publisher.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
     publisher.expect_ok();
     disk.begin();
@@ -83,7 +87,9 @@ fn a_log_that_is_not_read_holds_up_no_client() {
     eventually(BOUND, "it runs", || get(&node.http(), "/ping").is_ok());
     // Each request is a line, and a pipe takes 64 KiB.
     let path = format!("/info?{}", "x".repeat(200));
-    (0..500).for_each(|_| assert_eq!(node.get(&path).status, 200));
+    for _ in (0..500) {
+        assert_eq!(node.get(&path).status, 200);
+    }
     node.client().publish("t", b"x");
     child.kill().and_then(|()| child.wait()).expect("it ends");
 }

@@ -209,7 +209,9 @@ impl Report {
         // The age of a message is unknown, so each one that lacks a consumer counts as late.
         let deserted = queues.iter_mut().filter(|it| it.waiting > 0 && it.consumers == 0);
         let deserted = deserted.filter(|it| !it.channel.is_empty());
-        deserted.for_each(|it| it.lag = super::queues::LAG_MIN);
+        for it in deserted {
+            it.lag = super::queues::LAG_MIN;
+        }
         let unfinished = queues.iter().map(|it| it.waiting + it.in_flight + it.deferred).sum();
         let storage = stats.health.strip_prefix("NOK - ").map(str::to_owned);
         Self {

@@ -42,7 +42,9 @@ impl Past {
     pub fn add(&mut self, at: Duration, answered: u64, figures: Vec<(Key, i64)>) {
         if self.looks.len() >= LOOKS_MAX {
             self.looks.pop_front();
-            self.series.values_mut().for_each(|values| _ = values.pop_front());
+            for values in self.series.values_mut() {
+                values.pop_front();
+            }
         }
         for (key, value) in figures {
             let is_full = self.series.len() >= SERIES_MAX;

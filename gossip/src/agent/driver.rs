@@ -363,7 +363,9 @@ impl Driver {
         let is_due = |(at, id): &mut (Instant, Identity)| {
             *at <= Instant::now() || back.is_some_and(|back| back.node == id.node)
         };
-        self.fallen.extract_if(.., is_due).for_each(|(_, id)| self.shared.went_down(&id));
+        for (_, id) in self.fallen.extract_if(.., is_due) {
+            self.shared.went_down(&id);
+        }
     }
 
     /// Stores changed names, forgets replaced members, checks the address, and logs troubles.

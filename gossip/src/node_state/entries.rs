@@ -65,11 +65,11 @@ impl Entries {
         let bytes = key::size(key, entry.value.as_ref());
         let topics = usize::from(key.is_topic());
         if comes {
-            self.bytes = self.bytes + bytes;
-            self.topics = self.topics + topics;
+            self.bytes += bytes;
+            self.topics += topics;
         } else {
-            self.bytes = self.bytes - bytes;
-            self.topics = self.topics - topics;
+            self.bytes -= bytes;
+            self.topics -= topics;
         }
     }
 }

@@ -386,7 +386,9 @@ fn one_of_two_nodes_with_one_id_stops_and_says_so() {
         stopped[0],
         Input::Accepted(ConnId(ConnId::ACCEPTED + 9_999), ([10, 0, 0, 9], 9).into()),
     );
-    (0..50).for_each(|conn| net.input(stopped[0], Input::Connected(ConnId(conn))));
+    for conn in 0..50 {
+        net.input(stopped[0], Input::Connected(ConnId(conn)));
+    }
     // The other nodes list the node that goes on, and do not suspect each other.
     let there = net.nodes[goes_on[0]].addr;
     let mut all = [addr(1), addr(4), there];

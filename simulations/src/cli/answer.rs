@@ -62,11 +62,15 @@ impl Answer {
         let verdict = self.written(ending).unwrap_or(Verdict::Usage);
         if self.is_json && !is_refused && !self.fields.is_empty() {
             let mut all = serde_json::json!({ "verdict": verdict, "commit": COMMIT });
-            self.fields.iter().for_each(|(key, value)| all[key] = value.clone());
+            for (key, value) in self.fields.iter() {
+                all[key] = value.clone();
+            }
             all["unwritten"] = self.unwritten.clone().into();
             self.print(&format!("{all:#}\n"));
         }
-        self.unwritten.iter().for_each(|error| err(&format!("simulate: {error}\n")));
+        for error in self.unwritten.iter() {
+            err(&format!("simulate: {error}\n"));
+        }
         match verdict {
             Verdict::Pass | Verdict::Undecided if !self.unwritten.is_empty() => Verdict::Usage,
             verdict => verdict,

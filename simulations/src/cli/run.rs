@@ -134,14 +134,20 @@ impl<'a> Recorders<'a> {
 
 impl Recorder for Recorders<'_> {
     fn record(&mut self, record: &Record) {
-        self.0.iter_mut().for_each(|recorder| recorder.record(record));
+        for recorder in self.0.iter_mut() {
+            recorder.record(record);
+        }
     }
 
     fn sample(&mut self, sample: &Sample) {
-        self.0.iter_mut().for_each(|recorder| recorder.sample(sample));
+        for recorder in self.0.iter_mut() {
+            recorder.sample(sample);
+        }
     }
 
     fn end(&mut self, at: Duration, violation: Option<&Violation>) {
-        self.0.iter_mut().for_each(|recorder| recorder.end(at, violation));
+        for recorder in self.0.iter_mut() {
+            recorder.end(at, violation);
+        }
     }
 }

@@ -98,5 +98,7 @@ pub(super) fn halve<T>(slices: &mut Vec<T>, merge: impl Fn(&mut T, T)) {
 }
 
 fn worst(one: &mut [u16], other: &[u16]) {
-    one.iter_mut().zip(other).for_each(|(one, other)| *one = (*one).max(*other));
+    for (one, other) in one.iter_mut().zip(other) {
+        *one = (*one).max(*other);
+    }
 }

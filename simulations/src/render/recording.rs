@@ -144,7 +144,9 @@ impl Recording {
     }
 
     fn close(&mut self, which: impl Fn(&Notice) -> bool) {
-        self.noticed.iter_mut().filter(|notice| which(notice)).for_each(|it| it.is_open = false);
+        for it in self.noticed.iter_mut().filter(|notice| which(notice)) {
+            it.is_open = false;
+        }
     }
 
     /// Starts to count which nodes still list unreachable ones.
@@ -190,7 +192,9 @@ impl Recording {
     fn life(&mut self, t: u64, node: usize, to: &'static str, epoch: u64) {
         self.lives[node].push((t, to, epoch));
         self.views.life(t, node, to);
-        self.noticed.iter_mut().for_each(|notice| notice.is_spoiled |= notice.is_open);
+        for notice in self.noticed.iter_mut() {
+            notice.is_spoiled |= notice.is_open;
+        }
         self.traffic.edge(t);
     }
 }

@@ -125,7 +125,9 @@ async fn run(flags: &ClusterFlags) -> io::Result<bool> {
         is_clean &= node.stopped().await;
     }
     if outcome.is_err() {
-        nodes.iter().for_each(LocalNode::show_log);
+        for node in nodes.iter() {
+            node.show_log();
+        }
     }
     Ok(outcome? && is_clean)
 }

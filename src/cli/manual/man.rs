@@ -92,7 +92,9 @@ fn page(tool: &Tool) -> Roff {
             section(&mut page, "FLAGS");
         }
         let has_file = flags.iter().any(|flag| flag.name == "-config");
-        flags.iter().for_each(|flag| option(&mut page, flag, has_file));
+        for flag in flags.iter() {
+            option(&mut page, flag, has_file);
+        }
         if let Some(more) = place.command.get_after_help() {
             section(&mut page, "NOTES");
             page.control("nf", []).text([roman(more.to_string())]).control("fi", []);

@@ -125,7 +125,9 @@ impl Channel {
     /// Stops or resumes deliveries. Consumers wake up: to flush what is buffered, or to pull.
     pub(crate) fn set_paused(&mut self, is_paused: bool, wakes: &mut Wakes) {
         self.is_dirty |= std::mem::replace(&mut self.is_paused, is_paused) != is_paused;
-        self.consumers.signals().for_each(|signal| wakes.push(signal));
+        for signal in self.consumers.signals() {
+            wakes.push(signal);
+        }
     }
 
     /// Whether consumers have messages, or can get some before `end`.
@@ -411,7 +413,9 @@ impl Channel {
             let turns =
                 self.pending.iter().filter(|(_, it)| it.turn == crate::in_flight::Turn::Has);
             let mut keys = BTreeMap::<u32, u32>::new();
-            turns.for_each(|(_, it)| *keys.entry(lines.line_of(it.key)).or_default() += 1);
+            for (_, it) in turns {
+                *keys.entry(lines.line_of(it.key)).or_default() += 1;
+            }
             assert!(keys.iter().all(|(key, turns)| lines.turns(*key) == *turns), "turns add up");
         }
         assert!(self.resting.keys().all(|&part| self.readings.get(part).is_none()));

@@ -45,7 +45,9 @@ impl<D: Disk> Topic<D> {
     /// process: the next start reads the log from the end saved there.
     pub fn touch_grown(&mut self) {
         self.is_dirty |= self.known_released != self.parts.own.released;
-        self.channels.values_mut().for_each(Channel::touch_grown);
+        for channel in self.channels.values_mut() {
+            channel.touch_grown();
+        }
     }
 
     /// Saves the ends of all logs once for each new segment. Otherwise a channel without consumers
@@ -72,7 +74,9 @@ impl<D: Disk> Topic<D> {
     /// The bug Y04.
     #[cfg(feature = "mutants")]
     pub(crate) fn forget_attempts(&mut self) {
-        self.channels.values_mut().for_each(Channel::forget_attempts);
+        for channel in self.channels.values_mut() {
+            channel.forget_attempts();
+        }
     }
 
     /// Sets the largest channel, in bytes, that is written whole each time.

@@ -179,7 +179,9 @@ mod tests {
             [([HOUR, HOUR], 0, 1), ([-HOUR, 0], 0, 0), ([-HOUR, -HOUR], 1, 1)]
         {
             let mut topic = topic_with(later(NOW, MINUTE).wall);
-            steps.iter().for_each(|&by| topic.clock_was_set(set(NOW, by)));
+            for &by in steps.iter() {
+                topic.clock_was_set(set(NOW, by));
+            }
             let now = later(set(NOW, steps[1]), waited * MINUTE);
             assert_eq!(drain(&mut topic, "c", now).len(), count, "{steps:?}");
         }

@@ -47,7 +47,9 @@ impl Consumers {
     }
 
     pub(crate) fn set_ready(&mut self, id: ConsumerId, rdy: u64) {
-        self.consumers.get_mut(&id).into_iter().for_each(|consumer| consumer.rdy = rdy);
+        if let Some(consumer) = self.consumers.get_mut(&id) {
+            consumer.rdy = rdy;
+        }
     }
 
     pub(crate) fn signals(&self) -> impl Iterator<Item = &Arc<dyn Signal>> {
@@ -159,7 +161,9 @@ impl Consumers {
     pub(crate) fn ring(&mut self, wakes: &mut Wakes) {
         let listeners = std::mem::take(&mut self.listeners);
         let found = listeners.iter().filter_map(|id| self.consumers.get(id));
-        found.for_each(|consumer| wakes.push(&consumer.signal));
+        for consumer in found {
+            wakes.push(&consumer.signal);
+        }
     }
 
     /// Wakes waiting consumers for `count` new messages: nearest first, then longest waiting.
@@ -198,17 +202,23 @@ impl Consumers {
     /// Counts a FIN.
     #[inline] // for each FIN
     pub(crate) fn finished(&mut self, id: ConsumerId, in_flight: &InFlight) {
-        self.answered(id, in_flight).into_iter().for_each(|consumer| consumer.finish_count += 1);
+        if let Some(consumer) = self.answered(id, in_flight) {
+            consumer.finish_count += 1;
+        }
     }
 
     /// Counts a REQ.
     pub(crate) fn requeued(&mut self, id: ConsumerId, in_flight: &InFlight) {
-        self.answered(id, in_flight).into_iter().for_each(|consumer| consumer.requeue_count += 1);
+        if let Some(consumer) = self.answered(id, in_flight) {
+            consumer.requeue_count += 1;
+        }
     }
 
     /// Gives a consumer room again, because the channel has taken a message away from it.
     pub(crate) fn withdrawn(&mut self, id: ConsumerId, in_flight: &InFlight, wakes: &mut Wakes) {
-        self.answered(id, in_flight).into_iter().for_each(|consumer| wakes.push(&consumer.signal));
+        if let Some(consumer) = self.answered(id, in_flight) {
+            wakes.push(&consumer.signal);
+        }
     }
 
     #[inline]

@@ -133,7 +133,9 @@ impl<D: Disk> Topic<D> {
     /// Has new records of a part sent to the other nodes.
     pub(crate) fn ship(&self, part: PartId, end: Cursor, copier: &mut dyn Copier<D>) -> Stored {
         let name = self.parts.get(part).and_then(|part| Some(part.copies.as_ref()?.name));
-        name.into_iter().for_each(|name| copier.appended(name, end));
+        if let Some(name) = name {
+            copier.appended(name, end);
+        }
         Stored { part, name, end }
     }
 
@@ -168,7 +170,9 @@ impl<D: Disk> Topic<D> {
         mutant!(K02, return self.end_parts());
         let written = self.written.and_then(|id| self.parts.get_mut(id)?.copies.as_mut());
         if written.is_some_and(|copied| copied.join(channel)) {
-            self.moved_to.into_iter().for_each(|id| self.end(id));
+            if let Some(id) = self.moved_to {
+                self.end(id);
+            }
         } else {
             self.end_parts();
         }
@@ -326,7 +330,9 @@ impl<D: Disk> Topic<D> {
         };
         let left = copied.with_something_left(log.end().seq);
         let missing = Vec::from_iter(left.filter(|name| !self.has_channel(name)).cloned());
-        missing.iter().for_each(|name| self.insert_channel(name, now));
+        for name in missing.iter() {
+            self.insert_channel(name, now);
+        }
         missing
     }
 
@@ -345,7 +351,9 @@ impl<D: Disk> Topic<D> {
         if let Some(id) = self.parts.id_of(name) {
             self.set_handed_over(name, None, wakes);
             self.set_role(id, Role::Alone);
-            self.parts.get_mut(id).into_iter().for_each(|part| part.log.set_replicated(false));
+            if let Some(part) = self.parts.get_mut(id) {
+                part.log.set_replicated(false);
+            }
             self.end_wait_for_repair(id, wakes);
         }
     }
@@ -392,7 +400,9 @@ impl<D: Disk> Topic<D> {
     /// Takes a part out, with all messages that channels have of it. Returns its log.
     pub(crate) fn remove_part(&mut self, id: PartId, wakes: &mut Wakes) -> Option<Log<D>> {
         self.end(id);
-        self.channels.values_mut().for_each(|channel| channel.leave_part(id, wakes));
+        for channel in self.channels.values_mut() {
+            channel.leave_part(id, wakes);
+        }
         self.has_new_parts = true;
         self.parts.remove(id).map(|part| part.log)
     }

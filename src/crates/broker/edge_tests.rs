@@ -108,7 +108,9 @@ pub(crate) fn publish(
 /// Publishes messages at the time `now`.
 pub(crate) fn publish_at(topic: &mut Topic<MemoryDisk>, ids: &IdSource, bodies: &[&str], now: Now) {
     let mut batch = Batch::new();
-    bodies.iter().for_each(|body| batch.push(body.as_bytes(), 0));
+    for body in bodies.iter() {
+        batch.push(body.as_bytes(), 0);
+    }
     topic.publish(&mut batch, ids, now, &mut Wakes::default()).expect("the disk is fine");
 }
 

@@ -183,7 +183,9 @@ impl InFlight {
 
     /// Applies `change` to every message.
     pub(crate) fn for_each_pending(&mut self, mut change: impl FnMut(&mut PendingMessage)) {
-        self.entries.values_mut().for_each(|entry| change(&mut entry.pending));
+        for entry in self.entries.values_mut() {
+            change(&mut entry.pending);
+        }
     }
 
     pub(crate) fn pending_mut(&mut self, id: u64) -> Option<&mut PendingMessage> {

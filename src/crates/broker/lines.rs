@@ -154,7 +154,7 @@ impl Lines {
     #[inline(never)] // channels without the policy pay for code in their way
     pub(crate) fn begin_turn(&mut self, pending: &PendingMessage) {
         let line = self.by_key.entry(self.line_of(pending.key)).or_default();
-        line.turns = line.turns + 1;
+        line.turns += 1;
         line.holder = (pending.id, pending.attempts);
         self.turns += 1;
     }
@@ -185,7 +185,7 @@ impl Lines {
 
     /// Puts a message into the line of its key.
     pub(crate) fn push(&mut self, pending: PendingMessage) {
-        self.len = self.len + 1;
+        self.len += 1;
         self.fresh = self.fresh.and(pending.counted());
         self.passed += usize::from(matches!(pending.turn, Turn::Passed | Turn::Fresh));
         let key = self.line_of(pending.key);
@@ -262,12 +262,14 @@ impl Lines {
                 }
             });
         }
-        taken.iter().for_each(|pending| self.forget(pending));
+        for pending in taken.iter() {
+            self.forget(pending);
+        }
         taken
     }
 
     fn forget(&mut self, pending: &PendingMessage) {
-        self.len = self.len - 1;
+        self.len -= 1;
         self.fresh = self.fresh.without(pending.counted());
         self.passed -= usize::from(matches!(pending.turn, Turn::Passed | Turn::Fresh));
     }

@@ -197,7 +197,9 @@ impl<D: Disk> Topic<D> {
         };
         let Some(part) = self.parts.get_mut(id) else { return Ok(None) };
         let mut batch = Batch::new();
-        letters.iter().for_each(|it| batch.push_keyed(&it.body, (it.id, it.timestamp), 0, it.key));
+        for it in letters.iter() {
+            batch.push_keyed(&it.body, (it.id, it.timestamp), 0, it.key);
+        }
         let first = part.log.append(&mut batch, 0, 0, 0)?;
         let mut all = Vec::new();
         let end = part.log.end();
@@ -345,7 +347,9 @@ impl<D: Disk> Topic<D> {
             Ok(())
         });
         for (id, emptying) in cargo.emptying.into_iter().filter(|_| result.is_ok()) {
-            self.parts.get_mut(id).into_iter().for_each(|part| part.emptying = emptying);
+            if let Some(part) = self.parts.get_mut(id) {
+                part.emptying = emptying;
+            }
         }
         (places, result)
     }

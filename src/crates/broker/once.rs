@@ -367,7 +367,9 @@ impl<D: Disk> Topic<D> {
     /// Begins to read the files at a start. Without the policy they are void.
     pub(crate) fn begin_recall(&mut self) {
         self.has_void_ids = self.once.is_none();
-        self.once.iter_mut().for_each(|once| once.files = Some(Unsaved::default()));
+        for once in self.once.iter_mut() {
+            once.files = Some(Unsaved::default());
+        }
     }
 
     /// Takes a line of the files.
@@ -375,7 +377,9 @@ impl<D: Disk> Topic<D> {
         // After lost power the log may be shorter than the files say.
         let end = if line.part.is_none() { self.end_of(PartId::OWN) } else { line.covered };
         let Some(once) = &mut self.once else { return };
-        line.ids.iter().for_each(|id| once.remember_from(*id, line.wall, now));
+        for id in line.ids.iter() {
+            once.remember_from(*id, line.wall, now);
+        }
         once.mark_recalled();
         if let Some(files) = &mut once.files {
             files.covered.insert(line.part, line.covered.min(end));
@@ -395,7 +399,9 @@ impl<D: Disk> Topic<D> {
     /// Takes the result of that search, in place of an earlier one.
     pub(crate) fn recall_log(&mut self, source: Source, noted: VecDeque<Noted>, now: Now) {
         if let Some(once) = &mut self.once {
-            once.files.iter_mut().for_each(|files| drop(files.ids.remove(&source)));
+            for files in once.files.iter_mut() {
+                files.ids.remove(&source);
+            }
             once.recall(source, noted, now);
         }
     }

@@ -97,7 +97,9 @@ impl<D: Disk> Topic<D> {
     #[inline] // for each turn
     pub fn wake_for_free_keys(&mut self, wakes: &mut Wakes) {
         while let Some(name) = self.freed.pop() {
-            self.channels.get_mut(&name).into_iter().for_each(|it| it.wake_for_free_keys(wakes));
+            if let Some(it) = self.channels.get_mut(&name) {
+                it.wake_for_free_keys(wakes);
+            }
         }
     }
 

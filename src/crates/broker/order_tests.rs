@@ -245,7 +245,9 @@ fn the_policy_comes_and_goes_while_messages_are_in_flight() {
 fn one_key_with_many_messages_takes_bounded_memory() {
     let limits = OrderLimits { channel_max: 50, ..OrderLimits::default() };
     let mut bench = Bench::with(IN_ORDER, limits.clone());
-    (0..1_000).for_each(|number| assert_eq!(bench.publish(&format!("a:{number}")), 0));
+    for number in 0..1_000 {
+        assert_eq!(bench.publish(&format!("a:{number}")), 0);
+    }
     assert_eq!(bench.pull(), "a:0");
     let gauge = bench.gauge();
     assert_eq!((gauge.behind, gauge.waiting, gauge.reads_no_further), (50, 999, true));
@@ -493,7 +495,9 @@ fn an_id_is_known_for_its_window_although_its_message_is_gone() {
     assert_eq!([bench.publish("a b a"), bench.publish("b c")], [1, 1]);
     bench.crash();
     assert_eq!((bench.publish("a"), &*bench.pull()), (1, "a b c"));
-    ["a", "b", "c"].into_iter().for_each(|body| drop(bench.finish(body)));
+    for body in ["a", "b", "c"] {
+        drop(bench.finish(body));
+    }
     bench.topic.lock().give_up_last();
     bench.pass(99 * SECOND);
     assert_eq!(bench.topic.lock().parts.own.log.start().seq, 3);

@@ -178,7 +178,9 @@ impl PendingMessages {
         self.ready.clear();
         self.deferred.clear();
         self.in_flight.clear();
-        self.lines.iter_mut().for_each(|lines| **lines = Lines::default());
+        for lines in self.lines.iter_mut() {
+            **lines = Lines::default();
+        }
         self.places.clear();
         self.failing.clear();
         self.changes.write_all();
@@ -322,12 +324,15 @@ impl PendingMessages {
     /// Starts recording changes after a whole checkpoint.
     pub(crate) fn all_saved(&mut self) {
         self.in_flight.for_each_pending(|pending| pending.is_saved = true);
-        self.ready.iter_mut().for_each(|pending| pending.is_saved = true);
-        self.deferred.values_mut().for_each(|(pending, _)| pending.is_saved = true);
-        self.lines
-            .iter_mut()
-            .flat_map(|it| it.iter_mut())
-            .for_each(|pending| pending.is_saved = true);
+        for pending in self.ready.iter_mut() {
+            pending.is_saved = true;
+        }
+        for (pending, _) in self.deferred.values_mut() {
+            pending.is_saved = true;
+        }
+        for pending in self.lines.iter_mut().flat_map(|it| it.iter_mut()) {
+            pending.is_saved = true;
+        }
         self.changes.begin();
     }
 

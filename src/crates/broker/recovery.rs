@@ -35,14 +35,18 @@ impl<D: Disk> Topic<D> {
         now: Now,
     ) -> io::Result<Self> {
         let states = found.channels.values_mut().filter_map(|channel| channel.state.as_mut());
-        states.for_each(|state| forget_from(state, log.end()));
+        for state in states {
+            forget_from(state, log.end());
+        }
         let states = || found.channels.values().filter_map(|channel| channel.state.as_ref());
         let own = || states().filter_map(|state| state.readings.get(&PartId::OWN));
         let known = own().map(|reading| reading.known_end.max(reading.next));
         let known = known.chain(found.topic.map(|topic| topic.released)).max().unwrap_or_default();
         log.advance_to(known);
         let mut topic = Self::new(name, log, settings);
-        side.into_iter().for_each(|side| topic.parts.insert_side(side));
+        if let Some(side) = side {
+            topic.parts.insert_side(side);
+        }
         let ids = states().flat_map(|state| state.readings.keys()).chain(found.parts.keys());
         topic.last_part = ids.copied().fold(topic.last_part, PartId::max);
         topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);

@@ -44,9 +44,9 @@ impl<D: Disk> Topic<D> {
                 let room = self.settings.mem_queue_size.max(channel.waiting_room());
                 let mut room = room.saturating_sub(channel.depth());
                 // Deferred messages take no room in the queue.
-                deferred
-                    .iter()
-                    .for_each(|it| room += u64::from(it.pending.cursor.seq < from.seq + room));
+                for it in deferred.iter() {
+                    room += u64::from(it.pending.cursor.seq < from.seq + room);
+                }
                 kept = room.min(to.seq.saturating_sub(from.seq));
             }
             channel.receive(id, (from, to), kept, deferred, now);

@@ -83,6 +83,8 @@ impl<D: Disk> Topic<D> {
     }
 
     pub(crate) fn end_wait_for_repair(&mut self, id: PartId, wakes: &mut Wakes) {
-        self.channels.values_mut().for_each(|channel| channel.end_wait_for_repair(id, wakes));
+        for channel in self.channels.values_mut() {
+            channel.end_wait_for_repair(id, wakes);
+        }
     }
 }

@@ -196,7 +196,9 @@ mod tests {
         let disk = MemoryDisk::default();
         let mut topic = topic_on(&disk);
         let ids = IdSource::new(1, 0);
-        (0..60).for_each(|_| publish_at(&mut topic, &ids, &["x".repeat(30).as_str()], NOW));
+        for _ in 0..60 {
+            publish_at(&mut topic, &ids, &["x".repeat(30).as_str()], NOW);
+        }
         drain(&mut topic, "c", NOW);
         publish_at(&mut topic, &ids, &["waits"], NOW);
         save(&mut topic, NOW);

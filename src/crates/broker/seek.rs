@@ -171,7 +171,7 @@ impl<D: Disk> Topic<D> {
                 waiting -= reading.depth();
             }
             waiting = waiting + step.end.seq - step.to.seq;
-            dropped = dropped + passed;
+            dropped += passed;
         }
         for (_, pending) in channel.pending().iter() {
             let step = steps.get(&pending.part);
@@ -371,7 +371,9 @@ mod tests {
         let (mut topic, ids) = topic_with_a_past(&MemoryDisk::default());
         let limits = crate::PullLimits { messages_max: 10, bytes_max: 1 << 20 };
         topic.pull("c", BY, limits, NOW, &mut Wakes::default(), &mut |_| {}).expect("reads");
-        ids[2..10].iter().for_each(|&id| topic.finish("c", BY, id, NOW).expect("in flight"));
+        for &id in ids[2..10].iter() {
+            topic.finish("c", BY, id, NOW).expect("in flight");
+        }
         for (index, drops, (again, dropped, waiting)) in
             [(50, false, (0, 0, 92)), (5, false, (5, 0, 97)), (50, true, (0, 47, 50))]
         {

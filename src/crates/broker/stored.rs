@@ -101,7 +101,9 @@ impl<D: Disk> StoredTopic<D> {
         };
         let (journal, mut found) = Journal::open(files.journal)?;
         found.undeferred = read_backlog_mark(&log);
-        found.flaws.iter().for_each(|flaw| owner.tell(Notice::Lost(Loss::File(flaw))));
+        for flaw in found.flaws.iter() {
+            owner.tell(Notice::Lost(Loss::File(flaw)));
+        }
         let logs = [Some(&log), side.as_ref()].into_iter().flatten();
         let messages = logs.map(|log| log.end().seq - log.start().seq).sum();
         for (channel, _) in found.channels.iter().filter(|(_, found)| found.state.is_none()) {
@@ -272,7 +274,9 @@ impl<D: Disk> StoredTopic<D> {
             (None, _) | (_, None) => Ok(()),
         };
         if written.is_err() {
-            files.journal.iter_mut().for_each(Journal::miss_frame);
+            for journal in files.journal.iter_mut() {
+                journal.miss_frame();
+            }
             self.touch(); // the next round tries again
         }
         let ids = self.save_ids(&mut files.ids, now);
@@ -283,7 +287,9 @@ impl<D: Disk> StoredTopic<D> {
         self.mark_backlog(&mut files);
         // Segments go although their ids are unwritten: only that frees a full disk.
         let forgotten = self.lock().checkpointed(&checkpoint, written.is_ok());
-        forgotten.iter().for_each(|forgotten| remove_segments(forgotten, owner));
+        for forgotten in forgotten.iter() {
+            remove_segments(forgotten, owner);
+        }
         written.is_ok()
     }
 
@@ -513,7 +519,9 @@ impl<D: Disk> StoredTopic<D> {
         let device = self.device(id);
         let _no_sync = device.lock();
         let log = self.lock().remove_part(id, wakes);
-        log.iter().for_each(|log| log.disk().close_idle());
+        for log in log.iter() {
+            log.disk().close_idle();
+        }
         self.touch();
         Ok(log)
     }
@@ -850,7 +858,9 @@ mod tests {
         let topic = topic(&files, Mode::WriteThrough);
         publish(&topic);
         topic.delete(|| {
-            files.log.list().unwrap().iter().for_each(|name| files.log.remove(name).unwrap());
+            for name in files.log.list().unwrap().iter() {
+                files.log.remove(name).unwrap();
+            }
         });
         topic.round(false, NOW, &owner);
         assert!(!topic.save_last(NOW, &owner));

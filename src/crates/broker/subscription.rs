@@ -78,7 +78,9 @@ impl<D: Disk> Topic<D> {
 
     /// RDY: how many messages the consumer may hold from now on.
     pub fn set_ready(&mut self, channel: &str, consumer: ConsumerId, rdy: u64) {
-        self.channels.get_mut(channel).into_iter().for_each(|it| it.set_ready(consumer, rdy));
+        if let Some(it) = self.channels.get_mut(channel) {
+            it.set_ready(consumer, rdy);
+        }
     }
 
     /// FIN: the message is done.

@@ -168,7 +168,9 @@ impl<D: Disk> Topic<D> {
         let Some(id) = self.resting_id(name) else { return };
         self.resting.remove(&id);
         self.has_new_parts = true;
-        self.channels.values_mut().for_each(|channel| channel.set_resting(id, None));
+        for channel in self.channels.values_mut() {
+            channel.set_resting(id, None);
+        }
     }
 
     /// Lets a part rest whose folder has files of format 1. `found`: what these say.
@@ -187,7 +189,9 @@ impl<D: Disk> Topic<D> {
             };
             let reading = state.readings.remove(&PartId::OWN).unwrap_or_default();
             released = released.max(reading.known_end);
-            state.pending.iter_mut().for_each(|pending| pending.part = id);
+            for pending in state.pending.iter_mut() {
+                pending.part = id;
+            }
             channel.set_resting(id, Some(Resting { reading, pending: state.pending }));
         }
         let backlog_from = (topic.is_paused || !has_channels).then_some(released);
@@ -263,7 +267,9 @@ impl<D: Disk> Topic<D> {
         let id = self.resting_id(name).unwrap_or_else(|| self.next_part_id(false));
         let saved = self.resting.remove(&id);
         self.stop_awaiting(name);
-        searched.deferred.iter_mut().for_each(|publish| publish.pending.part = id);
+        for publish in searched.deferred.iter_mut() {
+            publish.pending.part = id;
+        }
         let Searched { mut log, from, mut deferred, places, progress } = searched;
         let start = log.start();
         let end = log.end();

@@ -381,12 +381,16 @@ impl<D: Disk> Topic<D> {
     /// Lets the next checkpoint remove the last segments too, if everything in them is finished.
     /// For a quiet topic or a full disk.
     pub fn give_up_last(&mut self) {
-        self.parts.iter_mut().for_each(|(_, part)| part.log.give_up_last());
+        for (_, part) in self.parts.iter_mut() {
+            part.log.give_up_last();
+        }
     }
 
     /// Releases file handles and buffers.
     pub fn rest(&mut self) {
-        self.parts.iter_mut().for_each(|(_, part)| part.log.go_idle());
+        for (_, part) in self.parts.iter_mut() {
+            part.log.go_idle();
+        }
     }
 
     /// Damage found while reading since the last call.

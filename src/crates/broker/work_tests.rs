@@ -147,7 +147,9 @@ fn a_checkpoint_names_as_many_messages_as_have_changed() {
         let mut ids = Vec::new();
         let deliver = &mut |message: crate::Delivery<'_>| ids.push(message.id);
         topic.pull("c", by, limits, NOW, &mut Wakes::default(), deliver).expect("reads");
-        ids.iter().for_each(|&id| topic.finish("c", by, id, NOW).expect("held"));
+        for &id in ids.iter() {
+            topic.finish("c", by, id, NOW).expect("held");
+        }
     }
     assert_eq!(changed(&mut topic, NOW), 0);
     // All delays end at once. The files have these messages already.

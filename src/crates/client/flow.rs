@@ -119,7 +119,9 @@ impl Flow {
         if answers.count > 0 {
             slots.answered(id, answers.count, now);
         }
-        answers.outcomes.into_iter().for_each(|outcome| backoff.note(outcome, now, random));
+        for outcome in answers.outcomes {
+            backoff.note(outcome, now, random);
+        }
         if backoff.appetite() != before {
             match backoff.until() {
                 Some(until) => warn!("backing off for {:?}, setting all to RDY 0", until - now),

@@ -125,7 +125,7 @@ impl Link {
         while let Some(frame) = self.wire.frame()? {
             match frame {
                 Frame::Message(message) => {
-                    self.in_flight = self.in_flight + 1;
+                    self.in_flight += 1;
                     has_rung = false;
                     let delivery = Delivery::new(message, &self.way_back);
                     if self.max_attempts > 0 && delivery.attempts() > self.max_attempts {

@@ -267,12 +267,16 @@ impl Queue {
     /// Puts publishes back, in front of the others.
     fn put_back(&self, publishes: impl DoubleEndedIterator<Item = Publish>) {
         let mut waiting = self.0.lock();
-        publishes.rev().for_each(|publish| waiting.publishes.push_front(publish));
+        for publish in publishes.rev() {
+            waiting.publishes.push_front(publish);
+        }
     }
 
     fn fail_all(&self, error: &ClientError) {
         let publishes = std::mem::take(&mut self.0.lock().publishes);
-        publishes.into_iter().for_each(|publish| publish.answer(Err(error.clone())));
+        for publish in publishes {
+            publish.answer(Err(error.clone()));
+        }
     }
 }
 
@@ -381,7 +385,9 @@ impl Link<'_> {
         let Some(code) = error.code() else {
             // One of them may have been the cause. The next ones go one by one, so that it cannot
             // spoil others.
-            std::iter::once(oldest).chain(sent).for_each(|one| one.answer(Err(error.clone())));
+            for one in std::iter::once(oldest).chain(sent) {
+                one.answer(Err(error.clone()));
+            }
             return 1;
         };
         // A node reads nothing after a command that it refuses.
@@ -390,7 +396,9 @@ impl Link<'_> {
         oldest.answer(Err(error.clone()));
         let (innocent, refused): (Vec<_>, Vec<_>) =
             sent.partition(|publish| is_about_message || publish.topic != topic);
-        refused.into_iter().for_each(|publish| publish.answer(Err(error.clone())));
+        for publish in refused {
+            publish.answer(Err(error.clone()));
+        }
         self.queue.put_back(innocent.into_iter());
         self.window
     }

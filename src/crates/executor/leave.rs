@@ -17,7 +17,9 @@ impl<H: Host> Executor<'_, H> {
     pub fn set_draining(self, is_draining: bool) {
         self.tell(Input::Leaving(if is_draining { Leaving::Drains } else { Leaving::No }));
         if !is_draining && !mutant!(K12) {
-            self.host().topics().iter().for_each(|topic| self.take_back(topic));
+            for topic in self.host().topics().iter() {
+                self.take_back(topic);
+            }
         }
     }
 

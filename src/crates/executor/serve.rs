@@ -38,7 +38,9 @@ impl<H: Host> Executor<'_, H> {
                 wanted.push(chapter.clone());
             }
         }
-        wanted.iter().for_each(|chapter| self.tell(Input::ServeAgain(chapter)));
+        for chapter in wanted.iter() {
+            self.tell(Input::ServeAgain(chapter));
+        }
         count + wanted.len()
     }
 

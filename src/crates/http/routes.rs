@@ -270,7 +270,9 @@ impl Api {
     #[must_use]
     pub fn telling_of_changes(mut self) -> Self {
         let changes = self.table.iter_mut().filter(|route| route.method != Method::GET);
-        changes.for_each(|route| route.logged = Logged::IfRefused);
+        for route in changes {
+            route.logged = Logged::IfRefused;
+        }
         self
     }
 

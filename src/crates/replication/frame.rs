@@ -242,7 +242,7 @@ impl Updates {
                 if let Some(part) = parts.last_mut() {
                     part.channels.push((name.to_string(), some.to_vec()));
                 }
-                left = left - some.len();
+                left -= some.len();
                 rest = others;
                 if rest.is_empty() {
                     break;

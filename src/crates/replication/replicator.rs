@@ -144,7 +144,9 @@ impl Replicator {
             Input::Frame { from, bytes } => self.hear(now, from, bytes),
             Input::Found { chapter, state, end, is_old } => {
                 self.found(now, chapter.clone(), state, end);
-                self.copies.get_mut(&chapter).into_iter().for_each(|copy| copy.is_old = is_old);
+                if let Some(copy) = self.copies.get_mut(&chapter) {
+                    copy.is_old = is_old;
+                }
             }
             Input::WantedBack(chapter) => self.want_back(now, chapter),
             Input::LastRecord { chapter, fingerprint } => self.note_last(chapter, fingerprint),
@@ -176,7 +178,9 @@ impl Replicator {
                 }
             }
             Input::ServeAgain(chapter) => {
-                self.copies.get_mut(chapter).into_iter().for_each(|copy| copy.give_at = now);
+                if let Some(copy) = self.copies.get_mut(chapter) {
+                    copy.give_at = now;
+                }
                 self.give(now, chapter);
             }
             Input::Served(chapter) => self.served(chapter),
@@ -240,7 +244,9 @@ impl Replicator {
                 self.gone.entry(node).or_insert(now);
                 // Its stream may be open still. Ask soon, to know.
                 let served = self.copies.values_mut().filter(|copy| copy.state.claim.node == node);
-                served.for_each(|copy| copy.hurry(now));
+                for copy in served {
+                    copy.hurry(now);
+                }
             }
         }
         // A node may seem alive to others although no stream reaches it.
@@ -295,7 +301,9 @@ impl Replicator {
         // Frames for this stream must not go to the next one.
         self.outputs.retain(|output| !matches!(output, Output::Send { to, .. } if *to == node));
         self.gone.entry(node).or_insert(now);
-        self.copies.values_mut().for_each(|copy| copy.hang_up(node, now));
+        for copy in self.copies.values_mut() {
+            copy.hang_up(node, now);
+        }
         self.settle_all(now);
         self.review_replicas(now);
     }

@@ -129,11 +129,9 @@ impl SalvageJob {
     pub(crate) fn for_diverged(chapter: Chapter, mut state: ChapterState, new: Chapter) -> Self {
         state.channels.retain(|name, _| !name.is_ephemeral());
         let is_deleted = |done: &Ranges| *done == Ranges::all();
-        state
-            .channels
-            .values_mut()
-            .filter(|done| !is_deleted(done))
-            .for_each(|done| *done = Ranges::new());
+        for done in state.channels.values_mut().filter(|done| !is_deleted(done)) {
+            *done = Ranges::new();
+        }
         state.is_deleted = false;
         Self { chapter, state, end: Cursor::default(), new: Some(new), is_diverged: true }
     }

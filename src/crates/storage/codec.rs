@@ -74,7 +74,9 @@ impl Encoder {
         write: impl Fn(&mut Self, T),
     ) {
         self.u64(items.len() as u64);
-        items.for_each(|item| write(self, item));
+        for item in items {
+            write(self, item);
+        }
     }
 }
 

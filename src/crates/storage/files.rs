@@ -371,7 +371,9 @@ pub fn create_dir(dir: &Path) -> io::Result<()> {
     Wait::Likely.run(|| {
         let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
         DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
-        missing.into_iter().rev().for_each(inherit_owner);
+        for folder in missing.into_iter().rev() {
+            inherit_owner(folder);
+        }
         Ok(())
     })
 }

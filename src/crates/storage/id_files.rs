@@ -44,7 +44,9 @@ impl IdLine {
         out.cursor(self.covered);
         out.u64(self.wall.cast_unsigned());
         out.list(self.ids.iter(), |out, id| {
-            [*id, id >> 64].into_iter().for_each(|it| out.u64(it as u64))
+            for it in [*id, id >> 64] {
+                out.u64(it as u64);
+            }
         });
         let content = out.into_bytes();
         bytes.extend_from_slice(&(content.len() as u32).to_le_bytes());
@@ -121,7 +123,7 @@ impl<D: Disk> IdFiles<D> {
             let mut rest = bytes.as_deref().unwrap_or_default();
             while let Some(line) = IdLine::take(&mut rest) {
                 file.walls.1 = file.walls.1.max(line.wall);
-                file.ids = file.ids + line.ids.len();
+                file.ids += line.ids.len();
                 visit(line);
             }
             self.files.push_back(file);
@@ -132,7 +134,9 @@ impl<D: Disk> IdFiles<D> {
 
     /// Lets the next [`write`](Self::write) remove all that is there.
     pub fn forget(&mut self) {
-        self.files.iter_mut().for_each(|file| file.walls.1 = i64::MIN);
+        for file in self.files.iter_mut() {
+            file.walls.1 = i64::MIN;
+        }
         self.bytes = None;
         self.unwritten = VecDeque::new();
     }
@@ -186,7 +190,9 @@ impl<D: Disk> IdFiles<D> {
         });
         let (Some(file), mut bytes) = (self.files.back_mut(), Vec::new()) else { return Ok(()) };
         self.bytes = Some(at);
-        self.unwritten.iter().for_each(|line| line.encode(&mut bytes));
+        for line in self.unwritten.iter() {
+            line.encode(&mut bytes);
+        }
         let name = file.name();
         let sync = || if is_durable { self.disk.sync_handle(&[&name]).sync() } else { Ok(()) };
         if let Err(error) = self.disk.append(&name, at, &bytes).and_then(|()| sync()) {
@@ -196,7 +202,7 @@ impl<D: Disk> IdFiles<D> {
         }
         for line in self.unwritten.drain(..) {
             file.walls.1 = file.walls.1.max(line.wall);
-            file.ids = file.ids + line.ids.len();
+            file.ids += line.ids.len();
         }
         self.bytes = Some(at + bytes.len() as u64);
         Ok(())

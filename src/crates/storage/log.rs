@@ -251,7 +251,9 @@ impl<D: Disk> Log<D> {
             if !is_finished || (self.files.list().len() == 1 && !self.may_drop_last()) {
                 break;
             }
-            self.unrepaired.iter_mut().for_each(|spans| spans.forget_before(end));
+            for spans in self.unrepaired.iter_mut() {
+                spans.forget_before(end);
+            }
             names.extend(self.files.pop_front().map(|segment| segment.name()));
         }
         names

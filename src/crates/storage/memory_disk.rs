@@ -170,7 +170,9 @@ impl File {
         self.bytes.truncate(len);
         self.synced = self.synced.min(len);
         self.lost.retain(|lost| lost.start < len);
-        self.lost.iter_mut().for_each(|lost| lost.end = lost.end.min(len));
+        for lost in self.lost.iter_mut() {
+            lost.end = lost.end.min(len);
+        }
     }
 
     /// Applies a power loss to the unsynced bytes. Returns whether the file is still there.
@@ -200,7 +202,9 @@ impl File {
     /// The least that a power loss leaves of the file.
     fn on_device(&self) -> Vec<u8> {
         let mut bytes = self.bytes[..self.synced].to_vec();
-        self.lost.iter().for_each(|lost| bytes[lost.clone()].fill(0));
+        for lost in self.lost.iter() {
+            bytes[lost.clone()].fill(0);
+        }
         bytes
     }
 

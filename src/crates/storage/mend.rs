@@ -121,7 +121,9 @@ mod tests {
         let disk = MemoryDisk::default();
         let mut log = open(disk.clone());
         let mut batch = Batch::new();
-        (0..100_u8).for_each(|i| batch.push(&[b'a' + i % 26; 50], 0));
+        for i in 0..100_u8 {
+            batch.push(&[b'a' + i % 26; 50], 0);
+        }
         log.append(&mut batch, 1 << 16, 1 << 16, 1).unwrap();
         log.roll(); // so that a start does not take the damage for an unfinished write
         log.append(&mut batch, 1 << 30, 1 << 16, 1).unwrap();

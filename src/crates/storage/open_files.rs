@@ -219,7 +219,9 @@ mod tests {
     fn the_file_not_used_for_longest_is_closed_first() {
         let files = OpenFiles::new(3);
         let slots: [Arc<Slot>; 5] = std::array::from_fn(|_| Arc::default());
-        slots[..3].iter().for_each(|slot| open(&files, slot, "a"));
+        for slot in slots[..3].iter() {
+            open(&files, slot, "a");
+        }
         open(&files, &slots[3], "a"); // clears all marks
         assert!(slots[0].get("a").is_none());
         assert!(slots[1].get("a").is_some());

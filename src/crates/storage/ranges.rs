@@ -74,7 +74,9 @@ impl Ranges {
         let mut all = [&self.ranges[..], &other.ranges].concat();
         all.sort_unstable();
         self.ranges.clear();
-        all.into_iter().for_each(|(from, until)| self.insert(from, until));
+        for (from, until) in all {
+            self.insert(from, until);
+        }
     }
 
     /// Whether `number` is in the set.
@@ -121,7 +123,9 @@ impl Ranges {
 impl FromIterator<(u64, u64)> for Ranges {
     fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> Self {
         let mut all = Self::new();
-        ranges.into_iter().for_each(|(from, until)| all.insert(from, until));
+        for (from, until) in ranges {
+            all.insert(from, until);
+        }
         all
     }
 }

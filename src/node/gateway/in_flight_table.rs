@@ -205,7 +205,9 @@ impl InFlightTable {
         // CLS stops the nodes. A RDY after it would be in vain.
         if !self.is_closing {
             self.slots.allow(self.ready.saturating_sub(self.lost));
-            self.slots.take_orders(now).into_iter().for_each(|order| step(Step::Ready(order)));
+            for order in self.slots.take_orders(now) {
+                step(Step::Ready(order));
+            }
         }
     }
 
@@ -285,7 +287,9 @@ mod tests {
     /// Two nodes, and a client with this RDY.
     fn in_flight_table(ready: usize) -> InFlightTable {
         let mut in_flight_table = InFlightTable::new(TIMEOUT, TIMEOUT * 2);
-        (0..2).for_each(|node| in_flight_table.opened(node, Terms { ready_max: 99, rings: true }));
+        for node in (0..2) {
+            in_flight_table.opened(node, Terms { ready_max: 99, rings: true });
+        }
         in_flight_table.set_ready(ready);
         settle(&mut in_flight_table, 0);
         in_flight_table

@@ -239,7 +239,9 @@ impl Legs {
     fn begin_closing(&mut self) {
         if !std::mem::replace(&mut self.is_closing, true) {
             self.in_flight_table.close();
-            self.legs.values_mut().for_each(|leg| request::cls(leg.to.wire.commands()));
+            for leg in self.legs.values_mut() {
+                request::cls(leg.to.wire.commands());
+            }
         }
     }
 
@@ -264,11 +266,15 @@ impl Legs {
                 Err(error) => ended.push((id, error)),
             }
         }
-        ended.into_iter().for_each(|(id, error)| self.lose(id, &error.cause(), now));
+        for (id, error) in ended {
+            self.lose(id, &error.cause(), now);
+        }
         let unlisted = self.legs.iter().filter(|(_, leg)| !leg.is_listed);
         let idle = unlisted.filter(|(_, leg)| now.since(leg.active_at) >= UNLISTED_IDLE_MAX);
         let idle = idle.map(|(&id, _)| id).filter(|&id| !self.in_flight_table.has_any_of(Some(id)));
-        Vec::from_iter(idle).into_iter().for_each(|id| self.lose(id, "it is not listed", now));
+        for id in Vec::from_iter(idle) {
+            self.lose(id, "it is not listed", now);
+        }
         self.settle(output);
         for leg in self.legs.values_mut() {
             let _ = leg.to.wire.poll_write(cx);
@@ -392,7 +398,9 @@ impl Legs {
         match event {
             Event::Listed(mut listed) => {
                 let nodes = listed.borrow_and_update().clone();
-                nodes.into_iter().for_each(|nodes| self.list(&nodes));
+                for nodes in nodes {
+                    self.list(&nodes);
+                }
                 let mut stop = self.gateway.stop.subscribe();
                 self.events.spawn(async move {
                     tokio::select! {

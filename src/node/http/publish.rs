@@ -172,7 +172,9 @@ fn binary_batch(
     let messages = parse_mpub(content, msg_max, body_max)
         .map_err(|error| ApiError::too_large(error.code.http_message()))?;
     let mut batch = Batch::with_capacity(content.len() + messages.len() * RECORD_BYTES);
-    messages.for_each(|message| push(&mut batch, message));
+    for message in messages {
+        push(&mut batch, message);
+    }
     Ok(batch)
 }
 

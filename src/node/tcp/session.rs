@@ -428,7 +428,11 @@ impl Session {
         if let Some(subscription) = self.subscription.take() {
             subscription.topic.unsubscribe(&subscription.channel, self.client.id);
         }
-        self.legs.take().into_iter().for_each(|legs| legs.end());
-        self.port.registry.iter().for_each(|registry| registry.remove_client(self.client.id));
+        for legs in self.legs.take() {
+            legs.end();
+        }
+        for registry in self.port.registry.iter() {
+            registry.remove_client(self.client.id);
+        }
     }
 }

@@ -265,7 +265,9 @@ mod tests {
                 core.set_ready("c", BY, 10);
                 core.pull("c", BY, limits, now, wakes, &mut |message| ids.push(message.id))
                     .unwrap();
-                ids.iter().for_each(|&id| core.finish("c", BY, id, now).unwrap());
+                for &id in ids.iter() {
+                    core.finish("c", BY, id, now).unwrap();
+                }
             });
         }
     }
@@ -284,7 +286,9 @@ mod tests {
         let checkpoint = folder.path().join("topics/t.topic/journal");
         std::fs::remove_file(&checkpoint).unwrap();
         let in_the_way = [checkpoint.clone(), checkpoint.with_extension("new")];
-        in_the_way.iter().for_each(|it| std::fs::create_dir_all(it.join("in the way")).unwrap());
+        for it in in_the_way.iter() {
+            std::fs::create_dir_all(it.join("in the way")).unwrap();
+        }
 
         publish_and_finish(&topic);
         assert!(segments(folder.path()) > 10);
@@ -292,7 +296,9 @@ mod tests {
         assert!(!topic.registry.health.is_ok());
         assert!(segments(folder.path()) <= 2, "a full disk would stay full");
 
-        in_the_way.iter().for_each(|it| std::fs::remove_dir_all(it).unwrap());
+        for it in in_the_way.iter() {
+            std::fs::remove_dir_all(it).unwrap();
+        }
         topic.round(false);
         assert!(checkpoint.is_file(), "tried again although nothing else happened");
     }

@@ -195,7 +195,9 @@ impl Topic {
         {
             let mut measured = self.gauges.0.lock();
             if measured.has_lines {
-                measured.queues.iter_mut().for_each(|it| it.tell(&self.name, now.mono));
+                for it in measured.queues.iter_mut() {
+                    it.tell(&self.name, now.mono);
+                }
             }
             if !has_worked && measured.is_still {
                 return;

@@ -81,7 +81,9 @@ pub(crate) fn round(registry: &Registry, checks_ages: bool) {
     };
     let (busy, quiet): (Vec<_>, Vec<_>) =
         registry.active.list().into_iter().partition(|topic| topic.is_touched());
-    quiet.iter().for_each(visit);
+    for topic in quiet.iter() {
+        visit(topic);
+    }
     for_each(&busy, visit);
     see_what_is_over(registry);
     let members = registry.cluster.handle().recent_moves().first().map_or(0, |it| it.at);

@@ -96,7 +96,9 @@ impl Registry {
         if let Err(error) = self.data_path().replace_file(FILE, text.as_bytes(), true) {
             warn!(%error, "cannot record the clock change for the next startup");
         }
-        self.all_topics().iter().for_each(|topic| topic.clock_was_set());
+        for topic in self.all_topics().iter() {
+            topic.clock_was_set();
+        }
     }
 
     /// Reads the steps of earlier processes. Damaged lines are left out.

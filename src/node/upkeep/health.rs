@@ -203,7 +203,9 @@ impl Health {
         let mut figures =
             Task::ALL.map(|task| (task, self.failures[task as usize].load(Ordering::Relaxed), 0));
         if self.is_troubled.load(Ordering::Acquire) {
-            self.troubles.lock().keys().for_each(|(task, _)| figures[*task as usize].2 += 1);
+            for (task, _) in self.troubles.lock().keys() {
+                figures[*task as usize].2 += 1;
+            }
         }
         figures
     }

@@ -276,7 +276,9 @@ mod tests {
     #[test]
     fn what_has_not_come_counts_with_the_age_that_it_has() {
         let mut ages = no_ages();
-        (0..6).for_each(|_| ages.record(nanos(MS)).unwrap());
+        for _ in (0..6) {
+            ages.record(nanos(MS)).unwrap();
+        }
         add_missing(&mut ages, Pace { per_second: 1_000 }, 10, 109 * MS);
         let at = |quantile| ages.value_at_quantile(quantile) / 1_000_000;
         assert_eq!((ages.len(), at(0.5), at(0.7), at(1.0)), (10, 1, 100, 103));

@@ -147,7 +147,9 @@ pub(super) async fn publish(
     while !tally.is_over() {
         let answers = match manner {
             Manner::AtOnce(_) => {
-                topics.next().into_iter().for_each(|it| connection.note_publish_all(it, &bodies));
+                for it in topics.next() {
+                    connection.note_publish_all(it, &bodies);
+                }
                 1
             }
             Manner::OneByOne(_) => {

@@ -22,7 +22,9 @@ pub(super) fn findings<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
         if needed > 0 {
             lines.push(format!("{} missing here; {others}", counted(needed, "unfinished message")));
         } else {
-            lines.iter_mut().for_each(|line| line.push_str(", finished by all channels"));
+            for line in lines.iter_mut() {
+                line.push_str(", finished by all channels");
+            }
         }
     } else if file.is_some() {
         lines.push(format!("{CHAPTER_STATE_FILE}: damaged; finished messages may be redelivered"));

@@ -124,7 +124,9 @@ impl Destinations {
         let chosen = match ready {
             Some(index) => index,
             None if tried.is_empty() && count > 0 => {
-                self.all.iter_mut().for_each(|destination| destination.rest = None);
+                for destination in self.all.iter_mut() {
+                    destination.rest = None;
+                }
                 self.next
             }
             None => return None,

@@ -131,9 +131,9 @@ impl Forwarder {
                 Ok(()) => {
                     // Another destination has taken the message, so the message was not to blame.
                     let state = &mut *self.state.lock();
-                    unclear
-                        .into_iter()
-                        .for_each(|at| state.destinations.failed(at, Instant::now()));
+                    for at in unclear {
+                        state.destinations.failed(at, Instant::now());
+                    }
                     return Ok(());
                 }
                 Err(Blame::Destination) => blame = Blame::Destination,
@@ -234,7 +234,9 @@ where
         running.spawn(handle_all(consumer, at_once, handle.clone()));
     }
     stopped.await;
-    stoppers.iter().for_each(Stopper::stop);
+    for stopper in stoppers.iter() {
+        stopper.stop();
+    }
     running.join_all().await;
     Ok(())
 }

@@ -137,7 +137,9 @@ impl Topic {
     /// Requeues messages that could not be written, at once.
     async fn give_back(mut self) {
         if let Some(writer) = self.writer.take() {
-            writer.waiting.into_iter().for_each(give_back);
+            for delivery in writer.waiting {
+                give_back(delivery);
+            }
         }
         self.consumer.stopper().stop();
         let rest = async {

@@ -135,7 +135,9 @@ fn or_none<T>(found: Result<Answers<Option<T>>, Failure>) -> Result<Answers<Opti
 
 fn totals(stats: &[HostStats]) -> StatsTotals {
     let mut totals = StatsTotals::default();
-    stats.iter().for_each(|host| totals.add(&host.totals));
+    for host in stats.iter() {
+        totals.add(&host.totals);
+    }
     totals
 }
 

@@ -73,7 +73,9 @@ fn ten_viewers_cost_what_one_costs_and_none_costs_nothing() {
         (0..10).map(|_| Viewer::of(admin.http(), "/topics/t0001")).collect();
     // A page that does not change is sent once. Only heartbeats follow.
     for sign in ["event: page", ":\n", ":\n"] {
-        viewers.iter_mut().for_each(|viewer| viewer.wait_for(sign));
+        for viewer in viewers.iter_mut() {
+            viewer.wait_for(sign);
+        }
     }
     // One look every two seconds, and one more for late viewers.
     let looks = started.elapsed().as_secs() as usize / 2 + 2;

@@ -112,7 +112,9 @@ impl Shell {
             hosted.stored.touch();
         }
         let mut core = hosted.stored.lock();
-        stored.iter().for_each(|letter| core.bury(&letter.channel, letter.id));
+        for letter in stored.iter() {
+            core.bury(&letter.channel, letter.id);
+        }
         let next = core.dead_letters()?;
         let mut wakes = Wakes::default();
         core.wake_for_free_keys(&mut wakes);
@@ -127,7 +129,9 @@ impl Shell {
         let letters = hosted.stored.lock().dead_letters()?;
         let name = names::channel(channel);
         let of_channel = letters.iter().filter(|letter| letter.channel == name);
-        of_channel.clone().for_each(|letter| hosted.stored.lock().bury(&name, letter.id));
+        for letter in of_channel.clone() {
+            hosted.stored.lock().bury(&name, letter.id);
+        }
         Ok(of_channel.filter_map(|letter| number(&letter.body)).collect())
     }
 }

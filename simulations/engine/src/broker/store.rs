@@ -126,13 +126,13 @@ impl Store {
         disk.damage(name, |bytes| {
             let at = draw.pick(2, bytes.len().max(1));
             if draw.chance(3, 0.5) {
-                bytes.get_mut(at).into_iter().for_each(|byte| *byte ^= 1 << draw.pick(4, 8));
+                for byte in bytes.get_mut(at) {
+                    *byte ^= 1 << draw.pick(4, 8);
+                }
             } else {
-                bytes
-                    .chunks_mut(BLOCK_BYTES)
-                    .nth(at / BLOCK_BYTES)
-                    .into_iter()
-                    .for_each(|it| it.fill(0));
+                for it in bytes.chunks_mut(BLOCK_BYTES).nth(at / BLOCK_BYTES) {
+                    it.fill(0);
+                }
             }
         });
         chapter.cloned()
@@ -150,7 +150,9 @@ impl Store {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let dir = TopicDir::default();
-        dir.disks().into_iter().for_each(|disk| self.trouble(disk, 0));
+        for disk in dir.disks() {
+            self.trouble(disk, 0);
+        }
         Ok(dir)
     }
 
@@ -247,7 +249,9 @@ impl Store {
 
     fn replace(&mut self, content: Content) {
         self.content = content;
-        self.content.disks().for_each(|disk| self.trouble(disk, 0));
+        for disk in self.content.disks() {
+            self.trouble(disk, 0);
+        }
     }
 }
 

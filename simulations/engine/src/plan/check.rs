@@ -160,7 +160,9 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
         add("corrupt", link.corrupt);
         add("truncate", link.truncate);
         if let Some(burst) = link.burst {
-            [burst.enter, burst.exit, burst.loss].into_iter().for_each(|it| add("burst", it));
+            for it in [burst.enter, burst.exit, burst.loss] {
+                add("burst", it);
+            }
         }
         if let Delay::Bimodal { p_slow, .. } = link.delay {
             add("delay.bimodal.p_slow", p_slow);

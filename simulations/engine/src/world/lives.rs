@@ -127,12 +127,16 @@ impl World<'_> {
         own.remote_address = node.addr().to_string();
         // Ephemeral channels ended with the process that had them.
         node.made.items.retain(|made| made.topic < Made::BURST || made.channel.is_none());
-        node.foreign.iter_mut().for_each(|foreign| foreign.producer = None);
+        for foreign in node.foreign.iter_mut() {
+            foreign.producer = None;
+        }
         let all = node.made.items.clone();
         self.register(index, |clerk| {
             clerk.did(Deed::Describes { producer: ProducerId::NSQD, what: &own });
             clerk.own.set_producer_info(own);
-            all.into_iter().for_each(|made| clerk.change(ProducerId::NSQD, made, true));
+            for made in all {
+                clerk.change(ProducerId::NSQD, made, true);
+            }
         });
         self.connect_foreign(index);
     }

@@ -232,6 +232,8 @@ impl Wire {
 
     /// Changes the version of an envelope that leaves or reaches the node.
     pub(super) fn translate(self, bytes: &mut [u8]) {
-        bytes.iter_mut().take(1).for_each(|version| *version ^= self.0);
+        for version in bytes.iter_mut().take(1) {
+            *version ^= self.0;
+        }
     }
 }

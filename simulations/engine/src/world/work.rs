@@ -136,7 +136,9 @@ impl World<'_> {
             return self.after_local(index);
         };
         // All steps happen at one instant.
-        steps.iter().for_each(|&is_made| had.change(now, made, is_made));
+        for &is_made in steps.iter() {
+            had.change(now, made, is_made);
+        }
         self.local(index, |clerk| steps.iter().for_each(|&step| clerk.change(producer, made, step)))
     }
 
@@ -165,7 +167,9 @@ impl World<'_> {
                 let id = clerk.own.producer_connected(what.clone());
                 clerk.did(Deed::Describes { producer: id, what: &what });
                 foreign.producer = Some(id);
-                foreign.made.items.iter().for_each(|&made| clerk.change(id, made, true));
+                for &made in foreign.made.items.iter() {
+                    clerk.change(id, made, true);
+                }
             }
         });
         self.nodes[index].foreign = all;
@@ -231,7 +235,9 @@ impl World<'_> {
         }
         let all = all.into_iter().filter(|made| is_made || made.channel.is_none());
         self.local(index, |clerk| {
-            all.for_each(|made| clerk.change(ProducerId::NSQD, made, is_made))
+            for made in all {
+                clerk.change(ProducerId::NSQD, made, is_made);
+            }
         })
     }
 

@@ -286,7 +286,9 @@ impl Channel {
             expired.extend(is_expired.then_some(pending.key));
             !is_ahead && !is_expired
         });
-        expired.into_iter().for_each(|key| self.drop_expired(key, cut));
+        for key in expired {
+            self.drop_expired(key, cut);
+        }
         has_given
     }
 

@@ -204,7 +204,9 @@ impl Channel {
     /// Takes messages that are for this channel alone.
     pub(crate) fn add_ready(&mut self, all: Vec<PendingMessage>, wakes: &mut Wakes) {
         let count = all.len() as u64;
-        all.into_iter().for_each(|pending| self.pending.add_ready(pending));
+        for pending in all {
+            self.pending.add_ready(pending);
+        }
         self.is_dirty = true;
         self.wake_for(count, wakes);
     }
@@ -219,7 +221,9 @@ impl Channel {
         let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
         let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&(it.part, it.cursor))?)));
         let moved = Vec::from_iter(moved);
-        moved.iter().for_each(|&(slot, new)| self.pending.move_record(slot, to, new));
+        for &(slot, new) in moved.iter() {
+            self.pending.move_record(slot, to, new);
+        }
         self.is_dirty |= !moved.is_empty();
         moved.into_iter().map(|(_, new)| new.seq).collect()
     }

@@ -52,7 +52,9 @@ impl Channel {
     #[cfg(feature = "mutants")]
     pub(crate) fn forget_attempts(&mut self) {
         for slot in Vec::from_iter(self.pending.iter().map(|(slot, _)| slot)) {
-            self.pending.get_mut(slot).into_iter().for_each(|pending| pending.attempts = 0);
+            for pending in self.pending.get_mut(slot) {
+                pending.attempts = 0;
+            }
         }
         self.write_whole();
     }
@@ -155,7 +157,9 @@ impl Channel {
                 }
                 (PartId::SIDE, _) => channel.is_dirty = true,
                 (id, _) => {
-                    channel.resting.get_mut(&id).into_iter().for_each(|it| it.pending.push(pending))
+                    if let Some(it) = channel.resting.get_mut(&id) {
+                        it.pending.push(pending);
+                    }
                 }
             }
         }
@@ -256,7 +260,9 @@ impl Channel {
             return;
         }
         let pending = BTreeSet::from_iter(self.pending.iter().map(|(_, pending)| pending.id));
-        moved.iter().filter(|it| !pending.contains(&it.id)).for_each(|it| self.take_in(it, now));
+        for it in moved.iter().filter(|it| !pending.contains(&it.id)) {
+            self.take_in(it, now);
+        }
         self.is_dirty = true;
     }
 

@@ -55,9 +55,9 @@ impl PendingMessages {
         }
         let mut ready = Vec::from_iter(std::iter::from_fn(|| self.ready.pop()));
         ready.sort_by_key(|pending| pending.id);
-        ready
-            .into_iter()
-            .for_each(|pending| lines.push(PendingMessage { turn: Turn::Waits, ..pending }));
+        for pending in ready {
+            lines.push(PendingMessage { turn: Turn::Waits, ..pending });
+        }
         self.lines = Some(lines);
         self.changes.write_all();
     }
@@ -99,7 +99,9 @@ impl PendingMessages {
 
     /// See [`Lines::look_again`].
     pub(crate) fn look_again(&mut self, key: u32) {
-        self.lines.iter_mut().for_each(|lines| lines.look_again(key));
+        for lines in self.lines.iter_mut() {
+            lines.look_again(key);
+        }
     }
 
     /// Takes the first message out of the line of a key, if `is_taken` says so.

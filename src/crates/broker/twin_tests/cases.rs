@@ -6,7 +6,9 @@ use super::*;
 
 fn after(steps: &[Step]) -> Twin {
     let mut twin = Twin::new(Server::new(true, &Arc::default()), NOW);
-    steps.iter().for_each(|&step| drop(twin.take(step)));
+    for &step in steps.iter() {
+        twin.take(step);
+    }
     twin
 }
 
@@ -89,9 +91,9 @@ fn a_copy_that_lost_its_end_with_the_power_gets_it_from_another() {
     let short = first_part(&heir).1.disk.snapshot();
     writer.publish(5, 0);
     send(&writer, &heir);
-    heir.server.copies.iter_mut().flat_map(|it| it.parts.get_mut(&name)).for_each(|part| {
+    for part in heir.server.copies.iter_mut().flat_map(|it| it.parts.get_mut(&name)) {
         part.disk = MemoryDisk::clone(&short);
-    });
+    }
     heir.take(Step::Restart);
     send(&writer, &heir);
     assert_eq!(numbers(&heir.pull("c", 100)), [0, 1, 2, 3, 4, 5]);
@@ -133,7 +135,9 @@ fn a_part_whose_state_is_lost_waits_for_the_first_channel() {
 fn a_backlog_that_was_finished_elsewhere_does_not_wait_for_the_first_channel() {
     let mut writer = after(&[Step::Publish { count: 3, delay_ms: 0 }]);
     let parts = writer.server.copies.iter_mut().flat_map(|it| it.parts.values_mut());
-    parts.for_each(|part| part.known = crate::KnownPart::finished(BTreeMap::new()));
+    for part in parts {
+        part.known = crate::KnownPart::finished(BTreeMap::new());
+    }
     writer.take(Step::Restart);
     writer.take(Step::Create("c"));
     assert_eq!(writer.pull("c", 100), []);
@@ -166,7 +170,9 @@ pub(super) fn two_messages_with_one_id_come_one_after_the_other() {
 #[test]
 pub(super) fn a_moved_message_is_finished_only_when_it_has_its_copies() {
     let mut twin = after(&[Step::Create("c"), Step::Publish { count: 1, delay_ms: 500_000 }]);
-    (0..40).for_each(|_| twin.publish(1, 0));
+    for _ in 0..40 {
+        twin.publish(1, 0);
+    }
     twin.pull("c", 100);
     twin.take(Step::Finish { channel: "c", pick: 0, count: 100 });
     twin.take(Step::EndParts);

@@ -158,7 +158,9 @@ impl Server {
         self.topic.touch();
         self.topic.round(is_thorough, now, &Owner);
         let Some(copies) = &mut self.copies else { return };
-        copies.parts.values_mut().for_each(|part| part.shipped = None);
+        for part in copies.parts.values_mut() {
+            part.shipped = None;
+        }
         let before = copies.parts.iter().map(|(&name, it)| (name, (it.disk.snapshot(), it.end)));
         let mut before = BTreeMap::from_iter(before);
         self.topic.move_copied(copies, &Owner);
@@ -190,7 +192,9 @@ impl Server {
             self.add(name, &part.disk, part.known.clone(), now);
         }
         let resting = self.lock().resting_parts();
-        resting.into_iter().for_each(|(name, _)| self.lock().drop_resting(name));
+        for (name, _) in resting {
+            self.lock().drop_resting(name);
+        }
         self.copies = Some(copies);
     }
 

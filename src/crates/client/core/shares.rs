@@ -51,7 +51,9 @@ mod tests {
     #[test]
     fn after_a_failure_no_node_sends_then_one_and_after_a_success_all() {
         let mut shares = Shares::new(&Options { max_in_flight: 10, ..Options::default() });
-        (0..2).for_each(|id| shares.slots.opened(id, Terms { ready_max: 99, rings: true }));
+        for id in 0..2 {
+            shares.slots.opened(id, Terms { ready_max: 99, rings: true });
+        }
         let ready = |shares: &mut Shares, now| {
             Vec::from_iter(shares.take_orders(now).iter().map(|order| order.ready))
         };

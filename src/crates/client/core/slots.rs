@@ -142,7 +142,7 @@ impl Slots {
     /// Notes `count` messages from a node.
     pub fn received(&mut self, id: NodeId, count: usize, now: Moment) {
         self.change(id, |node, visit| {
-            node.in_flight = node.in_flight + count;
+            node.in_flight += count;
             node.has_rung = false;
             node.was_full |= !node.terms.rings && node.open() == 0;
             node.note_activity(visit, now);
@@ -252,8 +252,8 @@ impl Slots {
             node.asks = node.would_ask();
             node.was_full = false;
             let closed = node.open().min(excess);
-            node.ready = node.ready - closed;
-            excess = excess - closed;
+            node.ready -= closed;
+            excess -= closed;
         }
         let is_taker = |node: &&Node| node.asks || node.is_active(now);
         let takers = self.nodes.iter().filter(is_taker).count();
@@ -274,7 +274,9 @@ impl Slots {
     /// Returns whether a node has lost its last one.
     fn take_from_idle(&mut self, now: Moment) -> bool {
         let is_idle = |node: &&mut Node| node.open() > 0 && node.idle_at <= now;
-        self.nodes.iter_mut().filter(is_idle).for_each(|node| node.ready = node.in_flight + 1);
+        for node in self.nodes.iter_mut().filter(is_idle) {
+            node.ready = node.in_flight + 1;
+        }
         let stands_still = |it: &Node| it.ready == 0 || now.since(it.active_at) >= self.visit;
         if self.claimed() < self.count || !self.nodes.iter().any(|it| it.asks && stands_still(it)) {
             return false;

@@ -251,7 +251,9 @@ mod tests {
     fn options_that_exclude_each_other_are_refused() {
         let check = |texts: &[&str]| {
             let mut options = Options::default();
-            texts.iter().for_each(|text| options.set(text).unwrap());
+            for text in texts.iter() {
+                options.set(text).unwrap();
+            }
             options.check().map_err(|error| error.to_string())
         };
         assert_eq!(check(&[]), Ok(()));

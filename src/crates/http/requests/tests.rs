@@ -138,7 +138,9 @@ proptest! {
         cuts in vec(prop_oneof![1..20_usize, 20..9_000_usize], 1..8),
     ) {
         let mut stream = String::new();
-        all.iter().for_each(|sent| sent.write(&mut stream));
+        for sent in all.iter() {
+            sent.write(&mut stream);
+        }
         let (arrived, answers) = run(exchange(stream.as_bytes(), &cuts));
         let expected: Vec<_> = all
             .into_iter()

@@ -292,7 +292,9 @@ impl Replicator {
             copy.damage.question = None;
             // Readers wait for the other spans as long as the repair makes progress.
             let waiting = copy.damage.spans.values_mut().filter(|_| messages > 0);
-            waiting.for_each(|search| search.waits_since = now);
+            for search in waiting {
+                search.waits_since = now;
+            }
         }
         self.fetch_damaged(now, chapter);
         self.ship_to_all(now, chapter);

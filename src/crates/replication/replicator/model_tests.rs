@@ -60,7 +60,9 @@ fn the_runs_have_enough_of_everything() {
     for seed in 1..=200 {
         let mut world = World::new(seed, false);
         world.run(1000).unwrap();
-        world.counts.iter().for_each(|(&what, many)| *sums.entry(what).or_default() += many);
+        for (&what, many) in world.counts.iter() {
+            *sums.entry(what).or_default() += many;
+        }
     }
     for (what, least) in [
         ("replicated", 500),

@@ -96,7 +96,9 @@ impl Orders {
         if known >= Some(order) {
             return false;
         }
-        known.into_iter().for_each(|known| drop(self.by_age.take(&(known, subject.clone()))));
+        if let Some(known) = known {
+            drop(self.by_age.take(&(known, subject.clone())));
+        }
         self.by_subject.insert(subject.clone(), order);
         self.by_age.insert((order, subject.clone()));
         if self.by_age.len() > ORDERS_MAX

@@ -198,7 +198,9 @@ impl Replicator {
                 }
             }
         }
-        chapters.iter().for_each(|chapter| self.acknowledge(now, chapter));
+        for chapter in chapters.iter() {
+            self.acknowledge(now, chapter);
+        }
     }
 
     /// Ends the open chapters whose replicas are lost, so that the next publish gets others.

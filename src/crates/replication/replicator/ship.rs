@@ -108,7 +108,9 @@ impl Replicator {
             Role::Serving => copy.in_sync.clone(),
             Role::Holder | Role::Asking => vec![copy.state.claim.node],
         };
-        to.into_iter().for_each(|to| self.ship(now, chapter, to));
+        for to in to {
+            self.ship(now, chapter, to);
+        }
     }
 
     /// Sends the waiting records of all chapters to `to`, unless too much is on its way already.

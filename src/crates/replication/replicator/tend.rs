@@ -33,7 +33,9 @@ impl Replicator {
     /// Does the regular work for a copy.
     pub(super) fn tend(&mut self, now: Moment, chapter: &Chapter) {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.peers.values_mut().for_each(|peer| peer.has_refused = false);
+        for peer in copy.peers.values_mut() {
+            peer.has_refused = false;
+        }
         let role = copy.role;
         let was_refused = copy.saving.is_refused();
         let is_doubt_over = copy.doubted_until.take_if(|until| *until <= now).is_some();

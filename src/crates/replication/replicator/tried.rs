@@ -87,7 +87,9 @@ impl Replicator {
         let untold = Vec::from_iter(untold);
         let prior_attempts =
             if untold.is_empty() { BTreeMap::new() } else { copy.prior_attempts.clone() };
-        untold.into_iter().for_each(|node| self.send_attempts(node, chapter, &prior_attempts));
+        for node in untold {
+            self.send_attempts(node, chapter, &prior_attempts);
+        }
     }
 
     fn send_attempts(

@@ -156,7 +156,9 @@ proptest! {
     fn any_bytes_are_a_frame_or_refused(changes in vec(any::<(usize, u8)>(), 0..6)) {
         let mut bytes = frame(1, "c", entry(20, &[15, 16], Some(&[1]))).encode();
         let len = bytes.len();
-        changes.iter().for_each(|(at, byte)| bytes[at % len] = *byte);
+        for (at, byte) in changes.iter() {
+            bytes[at % len] = *byte;
+        }
         if let Ok(frame) = Frame::decode(&bytes) {
             prop_assert_eq!(Frame::decode(&frame.encode()), Ok(frame));
         }

@@ -57,7 +57,9 @@ impl<D: Disk> Log<D> {
 
     /// Lets readers skip the damage at `cursor`. It can still be repaired. No I/O.
     pub fn skip_damage(&mut self, cursor: Cursor) {
-        self.unrepaired.iter_mut().for_each(|spans| spans.skip(cursor.offset));
+        for spans in self.unrepaired.iter_mut() {
+            spans.skip(cursor.offset);
+        }
     }
 
     /// Overwrites damage with the records of another replica. Good records stay as they are.
@@ -94,7 +96,9 @@ impl<D: Disk> Log<D> {
                 Err(_) if !repaired.is_empty() => break,
                 Err(error) => return Err(error),
             }
-            self.unrepaired.iter_mut().for_each(|spans| spans.remove(first, end));
+            for spans in self.unrepaired.iter_mut() {
+                spans.remove(first, end);
+            }
             repaired.push(Span { first, end, ..span });
         }
         Ok(repaired)
@@ -111,7 +115,9 @@ impl<D: Disk> Log<D> {
         self.end = span.end;
         self.written = span.end;
         self.roll();
-        self.unrepaired.iter_mut().for_each(|spans| spans.insert(span));
+        for spans in self.unrepaired.iter_mut() {
+            spans.insert(span);
+        }
         Ok(())
     }
 

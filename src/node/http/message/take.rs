@@ -257,7 +257,9 @@ impl Take {
             let url = self.url(&peer, "node", &(query + new));
             let answer = self.caller.ask(&self.node, &url, Bytes::new(), Duration::ZERO).await;
             let taken = answer.and_then(|answer| read_go_json::<Taken>(&answer.body).ok());
-            taken.unwrap_or_default().messages.into_iter().for_each(|message| self.add(message));
+            for message in taken.unwrap_or_default().messages {
+                self.add(message);
+            }
         }
         Ok(())
     }

@@ -222,7 +222,9 @@ fn write_order(page: &mut Exposition, topics: &[Measured], names_max: usize) {
         let marked = marked
             .iter()
             .filter(|(_, it)| name.contains("_key_") || it.is_cut || !it.window.is_zero());
-        marked.for_each(|(topic, it)| samples.add(&[("topic", topic)], value(it)));
+        for (topic, it) in marked {
+            samples.add(&[("topic", topic)], value(it));
+        }
     }
     let help = "Messages that in_order holds behind an earlier message with the same key.";
     let mut samples = page.metric("grapevine_channel_behind_messages", help);

@@ -223,7 +223,9 @@ mod tests {
                     3 => held.channel_deleted(&t, &c),
                     _ => {
                         let (list, end) = held.all();
-                        list.iter().for_each(|change| table.hear(change));
+                        for change in list.iter() {
+                            table.hear(change);
+                        }
                         position.get_or_insert(end);
                     }
                 }
@@ -231,13 +233,17 @@ mod tests {
                 loop {
                     let changes = held.since(*position, portion).unwrap();
                     *position += changes.len() as u64;
-                    changes.iter().for_each(|change| table.hear(change));
+                    for change in changes.iter() {
+                        table.hear(change);
+                    }
                     if changes.is_empty() {
                         break;
                     }
                 }
                 let mut other = Table::default();
-                held.all().0.iter().for_each(|change| other.hear(change));
+                for change in held.all().0.iter() {
+                    other.hear(change);
+                }
                 prop_assert_eq!(&table.0, &other.0);
             }
         }

@@ -88,7 +88,9 @@ impl Ledger {
             let messages = std::mem::take(&mut owner.messages);
             let is_blurred = true;
             *owner = Owner { messages, is_blurred, ..Owner::default() };
-            owner.messages.values_mut().for_each(|message| message.copies.clear());
+            for message in owner.messages.values_mut() {
+                message.copies.clear();
+            }
         }
         Ok(())
     }

@@ -41,7 +41,9 @@ impl Ids {
     pub(super) fn crashed(&mut self, node: usize, survival: Survival) {
         if matches!(survival, Survival::Power | Survival::Unknown) {
             let of_node = self.stored.iter_mut().filter(|(((at, _), _), _)| *at == node);
-            of_node.flat_map(|(_, all)| all).for_each(|first| first.may_be_forgotten = true);
+            for first in of_node.flat_map(|(_, all)| all) {
+                first.may_be_forgotten = true;
+            }
         }
         self.unknown.extend((survival == Survival::Unknown).then_some(node));
     }

@@ -252,9 +252,13 @@ impl Table {
 
     /// Changes an owner, and counts the views of it again.
     fn update(&mut self, index: usize, change: impl FnOnce(&mut Owner)) {
-        (0..self.viewers.len()).for_each(|at| self.count(at, index, -1));
+        for at in 0..self.viewers.len() {
+            self.count(at, index, -1);
+        }
         change(&mut self.owners[index]);
-        (0..self.viewers.len()).for_each(|at| self.count(at, index, 1));
+        for at in 0..self.viewers.len() {
+            self.count(at, index, 1);
+        }
     }
 
     /// What node `at` shows of owner `index`. `None` if the node is down or is that owner.

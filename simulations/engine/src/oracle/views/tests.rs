@@ -312,7 +312,9 @@ fn on_links_that_are_bad_without_any_fault_rules_are_off_and_nothing_is_measured
         let mut stage = Stage::agreed(&plan);
         for second in [20.0, 21.0] {
             let mut nodes = shown(&stage.clusters);
-            nodes.iter_mut().for_each(|node| node.is_paused = true);
+            for node in nodes.iter_mut() {
+                node.is_paused = true;
+            }
             stage.views.look_at_times(&nodes, at(second)).unwrap();
         }
         stage.views.measured(at(21.0), &mut stats);

@@ -62,7 +62,9 @@ impl World<'_> {
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
-        host.shell.iter_mut().for_each(|shell| shell.begin_copies(node.id, node.epoch));
+        for shell in host.shell.iter_mut() {
+            shell.begin_copies(node.id, node.epoch);
+        }
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
             executor.load_orders().and_then(|()| executor.load_chapters())
@@ -110,10 +112,9 @@ impl World<'_> {
                 let executor = Executor::new(machine);
                 executor.save_orders();
                 if !has_io_batch && !machine.replicator().has_work() {
-                    executor
-                        .background_jobs(&machine.topics())
-                        .into_iter()
-                        .for_each(|it| executor.run_background_job(it));
+                    for it in executor.background_jobs(&machine.topics()) {
+                        executor.run_background_job(it);
+                    }
                 }
             });
         }
@@ -185,7 +186,9 @@ impl World<'_> {
 
     fn do_job(&mut self, b: &mut Brokers, index: usize, mut job: Vec<Output>) -> Result {
         let Some(first) = job.first() else { return Ok(()) };
-        job.iter().for_each(|output| self.note_output(b, index, output));
+        for output in job.iter() {
+            self.note_output(b, index, output);
+        }
         match first {
             Output::Send { .. } => {
                 if let Some(Output::Send { to, frame }) = job.pop() {

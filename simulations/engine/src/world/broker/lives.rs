@@ -321,7 +321,9 @@ fn drain(shell: &mut Shell, topic: u32, channel: u32, now: Now) -> std::io::Resu
             if set_aside.is_empty() {
                 return Ok(left);
             }
-            set_aside.into_iter().for_each(|number| *left.0.entry(number).or_default() += 1);
+            for number in set_aside {
+                *left.0.entry(number).or_default() += 1;
+            }
         }
         for message in got {
             *left.0.entry(message.number).or_default() += 1;

@@ -122,7 +122,9 @@ impl World<'_> {
         let Some(mut served) = served else { return };
         served.extend(alone.into_iter().flatten());
         let host = &mut b.hosts[index];
-        host.shell.iter_mut().for_each(|shell| shell.remove_topic(topic));
+        for shell in host.shell.iter_mut() {
+            shell.remove_topic(topic);
+        }
         host.store.remove_dir(topic);
         host.publishers.retain(|publish| publish.topic != topic);
         b.copies.deleted(index, &served, |_| true);

@@ -30,7 +30,9 @@ impl Bench {
     fn new(count: usize, nodes: usize, rings: bool) -> Self {
         let mut slots = Slots::new(VISIT);
         slots.allow(count);
-        (0..nodes).for_each(|id| slots.opened(id as u64, Terms { ready_max: 2_500, rings }));
+        for id in 0..nodes {
+            slots.opened(id as u64, Terms { ready_max: 2_500, rings });
+        }
         let nodes = vec![Pretended { rings, ..Pretended::default() }; nodes];
         let mut bench = Self { slots, nodes, now: Moment(1 << 40), hand: [].into(), orders: 0 };
         bench.run(1, 0);
@@ -49,13 +51,13 @@ impl Bench {
                 let node = &mut self.nodes[node as usize];
                 node.ready = ready;
                 node.has_rung = false;
-                self.orders = self.orders + 1;
+                self.orders += 1;
             }
             for (id, node) in self.nodes.iter_mut().enumerate() {
                 while node.waiting > 0 && node.in_flight < node.ready {
-                    node.waiting = node.waiting - 1;
-                    node.in_flight = node.in_flight + 1;
-                    node.delivered = node.delivered + 1;
+                    node.waiting -= 1;
+                    node.in_flight += 1;
+                    node.delivered += 1;
                     node.has_rung = false;
                     self.slots.received(id as u64, 1, self.now);
                     self.hand.push_back(id);
@@ -122,7 +124,9 @@ fn idle_nodes_without_a_notification_are_visited_and_do_not_hold_up_a_backlog() 
 fn busy_nodes_take_turns() {
     for rings in [false, true] {
         let mut bench = Bench::new(2, 5, rings);
-        bench.nodes.iter_mut().for_each(|node| node.waiting = 1 << 20);
+        for node in bench.nodes.iter_mut() {
+            node.waiting = 1 << 20;
+        }
         bench.run(6_000, 2);
         assert!(bench.nodes.iter().all(|node| node.delivered > 2_000));
     }

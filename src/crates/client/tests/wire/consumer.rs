@@ -31,7 +31,9 @@ async fn many_messages_come_in_one_batch_and_their_answers_in_one_write() {
     }
     assert_eq!((&batch[99].body()[..], batch[99].timestamp()), (&b"99"[..], 7));
     assert_eq!((batch[0].node(), &**batch[0].topic()), (&*node.address(), "t"));
-    batch.drain(..).for_each(Delivery::finish);
+    for delivery in batch.drain(..) {
+        delivery.finish();
+    }
     assert_eq!(peer.lines_of_one_read().await, 100);
 }
 

@@ -149,7 +149,9 @@ impl World {
     }
 
     pub(super) fn give_back(&mut self, x: usize) {
-        self.machines[x].served.values_mut().for_each(|served| served.in_flight.clear());
+        for served in self.machines[x].served.values_mut() {
+            served.in_flight.clear();
+        }
     }
 
     /// Saves which records are finished, then removes these records.

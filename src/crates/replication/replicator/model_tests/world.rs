@@ -95,7 +95,9 @@ impl World {
             world.machines[x].id = x as u64;
             world.start(x);
         }
-        (0..SLOTS).for_each(|x| world.look_at_all(x));
+        for x in 0..SLOTS {
+            world.look_at_all(x);
+        }
         world
     }
 
@@ -404,7 +406,9 @@ impl World {
     }
 
     pub(super) fn look_at_all(&mut self, x: usize) {
-        (0..SLOTS).filter(|&y| y != x).for_each(|y| self.look(x, y));
+        for y in (0..SLOTS).filter(|&y| y != x) {
+            self.look(x, y);
+        }
     }
 
     pub(super) fn tell_members(&mut self, x: usize) {
@@ -539,11 +543,9 @@ impl World {
         (0..steps).try_for_each(|_| self.step())?;
         self.is_cut = Default::default();
         self.add_channel(channel(0))?;
-        (0..SLOTS)
-            .filter(|&x| !self.machines[x].is_up())
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|x| self.start(x));
+        for x in (0..SLOTS).filter(|&x| !self.machines[x].is_up()).collect::<Vec<_>>() {
+            self.start(x);
+        }
         let staying = |machine: &&Machine| machine.leaving == Leaving::No;
         let is_enough = self.machines.iter().filter(staying).count() >= self.replicas.into();
         for x in 0..SLOTS {

@@ -21,7 +21,9 @@ fn options() -> LogOptions {
 
 fn append(log: &mut Log<DirDisk>, bodies: &[&[u8]]) -> Cursor {
     let mut batch = Batch::new();
-    bodies.iter().for_each(|body| batch.push(body, 0));
+    for body in bodies.iter() {
+        batch.push(body, 0);
+    }
     log.append(&mut batch, 1, 1, 1).expect("there is room")
 }
 

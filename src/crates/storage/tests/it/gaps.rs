@@ -14,7 +14,9 @@ fn five_files(disk: &MemoryDisk) -> Cursor {
     let mut log = open(disk, Mode::WriteThrough);
     for i in 0..5 {
         let mut batch = Batch::new();
-        (0..10).for_each(|_| batch.push(b"message", 0));
+        for _ in 0..10 {
+            batch.push(b"message", 0);
+        }
         log.append(&mut batch, i * 10, 1, 0).expect("there is room");
         log.roll();
     }
@@ -42,7 +44,9 @@ fn a_file_that_is_gone_is_named_with_its_messages() {
     ] {
         let disk = MemoryDisk::new();
         let end = five_files(&disk);
-        gone.iter().for_each(|&seq| disk.remove(&name(seq)).unwrap());
+        for &seq in gone.iter() {
+            disk.remove(&name(seq)).unwrap();
+        }
         let log = open(&disk, Mode::WriteThrough);
         let from = Cursor { seq: from, offset: from * (end.offset / 50) };
         let gaps = log.gaps(from, end).unwrap();
@@ -71,12 +75,16 @@ fn what_never_had_to_be_written_is_not_missing() {
     let mut log = open(&disk, behind);
     for i in 0..4 {
         let mut batch = Batch::new();
-        (0..8).for_each(|_| batch.push(b"message", 0));
+        for _ in 0..8 {
+            batch.push(b"message", 0);
+        }
         log.append(&mut batch, i * 8, 1, 0).unwrap();
         if i % 2 == 0 {
             log.flush().unwrap();
         } else {
-            log.release(log.end()).iter().for_each(|name| disk.remove(name).unwrap());
+            for name in log.release(log.end()).iter() {
+                disk.remove(name).unwrap();
+            }
         }
     }
     let end = log.end();

@@ -27,7 +27,9 @@ fn body(i: u64) -> Vec<u8> {
 
 fn append(log: &mut Log<MemoryDisk>, messages: std::ops::Range<u64>) -> io::Result<Cursor> {
     let mut batch = Batch::new();
-    messages.clone().for_each(|i| batch.push(&body(i), 0));
+    for i in messages.clone() {
+        batch.push(&body(i), 0);
+    }
     log.append(&mut batch, messages.start, 1, 1_000)
 }
 
@@ -66,7 +68,9 @@ fn positions(messages: std::ops::Range<u64>) -> Vec<usize> {
 }
 
 fn remove(disk: &MemoryDisk, names: Vec<String>) {
-    names.iter().for_each(|name| disk.remove(name).expect("a memory disk removes"));
+    for name in names.iter() {
+        disk.remove(name).expect("a memory disk removes");
+    }
 }
 
 #[test]
@@ -475,7 +479,9 @@ fn a_reader_at_the_tail_reads_no_file_and_a_lagging_one_reads_blocks() {
     let large = LogOptions { segment_bytes_max: 1 << 30, ..options(Mode::WriteThrough) };
     let (mut log, _) = Log::open(disk.clone(), large).unwrap();
     let mut batch = Batch::new();
-    (0..100).for_each(|_| batch.push(&[0; 200], 0));
+    for _ in 0..100 {
+        batch.push(&[0; 200], 0);
+    }
     let reads = disk.reads();
     let mut at = Cursor::default();
     for i in 0..500 {
@@ -553,7 +559,9 @@ fn single_records_in_a_row_come_in_large_reads() {
     let disk = MemoryDisk::new();
     let (mut log, places) = cold_log(&disk);
     let before = disk.reads();
-    places.iter().for_each(|at| assert!(log.read_one(*at, &mut |_| ()).unwrap()));
+    for at in places.iter() {
+        assert!(log.read_one(*at, &mut |_| ()).unwrap());
+    }
     let reads = disk.reads() - before;
     assert!((1..=log.end().offset / 100_000).contains(&reads), "{reads} reads");
 }
@@ -566,7 +574,9 @@ fn scattered_records_come_in_small_reads_and_leave_a_reader_its_block() {
     let mut at = Cursor::default();
     for behind in places[10_000..].chunks(2_000) {
         at = log.read(at, at.seq + 1, &mut |_| ControlFlow::Continue(())).unwrap();
-        behind.iter().step_by(100).for_each(|at| assert!(log.read_one(*at, &mut |_| ()).unwrap()));
+        for at in behind.iter().step_by(100) {
+            assert!(log.read_one(*at, &mut |_| ()).unwrap());
+        }
     }
     assert_eq!(disk.bytes_read() - before, (128 + 400 * 4) * 1024);
 }

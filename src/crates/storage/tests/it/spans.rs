@@ -13,7 +13,9 @@ fn open(disk: &MemoryDisk, mode: Mode) -> Log<MemoryDisk> {
 
 fn append(log: &mut Log<MemoryDisk>, from: u64, count: u64) {
     let mut batch = Batch::new();
-    (from..from + count).for_each(|i| batch.push(&vec![i as u8; 100 + i as usize % 90], 0));
+    for i in from..from + count {
+        batch.push(&vec![i as u8; 100 + i as usize % 90], 0);
+    }
     log.append(&mut batch, from, 1, 5).expect("appended");
 }
 
@@ -69,9 +71,13 @@ fn a_copy_goes_on_after_a_gap_and_over_a_restart() {
     let mut copy = open(&copied, Mode::WriteThrough);
     append(&mut log, 0, 10);
     ship(&mut log, &mut copy, 500);
-    (1..10).for_each(|round| append(&mut log, round * 10, 10));
+    for round in 1..10 {
+        append(&mut log, round * 10, 10);
+    }
     let floor = log.segments()[2].first;
-    log.release(floor).iter().for_each(|name| disk.remove(name).unwrap());
+    for name in log.release(floor).iter() {
+        disk.remove(name).unwrap();
+    }
     ship(&mut log, &mut copy, 1_000);
     let mut copy = open(&copied, Mode::WriteThrough);
     assert_eq!(copy.end(), log.end());
@@ -84,9 +90,13 @@ fn a_copy_goes_on_after_a_gap_and_over_a_restart() {
 
     let names = copy.release_before(60);
     assert!(!names.is_empty());
-    names.iter().for_each(|name| copied.remove(name).unwrap());
+    for name in names.iter() {
+        copied.remove(name).unwrap();
+    }
     assert!(records(&mut copy).iter().any(|record| record.0 == 60));
-    copy.release_before(1_000).iter().for_each(|name| copied.remove(name).unwrap());
+    for name in copy.release_before(1_000).iter() {
+        copied.remove(name).unwrap();
+    }
     assert_eq!(records(&mut copy), []);
     assert_eq!(open(&copied, Mode::WriteThrough).end(), log.end(), "the place is remembered");
 }

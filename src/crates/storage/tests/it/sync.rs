@@ -16,7 +16,9 @@ fn open(disk: &MemoryDisk, segment_bytes_max: u64, cache_bytes: u64) -> Log<Memo
 
 fn append(log: &mut Log<MemoryDisk>, ids: std::ops::Range<u64>) -> io::Result<Cursor> {
     let mut batch = Batch::new();
-    ids.clone().for_each(|id| batch.push(&vec![id as u8; 100 + id as usize % 900], 0));
+    for id in ids.clone() {
+        batch.push(&vec![id as u8; 100 + id as usize % 900], 0);
+    }
     log.append(&mut batch, ids.start, 1, 0)
 }
 
