@@ -40,7 +40,7 @@ pub(super) struct Flush;
 
 impl Drop for Flush {
     fn drop(&mut self) {
-        for queue in QUEUE.get() {
+        if let Some(queue) = QUEUE.get() {
             queue.flush();
         }
     }

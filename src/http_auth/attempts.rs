@@ -127,7 +127,7 @@ mod tests {
         let mut attempts = Attempts::default();
         let now = Instant::now();
         let visitor = |number| from("10.0.0.1:1", &format!("10.1.0.{number}"));
-        for number in (0..ATTEMPTS_OF_PROXY_MAX) {
+        for number in 0..ATTEMPTS_OF_PROXY_MAX {
             attempts.failed(visitor(number), now);
         }
         assert!(!attempts.wait(visitor(200), now).is_zero());

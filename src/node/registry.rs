@@ -1,7 +1,8 @@
 //! The topics of this node, and the state that they share.
 
+mod load;
+
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,16 +15,15 @@ use grapevine_storage::{
     CacheBudget, DataPath, DirDisk, Lock, LockGuard, LogOptions, Mode, Reserve, TopicFiles,
 };
 use tokio::sync::{Notify, Semaphore};
-use tracing::{info, warn};
+use tracing::info;
 
 use super::clock::Clock;
 use super::copies::{Replication, ReplicationOptions};
 use super::lookup::cluster::ClusterLink;
 use super::startup::Startup;
 use super::tcp::client::Client;
-use super::topic::{Owner, QuickSyncs, Topic, full};
+use super::topic::{QuickSyncs, Topic, full};
 use super::upkeep::active::ActiveTopics;
-use super::upkeep::checkpointer::for_each;
 use super::upkeep::clock_steps::ClockWatch;
 use super::upkeep::disk_space::Room;
 use super::upkeep::drain::Drain;
@@ -197,41 +197,6 @@ impl Registry {
         let segment_bytes_max = segment_bytes_max.min(SIDE_SEGMENT_BYTES_MAX);
         let side = LogOptions { mode: Mode::WriteThrough, segment_bytes_max, cache };
         FileOptions { log, side, is_fsync: self.is_fsync }
-    }
-
-    /// Loads all topics of the data path. Returns the highest message id found.
-    ///
-    /// # Errors
-    ///
-    /// The data path cannot be read. Damage inside a topic is only logged.
-    pub fn load(self: &Arc<Self>) -> std::io::Result<u64> {
-        let mut names = Vec::new();
-        for name in self.data_path.topics()? {
-            match TopicName::new(&name) {
-                Ok(name) => names.push(name),
-                Err(_) => warn!(name, "directory with an invalid topic name skipped"),
-            }
-        }
-        self.startup.begin("topics loaded", names.len() as u64);
-        let highest_id = AtomicU64::new(0);
-        let failed = parking_lot::Mutex::new(None);
-        for_each(&names, |name| {
-            if self.startup.is_cancelled() || failed.lock().is_some() {
-                return;
-            }
-            match self.load_topic(name) {
-                Ok((topic, highest)) => {
-                    highest_id.fetch_max(highest, Ordering::Relaxed);
-                    self.loaded(topic);
-                }
-                Err(error) => *failed.lock() = Some(error),
-            }
-        });
-        match failed.into_inner() {
-            Some(error) => Err(error),
-            None if self.startup.is_cancelled() => Err(std::io::ErrorKind::Interrupted.into()),
-            None => Ok(highest_id.into_inner()),
-        }
     }
 
     fn loaded(&self, topic: Arc<Topic>) {
@@ -480,25 +445,3 @@ const SIDE_SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Maximum size of message data in memory: recent messages and read-ahead of all topics.
 const CACHE_BYTES_MAX: u64 = 32 * 1024 * 1024;
-
-impl Registry {
-    /// Loads a topic. Also returns the highest message id found.
-    ///
-    /// # Errors
-    ///
-    /// A file cannot be read. The error names the topic and the file.
-    pub(super) fn load_topic(self: &Arc<Self>, name: &TopicName) -> io::Result<(Arc<Topic>, u64)> {
-        let dir = self.data_path.topic_dir(name);
-        let options = self.file_options(name);
-        let settings = Arc::clone(&self.settings);
-        let now = self.clock.now();
-        let owner = Owner { name, registry: self };
-        let loaded = StoredTopic::load(name.clone(), dir.files(), options, settings, now, &owner);
-        let place = format!("topic {name} in {}", dir.path().display());
-        let in_place = |error: io::Error| io::Error::new(error.kind(), format!("{place}: {error}"));
-        let (core, highest_id) = loaded.map_err(in_place)?;
-        let topic = Topic::new(name.clone(), core, Some(dir), Arc::clone(self));
-        topic.recall_ids().map_err(in_place)?;
-        Ok((topic, highest_id))
-    }
-}

@@ -266,7 +266,7 @@ mod tests {
         let files = DataPath::open(folder.path()).unwrap().topic_dir("t").files();
         let (mut log, _) = Log::open(files.log.clone(), options()).unwrap();
         let mut batch = Batch::new();
-        for _ in (0..10) {
+        for _ in 0..10 {
             batch.push(&[b'x'; 50], 0);
         }
         log.append(&mut batch, 1 << 16, 1 << 16, 1).unwrap();

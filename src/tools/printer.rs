@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use grapevine_client::{Consumer, Delivery, Stopper, Subscription};
+use grapevine_client::{Consumer, Delivery, Subscription};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::ChannelName;
 use serde::Serialize;

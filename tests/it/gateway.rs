@@ -195,7 +195,7 @@ fn a_client_that_does_not_read_holds_the_nodes_back() {
     let cluster = cluster(2, &[]);
     let _client = consumer(&cluster.nodes[0], 2_500);
     let body = vec![b'x'; 1 << 20];
-    for _ in (0..100) {
+    for _ in 0..100 {
         cluster.nodes[1].post_ok("/pub?topic=t", &body);
     }
     let waits = || cluster.nodes[1].channel_stats("t", "c")["depth"].as_u64() > Some(30);
@@ -216,7 +216,7 @@ fn publishes_under_way_when_a_drain_begins_are_all_stored_once() {
             cluster.nodes[0].post_ok("/drain", b"");
         }
     }
-    for _ in (0..600) {
+    for _ in 0..600 {
         client.expect_ok();
     }
     let outside = gateway(&cluster.nodes[0], "HTTP");
@@ -322,7 +322,7 @@ fn an_answer_ends_before_it_is_too_long() {
         return;
     }
     let node = Nsqd::start(&["-max-msg-size=1000", "-max-body-size=5000"]);
-    for _ in (0..9) {
+    for _ in 0..9 {
         node.post_ok("/pub?topic=t", &[b'x'; 1000]);
     }
     let answer = node.post("/message/take?topic=t&channel=c&count=9", b"");
@@ -355,7 +355,7 @@ fn a_client_has_its_own_rights_at_each_node() {
         let secret = ["Authorization: Bearer s"];
         request(&cluster.nodes[node].http(), "POST", path, &secret, b"x").expect("an answer")
     };
-    for _ in (0..2) {
+    for _ in 0..2 {
         assert_eq!(ask(1, "/pub?topic=t").status, 200);
     }
     assert_eq!(cluster.nodes[0].post("/message/take?topic=t&channel=c", b"").status, 401);

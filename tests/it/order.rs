@@ -63,7 +63,7 @@ fn a_full_queue_answers_repeats_and_refuses_the_rest() {
     client.send(
         &[b"a", b"a", b"b", b"a", b"c", b"b"].map(|body| command("PUB t", Some(body))).concat(),
     );
-    for _ in (0..4) {
+    for _ in 0..4 {
         client.expect_ok();
     }
     client.expect_error("E_PUB_FAILED PUB failed a queue of topic t is full");

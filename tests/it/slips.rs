@@ -59,7 +59,7 @@ fn pipelined_publishes_fill_a_queue_and_counters_begin_at_zero() {
     wait_for_metric(&node, r#"grapevine_rejected_messages_total{topic="t"} 0"#);
     let mut client = node.client();
     client.send(&command("PUB t", Some(b"x")).repeat(8));
-    for _ in (0..5) {
+    for _ in 0..5 {
         client.expect_ok();
     }
     client.expect_error("E_PUB_FAILED PUB failed a queue of topic t is full");

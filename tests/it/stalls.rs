@@ -66,7 +66,7 @@ fn a_publisher_gets_heartbeats_when_a_fast_device_stops_syncing() {
     let disk = Trouble::new("SYNCS_HANG");
     let node = disk.node_with(&["-durability=fsync"]);
     let mut publisher = node.client();
-    for _ in (0..50) {
+    for _ in 0..50 {
         publisher.publish("t", b"x");
     }
     publisher.command("IDENTIFY", Some(br#"{"heartbeat_interval":1000}"#));
@@ -87,7 +87,7 @@ fn a_log_that_is_not_read_holds_up_no_client() {
     eventually(BOUND, "it runs", || get(&node.http(), "/ping").is_ok());
     // Each request is a line, and a pipe takes 64 KiB.
     let path = format!("/info?{}", "x".repeat(200));
-    for _ in (0..500) {
+    for _ in 0..500 {
         assert_eq!(node.get(&path).status, 200);
     }
     node.client().publish("t", b"x");

@@ -72,7 +72,9 @@ pub fn page(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
         main {
             (stage(&scene, story::causes(recording, plan).iter().map(|it| it.class).collect()))
             div class="below" {
-                @if let Some(violation) = &outcome.violation { (broken(recording, plan, violation)) }
+                @if let Some(violation) = &outcome.violation {
+                    (broken(recording, plan, violation))
+                }
                 (chapters(recording, plan, outcome))
                 (how())
                 (traffic(recording))

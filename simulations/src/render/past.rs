@@ -63,21 +63,26 @@ pub(super) fn cause(
         }
         fault => {
             let what = words::fault(first, plan);
-            let verdict = match (fault, recording.mistaken) {
-                (Fault::Link { .. }, 0) => " No live node was declared dead.".to_owned(),
-                (Fault::Link { .. }, 1) => " A live node was declared dead once.".to_owned(),
-                (Fault::Link { .. }, times) => {
-                    let times = sentence(&words::number(times as usize));
-                    format!(" {times} times a live node was declared dead.")
-                }
-                _ => String::new(),
-            };
+            let is_of_link = matches!(fault, Fault::Link { .. });
+            let verdict = if is_of_link { false_deaths(recording) } else { String::new() };
             let ending = ending(recording, plan, outcome, cause.to, "it ended");
             if cause.to > cause.from {
                 format!("For {lasted}: {what}.{verdict} {ending}")
             } else {
                 format!("{}.{verdict} {ending}", sentence(&what))
             }
+        }
+    }
+}
+
+/// The sentence about live nodes that were declared dead.
+fn false_deaths(recording: &Recording) -> String {
+    match recording.mistaken {
+        0 => " No live node was declared dead.".to_owned(),
+        1 => " A live node was declared dead once.".to_owned(),
+        times => {
+            let times = sentence(&words::number(times as usize));
+            format!(" {times} times a live node was declared dead.")
         }
     }
 }

@@ -188,7 +188,7 @@ fn in_stages(turn: &Turn<'_>, mut groups: Vec<Vec<usize>>, gap: Duration) -> Vec
     let mut lasts = turn.lasts.unwrap_or(gap);
     while groups.len() > 1 {
         pieces.push((at, Some(lasts), Fault::Partition(Partition::Split(groups.clone()))));
-        at = at + lasts;
+        at += lasts;
         lasts = gap;
         let second = groups.remove(1);
         groups[0].extend(second);

@@ -171,18 +171,8 @@ impl Replicator {
             }
             Input::Saved { chapter, version, is_saved: true } => self.saved(now, chapter, version),
             Input::Saved { chapter, is_saved: false, .. } => self.not_saved(now, chapter),
-            Input::NotServed(chapter) => {
-                if let Some(copy) = self.copies.get_mut(chapter) {
-                    copy.is_given = false;
-                    copy.give_at = now + SERVE_AGAIN_AFTER;
-                }
-            }
-            Input::ServeAgain(chapter) => {
-                if let Some(copy) = self.copies.get_mut(chapter) {
-                    copy.give_at = now;
-                }
-                self.give(now, chapter);
-            }
+            Input::NotServed(chapter) => self.not_served(now, chapter),
+            Input::ServeAgain(chapter) => self.serve_again(now, chapter),
             Input::Served(chapter) => self.served(chapter),
             Input::Finished { chapter, channel, done } => self.finish(now, chapter, channel, done),
             Input::Tried { chapter, channel, prior_attempts } => {
@@ -207,6 +197,20 @@ impl Replicator {
             }
             Input::Wake => self.wake(now),
         }
+    }
+
+    fn not_served(&mut self, now: Moment, chapter: &Chapter) {
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.is_given = false;
+            copy.give_at = now + SERVE_AGAIN_AFTER;
+        }
+    }
+
+    fn serve_again(&mut self, now: Moment, chapter: &Chapter) {
+        if let Some(copy) = self.copies.get_mut(chapter) {
+            copy.give_at = now;
+        }
+        self.give(now, chapter);
     }
 
     /// The next piece of work, if there is any.

@@ -287,7 +287,7 @@ mod tests {
     /// Two nodes, and a client with this RDY.
     fn in_flight_table(ready: usize) -> InFlightTable {
         let mut in_flight_table = InFlightTable::new(TIMEOUT, TIMEOUT * 2);
-        for node in (0..2) {
+        for node in 0..2 {
             in_flight_table.opened(node, Terms { ready_max: 99, rings: true });
         }
         in_flight_table.set_ready(ready);

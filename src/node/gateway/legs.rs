@@ -398,7 +398,7 @@ impl Legs {
         match event {
             Event::Listed(mut listed) => {
                 let nodes = listed.borrow_and_update().clone();
-                for nodes in nodes {
+                if let Some(nodes) = nodes {
                     self.list(&nodes);
                 }
                 let mut stop = self.gateway.stop.subscribe();

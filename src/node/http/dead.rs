@@ -184,7 +184,7 @@ impl Letters {
                 break;
             }
             from = Some(end);
-            count = count + more;
+            count += more;
         }
         let dead = Arc::clone(&self.dead);
         task::blocking(move || dead.measure(true)).await.map_err(failed)?;

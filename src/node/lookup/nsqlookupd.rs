@@ -43,16 +43,8 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let http = taken.bind(&options.basics.given, "http-address", &options.http_address).await?;
     let tcp = taken.bind(&options.basics.given, "tcp-address", &options.tcp_address).await?;
     taken.follow(tcp.iter().chain(&http));
-    let membership = Membership {
-        options: &options.gossip,
-        is_port_named: options.basics.given.contains_key("gossip-address"),
-        state_dir: None,
-        has_topics: false,
-        inactive_producer_timeout: options.inactive_producer_timeout,
-        tombstone_lifetime: options.tombstone_lifetime,
-    };
     let hostname = gethostname::gethostname().to_string_lossy().into_owned();
-    let gossip = membership.start(&mut taken).await?;
+    let gossip = membership(options).start(&mut taken).await?;
     taken.report(!options.gossip.seed_addresses.is_empty());
     // Without ports, this record is in no lookup, but other members see it.
     gossip.set_producer_info(Producer {
@@ -105,6 +97,18 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     }
     info!("stopped");
     Ok(())
+}
+
+/// An nsqlookupd is a member without a data path and without topics.
+fn membership(options: &LookupdOptions) -> Membership<'_> {
+    Membership {
+        options: &options.gossip,
+        is_port_named: options.basics.given.contains_key("gossip-address"),
+        state_dir: None,
+        has_topics: false,
+        inactive_producer_timeout: options.inactive_producer_timeout,
+        tombstone_lifetime: options.tombstone_lifetime,
+    }
 }
 
 /// Admits lookups when the seeds have sent their data, or do not answer in time.

@@ -428,7 +428,7 @@ impl Session {
         if let Some(subscription) = self.subscription.take() {
             subscription.topic.unsubscribe(&subscription.channel, self.client.id);
         }
-        for legs in self.legs.take() {
+        if let Some(legs) = self.legs.take() {
             legs.end();
         }
         for registry in self.port.registry.iter() {

@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn what_has_not_come_counts_with_the_age_that_it_has() {
         let mut ages = no_ages();
-        for _ in (0..6) {
+        for _ in 0..6 {
             ages.record(nanos(MS)).unwrap();
         }
         add_missing(&mut ages, Pace { per_second: 1_000 }, 10, 109 * MS);

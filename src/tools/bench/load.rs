@@ -147,8 +147,8 @@ pub(super) async fn publish(
     while !tally.is_over() {
         let answers = match manner {
             Manner::AtOnce(_) => {
-                for it in topics.next() {
-                    connection.note_publish_all(it, &bodies);
+                if let Some(topic) = topics.next() {
+                    connection.note_publish_all(topic, &bodies);
                 }
                 1
             }

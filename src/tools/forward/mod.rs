@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use grapevine_client::{Consumer, Delivery, Options, Stopper, Subscription};
+use grapevine_client::{Consumer, Delivery, Options, Subscription};
 use grapevine_net::task::Tasks;
 use parking_lot::Mutex;
 use rand::RngExt as _;

@@ -126,11 +126,11 @@ impl Store {
         disk.damage(name, |bytes| {
             let at = draw.pick(2, bytes.len().max(1));
             if draw.chance(3, 0.5) {
-                for byte in bytes.get_mut(at) {
+                if let Some(byte) = bytes.get_mut(at) {
                     *byte ^= 1 << draw.pick(4, 8);
                 }
             } else {
-                for it in bytes.chunks_mut(BLOCK_BYTES).nth(at / BLOCK_BYTES) {
+                if let Some(it) = bytes.chunks_mut(BLOCK_BYTES).nth(at / BLOCK_BYTES) {
                     it.fill(0);
                 }
             }

@@ -102,11 +102,8 @@ impl Replicator {
             Word::Unreadable { index_base, first, end } => {
                 let span = Span { index_base, first: cursor(first), end: cursor(end) };
                 Self::check_unreadable(&span)?;
-                self.take_records(
-                    now,
-                    heard,
-                    Run { chapter, updates, span, bytes: Vec::new(), is_repair },
-                );
+                let run = Run { chapter, updates, span, bytes: Vec::new(), is_repair };
+                self.take_records(now, heard, run);
             }
             Word::More { bytes } => {
                 let run = stream.run.take().filter(|run| run.chapter == chapter);
@@ -135,12 +132,8 @@ impl Replicator {
                 return Err(FrameError::TooLong);
             }
             Word::FactorSetting { at, node, replicas } => {
-                self.take_factor_setting(
-                    now,
-                    &chapter.topic,
-                    FactorSetting { at, node, replicas },
-                    Some(from),
-                );
+                let setting = FactorSetting { at, node, replicas };
+                self.take_factor_setting(now, &chapter.topic, setting, Some(from));
             }
             Word::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: cursor(at), checksum });

@@ -273,7 +273,7 @@ fn s8_a_producer_is_hidden_where_somebody_asked_for_it_and_listed_again_by_a_tim
 fn s9_an_epoch_that_was_used_before_is_noticed_unless_the_disk_was_put_back() {
     let restarted = |plan: &Plan, fault: Option<usize>| {
         let mut stage = Stage::of(plan).written(&["a"]);
-        for fault in fault {
+        if let Some(fault) = fault {
             stage.node_states.fault(&plan.faults[fault].fault);
         }
         stage.node_states.ended(0);
