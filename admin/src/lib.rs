@@ -1,6 +1,8 @@
 //! The web admin. [`health`] says what is wrong, [`nsqadmin`] sums the answers of many servers, and
 //! [`pages`] shows both.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! This package asks no servers and accepts no connections. `src/tools/nsqadmin` does.
 
 pub mod health;

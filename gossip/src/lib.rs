@@ -1,5 +1,7 @@
 //! SWIM membership and the catalogue: which nodes are alive, and which topics each one has.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! ```text
 //! Handle --facts--> cluster::Cluster --Output--> agent (sockets, names, files) --> other nodes
 //!                     |  membership   foca, and what it lacks

@@ -1,5 +1,7 @@
 //! Simulates a whole cluster in one thread, repeatable from a seed.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! A scenario and a seed make a [`plan::Plan`]. `grapevine-engine` runs it. This package has all
 //! that is around a run: scenario files, searches, cases, pages and the command line.
 

@@ -1,5 +1,7 @@
 //! Runs a [`plan::Plan`]: a whole cluster in one thread.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! The [`World`] has the same cores as the real program, but simulated network, disks and clocks.
 //! The same plan gives the same run, bit for bit; [`outcome::Outcome::hash`] proves it. After every
 //! event the oracle compares the nodes' views with the true state.

@@ -1,5 +1,7 @@
 //! The broker core: what happens to a message between `PUB` and `FIN`.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! Pure state machines: time, ids and randomness are arguments, the disk is a trait. Nothing here
 //! awaits, reads a clock or starts a task, so the simulator runs the same code. Start reading at
 //! [`Topic`]; [`StoredTopic`] adds its files.

@@ -1,5 +1,7 @@
 //! Carries out what the [`Replicator`] decides, on the topics and the disk of one node.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! A node and the simulator run this same code. Each is a [`Host`]: it has the sockets, the clock,
 //! the folders and the timers, and calls an [`Executor`].
 //!

@@ -1,5 +1,7 @@
 //! The HTTP server that all of NSQ's programs share.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! [`Routes`] declares paths. [`Api`] answers requests as Go's NSQ does, wrong paths and methods
 //! included. [`serve_connection`] speaks HTTP/1 over one byte stream. This package accepts no
 //! connections and spawns no tasks; the program does.

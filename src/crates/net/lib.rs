@@ -1,5 +1,7 @@
 //! The network layer of NSQ programs.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! - [`sockets`]: listening and connecting, as Go does it for nsqd.
 //! - [`task`]: starting tasks.
 //! - [`tls`]: certificates to trust, and to show.

@@ -1,5 +1,7 @@
 //! Copies of messages on other nodes, without a quorum.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! A [`Chapter`] is a part of a topic that one node writes between two starts. It has its own log
 //! and a list of channels. Some nodes hold copies of it, byte for byte. All else about a
 //! chapter is its [`ChapterState`], which only grows. Nodes join the states that they receive. So a

@@ -1,5 +1,7 @@
 //! The topic log: the messages that a topic has published, and the saved state of its channels.
 //!
+//! This package is internal to Grapevine: any release may change its items.
+//!
 //! A topic is one append-only sequence of records, kept in segment files. Channels are readers of
 //! it. This package knows bytes, files and positions, but no consumers, timeouts or names on the
 //! wire. It takes every time as an argument, and starts no thread.
