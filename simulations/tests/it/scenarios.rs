@@ -255,7 +255,7 @@ fn seeds_with_replicas_that_once_broke_a_rule_pass() {
         ("bad-disks", &[0x2fa, 0xc83, 0xd0a, 0x131c, 0x132e, 0x21c9]),
         // Records that were set aside, and writers that go back to a snapshot.
         ("bad-disks", &[0xc01, 0x1046, 0x696, 0xbce, 0x1239, 0x1976]),
-        ("bad-disks", &[0x2000, 0x2cec, 0x3042]),
+        ("bad-disks", &[0x2000, 0x2cec, 0x3042, 0x44c5]),
         ("handovers", &[0x1d, 0x56, 0x65, 0xa1, 0x117, 0x184]),
     ];
     for (name, seeds) in once_broken {

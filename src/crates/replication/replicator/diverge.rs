@@ -124,6 +124,28 @@ impl Replicator {
         self.diverged.contains_key(chapter)
     }
 
+    /// Whether `updates` of a node whose log ends at `end` show that this process has gone back to
+    /// a snapshot. Only this process has served the chapter, so it would know all finished records.
+    /// Those that the other node has are told apart by their checksums, but later ones are not.
+    pub(super) fn has_forgotten_records(
+        &self,
+        chapter: &Chapter,
+        updates: &ChapterState,
+        end: Cursor,
+    ) -> bool {
+        let Some(copy) = self.copies.get(chapter).filter(|it| it.shipped.is_some()) else {
+            return false;
+        };
+        let is_only_server = copy.state.claim.term == 0 && updates.claim <= copy.state.claim;
+        is_only_server
+            && updates.channels.iter().any(|(name, finished)| {
+                let Some(known) = copy.state.channels.get(name) else { return false };
+                let last_unknown = finished.without(known).iter().last();
+                // A deleted channel has finished all records that there will ever be.
+                last_unknown.is_some_and(|(_, until)| until > end.seq && until != u64::MAX)
+            })
+    }
+
     /// Takes a copy out of its chapter. `other`: a node with another history, to be told.
     pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
         let Some(copy) = self.copies.remove(chapter) else { return };

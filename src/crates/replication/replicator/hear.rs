@@ -277,6 +277,11 @@ impl Replicator {
         (kind, end, clear): (Kind, WireCursor, u64),
     ) {
         let FrameSender { from, seen } = heard;
+        if let Some(Updates { state, .. }) = &updates
+            && self.has_forgotten_records(chapter, state, cursor(end))
+        {
+            self.diverge(now, chapter, Some(from));
+        }
         if self.has_diverged(now, from, chapter, cursor(end)) || !self.copies.contains_key(chapter)
         {
             if kind != Kind::Drop {

@@ -8,13 +8,29 @@ use grapevine_gossip::message::Liveness;
 use grapevine_replication::{Input, Leaving, Member, answered_chapter};
 
 use super::{BrokerEvent, Result};
-use crate::broker::Brokers;
+use crate::broker::shell::Shell;
 use crate::broker::wires::SentFrame;
+use crate::broker::{Brokers, Host};
 use crate::network::RETRY_NS;
 use crate::world::World;
 
 /// Longest time that a stream may make no progress, in ns; see `src/node/copies/streams.rs`.
 const STALL_NS_MAX: u64 = 10_000_000_000;
+
+impl Host {
+    /// Notes what the answers say that wait behind work on the disk, before a frame adds to it.
+    fn note_waiting_answers(&mut self) {
+        let shell = self.shell.as_ref().filter(|_| !self.io_batch.is_empty());
+        let Some(replicator) = shell.and_then(Shell::replicator) else { return };
+        let mut last = None;
+        while let Some(chapter) = replicator.chapter_after(last.as_ref()) {
+            if let Some(finished) = replicator.finished(&chapter) {
+                self.answers.entry(chapter.clone()).or_insert_with(|| finished.clone());
+            }
+            last = Some(chapter);
+        }
+    }
+}
 
 impl World<'_> {
     /// Tells a broker which members are alive, and opens missing streams to them.
@@ -108,6 +124,7 @@ impl World<'_> {
         }
         let Some(SentFrame { bytes, known }) = way.take() else { return Ok(()) };
         b.hosts[index].answers_received.extend(known);
+        b.hosts[index].note_waiting_answers();
         self.tell_copies(b, index, Input::Frame { from: self.nodes[other].id, bytes: &bytes });
         self.keep_copies(b, index)
     }
