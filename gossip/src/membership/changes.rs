@@ -230,7 +230,7 @@ impl<'a> KnownMembers<'a> {
         alive.map(|state| state.identity).filter(is_down).take(ALIVE_ELSEWHERE_MAX).collect()
     }
 
-    /// Whether foca would apply `update`. The order of preference is that of SWIM, node state 4.2,
+    /// Whether foca would apply `update`. The order of preference is that of SWIM, section 4.2,
     /// and for identities that of `foca::Member::change_state` (foca 2.0.0).
     pub(super) fn is_news(&self, update: &Member<Identity>) -> bool {
         let Some(known) = self.get(&update.id().addr) else { return true };

@@ -329,7 +329,7 @@ fn feed(cluster: &mut Cluster, bytes: &[u8], at: u64) {
 }
 
 #[test]
-fn nobody_changes_another_nodes_node_state_but_its_owner_and_nobody_at_all_changes_ours() {
+fn nobody_changes_another_nodes_state_but_its_owner_and_nobody_at_all_changes_ours() {
     let mut cluster = cluster_with_member();
     let mut forged = delta();
     forged.owner = NodeId(1);

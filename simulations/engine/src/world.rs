@@ -136,8 +136,8 @@ impl<'r> World<'r> {
     /// Runs to the end, or to the first violation.
     pub fn run(self, recorder: Option<&'r mut dyn Recorder>) -> Outcome {
         let deviation = self.plan.knobs.buggify;
-        let rng = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
-        let (mut outcome, reached) = watch(deviation, rng, || self.run_watched(recorder));
+        let seed = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
+        let (mut outcome, reached) = watch(deviation, seed, || self.run_watched(recorder));
         outcome.stats.coverage.extend(reached.names().map(str::to_owned));
         outcome
     }
@@ -182,8 +182,8 @@ impl<'r> World<'r> {
     /// this one was then.
     fn as_it_was(&self, then: Duration) -> Result<World<'static>, Violation> {
         let mut world = World::new(&self.plan).until(then);
-        let rng = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
-        watch(self.plan.knobs.buggify, rng, || world.run_events()).0?;
+        let seed = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
+        watch(self.plan.knobs.buggify, seed, || world.run_events()).0?;
         Ok(world)
     }
 

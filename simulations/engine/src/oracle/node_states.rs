@@ -140,7 +140,7 @@ impl NodeStates {
         (log, (!is_excused).then(|| Broken::new(&EPOCH, what)))
     }
 
-    /// Checks what an event did to a node's node states. `left`: the last epochs of owners that
+    /// Checks what an event did to the states a node holds. `left`: the last epochs of owners that
     /// left.
     pub(super) fn handled(
         &mut self,
