@@ -52,7 +52,7 @@ impl Channel {
     #[cfg(feature = "mutants")]
     pub(crate) fn forget_attempts(&mut self) {
         for slot in Vec::from_iter(self.pending.iter().map(|(slot, _)| slot)) {
-            for pending in self.pending.get_mut(slot) {
+            if let Some(pending) = self.pending.get_mut(slot) {
                 pending.attempts = 0;
             }
         }
