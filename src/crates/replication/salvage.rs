@@ -11,8 +11,8 @@ use std::ops::Range;
 
 use grapevine_gossip::mutant;
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Cursor, Disk, Log, Ranges, Salvage, Span, readable_records,
-    set_aside_behind_hole,
+    Batch, CHAPTER_STATE_FILE, Cursor, Disk, Log, Ranges, Salvage, Span, has_file_without_header,
+    readable_records, set_aside_behind_hole,
 };
 
 use crate::chapter::{Chapter, ChapterState, Claim};
@@ -29,7 +29,7 @@ impl ChapterState {
     /// The disk's error.
     pub fn set_aside_behind_hole<D: Disk>(&self, disk: &D) -> io::Result<bool> {
         mutant!(C24, return Ok(false));
-        if self.holders.len() <= 1 && !self.lacks_channels() {
+        if self.holders.len() <= 1 && !self.lacks_channels() && !has_file_without_header(disk)? {
             return Ok(false); // no other node can fill a hole, so readers skip it
         }
         set_aside_behind_hole(disk, |from, until| self.needs_any(from, until))

@@ -56,6 +56,17 @@ pub fn set_aside_behind_hole<D: Disk>(
     Ok(true)
 }
 
+/// Whether a segment file has lost its header. A log ignores such a file, also its good records.
+///
+/// # Errors
+///
+/// The disk cannot be read.
+pub fn has_file_without_header<D: Disk>(disk: &D) -> io::Result<bool> {
+    let found = recover(disk)?;
+    let files = disk.list()?.iter().filter(|name| seq_in_name(name).is_some()).count();
+    Ok(files > found.segments.len())
+}
+
 /// `seqs`: those in the names of all segment files, also of files without a header.
 fn find_cut<D: Disk>(
     disk: &D,

@@ -92,7 +92,7 @@ pub use disk::{Disk, SyncHandle};
 pub use dry_disk::{DryDisk, NothingToSync};
 pub use files::{DirDisk, DirHandle, create_dir, replace_file, sync_dir};
 pub use format::FORMAT;
-pub use holes::set_aside_behind_hole;
+pub use holes::{has_file_without_header, set_aside_behind_hole};
 pub use id_files::{IdFiles, IdLine};
 pub use journal::{JOURNAL_FILE, Journal, TopicFiles};
 pub use lock::{Lock, LockGuard};
