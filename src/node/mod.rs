@@ -1,11 +1,10 @@
 //! The node: sockets, clocks and tasks around the cores, with their start and their ordered stop.
 //!
 //! It has six rooms. `tcp` and `http` serve clients, `lookup` tells them where topics are,
-//! `gateway` reaches the other nodes for them, `copies` keeps messages on other nodes, and `upkeep`
+//! `gateway` reaches the other nodes for them, `replication` keeps replicas elsewhere, and `upkeep`
 //! does the regular work. All reach the topics through the [`Registry`].
 
 mod clock;
-mod copies;
 mod gateway;
 pub(crate) mod http;
 mod listener;
@@ -13,6 +12,7 @@ mod listeners;
 pub(crate) mod lookup;
 pub(crate) mod preflight;
 mod registry;
+mod replication;
 mod settings;
 pub(crate) mod stalls;
 mod start;
@@ -24,13 +24,13 @@ mod upkeep;
 
 pub(crate) use self::http::place;
 pub use clock::{Clock, wall_ns};
-pub use copies::ReplicationOptions;
 pub use gateway::program::run_gateway;
 pub use listener::Listener;
 pub use lookup::cluster::ClusterLink;
 pub use lookup::lookupd::Lookupds;
 pub use lookup::nsqlookupd::run_lookupd;
 pub use registry::{Registry, RegistryOptions};
+pub use replication::ReplicationOptions;
 pub use start::{Node, StartError, run};
 pub use startup::Startup;
 pub(crate) use tcp::auth::AuthFile;

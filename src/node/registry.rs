@@ -18,8 +18,8 @@ use tokio::sync::{Notify, Semaphore};
 use tracing::info;
 
 use super::clock::Clock;
-use super::copies::{Replication, ReplicationOptions};
 use super::lookup::cluster::ClusterLink;
+use super::replication::{Replication, ReplicationOptions};
 use super::startup::Startup;
 use super::tcp::client::Client;
 use super::topic::{QuickSyncs, Topic, full};

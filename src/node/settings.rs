@@ -8,8 +8,8 @@ use grapevine_protocol::{Limits, ServerSettings};
 use grapevine_replication::Config;
 use rustls::ServerConfig;
 
-use super::copies::ReplicationOptions;
 use super::registry::RegistryOptions;
+use super::replication::ReplicationOptions;
 use super::tcp::auth::Authenticator;
 use super::tcp::session::SessionOptions;
 use crate::config::{Options, TlsRequired};

@@ -29,7 +29,7 @@ use super::tcp::upgrade::Tls;
 use super::upkeep::health::Task;
 use super::upkeep::policies::{self, PolicyFile};
 use super::upkeep::{alone, checkpointer, dead_letters, drain, neighbours, statsd};
-use super::{copies, http};
+use super::{http, replication};
 use crate::config::Options;
 use crate::http_auth::HttpAuth;
 use crate::import::{self, ImportError, ImportLimits};
@@ -344,8 +344,8 @@ fn keep(
     tasks.spawn(neighbours::run(Arc::clone(registry)));
     tasks.spawn(alone::run(Arc::clone(registry)));
     let streams = registry.cluster.handle().take_streams(grapevine_gossip::side::COPIES);
-    tasks.spawn(copies::run(Arc::clone(registry), streams));
-    tasks.spawn(copies::scrub(Arc::clone(registry)));
+    tasks.spawn(replication::run(Arc::clone(registry), streams));
+    tasks.spawn(replication::scrub(Arc::clone(registry)));
     if !registry.is_fsync {
         tasks.spawn(checkpointer::run_syncs(Arc::clone(registry), sync_timeout));
     }
@@ -360,7 +360,7 @@ async fn shut_down(
     mut keeping: Tasks<()>,
     deadline: Deadline,
 ) {
-    copies::hand_over(registry, deadline.end()).await;
+    replication::hand_over(registry, deadline.end()).await;
     registry.exit();
     let leaving = gossip.leave();
     let writing = Arc::clone(registry);

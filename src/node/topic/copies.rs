@@ -11,8 +11,8 @@ use grapevine_storage::{Batch, Cursor, PartId};
 use tracing::{info, warn};
 
 use super::{Core, StoreError, Topic, files};
-use crate::node::copies::Awaited;
 use crate::node::registry::Registry;
+use crate::node::replication::Awaited;
 
 /// The copier of a topic of this node.
 pub(super) type NodeCopier<'a> = TopicCopier<'a, Registry>;

@@ -10,7 +10,7 @@ use grapevine_protocol::TopicName;
 use grapevine_storage::{DirDisk, LockGuard};
 
 use super::{Core, Topic};
-use crate::node::copies::Awaited;
+use crate::node::replication::Awaited;
 use crate::node::stalls;
 
 /// Longest wait of the driver for a topic's lock, for work that can be done later.

@@ -1,5 +1,5 @@
 //! The driver of a simulated broker's replicas: its timers, and the order of its outputs. A real
-//! node has that in `src/node/copies/driver.rs`. Both leave the work to the same executor.
+//! node has that in `src/node/replication/driver.rs`. Both leave the work to the same executor.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use crate::broker::shell::NoLog;
 use crate::broker::{Brokers, names};
 use crate::world::{World, nanos};
 
-/// Longest wait of a publisher; see `src/node/copies/awaited.rs`.
+/// Longest wait of a publisher; see `src/node/replication/awaited.rs`.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 impl World<'_> {

@@ -10,7 +10,7 @@ use crate::broker::Brokers;
 use crate::oracle::violation;
 use crate::world::{World, nanos};
 
-/// Time between two looks at a handover; see `src/node/copies/driver.rs`.
+/// Time between two looks at a handover; see `src/node/replication/driver.rs`.
 const HAND_OVER_LOOK: Duration = Duration::from_millis(10);
 
 const NS_PER_MS: u64 = 1_000_000;

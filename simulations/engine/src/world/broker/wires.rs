@@ -14,7 +14,7 @@ use crate::broker::{Brokers, Host};
 use crate::network::RETRY_NS;
 use crate::world::World;
 
-/// Longest time that a stream may make no progress, in ns; see `src/node/copies/streams.rs`.
+/// Longest time that a stream may make no progress, in ns; see `src/node/replication/streams.rs`.
 const STALL_NS_MAX: u64 = 10_000_000_000;
 
 impl Host {
