@@ -125,7 +125,7 @@ impl BroadcastQueue {
     /// A broadcast ends after `ceil(1.5 ln(n + 1))` sends, or after [`AGE_MAX`]. About one node in
     /// `n` misses it, and finds the change by comparing digests.
     pub fn sent(&mut self, told: &[DueBroadcast], members: usize, now: Moment, period: Duration) {
-        mutant!(X15, return self.next = Some(now + period));
+        mutant!(BroadcastsForEver, return self.next = Some(now + period));
         let most = sends_max(members);
         for told in told {
             if let Some(broadcast) = self.broadcasts.get_mut(&told.owner) {
@@ -171,8 +171,8 @@ impl BroadcastQueue {
 }
 
 fn sends_max(members: usize) -> u32 {
-    mutant!(N10, return 1);
-    mutant!(X09, return 64);
+    mutant!(BroadcastsOnlyOnce, return 1);
+    mutant!(BroadcastsTooWidely, return 64);
     // At most 1.5 ln(10,001), which is 14.
     spread_rounds(members).ceil().clamp(1.0, 64.0) as u32
 }

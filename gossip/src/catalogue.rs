@@ -196,8 +196,8 @@ impl Catalogue {
 
     /// Marks `owner` as active in `epoch`.
     pub fn member_up(&mut self, owner: NodeId, epoch: u64) {
-        mutant!(N02 && self.replica_mut(owner).detached_at().is_some(), return);
-        mutant!(X04, self.replica_mut(owner).node_state.ver /= 2);
+        mutant!(HidesReturningMember && self.replica_mut(owner).detached_at().is_some(), return);
+        mutant!(RewindsRemoteVersion, self.replica_mut(owner).node_state.ver /= 2);
         if self.replica_mut(owner).node_state.epoch < epoch {
             self.orphan_names_of(owner);
         }
@@ -229,7 +229,7 @@ impl Catalogue {
 
     /// Removes the node state of `owner`, which left or was down for too long. Its names stay.
     pub fn forget(&mut self, owner: NodeId) {
-        mutant!(X01, self.own.ver += 1);
+        mutant!(BumpsVersionOnForget, self.own.ver += 1);
         self.orphan_names_of(owner);
         if let Some(replica) = self.replicas.remove(&owner) {
             let _none = self.digest.replace(owner, replica.counted, None);
@@ -269,7 +269,7 @@ impl Catalogue {
     /// Forgets owners that have been down for too long. If the others have too many keys, those
     /// that have been down longest go too.
     fn forget_detached(&mut self, now: Moment, seed: u64) {
-        mutant!(N04, return);
+        mutant!(KeepsDeadOwnersForEver, return);
         let is_old = |since| now.since(since) >= self.detached_kept;
         let is_much = self.inactive.total() > DETACHED_KEYS_MAX;
         let is_early = is_armed!("detached_forgotten_early");
@@ -381,7 +381,7 @@ impl Catalogue {
     }
 
     fn after_apply(&mut self, owner: NodeId, applied: &Applied, is_first: bool) {
-        mutant!(X05, self.replica_mut(owner).node_state.ver += 1);
+        mutant!(OvercountsRemoteVersion, self.replica_mut(owner).node_state.ver += 1);
         let Applied::Changed(keys) = applied else { return };
         self.touch(owner);
         self.changed(owner, keys);

@@ -86,8 +86,8 @@ pub fn is_epoch_jump(epoch: u64, known: u64) -> bool {
 /// `random` must be a new random number at each start. Otherwise a node could repeat its last
 /// epoch, if its clock was set back and its disk lost that epoch.
 pub fn next_epoch(kept: Option<u64>, wall_ms: u64, random: u64) -> u64 {
-    mutant!(M06, return kept.unwrap_or(wall_ms));
-    mutant!(M07, return wall_ms);
+    mutant!(ReusesEpoch, return kept.unwrap_or(wall_ms));
+    mutant!(TakesEpochFromClock, return wall_ms);
     let step = 1 + random % START_STEP_MAX;
     match kept {
         Some(kept) if is_epoch_jump(wall_ms, kept) => kept.saturating_add(step),
@@ -99,7 +99,7 @@ impl foca::Identity for Identity {
     type Addr = SocketAddr;
 
     fn renew(&self) -> Option<Self> {
-        mutant!(M04, return None);
+        mutant!(NeverRenewsIdentity, return None);
         Some(Self { renew: self.renew.checked_add(1)?, ..*self })
     }
 
@@ -108,7 +108,7 @@ impl foca::Identity for Identity {
     }
 
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        mutant!(M05, return self.rank() < adversary.rank());
+        mutant!(PrefersOlderIdentity, return self.rank() < adversary.rank());
         self.rank() > adversary.rank()
     }
 }

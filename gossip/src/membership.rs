@@ -317,7 +317,7 @@ impl Membership {
 
     /// Records that `node` left in `epoch`. Returns false if that was known.
     pub fn mark_left(&mut self, now: Moment, node: NodeId, epoch: u64) -> bool {
-        mutant!(M18, return true);
+        mutant!(ForgetsGoodbye, return true);
         if node == self.me().node || self.left.get(&node).is_some_and(|&known| known >= epoch) {
             return false;
         }
@@ -485,7 +485,7 @@ impl Membership {
     /// Reconnects foca after a renewal, because foca waits for a packet before it probes again. An
     /// empty update is enough.
     fn reconnect_foca(&mut self) {
-        mutant!(M02, return);
+        mutant!(StopsProbingAfterRenewal, return);
         let applied = self.foca.apply_many(std::iter::empty(), false, &mut self.effects);
         log_refusal("reconnect after renewal", applied);
     }

@@ -1,34 +1,36 @@
 //! Planted bugs, to measure how many of them the simulator finds.
 //!
-//! A bug is one line at the head of a function: `mutant!(M07, return)`. Without the feature
+//! A bug is one line at the head of a function: `mutant!(SkipsScrub, return)`. Without the feature
 //! `mutants` that line does nothing, so released programs have no planted bug. With the feature,
 //! [`plant`] switches on one bug in the current thread.
+//!
+//! The table below gives each bug its id, its name, its set and its meaning.
 
 macro_rules! mutants {
-    ($($id:ident $set:ident $meaning:literal,)*) => {
-        /// A planted bug.
-        #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+    ($($id:ident $name:ident $set:ident $meaning:literal,)*) => {
+        /// A planted bug. The code knows it by its name, and users know it by its [id](Self::id).
+        #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Mutant {
-            $(#[doc = $meaning] $id,)*
+            $(#[doc = $meaning] $name,)*
         }
 
         impl Mutant {
             /// All of them, in order.
-            pub const ALL: &'static [Self] = &[$(Self::$id,)*];
+            pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// Its number: `M07`.
+            /// Its id, as on the command line and in all output: `M07`.
             pub const fn id(self) -> &'static str {
-                match self { $(Self::$id => stringify!($id),)* }
+                match self { $(Self::$name => stringify!($id),)* }
             }
 
             /// Its set.
             pub const fn set(self) -> Set {
-                match self { $(Self::$id => Set::$set,)* }
+                match self { $(Self::$name => Set::$set,)* }
             }
 
             /// What the bug does.
             pub const fn meaning(self) -> &'static str {
-                match self { $(Self::$id => $meaning,)* }
+                match self { $(Self::$name => $meaning,)* }
             }
         }
     };
@@ -68,125 +70,230 @@ pub enum Set {
 }
 
 mutants! {
-    M01 First "members that are down are never tried again",
-    M02 First "after renewing its identity a node waits for a packet before it probes again",
-    M03 First "a suspicion that was refuted in time expels its member all the same",
-    M04 First "a node that was declared down does not renew its identity and stays out",
-    M05 First "of two identities at one address the older one wins",
-    M06 First "an epoch is used again after a restart",
-    M07 First "the epoch is the wall clock's and nothing else: with the clock back it is too old",
-    M08 First "a newer epoch does not begin a new copy",
-    M10 First "a delta is applied although others before it are missing",
-    M13 First "deletions are forgotten without saying up to which version",
-    M15 First "a snapshot replaces the copy instead of being merged into it",
-    M17 First "a producer is listed whether or not its node is a member",
-    M18 First "a goodbye is not remembered",
+    M01 NeverRetriesDeadMembers First
+        "members that are down are never tried again",
+    M02 StopsProbingAfterRenewal First
+        "after renewing its identity a node waits for a packet before it probes again",
+    M03 IgnoresRefutation First
+        "a suspicion that was refuted in time expels its member all the same",
+    M04 NeverRenewsIdentity First
+        "a node that was declared down does not renew its identity and stays out",
+    M05 PrefersOlderIdentity First
+        "of two identities at one address the older one wins",
+    M06 ReusesEpoch First
+        "an epoch is used again after a restart",
+    M07 TakesEpochFromClock First
+        "the epoch is the wall clock's and nothing else: with the clock back it is too old",
+    M08 KeepsStateOfOldEpoch First
+        "a newer epoch does not begin a new copy",
+    M10 AppliesDeltaOverGap First
+        "a delta is applied although others before it are missing",
+    M13 ForgetsTombstonesSilently First
+        "deletions are forgotten without saying up to which version",
+    M15 ReplacesStateBySnapshot First
+        "a snapshot replaces the copy instead of being merged into it",
+    M17 ListsProducersOfNonMembers First
+        "a producer is listed whether or not its node is a member",
+    M18 ForgetsGoodbye First
+        "a goodbye is not remembered",
 
-    N02 Second "a member that comes back stays hidden",
-    N03 Second "once in sync, a node no longer compares digests",
-    N04 Second "the copies of owners that are down are kept for ever",
-    N05 Second "news of a node that is not a member is taken, and kept for ever",
-    N06 Second "the epoch is not synced to the disk, and used again after lost power",
-    N07 Second "a node leaves without a word",
-    N10 Second "everything is told once only",
-    N13 Second "the digest does not change with later versions",
-    N20 Second "silence is measured by the wall clock",
+    N02 HidesReturningMember Second
+        "a member that comes back stays hidden",
+    N03 StopsComparingDigests Second
+        "once in sync, a node no longer compares digests",
+    N04 KeepsDeadOwnersForEver Second
+        "the copies of owners that are down are kept for ever",
+    N05 AcceptsStateOfNonMembers Second
+        "news of a node that is not a member is taken, and kept for ever",
+    N06 SkipsEpochSync Second
+        "the epoch is not synced to the disk, and used again after lost power",
+    N07 LeavesWithoutGoodbye Second
+        "a node leaves without a word",
+    N10 BroadcastsOnlyOnce Second
+        "everything is told once only",
+    N13 DigestIgnoresVersion Second
+        "the digest does not change with later versions",
+    N20 MeasuresSilenceByWallClock Second
+        "silence is measured by the wall clock",
 
-    X01 Rules "a node that forgets another raises the version of its own section",
-    X02 Rules "datagrams are filled to twice their size",
-    X03 Rules "random numbers differ from process to process",
-    X04 Rules "a copy goes back to an earlier version when its owner comes back",
-    X05 Rules "a copy counts one version more than it has taken in",
-    X06 Rules "a suspected member is never declared dead",
-    X08 Rules "a timer that has fired is due again at once",
-    X09 Rules "a rumour is told to 64 members",
-    X11 Rules "digests are compared half as often",
-    X12 Rules "a byte of a datagram is read before its length is looked at",
-    X13 Rules "junk is answered with a thousand bytes",
-    X15 Rules "a rumour never ends",
+    X01 BumpsVersionOnForget Rules
+        "a node that forgets another raises the version of its own section",
+    X02 OverfillsDatagrams Rules
+        "datagrams are filled to twice their size",
+    X03 SeedsRngPerProcess Rules
+        "random numbers differ from process to process",
+    X04 RewindsRemoteVersion Rules
+        "a copy goes back to an earlier version when its owner comes back",
+    X05 OvercountsRemoteVersion Rules
+        "a copy counts one version more than it has taken in",
+    X06 NeverDeclaresDead Rules
+        "a suspected member is never declared dead",
+    X08 RefiresTimerAtOnce Rules
+        "a timer that has fired is due again at once",
+    X09 BroadcastsTooWidely Rules
+        "a rumour is told to 64 members",
+    X11 ComparesHalfAsOften Rules
+        "digests are compared half as often",
+    X12 ReadsPastDatagramEnd Rules
+        "a byte of a datagram is read before its length is looked at",
+    X13 AnswersJunk Rules
+        "junk is answered with a thousand bytes",
+    X15 BroadcastsForEver Rules
+        "a rumour never ends",
 
-    G01 Network "a report of a member's death is believed without a check",
-    G02 Network "a member that takes a connection is not asked whether it is alive",
-    G03 Network "an address that has once led to the node itself is never called again",
-    G04 Network "a node whose address has gone goes on advertising it",
+    G01 TrustsDeathReport Network
+        "a report of a member's death is believed without a check",
+    G02 SkipsStreamProbe Network
+        "a member that takes a connection is not asked whether it is alive",
+    G03 NeverRedialsOwnAddress Network
+        "an address that has once led to the node itself is never called again",
+    G04 AdvertisesLostAddress Network
+        "a node whose address has gone goes on advertising it",
 
-    Y01 Brokers "what is acknowledged is not yet in the hands of the operating system",
-    Y02 Brokers "a checkpoint leaves out what is in flight or waits again",
-    Y03 Brokers "what is published is stored twice",
-    Y04 Brokers "attempts are forgotten by a clean stop",
-    Y05 Brokers "a new topic begins without the channels that the cluster knows",
-    Y06 Brokers "a new topic begins without the channels of nodes that are down",
-    Y07 Brokers "a deferred message is published as one that is not",
-    Y08 Brokers "who waits is not woken by new messages",
-    Y09 Brokers "a checkpoint that was not written counts as written",
-    Y10 Brokers "with fsync, what is acknowledged is not yet on the device",
-    Y11 Brokers "an fsync that failed is tried again, and counts if it succeeds then",
+    Y01 AcksBeforeWrite Brokers
+        "what is acknowledged is not yet in the hands of the operating system",
+    Y02 CheckpointOmitsPending Brokers
+        "a checkpoint leaves out what is in flight or waits again",
+    Y03 StoresTwice Brokers
+        "what is published is stored twice",
+    Y04 ForgetsAttemptsOnStop Brokers
+        "attempts are forgotten by a clean stop",
+    Y05 IgnoresClusterChannels Brokers
+        "a new topic begins without the channels that the cluster knows",
+    Y06 IgnoresChannelsOfDeadNodes Brokers
+        "a new topic begins without the channels of nodes that are down",
+    Y07 IgnoresDeferral Brokers
+        "a deferred message is published as one that is not",
+    Y08 SkipsWakeOnPublish Brokers
+        "who waits is not woken by new messages",
+    Y09 IgnoresFailedCheckpoint Brokers
+        "a checkpoint that was not written counts as written",
+    Y10 AcksBeforeSync Brokers
+        "with fsync, what is acknowledged is not yet on the device",
+    Y11 RetriesFailedSync Brokers
+        "an fsync that failed is tried again, and counts if it succeeds then",
 
-    Y12 Names "the names of topics and channels leave with their node",
+    Y12 DropsNamesWithNode Names
+        "the names of topics and channels leave with their node",
 
-    P01 Policies "a full queue drops everything that waits",
-    P02 Policies "a full queue takes messages all the same",
-    P03 Policies "a message that is too old comes all the same",
-    P04 Policies "finished messages go at once, whatever their retention",
-    P05 Policies "a message that failed too often comes once more",
+    P01 DropsAllWhenFull Policies
+        "a full queue drops everything that waits",
+    P02 AcceptsWhenFull Policies
+        "a full queue takes messages all the same",
+    P03 DeliversExpired Policies
+        "a message that is too old comes all the same",
+    P04 IgnoresRetention Policies
+        "finished messages go at once, whatever their retention",
+    P05 ExceedsMaxAttempts Policies
+        "a message that failed too often comes once more",
 
-    P06 Order "a requeue with a delay frees the key",
-    P07 Order "a restart forgets busy keys",
-    P08 Order "a dead letter frees its key before it is stored",
-    P09 Order "a deferred publish ignores its key",
-    P10 Order "no consumer is woken when a key is free",
-    P11 Order "a message is lost when too many wait behind busy keys",
-    P12 Order "an id is noted before its message is stored",
-    P13 Order "a repeat gets OK before the first is safe",
+    P06 FreesKeyOnDelayedRequeue Order
+        "a requeue with a delay frees the key",
+    P07 ForgetsBusyKeysOnRestart Order
+        "a restart forgets busy keys",
+    P08 FreesKeyBeforeDeadLetter Order
+        "a dead letter frees its key before it is stored",
+    P09 DeferredIgnoresKey Order
+        "a deferred publish ignores its key",
+    P10 SkipsWakeOnFreeKey Order
+        "no consumer is woken when a key is free",
+    P11 DropsOnKeyQueueOverflow Order
+        "a message is lost when too many wait behind busy keys",
+    P12 NotesIdBeforeStore Order
+        "an id is noted before its message is stored",
+    P13 AcksDuplicateEarly Order
+        "a repeat gets OK before the first is safe",
 
-    C01 Copies "what was sent to a keeper counts as stored there",
-    C02 Copies "who takes over a chapter serves it before the others have answered",
-    C03 Copies "after a restart a node goes on writing its old chapter",
-    C04 Copies "what was finished at an old server is ignored",
-    C05 Copies "the finished records of a newer claim replace those known here",
-    C06 Copies "a node needs nothing any more before its checkpoint says so",
-    C07 Copies "an unfinished copy is dropped when its server has none",
-    C08 Copies "an order to drop a copy is obeyed whoever gives it",
-    C09 Copies "a copy is dropped although its server lacks something of it",
-    C10 Copies "a finished chapter is forgotten without those that are down",
-    C11 Copies "records are left out before the checkpoint says that they are finished",
-    C12 Copies "a server goes on serving when it hears of a greater claim",
-    C13 Copies "who takes over a chapter asks only the holders it knows of",
-    C14 Copies "copies on their way count as copies",
-    C15 Copies "frames overtake each other, as on two streams",
-    C16 Copies "an answer counts although records were sent after the question",
-    C17 Copies "a new holder is written down after it got its first records",
-    C18 Copies "without a channel nothing is owed, so everything is finished",
-    C19 Copies "a holder leaves out one of the writer's channels",
-    C20 Copies "a node needs nothing any more while records from it are on their way",
-    C21 Damage "a damaged message is given up without asking other replicas",
-    C22 Damage "a damaged message is given up while a node with a replica is away",
-    C23 Damage "replicas are compared by their lengths alone",
-    C24 Damage "a start does not look for holes in a replica",
-    C25 Handovers "a handover does not wait for the messages that consumers hold",
-    C26 Damage "right after a start, the ids and the order of old chapters are forgotten",
-    C27 Damage "no scrub looks for damage",
-    C28 Damage "the state of a chapter is replaced by a file that is not synced",
-    C29 Damage "a start cuts off the good records behind a hole",
+    C01 CountsSentAsStored Copies
+        "what was sent to a keeper counts as stored there",
+    C02 FailsOverWithoutAnswers Copies
+        "who takes over a chapter serves it before the others have answered",
+    C03 ReopensChapterOnRestart Copies
+        "after a restart a node goes on writing its old chapter",
+    C04 IgnoresOldPrimaryFinishes Copies
+        "what was finished at an old server is ignored",
+    C05 ReplacesFinishesOnNewTerm Copies
+        "the finished records of a newer claim replace those known here",
+    C06 ReleasesBeforeCheckpoint Copies
+        "a node needs nothing any more before its checkpoint says so",
+    C07 DropsReplicaPrimaryLacks Copies
+        "an unfinished copy is dropped when its server has none",
+    C08 ObeysAnyDropRequest Copies
+        "an order to drop a copy is obeyed whoever gives it",
+    C09 DropsReplicaAheadOfPrimary Copies
+        "a copy is dropped although its server lacks something of it",
+    C10 ForgetsChapterTooEarly Copies
+        "a finished chapter is forgotten without those that are down",
+    C11 SkipsRecordsBeforeCheckpoint Copies
+        "records are left out before the checkpoint says that they are finished",
+    C12 IgnoresGreaterTerm Copies
+        "a server goes on serving when it hears of a greater claim",
+    C13 AsksOnlyKnownReplicas Copies
+        "who takes over a chapter asks only the holders it knows of",
+    C14 CountsIncompleteReplicas Copies
+        "copies on their way count as copies",
+    C15 ReordersFrames Copies
+        "frames overtake each other, as on two streams",
+    C16 AcceptsStaleAnswer Copies
+        "an answer counts although records were sent after the question",
+    C17 SavesNewReplicaLate Copies
+        "a new holder is written down after it got its first records",
+    C18 FinishesAllWithoutChannel Copies
+        "without a channel nothing is owed, so everything is finished",
+    C19 ReplicaOmitsChannel Copies
+        "a holder leaves out one of the writer's channels",
+    C20 ReleasesWhileShipping Copies
+        "a node needs nothing any more while records from it are on their way",
+    C21 GivesUpWithoutAsking Damage
+        "a damaged message is given up without asking other replicas",
+    C22 GivesUpWhileReplicaAway Damage
+        "a damaged message is given up while a node with a replica is away",
+    C23 ComparesOnlyLengths Damage
+        "replicas are compared by their lengths alone",
+    C24 SkipsHoleCheckOnStart Damage
+        "a start does not look for holes in a replica",
+    C25 HandsOverWithInFlight Handovers
+        "a handover does not wait for the messages that consumers hold",
+    C26 ForgetsOldChaptersOnStart Damage
+        "right after a start, the ids and the order of old chapters are forgotten",
+    C27 SkipsScrub Damage
+        "no scrub looks for damage",
+    C28 SkipsChapterStateSync Damage
+        "the state of a chapter is replaced by a file that is not synced",
+    C29 TruncatesAtHole Damage
+        "a start cuts off the good records behind a hole",
 
-    K01 Parts "a pause does not end the open part",
-    K02 Parts "a channel that is made during a pause begins with the next part",
-    K03 Parts "a part that is taken over goes only to channels that its new server has",
-    K04 Parts "the deletion of a channel covers all records of a part, also later ones",
-    K05 Parts "a moved message is finished in its old place before the new one has copies",
-    K06 Parts "a second message with an id in flight replaces the first",
-    K07 Parts "a part goes although an ephemeral channel reads it",
-    K08 Parts "a part whose state is lost is for no channel",
-    K09 Damage "a damaged message that a channel has skipped counts as finished",
-    K10 Handovers "after a failover, messages that were tried are unread ones",
-    K11 Handovers "after a failover, a newer chapter does not wait for older ones",
-    K12 Handovers "a writer takes its ordered chapters back only at a start",
+    K01 PauseKeepsLogOpen Parts
+        "a pause does not end the open part",
+    K02 PausedChannelSkipsLog Parts
+        "a channel that is made during a pause begins with the next part",
+    K03 FailoverOmitsChannels Parts
+        "a part that is taken over goes only to channels that its new server has",
+    K04 DeletionCoversLaterRecords Parts
+        "the deletion of a channel covers all records of a part, also later ones",
+    K05 FinishesCompactedEarly Parts
+        "a moved message is finished in its old place before the new one has copies",
+    K06 ReplacesInFlightId Parts
+        "a second message with an id in flight replaces the first",
+    K07 DropsLogOfEphemeralReader Parts
+        "a part goes although an ephemeral channel reads it",
+    K08 LostStateHasNoChannels Parts
+        "a part whose state is lost is for no channel",
+    K09 FinishesSkippedDamage Damage
+        "a damaged message that a channel has skipped counts as finished",
+    K10 FailoverForgetsAttempts Handovers
+        "after a failover, messages that were tried are unread ones",
+    K11 FailoverIgnoresChapterOrder Handovers
+        "after a failover, a newer chapter does not wait for older ones",
+    K12 ReclaimsOnlyOnStart Handovers
+        "a writer takes its ordered chapters back only at a start",
 
-    Canary Canary "a write of this node's own is lost at once",
+    Canary Canary Canary
+        "a write of this node's own is lost at once",
 }
 
 impl Mutant {
-    /// The bug with this number, in any case.
+    /// The bug with this id, in upper or lower case.
     pub fn by_id(id: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|mutant| mutant.id().eq_ignore_ascii_case(id))
     }
@@ -198,6 +305,12 @@ impl Mutant {
 }
 
 impl std::fmt::Display for Mutant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.id())
+    }
+}
+
+impl std::fmt::Debug for Mutant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.id())
     }
@@ -248,27 +361,29 @@ pub const fn is_planted(_mutant: Mutant) -> bool {
     false
 }
 
-/// `mutant!(M07, return)` does `return` where that bug is planted.
-/// `mutant!(M07 && is_late, return)` does so only if `is_late`, and `mutant!(M07)` says whether the
-/// bug is planted.
+/// The hook of a planted bug.
+///
+/// - `mutant!(SkipsScrub, return)` does `return` where that bug is planted.
+/// - `mutant!(SkipsScrub && is_late, return)` does so only if `is_late`.
+/// - `mutant!(SkipsScrub)` says whether the bug is planted.
 #[macro_export]
 macro_rules! mutant {
-    ($id:ident) => {
-        $crate::mutant::is_planted($crate::mutant::Mutant::$id)
+    ($name:ident) => {
+        $crate::mutant::is_planted($crate::mutant::Mutant::$name)
     };
-    ($id:ident && $when:expr, $($bug:tt)+) => {
-        if $crate::mutant!($id) && $when {
+    ($name:ident && $when:expr, $($bug:tt)+) => {
+        if $crate::mutant!($name) && $when {
             $($bug)+;
         }
     };
-    ($id:ident, $($bug:tt)+) => {
-        if $crate::mutant!($id) {
+    ($name:ident, $($bug:tt)+) => {
+        if $crate::mutant!($name) {
             $($bug)+;
         }
     };
 }
 
-/// The bug X03: a random generator with another seed in each process.
+/// For the bug `SeedsRngPerProcess`: a random generator with another seed in each process.
 pub(crate) fn rng_of_the_process<R: rand::SeedableRng>() -> R {
     #[allow(clippy::disallowed_types, reason = "the bug")]
     let state = std::hash::RandomState::new();
@@ -280,24 +395,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_shelf_has_its_bugs() {
+    fn every_set_has_its_bugs() {
         let first = [Set::First, Set::Second, Set::Rules];
         for set in first.into_iter().chain([Set::Brokers, Set::Policies, Set::Copies]) {
             assert!(Mutant::on(set).count() >= 5, "{set:?}");
         }
-        assert_eq!(Mutant::by_id("m07"), Some(Mutant::M07));
+        assert_eq!(Mutant::by_id("m07"), Some(Mutant::TakesEpochFromClock));
         assert_eq!(Mutant::by_id("M21"), None);
     }
 
     #[test]
     fn a_bug_is_there_only_while_it_is_planted_and_only_with_the_feature() {
-        assert!(!mutant!(M01));
-        plant(Some(Mutant::M01), || {
-            assert_eq!(mutant!(M01), IS_AVAILABLE);
-            assert!(!mutant!(M02));
-            plant(None, || assert!(!mutant!(M01)));
-            assert_eq!(mutant!(M01), IS_AVAILABLE);
+        assert!(!mutant!(NeverRetriesDeadMembers));
+        plant(Some(Mutant::NeverRetriesDeadMembers), || {
+            assert_eq!(mutant!(NeverRetriesDeadMembers), IS_AVAILABLE);
+            assert!(!mutant!(StopsProbingAfterRenewal));
+            plant(None, || assert!(!mutant!(NeverRetriesDeadMembers)));
+            assert_eq!(mutant!(NeverRetriesDeadMembers), IS_AVAILABLE);
         });
-        assert!(!mutant!(M01));
+        assert!(!mutant!(NeverRetriesDeadMembers));
     }
 }

@@ -105,7 +105,7 @@ impl NodeState {
 
     /// The owner forgets every deletion at or below `ver`.
     pub fn forget_deletions(&mut self, ver: u64) {
-        mutant!(M13, return self.drop_dead(ver));
+        mutant!(ForgetsTombstonesSilently, return self.drop_dead(ver));
         if let Some(last) = self.entries.last_deletion(ver) {
             self.drop_dead(last);
             self.floor = self.floor.max(last);
@@ -142,7 +142,7 @@ impl NodeState {
 
     /// The reason why rules 1 and 2 refuse `delta`; `None` if they allow it.
     fn refuses(&self, delta: &Delta) -> Option<Applied> {
-        mutant!(M10, return None);
+        mutant!(AppliesDeltaOverGap, return None);
         let have = if delta.epoch == self.epoch { self.ver } else { 0 };
         if delta.epoch < self.epoch || (delta.epoch == self.epoch && delta.to <= have) {
             return Some(Applied::Stale);
@@ -152,7 +152,7 @@ impl NodeState {
 
     /// Applies rules 1 and 5.
     pub fn apply_snapshot(&mut self, snapshot: &Snapshot) -> Applied {
-        mutant!(M15, drop(self.begin_epoch(snapshot.epoch)));
+        mutant!(ReplacesStateBySnapshot, drop(self.begin_epoch(snapshot.epoch)));
         if snapshot.epoch < self.epoch || (snapshot.epoch == self.epoch && snapshot.ver <= self.ver)
         {
             return Applied::Stale;
@@ -333,7 +333,7 @@ impl NodeState {
     }
 
     fn begin_epoch(&mut self, epoch: u64) -> Vec<Key> {
-        mutant!(M08, self.epoch = epoch; return Vec::new());
+        mutant!(KeepsStateOfOldEpoch, self.epoch = epoch; return Vec::new());
         if self.epoch > 0 {
             sometimes!("new_epoch_replaces");
         }

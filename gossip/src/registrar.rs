@@ -279,6 +279,6 @@ impl Registrar<'_> {
 
 /// The clock that measures silence.
 fn clock(now: ClusterTime) -> Moment {
-    mutant!(N20, return Moment(now.wall_ns.unsigned_abs()));
+    mutant!(MeasuresSilenceByWallClock, return Moment(now.wall_ns.unsigned_abs()));
     now.at
 }

@@ -45,7 +45,7 @@ impl Digest {
     /// returned, or 0.
     #[must_use = "it is asked for at the next change"]
     pub fn replace(&mut self, owner: NodeId, counted: u32, head: Option<(u64, u64)>) -> u32 {
-        mutant!(N13 && counted != 0, return counted);
+        mutant!(DigestIgnoresVersion && counted != 0, return counted);
         let value = match head {
             None | Some((_, 0)) => 0,
             Some((epoch, ver)) => (hash_words(self.key, [owner.0, epoch, ver]) as u32).max(1),

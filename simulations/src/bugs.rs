@@ -252,7 +252,7 @@ mod tests {
     fn run(mutant: Option<Mutant>, plan: &Plan) -> Outcome {
         let mut outcome = outcome_of(plan, 100);
         let fails = [7, 8].contains(&plan.seed)
-            || (mutant == Some(Mutant::M01) && plan.seed >= 7)
+            || (mutant == Some(Mutant::NeverRetriesDeadMembers) && plan.seed >= 7)
             || mutant == Some(Mutant::Canary);
         let rule = if plan.seed.is_multiple_of(2) { "L1" } else { "V9" };
         outcome.violation = fails.then(|| violation(rule, Duration::from_secs(1)));
@@ -261,7 +261,12 @@ mod tests {
 
     #[test]
     fn a_kill_counts_only_if_the_same_seed_passes_without_the_bug() {
-        let all = search(&[Mutant::Canary, Mutant::M02, Mutant::M01]).start(&plan, &run, &|_| ());
+        let all = search(&[
+            Mutant::Canary,
+            Mutant::StopsProbingAfterRenewal,
+            Mutant::NeverRetriesDeadMembers,
+        ])
+        .start(&plan, &run, &|_| ());
         let ids: Vec<&str> = all.iter().map(|bug| bug.mutant.id()).collect();
         assert_eq!(ids, ["M01", "M02", "Canary"]);
         let found = all[0].found.as_ref().unwrap();
@@ -273,7 +278,7 @@ mod tests {
 
     #[test]
     fn after_a_kill_other_rules_have_their_turn() {
-        let search = Search { more: 10, ..search(&[Mutant::M01]) };
+        let search = Search { more: 10, ..search(&[Mutant::NeverRetriesDeadMembers]) };
         let all = search.start(&plan, &run, &|_| ());
         assert_eq!(all[0].rules, BTreeMap::from([("L1".to_owned(), 5), ("V9".to_owned(), 6)]));
     }
@@ -288,7 +293,7 @@ mod tests {
             }
             outcome
         };
-        let all = search(&[Mutant::X03]).start(&plan, &moody, &|_| ());
+        let all = search(&[Mutant::SeedsRngPerProcess]).start(&plan, &moody, &|_| ());
         let found = all[0].found.as_ref().unwrap();
         assert_eq!((found.rule.as_str(), found.seed), (TWICE_RULE, 3));
     }
@@ -297,11 +302,14 @@ mod tests {
     fn a_bug_that_only_delays_is_found_by_the_figures_of_many_runs() {
         let slow = |mutant: Option<Mutant>, plan: &Plan| {
             let mut outcome = outcome_of(plan, 100);
-            let seconds = if mutant == Some(Mutant::N10) { 3 } else { 1 };
+            let seconds = if mutant == Some(Mutant::BroadcastsOnlyOnce) { 3 } else { 1 };
             outcome.stats.members_agreed = Some(Duration::from_secs(seconds));
             outcome
         };
-        let search = Search { population: 30, ..search(&[Mutant::N10, Mutant::N13]) };
+        let search = Search {
+            population: 30,
+            ..search(&[Mutant::BroadcastsOnlyOnce, Mutant::DigestIgnoresVersion])
+        };
         let all = search.start(&plan, &slow, &|_| ());
         let found = all[0].found.as_ref().unwrap();
         assert_eq!((found.rule.as_str(), found.seed, found.is_of_many), ("P1", 30, true));
@@ -311,10 +319,10 @@ mod tests {
 
     #[test]
     fn when_time_is_over_it_is_said() {
-        let late = Search { budget: Duration::ZERO, ..search(&[Mutant::M01]) };
+        let late = Search { budget: Duration::ZERO, ..search(&[Mutant::NeverRetriesDeadMembers]) };
         let all = late.start(&plan, &run, &|_| ());
         assert!(all[0].is_cut_short && all[0].found.is_none());
-        let never = Search { budget: Duration::MAX, ..search(&[Mutant::M01]) };
+        let never = Search { budget: Duration::MAX, ..search(&[Mutant::NeverRetriesDeadMembers]) };
         assert!(never.start(&plan, &run, &|_| ())[0].found.is_some());
     }
 }

@@ -200,7 +200,7 @@ impl Catalogue {
 
     /// Makes orphans of the names of `owner`, whose process has ended or is out of reach.
     pub(super) fn orphan_names_of(&mut self, owner: NodeId) {
-        mutant!(Y12, return);
+        mutant!(DropsNamesWithNode, return);
         let Some(node_state) = self.running_node_state(owner) else { return };
         let mut found = Vec::new();
         for (key, entry) in node_state.live().filter(|(key, _)| is_durable(key)) {

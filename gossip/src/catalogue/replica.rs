@@ -34,7 +34,7 @@ impl Replica {
     /// Whether its producers may be shown: the owner is active in the epoch of this copy.
     #[inline]
     pub fn is_shown(&self) -> bool {
-        mutant!(M17, return true);
+        mutant!(ListsProducersOfNonMembers, return true);
         self.active_epoch() == Some(self.node_state.epoch)
     }
 

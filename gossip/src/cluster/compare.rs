@@ -183,7 +183,7 @@ impl Cluster {
 
     fn digest_period(&self, now: Moment) -> Duration {
         let timings = &self.boot.timings;
-        mutant!(X11, return 4 * timings.digest_period);
+        mutant!(ComparesHalfAsOften, return 4 * timings.digest_period);
         if self.is_young(now) {
             return timings.digest_period.min(timings.spread_period);
         }
@@ -193,7 +193,7 @@ impl Cluster {
 
     /// Sends a digest with the probe of `probed`, or alone to the next member in shuffled order.
     fn send_digest(&mut self, now: Moment, probed: Option<Identity>) {
-        mutant!(N03 && self.join.is_synced, return);
+        mutant!(StopsComparingDigests && self.join.is_synced, return);
         if let Some(peer) = probed
             && let Some(ping) = self.membership.take_ping()
         {

@@ -28,7 +28,7 @@ const DATAGRAM_OVERHEAD: usize = 28 + HEADER_BYTES + TAG_BYTES;
 
 impl Cluster {
     pub(super) fn handle_datagram(&mut self, now: Moment, from: SocketAddr, bytes: &[u8]) {
-        mutant!(X12, assert!(bytes.len() > HEADER_BYTES));
+        mutant!(ReadsPastDatagramEnd, assert!(bytes.len() > HEADER_BYTES));
         if self.is_stopped {
             return;
         }
@@ -243,7 +243,7 @@ impl Cluster {
     /// Whether to accept news about `owner`, which must be active in this epoch or an earlier one.
     /// News about this node itself is never accepted.
     pub(super) fn accepts(&mut self, now: Moment, owner: NodeId, epoch: u64, ver: u64) -> bool {
-        mutant!(N05, return owner != self.boot.node);
+        mutant!(AcceptsStateOfNonMembers, return owner != self.boot.node);
         if owner == self.boot.node {
             self.check_twin(now, epoch, ver);
             return false;
@@ -403,7 +403,7 @@ impl Cluster {
 
     /// Up to `count` different active members, at random.
     pub(super) fn some_members(&mut self, count: usize) -> Vec<Identity> {
-        mutant!(X03, self.rng = crate::mutant::rng_of_the_process());
+        mutant!(SeedsRngPerProcess, self.rng = crate::mutant::rng_of_the_process());
         let mut members: Vec<Identity> = self.membership.active().values().copied().collect();
         members.partial_shuffle(&mut self.rng, count).0.to_vec()
     }
@@ -491,7 +491,7 @@ const HEAD_BYTES: usize = 28;
 
 /// Bytes of writes in one datagram.
 pub(super) fn ops_bytes_max() -> usize {
-    mutant!(X02, return 2 * OPS_BYTES_MAX);
+    mutant!(OverfillsDatagrams, return 2 * OPS_BYTES_MAX);
     OPS_BYTES_MAX
 }
 

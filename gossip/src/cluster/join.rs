@@ -212,7 +212,7 @@ impl Cluster {
             let is_other = |addr: &SocketAddr| !self.leads_here(*addr);
             self.join.had_candidates |= addrs.iter().any(is_other);
             addrs.retain(|addr| self.lead(*addr) != Lead::Settled);
-            mutant!(G03, addrs.retain(|addr| !self.leads_here(*addr)));
+            mutant!(NeverRedialsOwnAddress, addrs.retain(|addr| !self.leads_here(*addr)));
             self.join.had_strangers |= !addrs.is_empty();
             for at in (1..addrs.len()).rev() {
                 let other = self.rng.random_range(0..=at);
@@ -358,7 +358,7 @@ impl Cluster {
 
     /// Takes an epoch above `epoch`, which others hold for this node or its address.
     pub(super) fn take_greater_epoch(&mut self, now: Moment, epoch: u64) {
-        mutant!(M07, return);
+        mutant!(TakesEpochFromClock, return);
         if epoch > OWN_EPOCH_MAX || is_epoch_jump(epoch, self.membership.me().epoch) {
             sometimes!("epoch_jump_refused");
             return self.count("dropped_epoch_jump");
@@ -381,7 +381,7 @@ impl Cluster {
 
     /// Begins to advertise `addr`. Without a new epoch, others would see two nodes with one id.
     pub(super) fn moved(&mut self, addr: SocketAddr) {
-        mutant!(G04, return);
+        mutant!(AdvertisesLostAddress, return);
         let is_known = self.join.address_pending.unwrap_or(self.boot.addr) == addr;
         if !is_known && !self.is_stopped && !self.membership.has_left() {
             sometimes!("address_changed");

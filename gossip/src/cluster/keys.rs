@@ -111,7 +111,7 @@ impl Cluster {
         error: OpenError,
     ) {
         let (Origin::Datagram(from) | Origin::Caller(from) | Origin::Called(from)) = origin;
-        mutant!(X13 && origin == Origin::Datagram(from), self.send_swim(from, &[0; 1000]));
+        mutant!(AnswersJunk && origin == Origin::Datagram(from), self.send_swim(from, &[0; 1000]));
         match error {
             OpenError::Version => sometimes!("wire_version_refused"),
             OpenError::Cluster => sometimes!("other_cluster_refused"),

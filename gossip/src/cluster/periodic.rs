@@ -180,7 +180,7 @@ impl Cluster {
 
     /// Starts to leave, and sends `Leave` to every member three times.
     pub(super) fn begin_leave(&mut self, now: Moment) {
-        mutant!(N07, return self.end_leave());
+        mutant!(LeavesWithoutGoodbye, return self.end_leave());
         if !self.membership.has_left() {
             self.remember_peers();
             self.membership.leave(now);
@@ -190,7 +190,7 @@ impl Cluster {
 
     #[inline(never)]
     fn tick(&mut self, now: ClusterTime) {
-        mutant!(X08, self.periodic.next_tick = now.at);
+        mutant!(RefiresTimerAtOnce, self.periodic.next_tick = now.at);
         let at = now.at;
         if !std::mem::take(&mut self.periodic.has_lagged) && self.periodic.slowness > 0 {
             sometimes!("slowness_lowered");
@@ -226,7 +226,7 @@ impl Cluster {
     /// Calls members that are down: one that is alive elsewhere, and a random one, more often if
     /// more members are down.
     fn reconnect(&mut self, now: Moment) {
-        mutant!(M01, return);
+        mutant!(NeverRetriesDeadMembers, return);
         if let Some(member) = self.membership.take_alive_elsewhere() {
             self.open_exchange(now, member.addr, Purpose::Sync);
         }

@@ -128,7 +128,7 @@ impl Seeds {
 
     /// Whether `node` has answered at `addr`, but not often enough to be the only node there.
     pub(super) fn may_hide_others(&self, addr: SocketAddr, node: NodeId) -> bool {
-        mutant!(G03, return false);
+        mutant!(NeverRedialsOwnAddress, return false);
         self.answers.get(&addr).is_some_and(|it| it.node == node && it.count < OWN_ANSWERS_MIN)
     }
 

@@ -231,7 +231,7 @@ impl Cluster {
                     sometimes!("refusal_contradicted");
                 }
                 self.membership.doubt_no_more(&identity);
-                mutant!(G02, return self.close(id));
+                mutant!(SkipsStreamProbe, return self.close(id));
             }
             Role::Opener(_) | Role::Messenger | Role::SeedProbe => {}
         }

@@ -344,7 +344,7 @@ pub(super) fn foca_config(timings: &Timings) -> foca::Config {
 /// is too few for a lossy network. With 8, one node in 3000 misses a broadcast by chance, and finds
 /// the difference by comparing views.
 fn transmissions_max() -> u8 {
-    mutant!(N10, return 1);
+    mutant!(BroadcastsOnlyOnce, return 1);
     8
 }
 

@@ -52,7 +52,7 @@ impl Membership {
     /// Whether `news` says that a member is dead that is alive here, and needs a check. A node's
     /// word about itself needs none.
     pub(super) fn is_report(&self, teller: NodeId, news: &Member<Identity>) -> bool {
-        mutant!(G01, return false);
+        mutant!(TrustsDeathReport, return false);
         let dead = news.id();
         let is_same_run = |alive: &Identity| alive.epoch == dead.epoch && alive.addr == dead.addr;
         news.state() == State::Down
@@ -93,7 +93,7 @@ impl Membership {
         let check = self.checks.get(news.id());
         if check.is_some_and(|check| news.incarnation() > check.incarnation()) {
             sometimes!("stale_timer_dropped");
-            mutant!(M03, self.send_packet(*news.id(), Message::TurnUndead, &[]));
+            mutant!(IgnoresRefutation, self.send_packet(*news.id(), Message::TurnUndead, &[]));
             self.checks.remove(news.id().node);
         }
         if news.state() == State::Suspect {
@@ -255,7 +255,7 @@ impl Membership {
 
     /// Declares the member dead, unless the fault may be this node's.
     fn decide(&mut self, mut check: Check) {
-        mutant!(X06, return);
+        mutant!(NeverDeclaresDead, return);
         let identity = check.identity();
         if self.active_member(&identity).is_none_or(|it| it.incarnation() > check.incarnation()) {
             return;

@@ -128,7 +128,7 @@ impl Disk {
 
     /// Whether fsync lies, so that lost power also takes synced data.
     fn lies(&self) -> bool {
-        mutant!(N06, return true);
+        mutant!(SkipsEpochSync, return true);
         self.troubles.contains(&DiskTrouble::FsyncLies)
     }
 

@@ -114,7 +114,13 @@ fn planted_bugs_of_copies_are_found() {
     let scenario = builtin::find("copies").expect("it is built in");
     // These bugs break a rule in nearly every run. `model_tests` of the replication package
     // looks for the others.
-    for mutant in [Mutant::C01, Mutant::C02, Mutant::C05, Mutant::C12, Mutant::C19] {
+    for mutant in [
+        Mutant::CountsSentAsStored,
+        Mutant::FailsOverWithoutAnswers,
+        Mutant::ReplacesFinishesOnNewTerm,
+        Mutant::IgnoresGreaterTerm,
+        Mutant::ReplicaOmitsChannel,
+    ] {
         let run = |seed| plant(Some(mutant), || execute(&scenario.plan(seed), None)).violation;
         assert!((0..60).any(|seed| run(seed).is_some()), "{mutant}: {}", mutant.meaning());
     }
@@ -205,7 +211,8 @@ fn names_outlive_the_only_node_of_their_topic() {
     {
         use grapevine_gossip::mutant::{Mutant, plant};
 
-        let mut found = (0..10).filter_map(|seed| plant(Some(Mutant::Y12), || run(seed)));
+        let mut found =
+            (0..10).filter_map(|seed| plant(Some(Mutant::DropsNamesWithNode), || run(seed)));
         assert!(found.any(|it| it.rule == "V10"), "Y12 breaks no V10");
     }
 }

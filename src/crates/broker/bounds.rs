@@ -152,7 +152,7 @@ impl<D: Disk> Topic<D> {
     ///
     /// [`PublishError::Full`]
     pub(crate) fn check_room(&mut self, batch: &mut Batch) -> Result<(), PublishError> {
-        mutant!(P02, return Ok(()));
+        mutant!(AcceptsWhenFull, return Ok(()));
         let size = (batch.len(), batch.bytes());
         let full = self.full_with(size).filter(|_| !batch.is_exempt());
         let refused = Waiting { messages: size.0 as u64, bytes: size.1 as u64 };
@@ -208,7 +208,7 @@ impl<D: Disk> Topic<D> {
             self.drop_unreleased(now, &mut bytes_left)?;
         }
         for channel in self.channels.values_mut().filter(|channel| channel.rules().is_bounded()) {
-            mutant!(P03, break);
+            mutant!(DeliversExpired, break);
             channel.drop_excess(
                 &mut self.parts,
                 (now, &self.settings.clock_steps),
@@ -387,7 +387,7 @@ impl<'a> Cut<'a> {
     }
 
     pub(crate) fn is_due(&self, record: &Record<'_>) -> bool {
-        mutant!(P01, return true);
+        mutant!(DropsAllWhenFull, return true);
         self.excess > 0
             || record.cursor.offset < self.below
             || self.is_expired((record.id, record.timestamp))

@@ -74,7 +74,7 @@ impl Progress {
         known: &KnownPart,
         start_of: impl Fn(&ChannelName, &Ranges) -> Cursor,
     ) -> io::Result<Self> {
-        mutant!(K10, return Ok(Self::default()));
+        mutant!(FailoverForgetsAttempts, return Ok(Self::default()));
         let mut searches = Vec::new();
         let mut first = log.end();
         for (name, finished) in known.channels.iter().filter(|(name, _)| !name.is_ephemeral()) {

@@ -71,7 +71,7 @@ impl<D: Disk> Topic<D> {
         (own.released < next.first).then_some(own.released..next.first)
     }
 
-    /// The bug Y04.
+    /// The bug `ForgetsAttemptsOnStop`.
     #[cfg(feature = "mutants")]
     pub(crate) fn forget_attempts(&mut self) {
         for channel in self.channels.values_mut() {

@@ -185,7 +185,7 @@ impl Copied {
             return;
         }
         let covers_all = self.is_of_this_process;
-        mutant!(K04, return self.finish_for_good(channel, Ranges::all()));
+        mutant!(DeletionCoversLaterRecords, return self.finish_for_good(channel, Ranges::all()));
         if released < end && self.is_early {
             self.deleted.insert(channel.clone(), end);
             return self.finish_for_good(channel, Ranges::below(released));
@@ -259,7 +259,10 @@ impl<D: Disk> Part<D> {
         let age = self.age();
         let Some(copied) = self.copies.as_mut() else { return true };
         let is_for_all = copied.is_early || name.is_ephemeral() && copied.is_of_this_process;
-        mutant!(K02 && !copied.is_listed(name) && !name.is_ephemeral(), return false);
+        mutant!(
+            PausedChannelSkipsLog && !copied.is_listed(name) && !name.is_ephemeral(),
+            return false
+        );
         if copied.role == Role::Ceased || !is_for_all && !copied.is_listed(name) {
             return false;
         }

@@ -167,7 +167,7 @@ impl<D: Disk> Topic<D> {
 
     /// Notes a new lasting channel. It gets the next message, and any backlog.
     pub(crate) fn list_channel(&mut self, channel: &ChannelName) {
-        mutant!(K02, return self.end_parts());
+        mutant!(PausedChannelSkipsLog, return self.end_parts());
         let written = self.written.and_then(|id| self.parts.get_mut(id)?.copies.as_mut());
         if written.is_some_and(|copied| copied.join(channel)) {
             if let Some(id) = self.moved_to {
@@ -324,7 +324,7 @@ impl<D: Disk> Topic<D> {
 
     /// Creates the listed channels that the topic lacks and that have something left.
     pub(crate) fn create_listed(&mut self, id: PartId, now: Now) -> Vec<ChannelName> {
-        mutant!(K03, return Vec::new());
+        mutant!(FailoverOmitsChannels, return Vec::new());
         let Some(Part { log, copies: Some(copied), .. }) = self.parts.get(id) else {
             return Vec::new();
         };
@@ -379,7 +379,7 @@ impl<D: Disk> Topic<D> {
         let mut unneeded = Vec::new();
         for id in self.parts.oldest_first(|_, it| it.role().is_some_and(|it| it != Role::Given)) {
             let readers = self.channels.iter_mut().filter(|(_name, _)| {
-                mutant!(K07 && _name.is_ephemeral(), return false);
+                mutant!(DropsLogOfEphemeralReader && _name.is_ephemeral(), return false);
                 true
             });
             // Each channel drops what another node delivers, so all are asked.
@@ -473,7 +473,7 @@ impl<D: Disk> Topic<D> {
         }
         for (name, channel) in &mut self.channels {
             let skipped = |id| {
-                mutant!(K09, return Ranges::new());
+                mutant!(FinishesSkippedDamage, return Ranges::new());
                 self.parts.get(id).map(|part| part.log.skipped()).unwrap_or_default()
             };
             for (id, (done, prior_attempts)) in channel.take_updates(skipped) {

@@ -99,7 +99,7 @@ impl<D: Disk> StoredTopic<D> {
         syncing: Syncing<D>,
         owner: &dyn TopicOwner,
     ) -> io::Result<()> {
-        mutant!(Y11, return self.synced(part, self.sync_twice(part, syncing), owner));
+        mutant!(RetriesFailedSync, return self.synced(part, self.sync_twice(part, syncing), owner));
         self.synced(part, syncing.run(), owner)
     }
 
@@ -117,7 +117,7 @@ impl<D: Disk> StoredTopic<D> {
         result
     }
 
-    /// The bug Y11.
+    /// The bug `RetriesFailedSync`.
     #[cfg(feature = "mutants")]
     fn sync_twice(&self, part: PartId, syncing: Syncing<D>) -> Synced {
         let synced = syncing.run();

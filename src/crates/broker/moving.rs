@@ -150,7 +150,7 @@ impl<D: Disk> Topic<D> {
             copier.copies_of(name, end)
         };
         let is_copied = |Move { to, places }: &Move| {
-            mutant!(K05, return true);
+            mutant!(FinishesCompactedEarly, return true);
             let after = |cursor: Cursor| Cursor { seq: cursor.seq + 1, ..cursor };
             let before = places.keys().map(|&(id, cursor)| copies_of(id, after(cursor))).max();
             copies_of(to.part, to.end) >= before.flatten()

@@ -111,7 +111,7 @@ impl Once {
         let repeats = Vec::from_iter(batch.messages().filter_map(|message| {
             let id = message.marks.id?;
             let is_known = self.is_known(id);
-            mutant!(P12, self.remember(id, mono(now)));
+            mutant!(NotesIdBeforeStore, self.remember(id, mono(now)));
             (is_known || has_several && !seen.insert(id)).then_some(message.index)
         }));
         batch.drop_repeats(repeats);
@@ -293,7 +293,7 @@ impl<D: Disk> Topic<D> {
     /// Where messages with known ids are. A repeat gets `OK` when these are as safe as any other.
     /// A part that is not added yet has the number of the own log, and no copies so far.
     pub fn firsts_of_repeats(&self) -> Vec<Stored> {
-        mutant!(P13, return Vec::new());
+        mutant!(AcksDuplicateEarly, return Vec::new());
         let ends = self.once.iter().flat_map(|once| &once.ends);
         let stored = ends.filter_map(|(&name, &seq)| {
             let Some(found) = name else {

@@ -176,7 +176,7 @@ impl<D: Disk> Parts<D> {
 
     /// Whether another node may repair the record of a message, if that is damaged.
     pub(crate) fn may_repair(&self, pending: &PendingMessage) -> bool {
-        mutant!(K09, return false);
+        mutant!(FinishesSkippedDamage, return false);
         self.get(pending.part).is_some_and(|part| part.log.awaits_repair(pending.cursor))
     }
 

@@ -29,7 +29,7 @@ impl<D: Disk> Topic<D> {
     /// A file is removed when the first message after it is too old. The newest file is removed
     /// when the last publish is too old.
     pub(crate) fn retained_from(&mut self, id: PartId, floor: Cursor, now: Now) -> Cursor {
-        mutant!(P04, return floor);
+        mutant!(IgnoresRetention, return floor);
         let Some(part) = self.parts.get_mut(id) else { return floor };
         let is_history = !id.is_side() && part.role() != Some(Role::Ceased);
         let Some(time) = self.bounds.rules.retention.filter(|_| is_history && !self.lacks_room)

@@ -333,7 +333,7 @@ impl<D: Disk> StoredTopic<D> {
 
     /// The last save before the process ends. Call [`sync_all`](Self::sync_all) afterwards.
     pub fn save_last(&self, now: Now, owner: &dyn TopicOwner) -> bool {
-        mutant!(Y04, self.lock().forget_attempts());
+        mutant!(ForgetsAttemptsOnStop, self.lock().forget_attempts());
         self.unless_gone(|| self.lock().parts.own.log.end_preallocation());
         self.lock().touch_grown();
         self.save(now, owner)
@@ -569,12 +569,18 @@ fn remove_segments<D: Disk>(forgotten: &Forgotten<D>, owner: &dyn TopicOwner) {
     }
 }
 
-/// The bugs Y02 and Y09.
+/// The bugs `CheckpointOmitsPending` and `IgnoresFailedCheckpoint`.
 #[cfg(feature = "mutants")]
 fn with_planted_bugs(frame: &Frame, is_whole: bool) -> Frame {
     let mut frame = frame.clone();
-    mutant!(Y02, frame.channels.iter_mut().for_each(|(_, entry)| entry.state.pending.clear()));
-    mutant!(Y09 && !is_whole, frame.channels.retain(|(name, _)| frame.created.contains(name)));
+    mutant!(
+        CheckpointOmitsPending,
+        frame.channels.iter_mut().for_each(|(_, entry)| entry.state.pending.clear())
+    );
+    mutant!(
+        IgnoresFailedCheckpoint && !is_whole,
+        frame.channels.retain(|(name, _)| frame.created.contains(name))
+    );
     frame
 }
 

@@ -216,7 +216,7 @@ impl<D: Disk> Topic<D> {
         name: PartName,
         known: &mut KnownPart,
     ) -> Vec<ChannelName> {
-        mutant!(K08, return Vec::new());
+        mutant!(LostStateHasNoChannels, return Vec::new());
         let saved = self.resting_id(name).map(|id| &self.resting[&id]);
         if !known.lacks_channels() || saved.is_some_and(|saved| saved.is_alone) {
             return Vec::new();

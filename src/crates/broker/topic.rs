@@ -429,7 +429,7 @@ impl<D: Disk> Topic<D> {
     pub fn set_paused(&mut self, is_paused: bool, now: Now, wakes: &mut Wakes) {
         if std::mem::replace(&mut self.is_paused, is_paused) != is_paused {
             self.is_dirty = true;
-            mutant!(K01, return self.release_all(now, wakes));
+            mutant!(PauseKeepsLogOpen, return self.release_all(now, wakes));
             self.end_parts();
         }
         self.release_all(now, wakes);

@@ -38,7 +38,7 @@ impl<H: Host> Executor<'_, H> {
             self.review_expected(&topic, &mut jobs);
         }
         for topic in topics {
-            if !mutant!(K12) {
+            if !mutant!(ReclaimsOnlyOnStart) {
                 self.take_back(topic);
             }
             let core = topic.flags().is_replicated().then(|| self.host().try_lock(topic));

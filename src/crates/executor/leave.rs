@@ -16,7 +16,7 @@ impl<H: Host> Executor<'_, H> {
     /// for those that were handed over.
     pub fn set_draining(self, is_draining: bool) {
         self.tell(Input::Leaving(if is_draining { Leaving::Drains } else { Leaving::No }));
-        if !is_draining && !mutant!(K12) {
+        if !is_draining && !mutant!(ReclaimsOnlyOnStart) {
             for topic in self.host().topics().iter() {
                 self.take_back(topic);
             }

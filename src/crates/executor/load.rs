@@ -99,7 +99,7 @@ impl<H: Host> Executor<'_, H> {
             // The node must start: only consumers can empty a full disk, and syncs may work again.
             Err(error) => error!(%chapter, %error, "cannot repair a replica; its gap is skipped"),
         }
-        mutant!(C29, Salvage::find(disk.clone())?.map(Salvage::remove).transpose()?);
+        mutant!(TruncatesAtHole, Salvage::find(disk.clone())?.map(Salvage::remove).transpose()?);
         let set_aside = Salvage::find(disk)?.map(|salvage| salvage.end()).transpose()?;
         let kept = self.open_replica(chapter)?;
         let (end, last) = kept.with_log(|log| Ok((log.end(), log.last_found())))?;
@@ -129,7 +129,7 @@ impl<H: Host> Executor<'_, H> {
     /// Tells a topic with `in_order` or `once` of a chapter that this node wrote or delivered. Its
     /// journal may lack the last one, and its files of ids the last messages.
     fn find_own_chapter(self, chapter: &Chapter) -> io::Result<()> {
-        mutant!(C26, return Ok(()));
+        mutant!(ForgetsOldChaptersOnStart, return Ok(()));
         let host = self.host();
         let me = self.replicas().me();
         let Some(topic) = host.topic(&chapter.topic).filter(|it| it.stored().minds_parts()) else {

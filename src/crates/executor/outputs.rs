@@ -166,7 +166,7 @@ impl<H: Host> Executor<'_, H> {
         let host = self.host();
         // Without the state, the next start does not know which channels the records are for.
         let is_durable = is_durable || host.is_fsync() && !host.has_chapter(chapter);
-        let saved = match mutant!(C28) && !is_durable {
+        let saved = match mutant!(SkipsChapterStateSync) && !is_durable {
             true => host.chapter_disk(chapter).and_then(|disk| {
                 disk.append("planted", 0, state)?;
                 disk.rename("planted", CHAPTER_STATE_FILE)

@@ -199,7 +199,7 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn cease(self, chapter: &Chapter) {
         self.replicas().deleted().lock().remove(chapter);
         let Some(topic) = self.places().topic_of(chapter) else { return };
-        let is_wanted = !mutant!(K12) && self.wants_back(chapter, &topic);
+        let is_wanted = !mutant!(ReclaimsOnlyOnStart) && self.wants_back(chapter, &topic);
         self.change(&topic, |core, _, wakes| {
             self.pass_on_updates(&topic, core);
             core.set_handed_over(chapter.name(), None, wakes); // for channels that waited for it

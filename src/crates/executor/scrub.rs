@@ -81,7 +81,7 @@ impl<H: Host> Executor<'_, H> {
                 None => self.tell(Input::Verified(&chapter)),
             }
         }
-        mutant!(C27, return);
+        mutant!(SkipsScrub, return);
         let now = self.host().now().mono;
         if progress.regular.is_none()
             && progress.pass_began.is_none_or(|it| now.since(it) >= config.scrub_interval)

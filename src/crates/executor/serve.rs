@@ -95,7 +95,7 @@ impl<H: Host> Executor<'_, H> {
     fn give(self, chapter: &Chapter, mut known: KnownPart) -> io::Result<()> {
         let topic = self.host().create_topic(&chapter.topic, |new| self.follow_orders(new))?;
         let mut awaited = self.host().replicator().expected_before(chapter);
-        mutant!(K11, awaited.clear());
+        mutant!(FailoverIgnoresChapterOrder, awaited.clear());
         self.await_parts(&topic, &awaited);
         // This node may have served the chapter before, and have finished more since the output.
         self.close(chapter)?;

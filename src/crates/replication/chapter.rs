@@ -158,7 +158,7 @@ impl ChapterState {
     /// The first record from `from` on that some channel still needs, or `end`. Without a channel
     /// all records are needed, because the first channel gets them all.
     pub fn first_needed(&self, from: u64, end: u64) -> u64 {
-        mutant!(C18 && self.channels.is_empty(), return end);
+        mutant!(FinishesAllWithoutChannel && self.channels.is_empty(), return end);
         if self.is_deleted {
             return end;
         }

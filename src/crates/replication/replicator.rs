@@ -332,7 +332,7 @@ impl Replicator {
         if chapter.writer == self.me {
             copy.assume_unacknowledged(self.me);
         }
-        if mutant!(C03) && chapter.writer == self.me {
+        if mutant!(ReopensChapterOnRestart) && chapter.writer == self.me {
             copy.role = Role::Serving;
             copy.is_written = true;
             self.open.insert(chapter.clone());
@@ -439,7 +439,8 @@ impl Replicator {
     /// only after this.
     fn save_progress(&mut self, now: Moment) {
         let is_due = |copy: &Copy| {
-            let is_left_out = copy.is_old || mutant!(C11) && copy.role == Role::Holder;
+            let is_left_out =
+                copy.is_old || mutant!(SkipsRecordsBeforeCheckpoint) && copy.role == Role::Holder;
             !copy.saving.has(copy.version) && !copy.saving.is_refused() && !is_left_out
         };
         let due = self.active_copies().filter(|(_, copy)| is_due(copy));
@@ -474,7 +475,7 @@ impl Replicator {
         });
         let mut state = copy.state.encode();
         let version = copy.version;
-        if mutant!(C17) && copy.role == Role::Serving && !copy.is_over() {
+        if mutant!(SavesNewReplicaLate) && copy.role == Role::Serving && !copy.is_over() {
             let holders = std::iter::once(self.me).collect();
             state = ChapterState { holders, ..copy.state.clone() }.encode();
         }

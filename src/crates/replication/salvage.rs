@@ -28,7 +28,7 @@ impl ChapterState {
     ///
     /// The disk's error.
     pub fn set_aside_behind_hole<D: Disk>(&self, disk: &D) -> io::Result<bool> {
-        mutant!(C24, return Ok(false));
+        mutant!(SkipsHoleCheckOnStart, return Ok(false));
         if self.holders.len() <= 1 && !self.lacks_channels() && !has_file_without_header(disk)? {
             return Ok(false); // no other node can fill a hole, so readers skip it
         }

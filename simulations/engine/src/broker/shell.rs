@@ -157,7 +157,9 @@ impl Shell {
             // rules can count that.
             _ if self.options.copies.is_some() => Mode::WriteThrough,
             // A planted bug: published messages stay in the process's memory for a while.
-            Mode::WriteThrough if mutant!(Y01) => Mode::WriteBehind { messages_max: 1_000 },
+            Mode::WriteThrough if mutant!(AcksBeforeWrite) => {
+                Mode::WriteBehind { messages_max: 1_000 }
+            }
             mode => mode,
         };
         let segment_bytes_max = self.options.segment_bytes_max;
@@ -302,13 +304,13 @@ impl Shell {
         stored.touch();
         let mut wakes = Wakes::default();
         let result = stored.lock().publish(batch, &self.ids, now, &mut wakes);
-        if mutant!(Y03) && result.is_ok() {
+        if mutant!(StoresTwice) && result.is_ok() {
             stored.lock().publish(batch, &self.ids, now, &mut wakes)?;
         }
         if result.is_ok() {
             stored.appended(batch.len() as u64);
         }
-        if !mutant!(Y08) {
+        if !mutant!(SkipsWakeOnPublish) {
             wakes.wake();
         }
         result

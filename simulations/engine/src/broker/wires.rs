@@ -96,7 +96,7 @@ impl Way {
     /// Takes the next frame.
     pub(crate) fn take(&mut self) -> Option<SentFrame> {
         self.stalled_since = None;
-        mutant!(C15, return self.letters.pop_back());
+        mutant!(ReordersFrames, return self.letters.pop_back());
         self.letters.pop_front()
     }
 }

@@ -271,7 +271,7 @@ impl World<'_> {
             body[..8].copy_from_slice(&number.to_le_bytes());
             let id = ids.get(at).map(|id| u128::from(*id));
             let marks = Marks { key: id.map(|_| key_of(*number)), id };
-            batch.push_marked(&body, if mutant!(Y07) { 0 } else { deliver_at }, marks);
+            batch.push_marked(&body, if mutant!(IgnoresDeferral) { 0 } else { deliver_at }, marks);
         }
         b.figures.published += count;
         if b.has_copies() {
@@ -312,7 +312,7 @@ impl World<'_> {
         b.ledger.stored(index, topic, &numbers, due, b.is_written());
         b.ledger.stored_at(&numbers, self.broker_now(index));
         self.record_broker(index, "publish", first);
-        if !b.is_fsync() || mutant!(Y10) {
+        if !b.is_fsync() || mutant!(AcksBeforeSync) {
             self.acknowledge(b, &numbers);
         } else if b.hosts[index]
             .shell
@@ -435,10 +435,10 @@ impl World<'_> {
 
 /// The channels that a node creates before a topic's first message, by the core's rule.
 fn channels_for(cluster: &Cluster, topic: u32) -> Vec<u32> {
-    if mutant!(Y05) {
+    if mutant!(IgnoresClusterChannels) {
         return Vec::new();
     }
-    if mutant!(Y06) {
+    if mutant!(IgnoresChannelsOfDeadNodes) {
         return of_the_living(cluster, topic);
     }
     let row = cluster.catalogue().row(&names::topic(topic)).unwrap_or_default();

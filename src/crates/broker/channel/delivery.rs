@@ -102,7 +102,7 @@ impl Channel {
 
     /// Whether a message with this id is in flight.
     fn is_in_flight(&self, id: u64) -> bool {
-        mutant!(K06, return false);
+        mutant!(ReplacesInFlightId, return false);
         self.pending.in_flight().get(id).is_some()
     }
 
@@ -189,7 +189,7 @@ impl Channel {
 
     /// Sets the first ready message aside if it has had all its deliveries. Returns whether it did.
     fn sets_aside(&mut self) -> bool {
-        mutant!(P05, return false);
+        mutant!(ExceedsMaxAttempts, return false);
         let first = self.pending.first_ready().filter(|pending| self.has_no_attempt_left(pending));
         if first.is_none_or(|pending| self.is_elsewhere(pending)) {
             return false;
@@ -200,7 +200,7 @@ impl Channel {
     /// Keeps a message until it is stored as a dead letter. Its key stays busy for so long.
     pub(super) fn set_aside(&mut self, pending: PendingMessage) {
         #[cfg(feature = "mutants")]
-        let pending = if grapevine_gossip::mutant!(P08) {
+        let pending = if grapevine_gossip::mutant!(FreesKeyBeforeDeadLetter) {
             PendingMessage { turn: Turn::Waits, ..pending }
         } else {
             pending
@@ -452,7 +452,7 @@ impl Filling<'_> {
             if channel.is_ordered() && reading.next > from && !id.is_side() {
                 is_early = record.id > self.until_id || channel.reads_no_further();
                 if is_early {
-                    mutant!(P11, reading.next = record.next);
+                    mutant!(DropsOnKeyQueueOverflow, reading.next = record.next);
                     return ControlFlow::Break(());
                 }
             }

@@ -47,7 +47,7 @@ impl Drop for Order {
 
 /// A message that is requeued with a delay. It keeps its turn.
 pub(super) fn requeued(pending: PendingMessage) -> PendingMessage {
-    mutant!(P06, return PendingMessage { turn: Turn::Waits, ..pending });
+    mutant!(FreesKeyOnDelayedRequeue, return PendingMessage { turn: Turn::Waits, ..pending });
     pending
 }
 
@@ -167,7 +167,7 @@ impl Channel {
 
     /// Wakes consumers for what the channel can go on with, unless one is on its way.
     pub(crate) fn wake_for_free_keys(&mut self, wakes: &mut Wakes) {
-        mutant!(P10, return);
+        mutant!(SkipsWakeOnFreeKey, return);
         if !self.consumers.has_woken() && self.waiting() > 0 {
             self.wake_for(self.waiting(), wakes);
         }

@@ -43,7 +43,7 @@ impl PendingMessages {
         let mut lines = Box::<Lines>::default();
         let mut begin = |pending: &mut PendingMessage| {
             pending.turn = if pending.attempts > 0 { Turn::Has } else { Turn::Waits };
-            mutant!(P07, pending.turn = Turn::Waits);
+            mutant!(ForgetsBusyKeysOnRestart, pending.turn = Turn::Waits);
             if pending.turn == Turn::Has {
                 lines.begin_turn(pending);
             }
@@ -76,7 +76,7 @@ impl PendingMessages {
 
     /// Whether a message that is due, or is given back, may not come at once.
     pub(super) fn must_stand_in_line(&self, pending: &PendingMessage) -> bool {
-        mutant!(P09 && pending.attempts == 0, return false);
+        mutant!(DeferredIgnoresKey && pending.attempts == 0, return false);
         let is_alone = |lines: &Lines| pending.key != UNKNOWN_KEY && lines.turns(pending.key) == 1;
         self.lines().is_some_and(|lines| pending.turn != Turn::Has || !is_alone(lines))
     }

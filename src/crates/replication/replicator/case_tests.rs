@@ -335,7 +335,7 @@ fn a_copy_stays_while_only_it_knows_what_is_finished() {
         pair.append(3);
         !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
     };
-    check(is_kept, Mutant::C09);
+    check(is_kept, Mutant::DropsReplicaAheadOfPrimary);
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn records_are_left_out_only_after_the_state_shows_them_as_finished() {
         }
         panic!("the keeper does not write the last record");
     };
-    check(is_kept, Mutant::C11);
+    check(is_kept, Mutant::SkipsRecordsBeforeCheckpoint);
 }
 
 #[test]
@@ -384,7 +384,7 @@ fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
         });
         answers.last().expect("an answer") == 0
     };
-    check(is_kept, Mutant::C20);
+    check(is_kept, Mutant::ReleasesWhileShipping);
 }
 
 #[test]

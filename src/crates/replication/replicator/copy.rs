@@ -198,9 +198,12 @@ impl Copy {
                 }
             }
         }
-        mutant!(C04 && from.is_some() && updates.claim < self.state.claim, fresh.clear());
         mutant!(
-            C05 && from.is_some() && updates.claim >= self.state.claim,
+            IgnoresOldPrimaryFinishes && from.is_some() && updates.claim < self.state.claim,
+            fresh.clear()
+        );
+        mutant!(
+            ReplacesFinishesOnNewTerm && from.is_some() && updates.claim >= self.state.claim,
             return self.replace(updates)
         );
         let is_known = fresh.is_empty()
@@ -227,7 +230,7 @@ impl Copy {
         Some(fresh)
     }
 
-    /// For the planted bug C05: replaces the state with `updates`.
+    /// For the planted bug `ReplacesFinishesOnNewTerm`: replaces the state with `updates`.
     fn replace(&mut self, updates: &ChapterState) -> Option<BTreeMap<ChannelName, Ranges>> {
         let holders = self.state.holders.union(&updates.holders).copied().collect();
         self.state = ChapterState { holders, ..updates.clone() };
@@ -274,13 +277,13 @@ impl Copy {
     /// `is_quiet`: no records are on their way to other nodes.
     pub(super) fn clear(&self, is_quiet: bool) -> u64 {
         let is_clear = self.is_over() && is_quiet;
-        mutant!(C06 && is_clear, return self.last() + 1);
+        mutant!(ReleasesBeforeCheckpoint && is_clear, return self.last() + 1);
         if is_clear && self.saving.is_cleared(self.last()) { self.last() + 1 } else { 0 }
     }
 
     /// Returns whether the caller must sync the state now, so that this copy can be forgotten.
     pub(super) fn begins_clearing(&mut self) -> bool {
-        mutant!(C06, return false);
+        mutant!(ReleasesBeforeCheckpoint, return false);
         self.is_over() && self.saving.begin_clearing(self.version, self.last())
     }
 
@@ -359,7 +362,7 @@ impl Peer {
     /// Notes up to where the node needs nothing. This counts only if the node has processed all
     /// records that were sent to it.
     pub(super) fn heard(&mut self, seen: u64, clear: u64) {
-        let is_after = seen >= self.given || mutant!(C16);
+        let is_after = seen >= self.given || mutant!(AcceptsStaleAnswer);
         if is_after {
             self.clear = clear;
             self.given = 0;

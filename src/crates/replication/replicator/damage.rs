@@ -139,7 +139,7 @@ impl Replicator {
         first: Cursor,
         others: &[NodeId],
     ) {
-        mutant!(C21, return);
+        mutant!(GivesUpWithoutAsking, return);
         let in_reach = Vec::from_iter(others.iter().copied().filter(|it| self.is_up_to_date(*it)));
         let Some(copy) = self.copies.get_mut(chapter).filter(|it| it.damage.question.is_none())
         else {
@@ -183,10 +183,10 @@ impl Replicator {
             !self.streams.contains_key(node) && since.is_some_and(|it| now.since(it) >= patience)
         };
         let is_out_of_reach = unknown.clone().all(is_gone_for_long);
-        let is_lost =
-            unknown.all(|node| self.is_given_up(now, *node)) || mutant!(C22) && is_out_of_reach;
+        let is_lost = unknown.all(|node| self.is_given_up(now, *node))
+            || mutant!(GivesUpWhileReplicaAway) && is_out_of_reach;
         // The records that this node has set aside may have them.
-        let is_lost = is_lost && copy.repair.is_none() || mutant!(C21);
+        let is_lost = is_lost && copy.repair.is_none() || mutant!(GivesUpWithoutAsking);
         let span = search.span;
         let needed = search.needed(&copy.state);
         let is_overdue = now.since(search.waits_since) >= patience;

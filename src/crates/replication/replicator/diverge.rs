@@ -89,7 +89,7 @@ impl Replicator {
         chapter: &Chapter,
         other: Fingerprint,
     ) {
-        mutant!(C23, return);
+        mutant!(ComparesOnlyLengths, return);
         self.send_last_record(with, chapter);
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         copy.unacknowledged.remove(&with);
@@ -118,7 +118,7 @@ impl Replicator {
         end: Cursor,
     ) -> bool {
         let shipped = self.copies.get(chapter).and_then(|copy| copy.shipped);
-        if shipped.is_some_and(|shipped| end.seq > shipped) && !mutant!(C23) {
+        if shipped.is_some_and(|shipped| end.seq > shipped) && !mutant!(ComparesOnlyLengths) {
             self.diverge(now, chapter, Some(node));
         }
         self.diverged.contains_key(chapter)

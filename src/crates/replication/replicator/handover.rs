@@ -194,8 +194,9 @@ impl Replicator {
         }
         let is_answered =
             |chapter| self.copies.get(chapter).is_some_and(|it| it.handover.step == Step::Answered);
-        let is_done = moving()
-            .all(|(chapter, nodes)| !nodes.is_empty() && (is_answered(chapter) || mutant!(C25)));
+        let is_done = moving().all(|(chapter, nodes)| {
+            !nodes.is_empty() && (is_answered(chapter) || mutant!(HandsOverWithInFlight))
+        });
         let deadline = (self.leaving == Leaving::Stops).then(|| self.leaving_since + STOP_PATIENCE);
         if !is_done && deadline.is_none_or(|deadline| now < deadline) {
             self.next_tend = deadline.map_or(self.next_tend, |it| it.min(self.next_tend));

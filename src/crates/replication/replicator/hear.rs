@@ -208,7 +208,7 @@ impl Replicator {
                 return self.send(heard.from, &chapter, Word::Nothing);
             };
             state.holders.extend([heard.from, self.me]);
-            mutant!(C19, state.channels.pop_first());
+            mutant!(ReplicaOmitsChannel, state.channels.pop_first());
             let mut copy = Copy::new(state, Cursor::default(), now);
             copy.peer(heard.from).is_compared = true;
             self.copies.insert(chapter.clone(), copy);
@@ -233,7 +233,7 @@ impl Replicator {
         }
         copy.last_record = span.fingerprint(&bytes).or(copy.last_record);
         let after = std::mem::replace(&mut copy.next, span.end);
-        if is_gap && !mutant!(C11) {
+        if is_gap && !mutant!(SkipsRecordsBeforeCheckpoint) {
             // After a crash the state file must show the skipped records as finished.
             self.save(&chapter, true);
         }
@@ -332,13 +332,13 @@ impl Replicator {
         if let Some(copy) = self.copies.get_mut(chapter) {
             copy.is_old = false; // another node knows the chapter
         }
-        mutant!(C19, updates.channels.pop_first());
+        mutant!(ReplicaOmitsChannel, updates.channels.pop_first());
         self.limit_assumed(now, chapter, &updates);
         self.list_assumed(now, chapter, &updates);
         self.learn(now, chapter, &updates, Some(from));
         let Some(copy) = self.copies.get(chapter) else { return };
         let claim = copy.state.claim;
-        if claim > before && !(mutant!(C12) && copy.role != Role::Holder) {
+        if claim > before && !(mutant!(IgnoresGreaterTerm) && copy.role != Role::Holder) {
             let is_mine = (claim.node, claim.epoch) == (self.me, self.epoch);
             self.figures.handed_over += u64::from(is_mine);
             if is_mine {
@@ -351,13 +351,16 @@ impl Replicator {
     /// Whether to drop this copy, as its server asks. The server must lack nothing that is here.
     fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Cursor) -> bool {
         let Some(copy) = self.copies.get(chapter) else { return false };
-        let is_order = updates.claim >= copy.state.claim || mutant!(C08);
+        let is_order = updates.claim >= copy.state.claim || mutant!(ObeysAnyDropRequest);
         let has_more = copy.state.needs_any(end.seq, copy.end_with_salvage());
         let is_listed = copy.assumed.iter().all(|name| updates.channels.contains_key(name));
         let is_known = updates.covers(&copy.state) && is_listed && !has_more;
         let is_at_rest = copy.role == Role::Holder && !copy.is_written && copy.next == copy.end;
         let is_at_rest = is_at_rest && copy.wanted_since.is_none();
-        is_order && is_at_rest && self.is_quiet(copy) && (is_known || mutant!(C09))
+        is_order
+            && is_at_rest
+            && self.is_quiet(copy)
+            && (is_known || mutant!(DropsReplicaAheadOfPrimary))
     }
 
     fn has_nothing(&mut self, now: Moment, heard: FrameSender, chapter: &Chapter) {
@@ -367,7 +370,7 @@ impl Replicator {
         copy.unacknowledged.remove(&heard.from);
         if copy.state.claim.node == heard.from && copy.role == Role::Holder {
             copy.void = Some(copy.state.claim);
-            if copy.is_needless() || mutant!(C07) {
+            if copy.is_needless() || mutant!(DropsReplicaPrimaryLacks) {
                 return self.remove(chapter);
             }
         }

@@ -66,7 +66,7 @@ impl Replicator {
 
     /// Whether no records of this copy are on their way to other nodes.
     pub(super) fn is_quiet(&self, copy: &Copy) -> bool {
-        mutant!(C20, return true);
+        mutant!(ReleasesWhileShipping, return true);
         copy.peers.iter().all(|(node, peer)| {
             self.streams.get(node).is_none_or(|stream| stream.heard >= peer.given)
         })

@@ -22,7 +22,8 @@ impl Copy {
         let peer = self.peers.get(&node);
         let has = peer.and_then(|peer| peer.has).unwrap_or_default().seq;
         let has_peer = peer.is_some_and(|peer| peer.has.is_some());
-        has_peer && self.state.first_kept(has, self.end.seq) == self.end.seq || mutant!(C14)
+        has_peer && self.state.first_kept(has, self.end.seq) == self.end.seq
+            || mutant!(CountsIncompleteReplicas)
     }
 }
 
@@ -68,7 +69,7 @@ impl Replicator {
             let clear = copy.peers.get(node).map_or(0, |peer| peer.clear);
             clear > copy.end.seq
                 || self.is_given_up(now, *node)
-                || mutant!(C10) && !self.streams.contains_key(node)
+                || mutant!(ForgetsChapterTooEarly) && !self.streams.contains_key(node)
         };
         let others = copy.state.holders.iter().copied().filter(|&node| node != self.me);
         let others: Vec<NodeId> = others.collect();

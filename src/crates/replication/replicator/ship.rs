@@ -198,7 +198,7 @@ impl Replicator {
         peer.sent = span.end;
         peer.given = sent;
         peer.clear = 0;
-        mutant!(C01, peer.has = Some(span.end));
+        mutant!(CountsSentAsStored, peer.has = Some(span.end));
         let is_repair = copy.is_repair_at(to);
         let has_more = copy.lacks(to).is_some();
         if is_repair {

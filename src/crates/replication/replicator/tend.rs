@@ -171,7 +171,10 @@ impl Replicator {
         let members = self.members.iter().flatten().map(|(&node, _)| node);
         let mut asked: BTreeSet<NodeId> = members.chain(self.streams.keys().copied()).collect();
         let holders = self.copies.get(chapter).map(|copy| &copy.state.holders);
-        mutant!(C13, asked.retain(|node| holders.is_some_and(|holders| holders.contains(node))));
+        mutant!(
+            AsksOnlyKnownReplicas,
+            asked.retain(|node| holders.is_some_and(|holders| holders.contains(node)))
+        );
         let _ = holders;
         asked.remove(&self.me);
         asked
@@ -183,7 +186,9 @@ impl Replicator {
         let Some(copy) = self.copies.get_mut(chapter) else { return };
         let is_late = now.since(copy.claimed) >= self.config.asking_max;
         let is_written_to = copy.next != copy.end || copy.is_written;
-        if is_written_to || !(is_late || asked.is_subset(&copy.answered) || mutant!(C02)) {
+        if is_written_to
+            || !(is_late || asked.is_subset(&copy.answered) || mutant!(FailsOverWithoutAnswers))
+        {
             return;
         }
         copy.role = Role::Serving;

@@ -347,13 +347,13 @@ impl World {
     /// Machine `y` reads the next frame from `x`.
     fn hear(&mut self, y: usize, x: usize) -> Checked {
         let count = self.streams[x][y].len();
-        let at = if mutant!(C15) { self.draw(count) } else { 0 };
+        let at = if mutant!(ReordersFrames) { self.draw(count) } else { 0 };
         let Some(bytes) = self.streams[x][y].remove(at) else { return Ok(()) };
         let from = self.machines[x].node();
         self.log(|| format!("{x}>{y} {:?}", Frame::decode(&bytes)));
         let core = self.machines[y].core.as_mut().ok_or("a frame for nobody")?;
         core.handle(self.now, Input::Frame { from, bytes: &bytes });
-        if mutant!(C15) {
+        if mutant!(ReordersFrames) {
             let is_refused = |output: &Output| matches!(output, Output::Close { .. });
             let work: Vec<Output> = std::iter::from_fn(|| core.poll()).collect();
             self.machines[y].work.extend(work.into_iter().filter(|output| !is_refused(output)));
@@ -455,7 +455,8 @@ impl World {
                 core.handle(self.now, Input::WantedBack(&chapter));
             }
         }
-        machine.writes = core.written_chapters().next().cloned(); // only with the bug C03
+        // There is one only with the bug `ReopensChapterOnRestart`.
+        machine.writes = core.written_chapters().next().cloned();
         if let Some(chapter) = machine.writes.clone() {
             machine.served.insert(chapter, Served { is_served: true, ..Served::default() });
         }
