@@ -5,8 +5,8 @@ mod args;
 mod bench;
 mod compare;
 mod diff;
+mod documentation;
 mod failure;
-mod knowledge;
 mod mutants;
 mod render;
 mod replay;
@@ -77,8 +77,8 @@ fn run(command: &Command, answer: &mut Answer) -> Ending {
         Command::Report(args) => report::run(args, answer),
         Command::Bench(args) => bench::run(args, answer),
         Command::Selftest { seeds } => selftest::run(*seeds, answer),
-        Command::List { scenario } => knowledge::list(scenario.as_deref(), answer),
-        Command::Explain { rule } => knowledge::explain(rule.as_deref(), answer),
+        Command::List { scenario } => documentation::list(scenario.as_deref(), answer),
+        Command::Explain { rule } => documentation::explain(rule.as_deref(), answer),
         Command::Schema => {
             answer.print(crate::scenario::SCHEMA);
             Ok(Verdict::Pass)

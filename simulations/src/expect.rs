@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 
-use crate::figure::{self, Amount, Measure, ms};
+use crate::metric::{self, Amount, Measure, ms};
 use crate::outcome::{Outcome, Violation};
 use crate::plan::{Expect, Plan};
 use crate::rules;
@@ -33,14 +33,14 @@ pub struct Promise {
 type Key = (&'static str, &'static str, &'static Measure, f64, fn(&Expect) -> Option<f64>);
 
 const KEYS: [Key; 8] = [
-    ("E1", "membership_agree", &figure::MEMBERS, 1.0, |it| ms(it.membership_agree)),
-    ("E2", "lookups_agree", &figure::CONVERGE, 1.0, |it| ms(it.lookups_agree)),
-    ("E3", "staleness.p50", &figure::STALENESS, 0.5, |it| ms(it.staleness_p50)),
-    ("E4", "staleness.p99", &figure::STALENESS, 0.99, |it| ms(it.staleness_p99)),
-    ("E5", "staleness.max", &figure::STALENESS, 1.0, |it| ms(it.staleness_max)),
-    ("E6", "false_down", &figure::FALSE_DOWNS, 1.0, |it| Some(it.false_down? as f64)),
-    ("E7", "bytes_per_node_s.idle", &figure::IDLE, 1.0, |it| Some(it.bytes_idle? as f64)),
-    ("E8", "bytes_per_node_s.p99", &figure::BYTES, 0.99, |it| Some(it.bytes_p99? as f64)),
+    ("E1", "membership_agree", &metric::MEMBERS, 1.0, |it| ms(it.membership_agree)),
+    ("E2", "lookups_agree", &metric::CONVERGE, 1.0, |it| ms(it.lookups_agree)),
+    ("E3", "staleness.p50", &metric::STALENESS, 0.5, |it| ms(it.staleness_p50)),
+    ("E4", "staleness.p99", &metric::STALENESS, 0.99, |it| ms(it.staleness_p99)),
+    ("E5", "staleness.max", &metric::STALENESS, 1.0, |it| ms(it.staleness_max)),
+    ("E6", "false_down", &metric::FALSE_DOWNS, 1.0, |it| Some(it.false_down? as f64)),
+    ("E7", "bytes_per_node_s.idle", &metric::IDLE, 1.0, |it| Some(it.bytes_idle? as f64)),
+    ("E8", "bytes_per_node_s.p99", &metric::BYTES, 0.99, |it| Some(it.bytes_p99? as f64)),
 ];
 
 /// Compares the plan's promises with a run.

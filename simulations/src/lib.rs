@@ -13,7 +13,7 @@ pub mod bugs;
 pub mod cli;
 pub mod execute;
 pub mod expect;
-pub mod figure;
+pub mod metric;
 mod packed;
 mod page;
 mod parse;

@@ -4,9 +4,10 @@
 //! page of it that works offline, for readers who do not know the protocol. The page has a summary,
 //! a space-time diagram, a heat map of errors, and each node's view at any moment.
 
-mod cuts;
+mod describe;
 mod heat;
 mod page;
+mod partitions;
 mod past;
 mod perfetto;
 mod recording;
@@ -16,7 +17,6 @@ mod story;
 mod svg;
 mod traffic;
 mod views;
-mod words;
 
 pub use page::page as html;
 pub use perfetto::trace as perfetto;

@@ -13,11 +13,11 @@ mod expand;
 mod faults;
 mod key;
 mod links;
-mod lives;
 mod nodes;
 mod partition;
 mod plan_file;
 mod schema;
+mod timing;
 
 pub(crate) use grapevine_engine::span;
 
@@ -27,7 +27,7 @@ use self::error::{Checked, Mistake};
 use self::key::Key;
 pub(crate) use self::plan_file::text as text_of;
 pub use self::schema::SCHEMA;
-use crate::figure::Figure;
+use crate::metric::Figure;
 use crate::plan::{self, Plan};
 
 /// A parsed and checked scenario, which makes a plan for any seed.
@@ -74,7 +74,7 @@ impl Scenario {
         }
         for end in [End::Least, End::Most] {
             let plan = expand::plan(&scenario.file, "", Dice { seed: 0, end: Some(end) })?;
-            plan::problem(&plan).or_else(|| lives::problem(&plan)).map_or(Ok(()), Err)?;
+            plan::problem(&plan).or_else(|| timing::problem(&plan)).map_or(Ok(()), Err)?;
         }
         Ok(scenario)
     }

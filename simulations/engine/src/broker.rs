@@ -15,15 +15,15 @@
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
 
 pub(crate) mod clients;
-pub(crate) mod copies;
 pub(crate) mod ledger;
 pub(crate) mod names;
 pub(crate) mod order;
 pub(crate) mod policies;
+pub(crate) mod process;
 pub(crate) mod publishers;
-pub(crate) mod shell;
+pub(crate) mod replication;
 pub(crate) mod store;
-pub(crate) mod wires;
+pub(crate) mod streams;
 
 #[cfg(test)]
 mod tests;
@@ -40,13 +40,13 @@ use serde::Serialize;
 use crate::plan::{BrokerPlan, DiskFate, Fault, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
-use copies::CopyLedger;
 use ledger::Ledger;
+use process::replication::CopyOptions;
+use process::{Options, Shell};
 use publishers::Publishers;
-use shell::copies::CopyOptions;
-use shell::{Options, Shell};
+use replication::CopyLedger;
 use store::Store;
-use wires::Wires;
+use streams::Wires;
 
 /// Figures of a run.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -96,9 +96,9 @@ pub(crate) struct Host {
     /// Work on copies that waits for the disk. All later outputs wait behind it.
     pub(crate) io_batch: Vec<Vec<grapevine_replication::Output>>,
     /// The finished messages in answers that wait behind other outputs.
-    pub(crate) answers: BTreeMap<Chapter, wires::Done>,
+    pub(crate) answers: BTreeMap<Chapter, streams::Done>,
     /// Answers that have come while outputs waited. They reach the topics behind those outputs.
-    pub(crate) answers_received: Vec<(Chapter, wires::Done)>,
+    pub(crate) answers_received: Vec<(Chapter, streams::Done)>,
 }
 
 /// All brokers of a run.

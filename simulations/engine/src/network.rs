@@ -1,7 +1,7 @@
 //! The network between the nodes: which links are cut, how good the others are, and which datagrams
 //! arrive.
 
-mod cuts;
+mod blocked_links;
 mod delay;
 
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 use crate::plan::{Burst, Fault, Link, Plan};
 use crate::rng::{Domain, Draw};
 
-pub use cuts::Cuts;
+pub use blocked_links::Cuts;
 
 pub(crate) use delay::NORMAL_P99;
 use delay::delay_ns;

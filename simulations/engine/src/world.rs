@@ -14,8 +14,8 @@ mod broker;
 mod clock;
 mod faults;
 mod hooks;
+mod incarnations;
 mod keys;
-mod lives;
 mod node;
 mod outputs;
 mod progress;
@@ -48,7 +48,7 @@ use queue::{Event, Queue, Task};
 use streams::Pipes;
 
 pub(crate) use hooks::{Cause, Deed, End, NodeView, key_name, producer, topic_name};
-pub(crate) use lives::{quickest_timings, slowest_timings};
+pub(crate) use incarnations::{quickest_timings, slowest_timings};
 pub(crate) use node::index_of;
 pub use progress::Progress;
 use progress::{kind, summary};

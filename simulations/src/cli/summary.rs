@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::execute::PANIC_RULE;
 use crate::expect;
-use crate::figure::{CONVERGE, FALSE_DOWNS, MEASURES, MEMBERS, RENEWALS};
+use crate::metric::{CONVERGE, FALSE_DOWNS, MEASURES, MEMBERS, RENEWALS};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::swarm::{Population, Swarm};

@@ -6,10 +6,10 @@ use maud::{Markup, PreEscaped, html};
 
 use crate::outcome::{Outcome, Violation};
 use crate::plan::{Class, Plan};
+use crate::render::describe::{self, time};
 use crate::render::recording::Recording;
 use crate::render::scene::Scene;
 use crate::render::story;
-use crate::render::words::{self, time};
 use crate::rules;
 use crate::text;
 
@@ -107,9 +107,9 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
                 }
                 b { (plan.name) }
                 span { "seed " (seed(plan)) }
-                span { (words::count(plan.nodes as u64)) " nodes" }
+                span { (describe::count(plan.nodes as u64)) " nodes" }
                 span { (time(recording.end)) " simulated" }
-                span { (words::count(outcome.stats.events)) " events" }
+                span { (describe::count(outcome.stats.events)) " events" }
             }
             h1 { (headline) }
             dl class="figures" {
@@ -260,14 +260,14 @@ fn traffic(recording: &Recording) -> Markup {
                         @for (name, (number, bytes)) in kinds {
                             tr {
                                 td { (name) }
-                                td class="n" { (words::count(*number)) }
-                                td class="n" { (words::count(*bytes)) }
+                                td class="n" { (describe::count(*number)) }
+                                td class="n" { (describe::count(*bytes)) }
                             }
                         }
                         @for (reason, number) in &recording.traffic.reasons {
                             tr {
                                 td class="bad" { "dropped: " (reason) }
-                                td class="n" { (words::count(*number)) }
+                                td class="n" { (describe::count(*number)) }
                                 td {}
                             }
                         }
@@ -367,9 +367,9 @@ fn two_views(recording: &Recording, node: usize, fields: &[(&str, &str)]) -> Mar
             }
         } }
         p class="small" {
-            @if more > 0 { (words::count(more as u64)) " more differ. " }
+            @if more > 0 { (describe::count(more as u64)) " more differ. " }
             @if !right.is_empty() {
-                "Its view of " (words::the_nodes(&right)) " was correct."
+                "Its view of " (describe::the_nodes(&right)) " was correct."
             }
         }
     }

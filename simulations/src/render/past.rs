@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::outcome::Outcome;
 use crate::plan::{Class, Fault, Partition, Plan};
+use crate::render::describe::{self, sentence, the_nodes, time};
 use crate::render::recording::Recording;
 use crate::render::story::{Cause, noticed_after};
-use crate::render::words::{self, sentence, the_nodes, time};
 
 /// Describes one cause and its effects in two or three sentences.
 pub(super) fn cause(
@@ -62,7 +62,7 @@ pub(super) fn cause(
             format!("Node {node} joined.{}", later(*node, true, "all nodes listed it"))
         }
         fault => {
-            let what = words::fault(first, plan);
+            let what = describe::fault(first, plan);
             let is_of_link = matches!(fault, Fault::Link { .. });
             let verdict = if is_of_link { false_deaths(recording) } else { String::new() };
             let ending = ending(recording, plan, outcome, cause.to, "it ended");
@@ -81,7 +81,7 @@ fn false_deaths(recording: &Recording) -> String {
         0 => " No live node was declared dead.".to_owned(),
         1 => " A live node was declared dead once.".to_owned(),
         times => {
-            let times = sentence(&words::number(times as usize));
+            let times = sentence(&describe::number(times as usize));
             format!(" {times} times a live node was declared dead.")
         }
     }
@@ -91,7 +91,7 @@ fn false_deaths(recording: &Recording) -> String {
 fn repeated(recording: &Recording, plan: &Plan, outcome: &Outcome, cause: &Cause) -> String {
     let first = &plan.faults[cause.faults[0]];
     let lasted = time(cause.to - cause.from);
-    let times = words::number(cause.faults.len());
+    let times = describe::number(cause.faults.len());
     let end = recording.healed.unwrap_or(cause.to);
     let ending = ending(recording, plan, outcome, end, "it ended");
     if let Some(nodes) = killed(plan, cause).filter(|_| cause.is_at_once(plan)) {
@@ -141,7 +141,7 @@ pub(super) fn ending(
 ) -> String {
     let who = match &plan.core {
         Some(core) => format!("{} of the healthy part", the_nodes(core)),
-        None => format!("all {}", words::number(plan.nodes)),
+        None => format!("all {}", describe::number(plan.nodes)),
     };
     match agreed_after(recording, plan, outcome, from) {
         Some(0) => format!("When {since}, {who} agreed."),
@@ -174,13 +174,17 @@ pub(super) fn short(plan: &Plan, cause: &Cause) -> String {
         }
         Fault::Leave { node, .. } => format!("node {node} left at {at}"),
         Fault::Start { node } => format!("node {node} joined at {at}"),
-        _ => format!("from {at} on {}", words::fault(first, plan)),
+        _ => format!("from {at} on {}", describe::fault(first, plan)),
     }
 }
 
 /// `nodes 3 and 7`, or `ten nodes` if there are many.
 fn some_nodes(nodes: &[usize]) -> String {
-    if nodes.len() > 4 { format!("{} nodes", words::number(nodes.len())) } else { the_nodes(nodes) }
+    if nodes.len() > 4 {
+        format!("{} nodes", describe::number(nodes.len()))
+    } else {
+        the_nodes(nodes)
+    }
 }
 
 /// Nodes that a cause kills. `None` if it does anything else.
@@ -203,12 +207,12 @@ pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
                 format!(
                     "{} begins, {} times in all.",
                     cause.label,
-                    words::number(cause.faults.len())
+                    describe::number(cause.faults.len())
                 )
             }
         };
     }
-    let text = words::fault(first, plan);
+    let text = describe::fault(first, plan);
     if cause.class == Class::Cut {
         return format!("{text}. The nodes have to detect this themselves.");
     }
@@ -216,5 +220,5 @@ pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
 }
 
 fn cut(partition: &Partition, plan: &Plan) -> String {
-    words::partition(partition, plan.nodes, "could")
+    describe::partition(partition, plan.nodes, "could")
 }

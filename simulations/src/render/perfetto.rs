@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::plan::Plan;
-use crate::render::words;
+use crate::render::describe;
 use crate::text;
 use crate::trace::{Record, Trace, What};
 
@@ -74,7 +74,7 @@ fn add(events: &mut Vec<Value>, plan: &Plan, record: &Record, arrived: &BTreeSet
         What::Fault { index, begins } => {
             let name = plan.faults.get(*index as usize).map_or_else(
                 || format!("fault {index}"),
-                |timed| format!("{}: {}", timed.label, words::fault(timed, plan)),
+                |timed| format!("{}: {}", timed.label, describe::fault(timed, plan)),
             );
             let phase = if *begins { "b" } else { "e" };
             events.push(json!({

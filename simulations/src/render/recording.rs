@@ -10,8 +10,8 @@ use grapevine_engine::Cuts;
 
 use crate::outcome::Violation;
 use crate::plan::{Fault, Partition, Plan};
-use crate::render::cuts;
 use crate::render::heat::Heat;
+use crate::render::partitions;
 use crate::render::traffic::{Traffic, push_recent};
 use crate::render::views::Views;
 use crate::trace::{Record, Recorder, Sample, What};
@@ -79,7 +79,7 @@ pub(super) struct Notice {
 impl Recording {
     /// An empty recording for a run of this plan.
     pub fn new(plan: &Plan) -> Self {
-        let groups = cuts::groups(plan);
+        let groups = partitions::groups(plan);
         let detail = if plan.nodes <= super::views::DETAIL_NODES_MAX { plan.nodes } else { 0 };
         Self {
             nodes: plan.nodes,
@@ -151,7 +151,7 @@ impl Recording {
 
     /// Starts to count which nodes still list unreachable ones.
     fn watch(&mut self, t: u64, fault: usize, partition: &Partition) {
-        let sides = cuts::sides(partition, self.nodes);
+        let sides = partitions::sides(partition, self.nodes);
         if sides.len() < 2 || matches!(partition, Partition::Oneway { .. }) {
             return;
         }

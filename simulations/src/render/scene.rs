@@ -9,13 +9,13 @@ use serde::Serialize;
 
 use crate::outcome::Outcome;
 use crate::plan::{Fault, Plan};
-use crate::render::cuts::LANES_MAX;
+use crate::render::describe;
 use crate::render::heat::Column;
+use crate::render::partitions::LANES_MAX;
 use crate::render::recording::Recording;
 use crate::render::story::{self, Chapter};
 use crate::render::traffic::{Fate, Traffic};
 use crate::render::views::Sight;
-use crate::render::words;
 
 /// Number of views with their own colour. More colours would be hard to tell apart.
 const VIEWS_SHOWN: usize = 5;
@@ -249,7 +249,7 @@ fn coloured_views(recording: &Recording) -> (Vec<ViewName>, BTreeMap<u64, i64>) 
     for (_, print) in most {
         codes.insert(print, SIGHT_FIRST + views.len() as i64);
         let members = recording.views.members[&print].clone();
-        views.push(ViewName { text: words::nodes(&members).replace(" and ", ", "), members });
+        views.push(ViewName { text: describe::nodes(&members).replace(" and ", ", "), members });
     }
     (views, codes)
 }
@@ -310,7 +310,11 @@ fn bands(recording: &Recording, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> 
             if plan.nodes <= LANES_MAX {
                 blocked = (0..plan.nodes)
                     .map(|node| (0..plan.nodes).filter(|to| blocks(node, *to)).collect::<Vec<_>>())
-                    .map(|far| if far.is_empty() { String::new() } else { words::all_nodes(&far) })
+                    .map(
+                        |far| {
+                            if far.is_empty() { String::new() } else { describe::all_nodes(&far) }
+                        },
+                    )
                     .collect();
             }
         }
@@ -321,13 +325,13 @@ fn bands(recording: &Recording, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> 
             } else {
                 format!("partition: {}", timed.label)
             },
-            text: words::sentence(&words::fault(timed, plan)),
+            text: describe::sentence(&describe::fault(timed, plan)),
             row,
             times,
             names,
             a: ms(from),
             b: ms(to),
-            nodes: words::touched(&timed.fault),
+            nodes: describe::touched(&timed.fault),
             gaps,
             blocked,
         });

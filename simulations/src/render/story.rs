@@ -6,9 +6,9 @@ use serde::Serialize;
 
 use crate::outcome::Outcome;
 use crate::plan::{Class, Fault, Plan};
+use crate::render::describe::{self, sentence, time};
 use crate::render::past;
 use crate::render::recording::{Notice, Recording};
-use crate::render::words::{self, sentence, time};
 
 /// Maximum number of chapters. Minor ones are removed first.
 const CHAPTERS_MAX: usize = 20;
@@ -111,8 +111,8 @@ pub fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String
             format!(
                 "{} faults hit {} nodes within {length}: {}. {}",
                 many(causes.len()),
-                words::number(plan.nodes),
-                words::join(&names),
+                describe::number(plan.nodes),
+                describe::join(&names),
                 past::ending(
                     recording,
                     plan,
@@ -133,7 +133,7 @@ fn few(recording: &Recording, plan: &Plan, outcome: &Outcome, causes: &[Cause]) 
     let short: Vec<String> = others.map(|cause| past::short(plan, cause)).collect();
     if is_cut {
         let main = past::cause(recording, plan, outcome, main);
-        return format!("{main} In addition, {}.", words::join(&short));
+        return format!("{main} In addition, {}.", describe::join(&short));
     }
     let gone = recording
         .views
@@ -148,7 +148,7 @@ fn few(recording: &Recording, plan: &Plan, outcome: &Outcome, causes: &[Cause]) 
     let since =
         if recording.healed.is_some() { "all faults healed" } else { "the last fault ended" };
     let ending = past::ending(recording, plan, outcome, last_end(recording, causes), since);
-    format!("{}.{gone} {ending}", sentence(&words::join(&short)))
+    format!("{}.{gone} {ending}", sentence(&describe::join(&short)))
 }
 
 /// The last time before `t` at which a node's process changed.
@@ -159,7 +159,7 @@ fn since(recording: &Recording, about: usize, t: u64) -> Option<u64> {
 
 /// A number as the first word of a sentence.
 fn many(count: usize) -> String {
-    sentence(&words::number(count))
+    sentence(&describe::number(count))
 }
 
 fn last_end(recording: &Recording, causes: &[Cause]) -> u64 {
@@ -203,13 +203,13 @@ pub(super) fn figures(
     }
     figures.push((
         "live nodes declared dead",
-        words::count(recording.mistaken),
+        describe::count(recording.mistaken),
         "How often a node marked a running node as down, also because of partitions and bad links.",
     ));
     if stats.false_downs > 0 || stats.watched.contains("V5") {
         figures.push((
             "... without cause",
-            words::count(stats.false_downs),
+            describe::count(stats.false_downs),
             "Cases with no fault worse than 5 % packet loss. This should be 0.",
         ));
     }
@@ -229,11 +229,11 @@ pub(super) fn figures(
     if sent > 0 {
         figures.push((
             "packets",
-            words::count(sent),
+            describe::count(sent),
             "Gossip datagrams and stream frames between nodes. These are not queue messages.",
         ));
         if lost > 0 {
-            figures.push(("dropped", words::count(lost), "Packets that the network dropped."));
+            figures.push(("dropped", describe::count(lost), "Packets that the network dropped."));
         }
     }
     figures
@@ -262,7 +262,7 @@ pub(super) fn chapters(recording: &Recording, plan: &Plan, outcome: &Outcome) ->
         add(
             at,
             "agree",
-            format!("All {} nodes know each other.", words::number(plan.nodes)),
+            format!("All {} nodes know each other.", describe::number(plan.nodes)),
             false,
         );
     }
@@ -328,7 +328,7 @@ fn notices(recording: &Recording, add: &mut impl FnMut(u64, &'static str, String
             let text = format!(
                 "{} marked the unreachable nodes as down after {}, and continued to answer \
                  lookups.",
-                words::the_nodes(side),
+                describe::the_nodes(side),
                 time(at - from)
             );
             add(at, "notice", text, false);

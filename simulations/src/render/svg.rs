@@ -4,11 +4,11 @@ use maud::{Markup, PreEscaped, html};
 
 use crate::outcome::Outcome;
 use crate::plan::Plan;
-use crate::render::cuts::LANES_MAX;
 use crate::render::heat::Column;
+use crate::render::partitions::LANES_MAX;
 use crate::render::recording::Recording;
 use crate::render::scene::Scene;
-use crate::render::{story, words};
+use crate::render::{describe, story};
 
 /// Width of the picture in pixels.
 const WIDTH: f64 = 1_100.0;
@@ -78,7 +78,7 @@ pub fn svg(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
 fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Part {
     let lines = wrapped(&story::headline(recording, plan, outcome));
     let below = 30.0 + 23.0 * lines.len() as f64;
-    let length = words::time(recording.end);
+    let length = describe::time(recording.end);
     let facts = format!("{}, seed {:#x}, {} nodes, {length}", plan.name, plan.seed, plan.nodes);
     let markup = html! {
         @for (line, text) in lines.iter().enumerate() {
@@ -141,7 +141,7 @@ impl Time {
         let marks = (0..=(self.end / step) as usize).map(|mark| mark as f64 * step);
         let markup = html! {
             @for mark in marks {
-                (label("s m", self.x(mark), 10.0, &words::time((mark * 1e6) as u64)))
+                (label("s m", self.x(mark), 10.0, &describe::time((mark * 1e6) as u64)))
             }
         };
         (18.0, markup)

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::experiment::{self, Experiment};
 use crate::execute::execute;
-use crate::figure::{FALSE_DOWNS, Figure};
+use crate::metric::{FALSE_DOWNS, Figure};
 use crate::parse;
 use crate::swarm::{self, Population, Run, Swarm};
 

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::convergence::{Cell, Report, Unit};
 use super::sweep::Sweep;
-use crate::figure::Figure;
+use crate::metric::Figure;
 
 /// Width and height of a strip in pixels.
 const STRIP: (f64, f64) = (230.0, 22.0);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::execute::execute;
-use crate::figure::Figure;
+use crate::metric::Figure;
 use crate::scenario::Scenario;
 use crate::scenario::axis::number_of;
 use crate::swarm::{Order, Swarm};

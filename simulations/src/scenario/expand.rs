@@ -10,7 +10,7 @@ use super::drawn::{Dice, Drawn, When};
 use super::error::Checked;
 use super::key::Key;
 use super::nodes::{NodeSet, Nodes};
-use super::{chaos, faults, links, lives, span};
+use super::{chaos, faults, links, span, timing};
 use crate::plan::{BrokerPlan, Expect, Fault, Knobs, Link, LinkRule, Plan, TimedFault, Workload};
 
 /// The only supported version of the format.
@@ -67,7 +67,7 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
     for (table, index) in file.get("fault").items().zip(0..) {
         faults.extend(faults::expand(&ground, &table, index)?);
     }
-    lives::shorten_forestalled(&mut faults);
+    timing::shorten_forestalled(&mut faults);
     let over = faults.iter().map(|it| it.at + length(it).unwrap_or(FAULT_LASTS)).max();
     let drawn = chaos::draw(&ground, &file.get("chaos"))?;
     faults.extend(drawn.faults);

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Population;
-use crate::figure::Figure;
+use crate::metric::Figure;
 use crate::rules;
 
 /// Maximum increase over the baseline, as a share.

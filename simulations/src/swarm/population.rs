@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use crate::figure::{MEASURES, Measure};
+use crate::metric::{MEASURES, Measure};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 

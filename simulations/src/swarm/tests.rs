@@ -40,7 +40,7 @@ fn the_result_does_not_depend_on_the_number_of_threads() {
     assert_eq!(one.population.digest, many.population.digest);
     assert_eq!(one.population.coverage, many.population.coverage);
     let staleness = |of: &Swarm| {
-        let quantiles = of.population.of(&crate::figure::STALENESS);
+        let quantiles = of.population.of(&crate::metric::STALENESS);
         (quantiles.count(), quantiles.at([0.5, 0.95, 0.99, 1.0]))
     };
     assert_eq!(staleness(&one), staleness(&many));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::shell::Answer;
+use super::process::Answer;
 
 /// One consumer of one channel. It behaves like a client library: it asks `/lookup` and connects to
 /// every listed node.

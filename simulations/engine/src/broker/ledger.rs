@@ -10,18 +10,18 @@ use grapevine_broker::Now;
 use grapevine_protocol::Moment;
 use rustc_hash::FxHashMap;
 
-use super::shell::{Answer, Delivered};
+use super::process::{Answer, Delivered};
 use crate::oracle::violation;
 use crate::outcome::Violation;
 
-mod copied;
 mod faults;
 mod order;
 mod policies;
+mod replicated;
 mod settle;
 
-pub(crate) use copied::Handed;
 pub(crate) use faults::Survival;
+pub(crate) use replicated::Handed;
 pub(crate) use settle::Left;
 
 /// The state of a message in one channel.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_broker::{Gauge, Now};
 use grapevine_storage::{Cursor, PartId};
 
-use super::shell::Shell;
+use super::process::Shell;
 
 /// The window of `once`. Ids both survive restarts and expire within a run.
 pub(crate) const WINDOW: Duration = Duration::from_secs(12);

@@ -12,7 +12,7 @@ use grapevine_broker::{
 use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 
 use super::names;
-use super::shell::Shell;
+use super::process::Shell;
 use super::store::Store;
 
 /// The policies among which `any` chooses.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use grapevine_broker::Stored;
 use grapevine_executor::Waiters as _;
 
-use super::shell::Polled;
+use super::process::Polled;
 
 /// A publish without an answer.
 #[derive(Debug)]

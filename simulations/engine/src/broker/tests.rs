@@ -8,7 +8,7 @@ use grapevine_protocol::Moment;
 
 use super::ledger::{Ledger, Left, Survival};
 use super::names;
-use super::shell::{Answer, Delivered};
+use super::process::{Answer, Delivered};
 use crate::outcome::Violation;
 
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,13 +1,13 @@
 //! Checks what owners write to their node states, and what copies hold.
 
-mod bounds;
-mod copies;
-mod life;
-mod rows;
+mod incarnation;
+mod limits;
+mod owner_logs;
+mod registrations;
+mod remote_states;
 mod rules;
 #[cfg(test)]
 mod tests;
-mod truth;
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,10 @@ use crate::outcome::Violation;
 use crate::plan::{DiskFate, DiskTrouble, Fault, Plan};
 use crate::world::{Cause, Deed, NodeView};
 
-use copies::Copied;
-use life::Life;
+use incarnation::Life;
+use owner_logs::{LogId, Owner, OwnerLogs};
+use remote_states::Copied;
 use rules::{AHEAD, Broken, EPOCH, OUTSIDER, UNDEAD};
-use truth::{LogId, Owner, OwnerLogs};
 
 /// Every node state as its owner wrote it, and the state of each node's copies.
 ///
@@ -189,7 +189,7 @@ impl NodeStates {
         }
         let log = self.truth.log_mut(life.log);
         if let Some(touched) = touched.iter().find(|touched| touched.owner == life.id) {
-            life::take_writes(log, own, &touched.touches, cause)?;
+            incarnation::take_writes(log, own, &touched.touches, cause)?;
             for touch in &touched.touches {
                 life.rows.check(&touch.key, own, now)?;
             }
@@ -271,7 +271,7 @@ impl NodeStates {
         for (node, view) in nodes.iter().enumerate() {
             let unowned = view.cluster.map_or(0, |cluster| cluster.catalogue().unowned_topics());
             if unowned > 0 {
-                return Err(bounds::unowned(unowned).at(node));
+                return Err(limits::unowned(unowned).at(node));
             }
         }
         Ok(())
@@ -280,7 +280,7 @@ impl NodeStates {
     pub(super) fn look(&mut self, nodes: &[NodeView<'_>]) -> Result<(), Violation> {
         for (node, view) in nodes.iter().enumerate() {
             if let Some(cluster) = view.cluster {
-                bounds::check(&cluster.sizes(), self.truth.owners())
+                limits::check(&cluster.sizes(), self.truth.owners())
                     .map_err(|broken| broken.at(node))?;
             }
         }

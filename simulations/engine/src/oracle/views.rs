@@ -1,15 +1,15 @@
 //! Checks which nodes list which members and topics, how soon, and at what cost.
 
-mod bounds;
+mod checks;
 mod conditions;
-mod figures;
-mod judge;
+mod events;
+mod limits;
 mod links;
 mod lookups;
-mod news;
+mod measurements;
+mod paths;
 mod table;
 mod traffic;
-mod ways;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -27,13 +27,13 @@ use crate::outcome::{Stats, Violation};
 use crate::plan::{Fault, Partition, Plan};
 use crate::world::{Cause, End, NodeView, index_of, topic_name};
 
-use bounds::Bounds;
 use conditions::Conditions;
-use figures::{Departure, Figures};
+use limits::Bounds;
 use lookups::Answered;
+use measurements::{Departure, Figures};
+use paths::Ways;
 use table::{NOBODY, Standing, Step, Table};
 use traffic::Traffic;
-use ways::Ways;
 
 /// Rules that are off in all runs of this plan, because its links lose too much even without a
 /// fault. Most rules go on between the nodes that have better links.

@@ -15,22 +15,22 @@ use super::{World, nanos};
 use crate::broker::clients::Reply;
 use crate::broker::order::key_of;
 use crate::broker::policies::json_body;
-use crate::broker::shell::WaitingRequest;
+use crate::broker::process::WaitingRequest;
 use crate::broker::{Brokers, KNOWN_AFTER, PUBLISH, names};
 use crate::outcome::Violation;
 use crate::trace::What;
 
-mod copies;
-mod copy_checks;
 mod delivery;
 mod disks;
-mod lives;
+mod incarnations;
 mod operators;
 mod order;
 mod policies;
 mod publishers;
+mod replication;
+mod replication_checks;
 mod stops;
-mod wires;
+mod streams;
 
 /// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
 /// After lost power nothing else keeps new ids apart from those in parts that still rest. Without

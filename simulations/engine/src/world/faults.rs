@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::lives::CLUSTER;
+use super::incarnations::CLUSTER;
 use super::node::{Arrival, Node};
 use super::outputs::{LEAVE_MAX, Wire};
 use super::queue::{Event, Task};

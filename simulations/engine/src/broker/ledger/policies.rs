@@ -7,7 +7,7 @@ use grapevine_broker::{DeadLetter, Now, Overflow, Rules};
 use super::{Copy, Ledger, Message, Owner, Whereabouts};
 use crate::broker::names;
 use crate::broker::policies::{Dropped, number};
-use crate::broker::shell::Delivered;
+use crate::broker::process::Delivered;
 use crate::oracle::violation;
 use crate::outcome::Violation;
 

@@ -419,8 +419,8 @@ fn v4_a_foreign_producer_that_hangs_up_leaves_its_names() {
 fn b2_whatever_exceeds_its_bound_is_noticed() {
     let sizes =
         Sizes { owners: 3, broadcasts: 3, outbound: Sizes::STREAMS_MAX, ..Sizes::default() };
-    assert!(bounds::check(&sizes, 3).is_ok());
-    let broken = |sizes| bounds::check(&sizes, 3).map_err(|broken| broken.at(0));
+    assert!(limits::check(&sizes, 3).is_ok());
+    let broken = |sizes| limits::check(&sizes, 3).map_err(|broken| broken.at(0));
     let result = broken(Sizes { broadcasts: 4, ..sizes });
     assert_broken(result, "B2", "what=rumours held=4 most=3");
     let staged_bytes = Sizes::STAGED_BYTES_MAX + 1;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Link, Reply};
-use crate::broker::shell::{Answer, Delivered, WaitingRequest};
+use crate::broker::process::{Answer, Delivered, WaitingRequest};
 use crate::broker::{ANSWER, Brokers, POLL, TURN, names};
 use crate::world::{STANDSTILL, World};
 

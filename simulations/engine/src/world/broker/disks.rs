@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{BrokerEvent, Result};
-use crate::broker::copies::{Readable, readable, readable_in};
 use crate::broker::ledger::Survival;
+use crate::broker::replication::{Readable, readable, readable_in};
 use crate::broker::{Brokers, ROT};
 use crate::plan::{DiskTrouble, Fault};
 use crate::world::{World, nanos};

@@ -8,7 +8,7 @@ use grapevine_replication::{Leaving, Role, Subject};
 
 use super::{BrokerEvent, Result};
 use crate::broker::ledger::Survival;
-use crate::broker::shell::{Machine, NoLog};
+use crate::broker::process::{Machine, NoLog};
 use crate::broker::{Brokers, OPERATION, names};
 use crate::world::World;
 

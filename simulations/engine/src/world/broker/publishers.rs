@@ -7,8 +7,8 @@ use grapevine_replication::Leaving;
 use grapevine_storage::Batch;
 
 use super::Result;
+use crate::broker::process::NoLog;
 use crate::broker::publishers::Publish;
-use crate::broker::shell::NoLog;
 use crate::broker::{Brokers, names};
 use crate::world::{World, nanos};
 

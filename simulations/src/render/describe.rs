@@ -116,7 +116,7 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
 /// Describes which nodes cannot reach each other. `can` is "can", or "could" for the past.
 pub(super) fn partition(partition: &Partition, count: usize, can: &str) -> String {
     let cannot = if can == "can" { "cannot" } else { "could not" };
-    let sides = super::cuts::sides(partition, count);
+    let sides = super::partitions::sides(partition, count);
     match partition {
         Partition::Split(_) if sides.len() == 2 => two_sides(&sides[0], &sides[1], cannot),
         Partition::Split(_) => {

@@ -7,8 +7,8 @@ use grapevine_gossip::node_state::{Key, NodeState, Value};
 use grapevine_gossip::{Producer, ProducerId};
 use grapevine_protocol::Moment;
 
+use super::owner_logs::{name, state};
 use super::rules::{Broken, ROWS};
-use super::truth::{name, state};
 use crate::world::Deed;
 
 /// A foreign producer heard of within this time must not be hidden. This is half of the world's

@@ -11,8 +11,8 @@ use grapevine_executor::{
 use grapevine_replication::{IO_BATCH_JOBS_MAX, Input, Leaving, Output};
 
 use super::{BrokerEvent, Result, channels_for};
-use crate::broker::copies::places_in;
-use crate::broker::shell::{Machine, SimulatedTopic};
+use crate::broker::process::{Machine, SimulatedTopic};
+use crate::broker::replication::places_in;
 use crate::broker::{Brokers, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};

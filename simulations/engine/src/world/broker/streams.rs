@@ -8,8 +8,8 @@ use grapevine_gossip::message::Liveness;
 use grapevine_replication::{Input, Leaving, Member, answered_chapter};
 
 use super::{BrokerEvent, Result};
-use crate::broker::shell::Shell;
-use crate::broker::wires::SentFrame;
+use crate::broker::process::Shell;
+use crate::broker::streams::SentFrame;
 use crate::broker::{Brokers, Host};
 use crate::network::RETRY_NS;
 use crate::world::World;

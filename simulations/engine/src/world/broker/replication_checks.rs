@@ -6,8 +6,8 @@ use std::time::Duration;
 use grapevine_replication::{Chapter, Leaving, Output};
 
 use super::Result;
-use crate::broker::copies::{self, Delivery};
-use crate::broker::shell::{Delivered, Shell};
+use crate::broker::process::{Delivered, Shell};
+use crate::broker::replication::{self, Delivery};
 use crate::broker::{Brokers, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};
@@ -170,7 +170,7 @@ impl World<'_> {
     /// Checks the rules for all brokers with copies, at the end of the run.
     pub(super) fn finish_copies(&self, b: &Brokers) -> Result {
         let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
-        copies::is_one_message_each(b.hosts.iter().map(|host| &host.store), is_reused)?;
+        replication::is_one_message_each(b.hosts.iter().map(|host| &host.store), is_reused)?;
         let heal = self.plan.heal_at.filter(|_| self.plan.core.is_none());
         let is_over =
             |time| heal.is_some_and(|heal| nanos(heal + b.plan.settle_time() + time) <= self.now);
@@ -198,11 +198,11 @@ impl World<'_> {
                     .filter(|&seq| state.count_needed(seq, seq + 1) > 0);
                 needed.extend(seqs.map(|seq| (report.chapter.clone(), seq)));
             }
-            replicas.push((copies::records(&host.store), needed));
+            replicas.push((replication::records(&host.store), needed));
             reports.push((index, replicator.report()));
         }
-        copies::are_whole(&replicas)?;
+        replication::are_whole(&replicas)?;
         let ids = BTreeSet::from_iter(self.nodes.iter().map(|node| node.id));
-        copies::are_in_order(&reports, &ids, is_over(FORGET))
+        replication::are_in_order(&reports, &ids, is_over(FORGET))
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn groups(plan: &Plan) -> Vec<(String, Vec<usize>)> {
     if sides.len() < 2 || sides.len() > GROUPS_MAX {
         sides = vec![(0..plan.nodes).collect()];
     }
-    sides.into_iter().map(|side| (super::words::nodes(&side), side)).collect()
+    sides.into_iter().map(|side| (super::describe::nodes(&side), side)).collect()
 }
 
 /// Maximum number of sides that are shown as groups.

@@ -6,10 +6,10 @@ use grapevine_gossip::node_state::{NodeState, Value};
 use grapevine_gossip::{NodeId, ProducerId};
 use rustc_hash::FxHashMap;
 
-use super::copies::HeldNodeState;
-use super::rows::Rows;
+use super::owner_logs::{Log, LogId, Owner, name, state};
+use super::registrations::Rows;
+use super::remote_states::HeldNodeState;
 use super::rules::{Broken, EPOCH, FOREIGN, LOST, OUTSIDER};
-use super::truth::{Log, LogId, Owner, name, state};
 use crate::world::Cause;
 
 /// A process that runs.

@@ -7,7 +7,7 @@ use grapevine_gossip::audit::Touched;
 use grapevine_gossip::cluster::Cluster;
 use grapevine_protocol::Moment;
 
-use super::bounds::{Bounds, PAUSE_AFTER_STALL};
+use super::limits::{Bounds, PAUSE_AFTER_STALL};
 use super::table::{Cell, Owner, Standing};
 use super::{Views, lookups, traffic};
 use crate::oracle::violation;

@@ -21,11 +21,11 @@ use grapevine_storage::{
 use super::names;
 use super::policies::Counted;
 use super::store::Store;
-use copies::{Copies, CopyOptions};
+use replication::{Copies, CopyOptions};
 
-pub(crate) mod copies;
 mod files;
 mod machine;
+pub(crate) mod replication;
 mod topic;
 
 pub(crate) use files::NoLog;

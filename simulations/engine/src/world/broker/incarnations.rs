@@ -10,9 +10,9 @@ use grapevine_protocol::Moment;
 
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::Conn;
-use crate::broker::copies::{places_in, readable};
 use crate::broker::ledger::{Left, Survival};
-use crate::broker::shell::{Answer, NoLog, Shell};
+use crate::broker::process::{Answer, NoLog, Shell};
+use crate::broker::replication::{places_in, readable};
 use crate::broker::{Brokers, POWER, ROOM, names};
 use crate::oracle::violation;
 use crate::plan::{DiskFate, DiskTrouble};

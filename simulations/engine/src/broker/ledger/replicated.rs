@@ -9,7 +9,7 @@ use std::time::Duration;
 use grapevine_broker::Now;
 
 use super::{Copy, broken_by};
-use crate::broker::shell::{Answer, Delivered};
+use crate::broker::process::{Answer, Delivered};
 use crate::outcome::Violation;
 
 /// The messages that running processes have delivered, by node, message and channel.

@@ -14,7 +14,7 @@ pub(crate) use self::records::{Readable, Records, places_in, readable, readable_
 use super::ledger::Handed;
 use super::names;
 use super::store::Store;
-use super::wires::Done;
+use super::streams::Done;
 use crate::oracle::violation;
 use crate::outcome::Violation;
 

@@ -12,8 +12,8 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, Replicator, Wanted};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk};
 
-use super::copies::Copies;
 use super::files::NoLog;
+use super::replication::Copies;
 use super::{Shell, SimulatedTopic};
 use crate::broker::names;
 use crate::broker::store::Store;

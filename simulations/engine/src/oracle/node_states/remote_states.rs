@@ -7,8 +7,8 @@
 use grapevine_gossip::audit::Touch;
 use grapevine_gossip::node_state::NodeState;
 
+use super::owner_logs::{Log, LogId, Owner, OwnerLogs, Write, name, state};
 use super::rules::{AHEAD, BACK, Broken, FOREIGN, LOST, OLDER, UNDEAD, UNLIKE};
-use super::truth::{Log, LogId, Owner, OwnerLogs, Write, name, state};
 
 /// What a node held of an owner at the last check.
 #[derive(Clone, Copy, Debug, Default)]

@@ -10,7 +10,7 @@ use grapevine_replication::Chapter;
 
 use super::{CopyLedger, Message, Result};
 use crate::broker::order::{WINDOW, key_of};
-use crate::broker::shell::Answer;
+use crate::broker::process::Answer;
 use crate::oracle::violation;
 use crate::world::nanos;
 
