@@ -41,10 +41,10 @@ use crate::plan::{BrokerPlan, DiskFate, Fault, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use ledger::Ledger;
-use process::replication::CopyOptions;
+use process::replication::ReplicationOptions;
 use process::{Options, Shell};
 use publishers::Publishers;
-use replication::CopyLedger;
+use replication::ReplicaLedger;
 use store::Store;
 use streams::Wires;
 
@@ -112,7 +112,7 @@ pub(crate) struct Brokers {
     pub(crate) clients: Clients,
     pub(crate) ledger: Ledger,
     /// The messages of runs with copies. `ledger` has those of all other runs.
-    pub(crate) copies: CopyLedger,
+    pub(crate) replica_ledger: ReplicaLedger,
     pub(crate) wires: Wires,
     pub(crate) figures: Figures,
     pub(crate) rng: Domain,
@@ -152,7 +152,7 @@ impl Brokers {
             hosts: (0..plan.nodes).map(host).collect(),
             clients: clients(topics, &broker, rng),
             ledger: Ledger::default(),
-            copies: CopyLedger::default(),
+            replica_ledger: ReplicaLedger::default(),
             wires: Wires::default(),
             figures: Figures::default(),
             rng,
@@ -168,13 +168,13 @@ impl Brokers {
     }
 
     /// Whether messages have copies on other nodes.
-    pub(crate) const fn has_copies(&self) -> bool {
+    pub(crate) const fn is_replicated(&self) -> bool {
         self.plan.replicas > 1
     }
 
     /// Whether brokers take keys and ids from the bodies. Otherwise publishers name them.
     pub(crate) const fn has_json_bodies(&self) -> bool {
-        self.has_copies() && self.rules.once.is_some()
+        self.is_replicated() && self.rules.once.is_some()
     }
 
     /// Whether messages are synced before they are acknowledged.
@@ -204,7 +204,7 @@ impl Brokers {
             msg_timeout: self.plan.msg_timeout,
             policies: policies::policies(self.rules, self.has_json_bodies()),
             id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.word(2) as u16 & 0x3f),
-            copies: self.has_copies().then(|| CopyOptions {
+            replication: self.is_replicated().then(|| ReplicationOptions {
                 wanted: Wanted {
                     replicas: u8::try_from(self.plan.replicas).unwrap_or(u8::MAX),
                     min: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
@@ -243,10 +243,10 @@ impl Brokers {
         let mut figures: BTreeMap<String, u64> = figures.unwrap_or_default();
         figures.insert("redelivered".to_owned(), self.ledger.redelivered);
         figures.insert("lost_allowed".to_owned(), self.ledger.lost_allowed);
-        if self.has_copies() {
-            figures.insert("degraded".to_owned(), self.copies.degraded);
-            figures.insert("redelivered".to_owned(), self.copies.redelivered);
-            figures.insert("lost_allowed".to_owned(), self.copies.lost_allowed);
+        if self.is_replicated() {
+            figures.insert("degraded".to_owned(), self.replica_ledger.degraded);
+            figures.insert("redelivered".to_owned(), self.replica_ledger.redelivered);
+            figures.insert("lost_allowed".to_owned(), self.replica_ledger.lost_allowed);
         }
         figures
     }

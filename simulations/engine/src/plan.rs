@@ -101,7 +101,7 @@ impl Plan {
     }
 
     /// Whether messages have copies on other nodes.
-    pub(crate) fn has_copies(&self) -> bool {
+    pub(crate) fn is_replicated(&self) -> bool {
         self.broker.as_ref().is_some_and(|broker| broker.replicas > 1)
     }
 

@@ -1,6 +1,6 @@
 //! What brokers owe to consumers, and checks of the rules M1 to M7.
 //!
-//! Each message has one [`Copy`] for each channel. After a crash the ledger does not guess: a copy
+//! Each message has one [`ChannelEntry`] for each channel. After a crash the ledger does not guess: a copy
 //! is then no longer exact, or no longer owed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,12 +21,12 @@ mod replicated;
 mod settle;
 
 pub(crate) use faults::Survival;
-pub(crate) use replicated::Handed;
+pub(crate) use replicated::Deliveries;
 pub(crate) use settle::Left;
 
 /// The state of a message in one channel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Whereabouts {
+pub(super) enum EntryState {
     /// Ready for a delivery, or deferred until the moment.
     Waiting(Option<Moment>),
     /// A consumer has the message until the deadline.
@@ -46,8 +46,8 @@ pub(super) struct Saved {
 
 /// One message for one channel.
 #[derive(Clone, Debug)]
-pub(super) struct Copy {
-    pub(super) place: Whereabouts,
+pub(super) struct ChannelEntry {
+    pub(super) state: EntryState,
     /// Fewest and most deliveries so far.
     pub(super) attempts: (u16, u16),
     /// The copy must still be there.
@@ -75,12 +75,12 @@ pub(super) struct Message {
     pub(super) may_be_gone: bool,
     /// Any channel has delivered it. Its copies forget that when lost power takes their channels.
     pub(super) was_delivered: bool,
-    pub(super) copies: BTreeMap<u32, Copy>,
+    pub(super) entries: BTreeMap<u32, ChannelEntry>,
 }
 
 /// A topic at one node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Owner {
+pub(super) struct TopicLedger {
     pub(super) channels: BTreeSet<u32>,
     /// Channels in the last checkpoint.
     pub(super) saved_channels: BTreeSet<u32>,
@@ -92,7 +92,7 @@ pub(super) struct Owner {
     /// Messages stored while there was no channel. The first channel gets them.
     pub(super) unassigned: Vec<u64>,
     /// Whether a crash may have changed anything here.
-    pub(super) is_blurred: bool,
+    pub(super) is_uncertain: bool,
     /// The last delivery of each channel.
     pub(super) delivered_at: BTreeMap<u32, Moment>,
 }
@@ -100,13 +100,13 @@ pub(super) struct Owner {
 /// What all brokers owe.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    pub(super) owners: BTreeMap<(usize, u32), Owner>,
+    pub(super) topics: BTreeMap<(usize, u32), TopicLedger>,
     /// The node and topic of each message.
     pub(super) homes: FxHashMap<u64, (usize, u32)>,
     /// The message that has an id at a node. Only for look-ups.
     pub(super) ids: FxHashMap<(usize, u64), u64>,
     /// When each message was stored. Only the rules of policies use it.
-    pub(super) stored: FxHashMap<u64, policies::Stored>,
+    pub(super) stored: FxHashMap<u64, policies::StoredAt>,
     /// The ids of the policy `once`.
     ids_once: order::Ids,
     /// When a channel was first created at any node (ns of the run).
@@ -120,21 +120,21 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Notes that a node's broker created a topic.
     pub(crate) fn topic_made(&mut self, node: usize, topic: u32) {
-        let owner = self.owners.entry((node, topic)).or_default();
+        let ledger = self.topics.entry((node, topic)).or_default();
         // The topic had messages, so a crash removed it and it was created again.
-        owner.is_blurred |= !owner.messages.is_empty();
+        ledger.is_uncertain |= !ledger.messages.is_empty();
     }
 
     /// Notes that a node's broker created a channel. The first channel gets the topic's messages.
     pub(crate) fn channel_made(&mut self, node: usize, topic: u32, channel: u32, at: u64) {
         self.channels_since.entry((topic, channel)).or_insert(at);
-        let owner = self.owners.entry((node, topic)).or_default();
-        owner.channels.insert(channel);
-        for number in std::mem::take(&mut owner.unassigned) {
-            if let Some(message) = owner.messages.get_mut(&number) {
+        let ledger = self.topics.entry((node, topic)).or_default();
+        ledger.channels.insert(channel);
+        for number in std::mem::take(&mut ledger.unassigned) {
+            if let Some(message) = ledger.messages.get_mut(&number) {
                 let is_owed = !message.may_be_gone;
-                let copy = Copy { is_owed, ..Copy::new(message.deliver_at, None) };
-                message.copies.insert(channel, copy);
+                let entry = ChannelEntry { is_owed, ..ChannelEntry::new(message.deliver_at, None) };
+                message.entries.insert(channel, entry);
             }
         }
     }
@@ -148,15 +148,16 @@ impl Ledger {
         (deliver_at, due): (i64, Option<Moment>),
         is_written: bool,
     ) {
-        let owner = self.owners.entry((node, topic)).or_default();
+        let ledger = self.topics.entry((node, topic)).or_default();
         for &number in numbers {
-            let copies = owner.channels.iter().map(|&channel| (channel, Copy::new(0, due)));
-            let copies = copies.collect();
-            let message = Message { deliver_at, is_written, copies, ..Message::default() };
-            owner.messages.insert(number, message);
-            owner.open.insert(number);
-            if owner.channels.is_empty() {
-                owner.unassigned.push(number);
+            let entries =
+                ledger.channels.iter().map(|&channel| (channel, ChannelEntry::new(0, due)));
+            let entries = entries.collect();
+            let message = Message { deliver_at, is_written, entries, ..Message::default() };
+            ledger.messages.insert(number, message);
+            ledger.open.insert(number);
+            if ledger.channels.is_empty() {
+                ledger.unassigned.push(number);
             }
             self.homes.insert(number, (node, topic));
         }
@@ -171,7 +172,7 @@ impl Ledger {
 
     fn message(&mut self, number: u64) -> Option<&mut Message> {
         let home = self.homes.get(&number)?;
-        self.owners.get_mut(home)?.messages.get_mut(&number)
+        self.topics.get_mut(home)?.messages.get_mut(&number)
     }
 
     /// Checks that a consumer may receive a message, and notes it.
@@ -188,7 +189,7 @@ impl Ledger {
         match self.homes.get(&number) {
             // From a copied disk, or from a refused publish that was found after a crash.
             Some(home) if *home != (node, topic) => return Ok(()),
-            None if self.owners.get(&(node, topic)).is_some_and(|owner| owner.is_blurred) => {
+            None if self.topics.get(&(node, topic)).is_some_and(|ledger| ledger.is_uncertain) => {
                 return Ok(());
             }
             None => return broken("M2", "one-place", "was-never-stored"),
@@ -198,32 +199,34 @@ impl Ledger {
         if other != number {
             return broken("M2", "one-place", &format!("id={id:016x} other={other}"));
         }
-        let Some(owner) = self.owners.get_mut(&(node, topic)) else { return Ok(()) };
-        let is_blurred = owner.is_blurred;
-        owner.delivered_at.insert(channel, now.mono);
-        let Some(message) = owner.messages.get_mut(&number) else { return Ok(()) };
+        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return Ok(()) };
+        let is_uncertain = ledger.is_uncertain;
+        ledger.delivered_at.insert(channel, now.mono);
+        let Some(message) = ledger.messages.get_mut(&number) else { return Ok(()) };
         message.was_delivered = true;
         let is_acknowledged = message.is_acknowledged;
-        let Some(copy) = message.copies.get_mut(&channel) else {
-            if !is_blurred {
+        let Some(entry) = message.entries.get_mut(&channel) else {
+            if !is_uncertain {
                 return broken("M2", "one-place", "is-from-before-the-channel");
             }
-            message.copies.insert(channel, Copy::taken(attempts, conn, now.mono + msg_timeout));
-            owner.open.insert(number);
+            message
+                .entries
+                .insert(channel, ChannelEntry::taken(attempts, conn, now.mono + msg_timeout));
+            ledger.open.insert(number);
             return Ok(());
         };
-        if let Some((rule, name, what)) = copy.refusal(attempts, now.mono) {
+        if let Some((rule, name, what)) = entry.refusal(attempts, now.mono) {
             return broken(rule, name, &what);
         }
-        self.redelivered += u64::from(copy.is_delivered);
+        self.redelivered += u64::from(entry.is_delivered);
         // A message that was finished before a crash is not owed, even if it comes again: its file
         // may have been removed, without a sync of the folder.
-        let saved = copy.saved;
-        let is_owed = copy.is_owed || !is_acknowledged;
-        *copy = Copy::taken(attempts, conn, now.mono + msg_timeout);
-        copy.saved = saved;
-        copy.is_owed = is_owed;
-        owner.open.insert(number);
+        let saved = entry.saved;
+        let is_owed = entry.is_owed || !is_acknowledged;
+        *entry = ChannelEntry::taken(attempts, conn, now.mono + msg_timeout);
+        entry.saved = saved;
+        entry.is_owed = is_owed;
+        ledger.open.insert(number);
         Ok(())
     }
 
@@ -239,35 +242,35 @@ impl Ledger {
         if self.homes.get(&number) != Some(&(node, topic)) {
             return Ok(());
         }
-        let Some(owner) = self.owners.get_mut(&(node, topic)) else { return Ok(()) };
-        let copy = owner.messages.get_mut(&number).and_then(|all| all.copies.get_mut(&channel));
-        let Some(copy) = copy else { return Ok(()) };
-        copy.answered(whose, number, (answer, is_taken), time)
+        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return Ok(()) };
+        let entry = ledger.messages.get_mut(&number).and_then(|all| all.entries.get_mut(&channel));
+        let Some(entry) = entry else { return Ok(()) };
+        entry.answered(whose, number, (answer, is_taken), time)
     }
 
     /// Notes the end of a connection. Its messages in flight wait again.
     pub(crate) fn hung_up(&mut self, (node, topic, channel, conn): (usize, u32, u32, u64)) {
-        let Some(owner) = self.owners.get_mut(&(node, topic)) else { return };
-        for number in &owner.open {
-            let Some(message) = owner.messages.get_mut(number) else { continue };
-            if let Some(copy) = message.copies.get_mut(&channel) {
-                copy.hung_up(conn);
+        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return };
+        for number in &ledger.open {
+            let Some(message) = ledger.messages.get_mut(number) else { continue };
+            if let Some(entry) = message.entries.get_mut(&channel) {
+                entry.hung_up(conn);
             }
         }
     }
 
     /// Notes that a checkpoint covers the whole topic.
     pub(crate) fn saved(&mut self, node: usize, topic: u32, now: Now) {
-        let Some(owner) = self.owners.get_mut(&(node, topic)) else { return };
-        owner.is_saved = true;
-        owner.saved_channels.clone_from(&owner.channels);
-        let messages = &mut owner.messages;
-        owner.open.retain(|number| {
+        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return };
+        ledger.is_saved = true;
+        ledger.saved_channels.clone_from(&ledger.channels);
+        let messages = &mut ledger.messages;
+        ledger.open.retain(|number| {
             let Some(message) = messages.get_mut(number) else { return false };
-            let mut is_open = message.copies.is_empty();
-            for copy in message.copies.values_mut() {
-                copy.save(now);
-                is_open |= copy.place != Whereabouts::Finished;
+            let mut is_open = message.entries.is_empty();
+            for entry in message.entries.values_mut() {
+                entry.save(now);
+                is_open |= entry.state != EntryState::Finished;
             }
             is_open
         });
@@ -275,16 +278,16 @@ impl Ledger {
 
     /// Notes that all written messages of a topic are on the device.
     pub(crate) fn synced(&mut self, node: usize, topic: u32) {
-        let Some(owner) = self.owners.get_mut(&(node, topic)) else { return };
-        for message in owner.messages.values_mut() {
+        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return };
+        for message in ledger.messages.values_mut() {
             message.is_synced |= message.is_written;
         }
     }
 
     /// Notes that all messages of a topic were written.
     pub(crate) fn written(&mut self, node: usize, topic: u32) {
-        let Some(owner) = self.owners.get_mut(&(node, topic)) else { return };
-        for message in owner.messages.values_mut() {
+        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return };
+        for message in ledger.messages.values_mut() {
             message.is_written = true;
         }
     }
@@ -296,7 +299,7 @@ impl Ledger {
         topic: u32,
         known: &BTreeSet<u32>,
     ) -> Result<(), Violation> {
-        let has = self.owners.get(&(node, topic)).map(|owner| &owner.channels);
+        let has = self.topics.get(&(node, topic)).map(|ledger| &ledger.channels);
         let missing = known.iter().find(|channel| !has.is_some_and(|has| has.contains(channel)));
         missing.map_or(Ok(()), |channel| {
             let what = format!("topic=m{topic:03} channel=c{channel} known-and-not-made");
@@ -328,11 +331,11 @@ fn broken_by(
     Err(violation(rule, name, node, what))
 }
 
-impl Copy {
+impl ChannelEntry {
     /// A copy of a message that was just stored.
     fn new(deliver_at: i64, due: Option<Moment>) -> Self {
         Self {
-            place: Whereabouts::Waiting(due),
+            state: EntryState::Waiting(due),
             attempts: (0, 0),
             is_owed: true,
             // A deferred message from before the first channel has no exact moment here.
@@ -346,7 +349,7 @@ impl Copy {
     /// A copy that a consumer just received.
     const fn taken(attempts: u16, conn: u64, deadline: Moment) -> Self {
         Self {
-            place: Whereabouts::InFlight { conn, deadline },
+            state: EntryState::InFlight { conn, deadline },
             attempts: (attempts, attempts),
             is_owed: true,
             is_exact: true,
@@ -364,9 +367,9 @@ impl Copy {
         (answer, is_taken): (Answer, bool),
         (now, msg_timeout): (Now, Duration),
     ) -> Result<(), Violation> {
-        let Whereabouts::InFlight { conn: holder, deadline } = self.place else { return Ok(()) };
+        let EntryState::InFlight { conn: consumer, deadline } = self.state else { return Ok(()) };
         let is_wrong =
-            if is_taken { holder != conn } else { holder == conn && deadline > now.mono };
+            if is_taken { consumer != conn } else { consumer == conn && deadline > now.mono };
         if is_wrong {
             let what = format!("answer-taken={is_taken}");
             return broken_by((node, topic, channel), number, ("M2", "one-place"), &what);
@@ -374,38 +377,38 @@ impl Copy {
         if !is_taken {
             return Ok(());
         }
-        self.place = match answer {
-            Answer::Finish => Whereabouts::Finished,
-            Answer::Requeue(delay) if delay.is_zero() => Whereabouts::Waiting(None),
-            Answer::Requeue(delay) => Whereabouts::Waiting(Some(now.mono + delay)),
-            Answer::Touch => Whereabouts::InFlight { conn, deadline: now.mono + msg_timeout },
+        self.state = match answer {
+            Answer::Finish => EntryState::Finished,
+            Answer::Requeue(delay) if delay.is_zero() => EntryState::Waiting(None),
+            Answer::Requeue(delay) => EntryState::Waiting(Some(now.mono + delay)),
+            Answer::Touch => EntryState::InFlight { conn, deadline: now.mono + msg_timeout },
         };
         Ok(())
     }
 
     /// Lets the message wait again if the connection that ended had it.
     fn hung_up(&mut self, conn: u64) {
-        if matches!(self.place, Whereabouts::InFlight { conn: holder, .. } if holder == conn) {
-            self.place = Whereabouts::Waiting(None);
+        if matches!(self.state, EntryState::InFlight { conn: consumer, .. } if consumer == conn) {
+            self.state = EntryState::Waiting(None);
         }
     }
 
     /// The rule that a delivery at this moment breaks, if any.
     fn refusal(&self, attempts: u16, now: Moment) -> Option<(&'static str, &'static str, String)> {
-        match self.place {
-            Whereabouts::Finished if self.is_exact => {
+        match self.state {
+            EntryState::Finished if self.is_exact => {
                 return Some(("M7", "finished-once", format!("finished attempts={attempts}")));
             }
-            Whereabouts::InFlight { deadline, .. } if deadline > now && self.is_exact => {
+            EntryState::InFlight { deadline, .. } if deadline > now && self.is_exact => {
                 let left = deadline.since(now);
                 let what = format!("in-flight-for={}ms", left.as_millis());
                 return Some(("M2", "one-place", what));
             }
-            Whereabouts::Waiting(Some(due)) if due > now => {
+            EntryState::Waiting(Some(due)) if due > now => {
                 let early = due.since(now);
                 return Some(("M5", "not-early", format!("early={}ms", early.as_millis())));
             }
-            Whereabouts::Finished | Whereabouts::InFlight { .. } | Whereabouts::Waiting(_) => {}
+            EntryState::Finished | EntryState::InFlight { .. } | EntryState::Waiting(_) => {}
         }
         let (least, most) = self.attempts;
         let is_right = (least.saturating_add(1)..=most.saturating_add(1)).contains(&attempts);
@@ -417,16 +420,16 @@ impl Copy {
 
     /// Notes the state that a checkpoint at this moment stores.
     fn save(&mut self, now: Now) {
-        let due_wall = match self.place {
-            Whereabouts::Waiting(Some(due)) if due > now.mono => {
+        let due_wall = match self.state {
+            EntryState::Waiting(Some(due)) if due > now.mono => {
                 let ahead = due.since(now.mono).as_nanos();
                 Some(now.wall.saturating_add(i64::try_from(ahead).unwrap_or(i64::MAX)))
             }
-            Whereabouts::Waiting(_) | Whereabouts::InFlight { .. } | Whereabouts::Finished => None,
+            EntryState::Waiting(_) | EntryState::InFlight { .. } | EntryState::Finished => None,
         };
         self.saved = Some(Saved {
             attempts: self.attempts.0,
-            is_finished: self.place == Whereabouts::Finished && self.is_exact,
+            is_finished: self.state == EntryState::Finished && self.is_exact,
             due_wall,
         });
     }

@@ -21,7 +21,7 @@ use grapevine_storage::{
 use super::names;
 use super::policies::Counted;
 use super::store::Store;
-use replication::{Copies, CopyOptions};
+use replication::{Replication, ReplicationOptions};
 
 mod files;
 mod machine;
@@ -57,7 +57,7 @@ pub(crate) struct Options {
     /// The policies of all queues.
     pub(crate) policies: Arc<Policies>,
     /// `None`: messages have no copies on other nodes.
-    pub(crate) copies: Option<CopyOptions>,
+    pub(crate) replication: Option<ReplicationOptions>,
 }
 
 /// Connections that were woken, in order.
@@ -141,7 +141,7 @@ pub(crate) struct Shell {
     /// Chapters that have got the records of others. The ledger does not know them yet.
     pub(crate) salvaged: Vec<Chapter>,
     /// `None` if messages have no copies.
-    pub(crate) copies: Option<Rc<Copies>>,
+    pub(crate) replication: Option<Rc<Replication>>,
 }
 
 impl std::fmt::Debug for Shell {
@@ -155,7 +155,7 @@ impl Shell {
         let mode = match self.options.mode {
             // With copies nothing stays in memory, so a crash takes only what the disk loses. The
             // rules can count that.
-            _ if self.options.copies.is_some() => Mode::WriteThrough,
+            _ if self.options.replication.is_some() => Mode::WriteThrough,
             // A planted bug: published messages stay in the process's memory for a while.
             Mode::WriteThrough if mutant!(AcksBeforeWrite) => {
                 Mode::WriteBehind { messages_max: 1_000 }
@@ -199,7 +199,7 @@ impl Shell {
             letters: BTreeMap::new(),
             created: Vec::new(),
             salvaged: Vec::new(),
-            copies: None,
+            replication: None,
         }
     }
 

@@ -26,7 +26,7 @@ pub(crate) struct Publish {
 
 impl Publish {
     /// Number of nodes that have the stored messages. `None`: that is not known yet.
-    pub(crate) fn copies(&self) -> Option<usize> {
+    pub(crate) fn replica_count(&self) -> Option<usize> {
         self.replicas.as_ref().map_or(Some(usize::MAX), |(waiters, end)| waiters.acknowledged(*end))
     }
 }

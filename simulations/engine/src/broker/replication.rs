@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_replication::{Chapter, Report, Role};
 
 pub(crate) use self::records::{Readable, Records, places_in, readable, readable_in, records};
-use super::ledger::Handed;
+use super::ledger::Deliveries;
 use super::names;
 use super::store::Store;
 use super::streams::Done;
@@ -44,12 +44,12 @@ struct Message {
 
 /// The messages of all brokers with copies.
 #[derive(Debug, Default)]
-pub(crate) struct CopyLedger {
+pub(crate) struct ReplicaLedger {
     messages: BTreeMap<u64, Message>,
     /// Finished messages that a new server learned from answers, by node and chapter.
     known: BTreeMap<(usize, Chapter), Done>,
     /// What each process has delivered.
-    pub(crate) handed: Handed,
+    pub(crate) deliveries: Deliveries,
     order: order::Order,
     /// The channels that operators have deleted, with the chapters that each deletion covers.
     deletions: BTreeSet<(Chapter, u32)>,
@@ -74,7 +74,7 @@ pub(crate) struct Delivery<'a> {
     pub(crate) now: (i64, u64),
 }
 
-impl CopyLedger {
+impl ReplicaLedger {
     /// Notes a batch that was stored in a chapter, from record `first` on. `due`: see
     /// [`Message::due`].
     pub(crate) fn stored(
@@ -103,7 +103,7 @@ impl CopyLedger {
     }
 
     /// Notes the records of a side part as new places of their messages.
-    pub(crate) fn moved(&mut self, places: Vec<((Chapter, u64), u64)>) {
+    pub(crate) fn compacted(&mut self, places: Vec<((Chapter, u64), u64)>) {
         for (place, number) in places {
             if let Some(message) = self.messages.get_mut(&number)
                 && !message.places.contains(&place)
@@ -114,26 +114,27 @@ impl CopyLedger {
     }
 
     /// Whether a fault may have left a message in two places at once.
-    pub(crate) fn was_moved(&self, number: u64) -> bool {
+    pub(crate) fn was_compacted(&self, number: u64) -> bool {
         self.messages.get(&number).is_none_or(|message| message.places.len() > 1)
     }
 
     /// Notes that a node begins or ceases to deliver a chapter.
-    pub(crate) fn server_changed(&mut self, node: usize, chapter: &Chapter, is_planned: bool) {
+    pub(crate) fn primary_changed(&mut self, node: usize, chapter: &Chapter, is_planned: bool) {
         let is_there = |message: &Message| message.places.iter().any(|(of, _)| of == chapter);
-        self.handed.forget(node, |number| self.messages.get(&number).is_none_or(is_there));
+        self.deliveries.forget(node, |number| self.messages.get(&number).is_none_or(is_there));
         if !is_planned {
             self.order.forget_turns(|turn| turn.is_at(node));
         }
     }
 
     /// Notes that publishers got an OK.
-    pub(crate) fn acknowledged(&mut self, numbers: &[u64], copies: usize, replicas: usize) {
-        self.degraded += if copies < replicas { numbers.len() as u64 } else { 0 };
+    pub(crate) fn acknowledged(&mut self, numbers: &[u64], replica_count: usize, replicas: usize) {
+        self.degraded += if replica_count < replicas { numbers.len() as u64 } else { 0 };
         for number in numbers {
             if let Some(message) = self.messages.get_mut(number) {
                 // What was destroyed before its answer was never promised.
-                message.promised = if message.was_unreadable { 0 } else { copies.min(replicas) };
+                message.promised =
+                    if message.was_unreadable { 0 } else { replica_count.min(replicas) };
             }
         }
     }
@@ -154,7 +155,7 @@ impl CopyLedger {
     /// Forgets the answers to a process that ended. The next process asks again before it serves.
     pub(crate) fn ended(&mut self, node: usize) {
         self.known.retain(|(of, _), _| *of != node);
-        self.handed.forget(node, |_| true);
+        self.deliveries.forget(node, |_| true);
         self.order.forget_turns(|turn| turn.is_at(node));
     }
 
@@ -196,15 +197,16 @@ impl CopyLedger {
     }
 
     /// Notes the messages that a policy has dropped from a channel. `left`: the messages that
-    /// remain. `parts`: those that the node delivers, with the first record that it lacks of each.
+    /// remain. `chapters`: those that the node delivers, with the first record that it lacks of each.
     pub(crate) fn dropped(
         &mut self,
         channel: u32,
         left: &BTreeSet<u64>,
-        parts: &BTreeMap<Chapter, u64>,
+        chapters: &BTreeMap<Chapter, u64>,
     ) {
         let all = self.messages.iter_mut().filter(|(number, message)| {
-            let is_here = |(of, seq): &(Chapter, u64)| parts.get(of).is_some_and(|end| seq < end);
+            let is_here =
+                |(of, seq): &(Chapter, u64)| chapters.get(of).is_some_and(|end| seq < end);
             message.places.iter().all(is_here) && !left.contains(number)
         });
         for (_, message) in all.filter(|(_, message)| message.channels.contains(&channel)) {
@@ -225,7 +227,7 @@ impl CopyLedger {
                 message.channels.retain(|channel| !is_deleted(*channel));
             }
         }
-        self.handed.forget(node, |_| true);
+        self.deliveries.forget(node, |_| true);
         self.order.forget_turns(|turn| turn.is_at(node));
     }
 
@@ -325,21 +327,21 @@ pub(crate) fn are_in_order(
     ids: &BTreeSet<grapevine_gossip::NodeId>,
     is_late: bool,
 ) -> Result {
-    let mut servers: BTreeMap<&Chapter, usize> = BTreeMap::new();
+    let mut primaries: BTreeMap<&Chapter, usize> = BTreeMap::new();
     let mut written = BTreeSet::new();
     let all =
         || reports.iter().flat_map(|(node, reports)| reports.iter().map(move |it| (node, it)));
     for (_, report) in all() {
-        let is_served = report.role == Role::Serving;
-        *servers.entry(&report.chapter).or_default() += usize::from(is_served);
+        let is_primary = report.role == Role::Serving;
+        *primaries.entry(&report.chapter).or_default() += usize::from(is_primary);
         written.extend(report.is_written.then_some(&report.chapter));
     }
     for (&node, report) in all() {
         let Report { chapter, finished, records, holders, .. } = report;
-        let servers = servers[chapter];
+        let primaries = primaries[chapter];
         let is_open = finished < records;
-        if is_open && servers != 1 {
-            let what = format!("chapter={chapter} servers={servers}");
+        if is_open && primaries != 1 {
+            let what = format!("chapter={chapter} servers={primaries}");
             return Err(violation("R6", "one-server", node, what));
         }
         // A node that lost its disk has a new id, and the chapter waits for the old one.

@@ -69,7 +69,7 @@ pub(super) enum BrokerEvent {
     /// `--init-grace` is over.
     Grace,
     /// The regular work for copies on other nodes.
-    Tend { number: u32 },
+    ReplicationTick { number: u32 },
     /// The next frame of stream `number` arrives.
     Frame { from: u32, number: u32 },
     /// The stream to another node has ended.
@@ -103,7 +103,7 @@ impl BrokerEvent {
             Self::Due => (72, 0),
             Self::Heard => (73, 0),
             Self::Grace => (74, 0),
-            Self::Tend { number } => (75, number),
+            Self::ReplicationTick { number } => (75, number),
             Self::Frame { from, .. } => (76, from),
             Self::Lost { of } => (77, of),
             Self::Leaves { .. } => (78, 0),
@@ -122,7 +122,7 @@ impl World<'_> {
     pub(super) fn schedule_broker(&mut self) {
         let Some(brokers) = &self.brokers else { return };
         let consumers = brokers.clients.consumers.len() as u32;
-        if brokers.has_copies() && brokers.plan.operations > 0.0 {
+        if brokers.is_replicated() && brokers.plan.operations > 0.0 {
             self.broker_after(Duration::ZERO, BrokerEvent::Operation { number: 0 });
         }
         for consumer in 0..consumers {
@@ -161,7 +161,7 @@ impl World<'_> {
         self.link(kind, index, u64::from(payload));
         self.with_brokers(|world, b| world.handle_broker(b, index, event))?;
         match event {
-            BrokerEvent::Leaves { since } => self.end_hand_over(index, since),
+            BrokerEvent::Leaves { since } => self.end_handover(index, since),
             _ => Ok(()),
         }
     }
@@ -187,10 +187,10 @@ impl World<'_> {
             }
             BrokerEvent::Heard => self.broker_may_create(b, index, true)?,
             BrokerEvent::Grace => self.broker_may_create(b, index, false)?,
-            BrokerEvent::Tend { number } => self.tend_copies(b, index, number)?,
-            BrokerEvent::Frame { from, number } => self.copy_frame(b, index, from, number)?,
-            BrokerEvent::Lost { of } => self.copies_lost(b, index, of as usize)?,
-            BrokerEvent::Leaves { .. } => self.keep_copies(b, index)?,
+            BrokerEvent::ReplicationTick { number } => self.replication_tick(b, index, number)?,
+            BrokerEvent::Frame { from, number } => self.receive_frame(b, index, from, number)?,
+            BrokerEvent::Lost { of } => self.stream_lost(b, index, of as usize)?,
+            BrokerEvent::Leaves { .. } => self.run_replicator(b, index)?,
             BrokerEvent::Drained => self.drained(b, index)?,
             BrokerEvent::Rot { fault } => self.rot(b, fault),
             BrokerEvent::Operation { number } => self.operate(b, number)?,
@@ -203,7 +203,7 @@ impl World<'_> {
     /// The time that a node's broker reads.
     fn broker_now(&self, index: usize) -> Now {
         let time = self.nodes[index].clock.read(self.now);
-        let shift = if self.plan.has_copies() { WALL_SHIFT_NS } else { 0 };
+        let shift = if self.plan.is_replicated() { WALL_SHIFT_NS } else { 0 };
         Now { mono: time.at, wall: time.wall_ns.saturating_add(shift) }
     }
 
@@ -274,8 +274,8 @@ impl World<'_> {
             batch.push_marked(&body, if mutant!(IgnoresDeferral) { 0 } else { deliver_at }, marks);
         }
         b.figures.published += count;
-        if b.has_copies() {
-            self.publish_with_copies(b, (index, topic), (&mut batch, &numbers, &ids), deliver_at)?;
+        if b.is_replicated() {
+            self.publish_replicated(b, (index, topic), (&mut batch, &numbers, &ids), deliver_at)?;
             return self.see_dropped(b, index, topic);
         }
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
@@ -377,7 +377,7 @@ impl World<'_> {
         let now = self.broker_now(index);
         let Some(shell) = &mut b.hosts[index].shell else { return };
         // As at a real node: the first channel would get the backlog alone.
-        if shell.copies.is_some()
+        if shell.replication.is_some()
             && shell.topic(topic).is_some_and(|it| it.takes_lack_of_channels())
         {
             self.on_topic(b, index, topic, |machine, topic| machine.create_known_channels(topic));

@@ -13,7 +13,7 @@ pub(super) const WALL_OFF_MS_MAX: f64 = 3_600_000.0;
 
 /// The same for runs with copies. There a deferred message follows the clock of the node that
 /// serves it.
-pub(super) const WALL_OFF_WITH_COPIES_MS_MAX: f64 = 100.0;
+pub(super) const WALL_OFF_REPLICATED_MS_MAX: f64 = 100.0;
 
 /// Most that a quartz clock drifts.
 const DRIFT_MAX: f64 = 50e-6;

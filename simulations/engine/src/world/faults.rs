@@ -191,7 +191,7 @@ impl World<'_> {
             node.life += 1;
             return Ok(());
         }
-        if !node.is_leaving && !node.is_paused() && self.hand_over_copies(index)? {
+        if !node.is_leaving && !node.is_paused() && self.begin_handover(index)? {
             return Ok(());
         }
         self.later(LEAVE_MAX, index, Task::Gone);

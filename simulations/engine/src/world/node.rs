@@ -8,7 +8,7 @@ use grapevine_gossip::cluster::{Cluster, ConnId};
 use grapevine_gossip::{NodeId, ProducerId};
 
 use super::NodeView;
-use super::clock::{Clock, WALL_OFF_MS_MAX, WALL_OFF_WITH_COPIES_MS_MAX};
+use super::clock::{Clock, WALL_OFF_MS_MAX, WALL_OFF_REPLICATED_MS_MAX};
 use super::outputs::{Parcel, Wire};
 use super::record::{Mark, Recorded};
 use crate::disk::Disk;
@@ -189,7 +189,7 @@ pub(super) struct Node {
 impl Node {
     pub(super) fn new(plan: &Plan, index: usize) -> Self {
         let off_ms_max =
-            if plan.has_copies() { WALL_OFF_WITH_COPIES_MS_MAX } else { WALL_OFF_MS_MAX };
+            if plan.is_replicated() { WALL_OFF_REPLICATED_MS_MAX } else { WALL_OFF_MS_MAX };
         Self {
             index,
             is_stranger: plan.strangers.contains(&index),

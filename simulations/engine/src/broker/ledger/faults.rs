@@ -3,7 +3,7 @@
 use grapevine_broker::Now;
 use grapevine_protocol::Moment;
 
-use super::{Copy, Ledger, Owner, Whereabouts};
+use super::{ChannelEntry, EntryState, Ledger, TopicLedger};
 use crate::oracle::violation;
 use crate::outcome::Violation;
 
@@ -30,8 +30,8 @@ impl Ledger {
     pub(crate) fn crashed(&mut self, node: usize, survival: Survival) {
         let all = (node, 0)..=(node, u32::MAX);
         let mut lost_allowed = 0;
-        for (_, owner) in self.owners.range_mut(all) {
-            lost_allowed += owner.crashed(survival);
+        for (_, ledger) in self.topics.range_mut(all) {
+            lost_allowed += ledger.crashed(survival);
         }
         self.lost_allowed += lost_allowed;
         self.ids_once.crashed(node, survival);
@@ -49,27 +49,27 @@ impl Ledger {
         channels: &[u32],
         now: Now,
     ) -> Result<(), Violation> {
-        let owner = self.owners.entry((node, topic)).or_default();
+        let ledger = self.topics.entry((node, topic)).or_default();
         let is_missing = |channel: &&u32| !channels.contains(channel);
-        if !owner.is_blurred
-            && let Some(lost) = owner.saved_channels.iter().find(is_missing)
+        if !ledger.is_uncertain
+            && let Some(lost) = ledger.saved_channels.iter().find(is_missing)
         {
             let what = format!("topic=m{topic:03} channel=c{lost} is-gone");
             return Err(violation("M1", "nothing-lost", node, what));
         }
-        owner.is_blurred |= owner.channels.iter().any(|channel| !channels.contains(channel));
-        owner.channels = channels.iter().copied().collect();
-        for (number, message) in &mut owner.messages {
-            message.copies.retain(|channel, _| channels.contains(channel));
-            if message.copies.is_empty() && !owner.unassigned.contains(number) {
-                owner.open.remove(number);
+        ledger.is_uncertain |= ledger.channels.iter().any(|channel| !channels.contains(channel));
+        ledger.channels = channels.iter().copied().collect();
+        for (number, message) in &mut ledger.messages {
+            message.entries.retain(|channel, _| channels.contains(channel));
+            if message.entries.is_empty() && !ledger.unassigned.contains(number) {
+                ledger.open.remove(number);
             }
-            for copy in message.copies.values_mut() {
-                copy.started(now, self.stored.get(number).map_or(i64::MIN, |(_, wall)| *wall));
+            for entry in message.entries.values_mut() {
+                entry.started(now, self.stored.get(number).map_or(i64::MIN, |(_, wall)| *wall));
             }
         }
-        if owner.is_blurred {
-            owner.unassigned.clear();
+        if ledger.is_uncertain {
+            ledger.unassigned.clear();
         }
         Ok(())
     }
@@ -77,77 +77,77 @@ impl Ledger {
     /// Checks that a process loaded all topics that were saved.
     pub(crate) fn all_loaded(&mut self, node: usize, topics: &[u32]) -> Result<(), Violation> {
         let all = (node, 0)..=(node, u32::MAX);
-        for (&(_, topic), owner) in self.owners.range_mut(all) {
+        for (&(_, topic), ledger) in self.topics.range_mut(all) {
             if topics.contains(&topic) {
                 continue;
             }
-            if owner.is_saved && !owner.is_blurred {
+            if ledger.is_saved && !ledger.is_uncertain {
                 let what = format!("topic=m{topic:03} is-gone");
                 return Err(violation("M1", "nothing-lost", node, what));
             }
-            let messages = std::mem::take(&mut owner.messages);
-            let is_blurred = true;
-            *owner = Owner { messages, is_blurred, ..Owner::default() };
-            for message in owner.messages.values_mut() {
-                message.copies.clear();
+            let messages = std::mem::take(&mut ledger.messages);
+            let is_uncertain = true;
+            *ledger = TopicLedger { messages, is_uncertain, ..TopicLedger::default() };
+            for message in ledger.messages.values_mut() {
+                message.entries.clear();
             }
         }
         Ok(())
     }
 }
 
-impl Owner {
+impl TopicLedger {
     /// Applies a crash. Returns the number of acknowledged copies that may be lost.
     fn crashed(&mut self, survival: Survival) -> u64 {
         let is_sure = matches!(survival, Survival::Written | Survival::Synced);
         let mut lost_allowed = 0;
         for (number, message) in &mut self.messages {
-            let is_kept = message.is_acknowledged
+            let survives = message.is_acknowledged
                 && match survival {
                     Survival::Written | Survival::Synced => message.is_written,
                     Survival::Power => message.is_synced,
                     Survival::Unknown => false,
                 };
             // A log that lost its end continues after a gap.
-            self.is_blurred |= !message.is_written || !is_sure;
+            self.is_uncertain |= !message.is_written || !is_sure;
             let deliver_at = message.deliver_at;
             let mut was_lost = 0;
-            for copy in message.copies.values_mut() {
-                let was_owed = copy.is_owed && message.is_acknowledged;
-                copy.crashed(is_sure, is_kept, deliver_at);
+            for entry in message.entries.values_mut() {
+                let was_owed = entry.is_owed && message.is_acknowledged;
+                entry.crashed(is_sure, survives, deliver_at);
                 if survival == Survival::Unknown {
                     // The old state may have more attempts than an earlier crash has left.
-                    copy.attempts.1 = u16::MAX;
+                    entry.attempts.1 = u16::MAX;
                 }
-                was_lost += u64::from(was_owed && !copy.is_owed && !copy.is_done());
-                if copy.place != Whereabouts::Finished {
+                was_lost += u64::from(was_owed && !entry.is_owed && !entry.is_done());
+                if entry.state != EntryState::Finished {
                     self.open.insert(*number);
                 }
             }
             lost_allowed += was_lost;
             // The promise ends for a message that the crash may have lost.
-            message.is_acknowledged &= is_kept;
-            message.may_be_gone |= !is_kept;
+            message.is_acknowledged &= survives;
+            message.may_be_gone |= !survives;
         }
         if !is_sure {
             self.saved_channels.clear();
             self.is_saved = false;
-            self.is_blurred = true;
+            self.is_uncertain = true;
         }
         lost_allowed
     }
 }
 
-impl Copy {
+impl ChannelEntry {
     /// Whether the last checkpoint has the copy as finished.
     fn is_done(&self) -> bool {
         self.saved.is_some_and(|saved| saved.is_finished)
     }
 
-    /// `is_sure`: the last checkpoint is intact. `is_kept`: the message is, too.
-    fn crashed(&mut self, is_sure: bool, is_kept: bool, deliver_at: i64) {
+    /// `is_sure`: the last checkpoint is intact. `survives`: the message is, too.
+    fn crashed(&mut self, is_sure: bool, survives: bool, deliver_at: i64) {
         let saved = self.saved.filter(|_| is_sure);
-        let was_finished = self.place == Whereabouts::Finished;
+        let was_finished = self.state == EntryState::Finished;
         if was_finished && saved.is_some_and(|saved| saved.is_finished) {
             return;
         }
@@ -159,10 +159,10 @@ impl Copy {
             None => published_due,
             Some(saved) => saved.due_wall.map(|due| published_due.map_or(due, |at| at.min(due))),
         };
-        self.is_owed &= is_kept && !was_finished;
+        self.is_owed &= survives && !was_finished;
         self.attempts.0 = saved.map_or(0, |saved| saved.attempts.min(self.attempts.0));
-        self.is_exact = is_sure && is_kept && !was_finished && self.is_exact;
-        self.place = Whereabouts::Waiting(None);
+        self.is_exact = is_sure && survives && !was_finished && self.is_exact;
+        self.state = EntryState::Waiting(None);
         if !is_sure {
             self.saved = None;
         }
@@ -175,8 +175,8 @@ impl Copy {
         let ahead = u64::try_from(due.saturating_sub(now.wall.max(published))).unwrap_or(0);
         let ahead = ahead.saturating_sub(DRIFT_MAX_NS);
         if ahead > 0 && self.is_exact {
-            self.place =
-                Whereabouts::Waiting(Some(Moment(now.mono.as_nanos().saturating_add(ahead))));
+            self.state =
+                EntryState::Waiting(Some(Moment(now.mono.as_nanos().saturating_add(ahead))));
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_broker::Now;
 
-use super::{Copy, Ledger, Message, Owner, Survival, Whereabouts};
+use super::{ChannelEntry, EntryState, Ledger, Message, Survival, TopicLedger};
 use crate::broker::order::{WINDOW, key_of};
 use crate::oracle::violation;
 use crate::outcome::Violation;
@@ -55,14 +55,17 @@ fn broken(rule: &str, (node, topic): Home, what: &str) -> Result {
     Err(violation(rule, name, node, format!("topic=m{topic:03} {what}")))
 }
 
-impl Owner {
+impl TopicLedger {
     /// The messages of a channel that may be unfinished.
-    pub(super) fn unfinished(&self, channel: u32) -> impl Iterator<Item = (u64, &Message, &Copy)> {
+    pub(super) fn unfinished(
+        &self,
+        channel: u32,
+    ) -> impl Iterator<Item = (u64, &Message, &ChannelEntry)> {
         let open =
             self.open.iter().filter_map(|number| Some((*number, self.messages.get(number)?)));
-        let copies =
-            open.filter_map(move |(number, it)| Some((number, it, it.copies.get(&channel)?)));
-        copies.filter(|(_, _, copy)| copy.place != Whereabouts::Finished)
+        let entries =
+            open.filter_map(move |(number, it)| Some((number, it, it.entries.get(&channel)?)));
+        entries.filter(|(_, _, entry)| entry.state != EntryState::Finished)
     }
 }
 
@@ -77,7 +80,7 @@ impl Ledger {
         let of_node = self.ids_once.stored.iter_mut().filter(|((home, _), _)| home.0 == node);
         for ((home, _), firsts) in of_node {
             for first in firsts {
-                let message = self.owners.get(home).and_then(|it| it.messages.get(&first.number));
+                let message = self.topics.get(home).and_then(|it| it.messages.get(&first.number));
                 first.may_be_forgotten |= message.is_some_and(|it| it.was_delivered);
             }
         }
@@ -85,20 +88,21 @@ impl Ledger {
 
     /// Q5 and Q6: checks that it is the turn of a message, before its delivery is noted.
     pub(crate) fn has_turn(&self, home: Home, channel: u32, number: u64, now: Now) -> Result {
-        let Some(owner) = self.owners.get(&home).filter(|_| self.homes.get(&number) == Some(&home))
+        let Some(ledger) =
+            self.topics.get(&home).filter(|_| self.homes.get(&number) == Some(&home))
         else {
             return Ok(());
         };
-        let others = owner
+        let others = ledger
             .unfinished(channel)
             .filter(|(it, ..)| *it != number && key_of(*it) == key_of(number));
-        for (other, message, copy) in others {
+        for (other, message, entry) in others {
             let what = || format!("channel=c{channel} message={number} other={other}");
-            if matches!(copy.place, Whereabouts::InFlight { deadline, .. } if deadline > now.mono) {
+            if matches!(entry.state, EntryState::InFlight { deadline, .. } if deadline > now.mono) {
                 return broken("Q5", home, &what());
             }
             let is_sure =
-                copy.is_owed && !message.may_be_gone && !self.ids_once.unknown.contains(&home.0);
+                entry.is_owed && !message.may_be_gone && !self.ids_once.unknown.contains(&home.0);
             if is_sure && message.deliver_at == 0 && self.place_of(other) < self.place_of(number) {
                 return broken("Q6", home, &what());
             }
@@ -108,14 +112,16 @@ impl Ledger {
 
     /// Q7: checks that a channel has no message with a free key. A consumer with room waits there.
     pub(crate) fn has_no_free_key(&self, home: Home, channel: u32) -> Result {
-        let Some(owner) = self.owners.get(&home).filter(|it| !it.is_blurred) else { return Ok(()) };
+        let Some(ledger) = self.topics.get(&home).filter(|it| !it.is_uncertain) else {
+            return Ok(());
+        };
         let mut busy = BTreeSet::new();
         let mut waiting = Vec::new();
-        for (number, message, copy) in owner.unfinished(channel) {
-            let is_new = message.deliver_at == 0 && !copy.is_delivered && copy.is_exact;
-            if is_new && copy.is_owed {
+        for (number, message, entry) in ledger.unfinished(channel) {
+            let is_new = message.deliver_at == 0 && !entry.is_delivered && entry.is_exact;
+            if is_new && entry.is_owed {
                 waiting.push(number);
-            } else if copy.is_delivered || !copy.is_exact {
+            } else if entry.is_delivered || !entry.is_exact {
                 busy.insert(key_of(number));
             }
         }
@@ -145,7 +151,7 @@ impl Ledger {
     ) -> Result {
         let firsts = self.ids_once.stored.entry((home, id)).or_default();
         let known = firsts.last().filter(|first| {
-            let message = self.owners.get(&home).and_then(|it| it.messages.get(&first.number));
+            let message = self.topics.get(&home).and_then(|it| it.messages.get(&first.number));
             // Clocks drift by up to a tenth.
             let is_young = now.wall - first.wall < WINDOW.as_nanos() as i64 / 10 * 8;
             is_young
@@ -170,7 +176,7 @@ impl Ledger {
     ) -> Result {
         self.ids_once.repeats.insert(number, (home, id));
         let is_there = |first: &First| {
-            let message = self.owners.get(&home).and_then(|it| it.messages.get(&first.number));
+            let message = self.topics.get(&home).and_then(|it| it.messages.get(&first.number));
             message.is_some_and(|it| !it.may_be_gone || it.was_delivered)
                 || on_disk().contains(&first.number)
         };

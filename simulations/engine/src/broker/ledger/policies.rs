@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use grapevine_broker::{DeadLetter, Now, Overflow, Rules};
 
-use super::{Copy, Ledger, Message, Owner, Whereabouts};
+use super::{ChannelEntry, EntryState, Ledger, Message, TopicLedger};
 use crate::broker::names;
 use crate::broker::policies::{Dropped, number};
 use crate::broker::process::Delivered;
@@ -14,7 +14,7 @@ use crate::outcome::Violation;
 type Result = std::result::Result<(), Violation>;
 
 /// When a message was stored: its place among all, and the wall time of its node (ns).
-pub(super) type Stored = (u64, i64);
+pub(super) type StoredAt = (u64, i64);
 
 fn broken(rule: &str, node: usize, topic: u32, what: &str) -> Result {
     let names = [("Q1", "only-by-policy"), ("Q2", "bound-holds"), ("Q3", "retained")];
@@ -39,18 +39,18 @@ impl Ledger {
         rules: &Rules,
         now: Now,
     ) -> Result {
-        let Some(owner) = self.owners.get_mut(&(node, topic)) else { return Ok(()) };
+        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return Ok(()) };
         let stored = |number: &u64| self.stored.get(number).copied().unwrap_or_default();
-        let gone = owner.gone(dropped);
-        let newest = owner.messages.iter().filter(|(_, message)| match dropped.channel {
+        let gone = ledger.gone(dropped);
+        let newest = ledger.messages.iter().filter(|(_, message)| match dropped.channel {
             None => true,
-            Some(channel) => message.copies.contains_key(&channel) && message.counts(),
+            Some(channel) => message.entries.contains_key(&channel) && message.counts(),
         });
         let newest: Vec<u64> = newest.map(|(number, _)| stored(number).0).collect();
         let mut sure = 0;
-        let is_blurred = owner.is_blurred;
+        let is_uncertain = ledger.is_uncertain;
         for number in &gone {
-            let Some(message) = owner.messages.get_mut(number) else { continue };
+            let Some(message) = ledger.messages.get_mut(number) else { continue };
             let (order, wall) = stored(number);
             let is_old = rules.message_ttl.is_some_and(|ttl| {
                 i128::from(now.wall) - i128::from(wall) >= ttl.as_nanos() as i128
@@ -60,17 +60,17 @@ impl Ledger {
                 && rules.max_messages.is_some_and(|max| newer >= max);
             let mut is_sure = !message.may_be_gone;
             let mut why = "";
-            if let Some(copy) = dropped.channel.and_then(|it| message.copies.get_mut(&it)) {
-                is_sure &= copy.is_exact;
-                why = match copy.place {
-                    Whereabouts::InFlight { .. } => "in-flight",
-                    _ if copy.attempts.0 > 0 => "a-consumer-had-it",
+            if let Some(entry) = dropped.channel.and_then(|it| message.entries.get_mut(&it)) {
+                is_sure &= entry.is_exact;
+                why = match entry.state {
+                    EntryState::InFlight { .. } => "in-flight",
+                    _ if entry.attempts.0 > 0 => "a-consumer-had-it",
                     _ if message.deliver_at != 0 => "deferred",
                     _ => "",
                 };
                 if !message.may_be_gone {
-                    copy.place = Whereabouts::Finished;
-                    copy.is_owed = false;
+                    entry.state = EntryState::Finished;
+                    entry.is_owed = false;
                 }
             }
             if why.is_empty() && !is_old && !is_beyond {
@@ -79,13 +79,13 @@ impl Ledger {
             // After a crash the topic may have the message again, for its first channel.
             message.may_be_gone |= dropped.channel.is_none();
             sure += u64::from(is_sure);
-            if is_sure && !is_blurred && !why.is_empty() {
+            if is_sure && !is_uncertain && !why.is_empty() {
                 let what = format!("dropped message={number} {why} newer={newer}");
                 return broken("Q1", node, topic, &what);
             }
         }
         let count = dropped.count;
-        if !is_blurred && (sure > count || (gone.len() as u64) < count) {
+        if !is_uncertain && (sure > count || (gone.len() as u64) < count) {
             let what = format!("counted={count} gone={} sure={sure}", gone.len());
             return broken("Q1", node, topic, &what);
         }
@@ -106,11 +106,12 @@ impl Ledger {
             return broken("Q4", node, topic, &what);
         }
         let Some(ttl) = rules.message_ttl.filter(|_| attempts == 1) else { return Ok(()) };
-        let owner = self.owners.get(&(node, topic)).filter(|owner| !owner.is_blurred);
-        let known = owner.and_then(|owner| owner.messages.get(&number));
+        let ledger = self.topics.get(&(node, topic)).filter(|ledger| !ledger.is_uncertain);
+        let known = ledger.and_then(|ledger| ledger.messages.get(&number));
         let is_new = known.is_some_and(|message| {
-            let copy = message.copies.get(&channel);
-            message.deliver_at == 0 && copy.is_some_and(|copy| copy.is_exact && !copy.is_delivered)
+            let entry = message.entries.get(&channel);
+            message.deliver_at == 0
+                && entry.is_some_and(|entry| entry.is_exact && !entry.is_delivered)
         });
         let stored = self.stored.get(&number).filter(|_| is_new);
         let age = stored.map_or(0, |(_, wall)| i128::from(now.wall) - i128::from(*wall));
@@ -124,8 +125,8 @@ impl Ledger {
     /// Q2: checks that no more messages wait in each channel than its policy allows.
     pub(crate) fn is_within(&self, node: usize, topic: u32, rules: &Rules) -> Result {
         let Some(max) = rules.max_messages else { return Ok(()) };
-        let owner = self.owners.get(&(node, topic)).filter(|owner| !owner.is_blurred);
-        for (channel, waiting) in owner.into_iter().flat_map(|owner| owner.waiting(true)) {
+        let ledger = self.topics.get(&(node, topic)).filter(|ledger| !ledger.is_uncertain);
+        for (channel, waiting) in ledger.into_iter().flat_map(|ledger| ledger.waiting(true)) {
             if waiting > max {
                 let what = format!("channel=c{channel} waiting={waiting} max={max}");
                 return broken("Q2", node, topic, &what);
@@ -137,11 +138,12 @@ impl Ledger {
     /// Q2: checks that a queue was full when a publish of `count` messages was refused.
     pub(crate) fn was_full(&self, node: usize, topic: u32, count: u64, rules: &Rules) -> Result {
         let Some(max) = rules.max_messages else { return Ok(()) };
-        let Some(owner) = self.owners.get(&(node, topic)).filter(|owner| !owner.is_blurred) else {
+        let Some(ledger) = self.topics.get(&(node, topic)).filter(|ledger| !ledger.is_uncertain)
+        else {
             return Ok(());
         };
-        let of_topic = owner.unassigned.len() as u64;
-        let most = owner.waiting(false).map(|(_, waiting)| waiting).max().unwrap_or(of_topic);
+        let of_topic = ledger.unassigned.len() as u64;
+        let most = ledger.waiting(false).map(|(_, waiting)| waiting).max().unwrap_or(of_topic);
         if most + count > max {
             return Ok(());
         }
@@ -157,12 +159,12 @@ impl Ledger {
         now: Now,
     ) -> Result {
         let Some(retention) = rules.retention else { return Ok(()) };
-        let owner = self.owners.get(&(node, topic)).filter(|owner| !owner.is_blurred);
-        for (number, message) in owner.into_iter().flat_map(|owner| &owner.messages) {
+        let ledger = self.topics.get(&(node, topic)).filter(|ledger| !ledger.is_uncertain);
+        for (number, message) in ledger.into_iter().flat_map(|ledger| &ledger.messages) {
             let Some((_, wall)) = self.stored.get(number) else { continue };
             let age = i128::from(now.wall) - i128::from(*wall);
-            let is_kept = message.is_written && !message.may_be_gone;
-            if is_kept && age < retention.as_nanos() as i128 && !found.contains(number) {
+            let is_stored = message.is_written && !message.may_be_gone;
+            if is_stored && age < retention.as_nanos() as i128 && !found.contains(number) {
                 let what = format!("message={number} age={}ms is-gone", age / 1_000_000);
                 return broken("Q3", node, topic, &what);
             }
@@ -174,18 +176,18 @@ impl Ledger {
     pub(crate) fn are_dead(
         &self,
         (node, topic): (usize, u32),
-        letters: &[DeadLetter],
+        dead_letters: &[DeadLetter],
         rules: &Rules,
         now: Now,
     ) -> Result {
         let max = rules.max_attempts.unwrap_or(u16::MAX);
-        for letter in letters {
-            let copy = self.copy((node, topic), letter);
-            let had = copy.filter(|copy| copy.is_exact).map_or(max, |copy| copy.attempts.1);
-            let is_held = copy.is_some_and(|copy| match copy.place {
-                Whereabouts::InFlight { deadline, .. } => copy.is_exact && deadline > now.mono,
-                Whereabouts::Finished => copy.is_exact,
-                Whereabouts::Waiting(_) => false,
+        for letter in dead_letters {
+            let entry = self.entry((node, topic), letter);
+            let had = entry.filter(|entry| entry.is_exact).map_or(max, |entry| entry.attempts.1);
+            let is_held = entry.is_some_and(|entry| match entry.state {
+                EntryState::InFlight { deadline, .. } => entry.is_exact && deadline > now.mono,
+                EntryState::Finished => entry.is_exact,
+                EntryState::Waiting(_) => false,
             });
             if had < max || letter.attempts < max || is_held {
                 let DeadLetter { channel, attempts, .. } = letter;
@@ -201,22 +203,22 @@ impl Ledger {
     }
 
     /// Notes that channels have forgotten these letters, which are stored elsewhere.
-    pub(crate) fn buried(&mut self, whose: (usize, u32), letters: &[DeadLetter]) {
-        for letter in letters {
-            let Some(owner) = self.owners.get_mut(&whose) else { return };
-            let message = number(&letter.body).and_then(|number| owner.messages.get_mut(&number));
+    pub(crate) fn buried(&mut self, whose: (usize, u32), dead_letters: &[DeadLetter]) {
+        for letter in dead_letters {
+            let Some(ledger) = self.topics.get_mut(&whose) else { return };
+            let message = number(&letter.body).and_then(|number| ledger.messages.get_mut(&number));
             let channel = names::channel_number(&letter.channel);
-            let copies = message.map(|message| &mut message.copies);
-            if let Some(copy) = copies.zip(channel).and_then(|(all, it)| all.get_mut(&it)) {
-                copy.place = Whereabouts::Finished;
-                copy.is_owed = false;
+            let entries = message.map(|message| &mut message.entries);
+            if let Some(entry) = entries.zip(channel).and_then(|(all, it)| all.get_mut(&it)) {
+                entry.state = EntryState::Finished;
+                entry.is_owed = false;
             }
         }
     }
 
-    fn copy(&self, whose: (usize, u32), letter: &DeadLetter) -> Option<&Copy> {
-        let message = self.owners.get(&whose)?.messages.get(&number(&letter.body)?)?;
-        message.copies.get(&names::channel_number(&letter.channel)?)
+    fn entry(&self, whose: (usize, u32), letter: &DeadLetter) -> Option<&ChannelEntry> {
+        let message = self.topics.get(&whose)?.messages.get(&number(&letter.body)?)?;
+        message.entries.get(&names::channel_number(&letter.channel)?)
     }
 }
 
@@ -228,7 +230,7 @@ impl Message {
     }
 }
 
-impl Owner {
+impl TopicLedger {
     /// Messages that should be in a queue and are missing.
     fn gone(&self, dropped: &Dropped) -> Vec<u64> {
         let mut all = match dropped.channel {
@@ -243,11 +245,11 @@ impl Owner {
     /// possible number; otherwise the highest.
     fn waiting(&self, is_sure: bool) -> impl Iterator<Item = (u32, u64)> {
         self.channels.iter().map(move |&channel| {
-            let waiting = self.unfinished(channel).filter(|(_, message, copy)| {
-                let is_unread = copy.attempts.0 == 0 && message.counts();
-                let is_certain = copy.is_exact && copy.is_owed && !copy.is_delivered;
+            let waiting = self.unfinished(channel).filter(|(_, message, entry)| {
+                let is_unread = entry.attempts.0 == 0 && message.counts();
+                let is_certain = entry.is_exact && entry.is_owed && !entry.is_delivered;
                 is_unread
-                    && matches!(copy.place, Whereabouts::Waiting(_))
+                    && matches!(entry.state, EntryState::Waiting(_))
                     && (is_certain || !is_sure)
             });
             (channel, waiting.count() as u64)

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use grapevine_broker::Now;
 
-use super::{Copy, broken_by};
+use super::{ChannelEntry, broken_by};
 use crate::broker::process::{Answer, Delivered};
 use crate::outcome::Violation;
 
 /// The messages that running processes have delivered, by node, message and channel.
 #[derive(Debug, Default)]
-pub(crate) struct Handed(BTreeMap<(usize, u64, u32), Copy>);
+pub(crate) struct Deliveries(BTreeMap<(usize, u64, u32), ChannelEntry>);
 
-impl Handed {
+impl Deliveries {
     /// Checks that a consumer may receive a message, and notes it.
     pub(crate) fn delivered(
         &mut self,
@@ -24,9 +24,9 @@ impl Handed {
         Delivered { attempts, number, .. }: Delivered,
         (now, msg_timeout): (Now, Duration),
     ) -> Result<(), Violation> {
-        let taken = Copy::taken(attempts, conn, now.mono + msg_timeout);
+        let taken = ChannelEntry::taken(attempts, conn, now.mono + msg_timeout);
         let before = self.0.insert((node, number, channel), taken);
-        match before.and_then(|copy| copy.refusal(attempts, now.mono)) {
+        match before.and_then(|entry| entry.refusal(attempts, now.mono)) {
             Some((rule, name, what)) => {
                 broken_by((node, topic, channel), number, (rule, name), &what)
             }
@@ -42,14 +42,14 @@ impl Handed {
         answer: (Answer, bool),
         time: (Now, Duration),
     ) -> Result<(), Violation> {
-        let copy = self.0.get_mut(&(node, number, channel));
-        copy.map_or(Ok(()), |copy| copy.answered(whose, number, answer, time))
+        let entry = self.0.get_mut(&(node, number, channel));
+        entry.map_or(Ok(()), |entry| entry.answered(whose, number, answer, time))
     }
 
     /// Notes the end of a connection. Its messages in flight wait again.
     pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
-        for (_, copy) in self.0.range_mut((node, 0, 0)..(node + 1, 0, 0)) {
-            copy.hung_up(conn);
+        for (_, entry) in self.0.range_mut((node, 0, 0)..(node + 1, 0, 0)) {
+            entry.hung_up(conn);
         }
     }
 

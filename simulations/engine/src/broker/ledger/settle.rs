@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grapevine_broker::{ChannelStats, Now};
 
-use super::{Copy, Ledger, Whereabouts, broken_by};
+use super::{ChannelEntry, EntryState, Ledger, broken_by};
 use crate::broker::names;
 use crate::oracle::violation;
 use crate::outcome::Violation;
@@ -35,8 +35,8 @@ impl Ledger {
         topic: u32,
         stats: &[ChannelStats],
     ) -> Result<(), Violation> {
-        let Some(owner) = self.owners.get(&(node, topic)) else { return Ok(()) };
-        if owner.is_blurred {
+        let Some(ledger) = self.topics.get(&(node, topic)) else { return Ok(()) };
+        if ledger.is_uncertain {
             // After a log lost its end, a channel also counts gaps and lost deferred messages. The
             // check at the end of the run covers such topics.
             return Ok(());
@@ -46,8 +46,8 @@ impl Ledger {
             let has = stats.depth + stats.deferred_count + stats.in_flight_count;
             let mut least = 0;
             let mut most = 0;
-            for (_, _, copy) in owner.unfinished(channel) {
-                least += u64::from(copy.must_be_there());
+            for (_, _, entry) in ledger.unfinished(channel) {
+                least += u64::from(entry.must_be_there());
                 most += 1;
             }
             let what = || {
@@ -79,18 +79,18 @@ impl Ledger {
         left: &Left,
         is_due: bool,
     ) -> Result<(), Violation> {
-        let Some(owner) = self.owners.get(&(node, topic)) else { return Ok(()) };
-        for (&number, message) in &owner.messages {
+        let Some(ledger) = self.topics.get(&(node, topic)) else { return Ok(()) };
+        for (&number, message) in &ledger.messages {
             let times = left.0.get(&number).copied().unwrap_or(0);
-            let Some(copy) = message.copies.get(&channel) else { continue };
+            let Some(entry) = message.entries.get(&channel) else { continue };
             let broken = |rule, what: &str| broken_by((node, topic, channel), number, rule, what);
-            if copy.must_be_there() && times == 0 {
+            if entry.must_be_there() && times == 0 {
                 return broken(("M1", "nothing-lost"), "is-gone");
             }
-            if times > 1 && copy.is_exact {
+            if times > 1 && entry.is_exact {
                 return broken(("M2", "one-place"), &format!("times={times}"));
             }
-            if is_due && copy.is_owed && !copy.is_delivered {
+            if is_due && entry.is_owed && !entry.is_delivered {
                 return broken(("M4", "at-least-once"), "never-delivered");
             }
         }
@@ -99,20 +99,20 @@ impl Ledger {
 
     /// Whether a channel's consumers got messages in the last seconds.
     pub(crate) fn is_busy(&self, (node, topic, channel): (usize, u32, u32), now: Now) -> bool {
-        let owner = self.owners.get(&(node, topic));
-        let last = owner.and_then(|owner| owner.delivered_at.get(&channel));
+        let ledger = self.topics.get(&(node, topic));
+        let last = ledger.and_then(|ledger| ledger.delivered_at.get(&channel));
         last.is_some_and(|&last| now.mono.since(last) < BUSY)
     }
 
     /// Channels of a topic at a node, in order.
     pub(crate) fn channels(&self, node: usize, topic: u32) -> Vec<u32> {
-        let owner = self.owners.get(&(node, topic));
-        owner.into_iter().flat_map(|owner| &owner.channels).copied().collect()
+        let ledger = self.topics.get(&(node, topic));
+        ledger.into_iter().flat_map(|ledger| &ledger.channels).copied().collect()
     }
 }
 
-impl Copy {
+impl ChannelEntry {
     const fn must_be_there(&self) -> bool {
-        self.is_owed && !matches!(self.place, Whereabouts::Finished)
+        self.is_owed && !matches!(self.state, EntryState::Finished)
     }
 }

@@ -13,7 +13,7 @@ use grapevine_replication::{Chapter, Replicator, Wanted};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk};
 
 use super::files::NoLog;
-use super::replication::Copies;
+use super::replication::Replication;
 use super::{Shell, SimulatedTopic};
 use crate::broker::names;
 use crate::broker::store::Store;
@@ -22,7 +22,7 @@ use crate::broker::store::Store;
 pub(crate) struct Machine<'a> {
     shell: RefCell<&'a mut Shell>,
     store: RefCell<&'a mut Store>,
-    copies: Rc<Copies>,
+    replication: Rc<Replication>,
     ids: Arc<IdSource>,
     now: Now,
     /// The channels that the cluster knows for a topic.
@@ -37,11 +37,11 @@ impl<'a> Machine<'a> {
         now: Now,
         known_channels: &'a dyn Fn(u32) -> Vec<u32>,
     ) -> Option<Self> {
-        let copies = Rc::clone(shell.copies.as_ref()?);
+        let replication = Rc::clone(shell.replication.as_ref()?);
         let ids = Arc::clone(&shell.ids);
         let shell = RefCell::new(shell);
         let store = RefCell::new(store);
-        Some(Self { shell, store, copies, ids, now, known_channels })
+        Some(Self { shell, store, replication, ids, now, known_channels })
     }
 }
 
@@ -49,11 +49,11 @@ impl Host for Machine<'_> {
     type Topic = SimulatedTopic;
 
     fn replicas(&self) -> &Replicas<SimulatedTopic> {
-        self.copies.replicas()
+        self.replication.replicas()
     }
 
     fn replicator(&self) -> impl DerefMut<Target = Replicator> {
-        self.copies.replicator()
+        self.replication.replicator()
     }
 
     /// The world carries out all outputs after each event.
@@ -80,7 +80,7 @@ impl Host for Machine<'_> {
     }
 
     fn wanted(&self, topic: &TopicName) -> Wanted {
-        self.copies.wanted(topic)
+        self.replication.wanted(topic)
     }
 
     fn factor_changed(&self, topic: &TopicName) {

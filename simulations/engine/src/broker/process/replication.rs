@@ -16,20 +16,20 @@ use crate::broker::names;
 
 /// `--replicas` and the flags beside it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CopyOptions {
+pub(crate) struct ReplicationOptions {
     /// Copies of each message, and the fewest with which a publish is acknowledged.
     pub(crate) wanted: Wanted,
     pub(crate) config: Config,
 }
 
 /// What a process has for its replicas.
-pub(crate) struct Copies {
+pub(crate) struct Replication {
     replicator: RefCell<Replicator>,
     replicas: Replicas<SimulatedTopic>,
     wanted: Wanted,
 }
 
-impl Copies {
+impl Replication {
     pub(crate) fn replicator(&self) -> RefMut<'_, Replicator> {
         self.replicator.borrow_mut()
     }
@@ -52,15 +52,15 @@ impl Copies {
 
 impl Shell {
     /// Gives the process a replicator, if messages have copies.
-    pub(crate) fn begin_copies(&mut self, me: NodeId, epoch: u64) {
-        self.copies = self.options.copies.map(|CopyOptions { wanted, config }| {
+    pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64) {
+        self.replication = self.options.replication.map(|ReplicationOptions { wanted, config }| {
             let replicator = RefCell::new(Replicator::new(me, epoch, config));
-            Rc::new(Copies { replicator, replicas: Replicas::new(me, config), wanted })
+            Rc::new(Replication { replicator, replicas: Replicas::new(me, config), wanted })
         });
     }
 
     pub(crate) fn replicator(&self) -> Option<RefMut<'_, Replicator>> {
-        self.copies.as_deref().map(Copies::replicator)
+        self.replication.as_deref().map(Replication::replicator)
     }
 
     /// What a topic does with a chapter, if that is one of its parts.
@@ -70,19 +70,19 @@ impl Shell {
     }
 
     /// The parts with copies that a topic delivers, and the number of records in each.
-    pub(crate) fn given(&self, topic: u32) -> BTreeMap<Chapter, u64> {
+    pub(crate) fn primary_chapters(&self, topic: u32) -> BTreeMap<Chapter, u64> {
         let Some(core) = self.topic(topic).map(|topic| topic.lock()) else {
             return BTreeMap::new();
         };
-        let given = core.part_names().into_iter().filter_map(|name| {
+        let primary_chapters = core.part_names().into_iter().filter_map(|name| {
             let (id, _) = core.part(name).filter(|(_, role)| *role == Role::Given)?;
             Some((Chapter::of(&names::topic(topic), name), core.end_of(id).seq))
         });
-        given.collect()
+        primary_chapters.collect()
     }
 
     /// The chapters that a topic still has, although the replicator has forgotten them.
-    pub(crate) fn alone(&self, topic: u32) -> Vec<Chapter> {
+    pub(crate) fn forgotten_chapters(&self, topic: u32) -> Vec<Chapter> {
         let Some(core) = self.topic(topic).map(|topic| topic.lock()) else { return Vec::new() };
         let mut parts = core.part_names();
         parts.retain(|name| matches!(core.part(*name), Some((_, Role::Alone))));
@@ -90,7 +90,7 @@ impl Shell {
     }
 
     /// The chapters that a topic waits for.
-    pub(crate) fn resting(&self, topic: u32) -> Vec<Chapter> {
+    pub(crate) fn awaited_chapters(&self, topic: u32) -> Vec<Chapter> {
         let resting =
             self.topic(topic).map(|topic| topic.lock().resting_parts()).unwrap_or_default();
         resting.into_iter().map(|(name, _)| Chapter::of(&names::topic(topic), name)).collect()

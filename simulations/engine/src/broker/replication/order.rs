@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grapevine_replication::Chapter;
 
-use super::{CopyLedger, Message, Result};
+use super::{Message, ReplicaLedger, Result};
 use crate::broker::order::{WINDOW, key_of};
 use crate::broker::process::Answer;
 use crate::oracle::violation;
@@ -80,7 +80,7 @@ fn sure(timeout: Duration) -> u64 {
     nanos(timeout) / 10 * 9
 }
 
-impl CopyLedger {
+impl ReplicaLedger {
     /// Q5: checks that no other message of the key is in flight, and notes this one. `counts`:
     /// whether one that is in flight at another node counts.
     pub(crate) fn takes_turn(
@@ -128,7 +128,7 @@ impl CopyLedger {
 
     /// Notes the end of a connection.
     pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
-        self.handed.hung_up(node, conn);
+        self.deliveries.hung_up(node, conn);
         self.order.forget_turns(|turn| (turn.node, turn.conn) == (node, conn));
     }
 
@@ -223,12 +223,17 @@ impl CopyLedger {
 
     /// Q8: checks that a repeat that gets its OK has an original, which is as safe from now on as
     /// the OK promises.
-    pub(crate) fn repeat_acknowledged(&mut self, home: Home, id: u64, copies_min: usize) -> Result {
+    pub(crate) fn repeat_acknowledged(
+        &mut self,
+        home: Home,
+        id: u64,
+        replicas_min: usize,
+    ) -> Result {
         let Some(first) = self.order.firsts.get(&(home, id)) else {
             return Err(violation("Q8", "stored-once", home.0, format!("id={id} has-no-message")));
         };
         if let Some(message) = self.messages.get_mut(&first.number).filter(|it| it.lost == 0) {
-            message.promised = message.promised.max(copies_min);
+            message.promised = message.promised.max(replicas_min);
         }
         Ok(())
     }

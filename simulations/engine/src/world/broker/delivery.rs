@@ -153,8 +153,8 @@ impl World<'_> {
             b.figures.delivered += 1;
             self.record_broker(index, "deliver", message.number);
             let whose = (index, topic, channel, conn);
-            if b.has_copies() {
-                self.delivered_copy(b, whose, message)?;
+            if b.is_replicated() {
+                self.check_replicated_delivery(b, whose, message)?;
             } else {
                 if b.rules.in_order.is_some() {
                     b.ledger.has_turn((index, topic), channel, message.number, now)?;
@@ -231,7 +231,7 @@ impl World<'_> {
             }
             Answer::Finish => {
                 b.figures.finished += 1;
-                b.copies.finished(number, channel);
+                b.replica_ledger.finished(number, channel);
                 "finish"
             }
             Answer::Requeue(_) => {
@@ -242,12 +242,12 @@ impl World<'_> {
         };
         self.record_broker(index, op, number);
         if is_taken {
-            b.copies.ends_turn((index, channel), number, answer);
+            b.replica_ledger.ends_turn((index, channel), number, answer);
         }
         let whose = (index, topic, channel, conn);
         let time = (now, b.plan.msg_timeout);
         b.ledger.answered(whose, number, answer, is_taken, time)?;
-        b.copies.handed.answered(whose, number, (answer, is_taken), time)?;
+        b.replica_ledger.deliveries.answered(whose, number, (answer, is_taken), time)?;
         self.settle_broker(b, index);
         self.turn_soon(b, index, conn);
         Ok(())

@@ -24,8 +24,8 @@ impl Brokers {
     pub(super) fn disk_changed(&mut self, index: usize, before: &Readable, after: &Readable) {
         self.hosts[index].has_lost_data = true;
         let stores = Vec::from_iter(self.hosts.iter().map(|host| &host.store));
-        self.copies.disk_changed(before, after, &stores);
-        self.copies.may_forget_ids(index, None);
+        self.replica_ledger.disk_changed(before, after, &stores);
+        self.replica_ledger.may_forget_ids(index, None);
     }
 }
 
@@ -34,7 +34,7 @@ impl World<'_> {
     pub(in crate::world) fn begin_rot(&mut self, fault: usize) {
         let rots =
             matches!(self.plan.faults[fault].fault, Fault::Disk { trouble: DiskTrouble::Rot, .. });
-        if rots && self.plan.has_copies() {
+        if rots && self.plan.is_replicated() {
             self.broker_after(Duration::ZERO, BrokerEvent::Rot { fault: fault as u32 });
         }
     }
@@ -71,7 +71,7 @@ impl World<'_> {
                 && host.is_some_and(|it| it.shell.is_some() && is_staying(it))
         };
         let is_too_many = self.plan.faults.iter().filter(is_restored).count() >= SNAPSHOTS_MAX;
-        if !self.plan.has_copies() || !is_running(self) || is_too_many {
+        if !self.plan.is_replicated() || !is_running(self) || is_too_many {
             return Ok(());
         }
         let earlier = self.as_it_was(Duration::from_nanos(then))?;
@@ -87,7 +87,7 @@ impl World<'_> {
 
     fn swap_broker(&mut self, b: &mut Brokers, earlier: &mut Brokers, index: usize) {
         self.disconnect(b, index, |_| true);
-        self.end_copies(b, index);
+        self.end_replication(b, index);
         let before = readable(&b.hosts[index].store);
         let host = &mut b.hosts[index];
         let snapshot = &mut earlier.hosts[index];

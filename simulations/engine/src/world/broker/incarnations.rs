@@ -52,7 +52,7 @@ impl World<'_> {
             found.push((topic, channels));
         }
         host.shell = Some(shell);
-        self.with_brokers(|world, b| world.begin_copies(b, index))?;
+        self.with_brokers(|world, b| world.start_replication(b, index))?;
         self.register(index, |clerk| {
             for (topic, channels) in found {
                 let topic = names::topic(topic);
@@ -92,18 +92,18 @@ impl World<'_> {
             let host = &mut b.hosts[index];
             let Some(shell) = &mut host.shell else { return Ok(()) };
             let is_saved = shell.round(topic, now) == Some(true);
-            let moved_to = self.on_topic(b, index, topic, |machine, topic| {
+            let compacted_into = self.on_topic(b, index, topic, |machine, topic| {
                 let mut copier = Executor::new(machine).copier(topic, now);
                 topic.move_copied(&mut copier, &NoLog);
                 copier.chapter().cloned()
             });
-            b.copies.moved(places_in(&b.hosts[index].store, moved_to.flatten()));
+            b.replica_ledger.compacted(places_in(&b.hosts[index].store, compacted_into.flatten()));
             self.see_dropped(b, index, topic)?;
             if is_saved {
                 b.ledger.saved(index, topic, now);
             }
             let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-            if shell.copies.is_none() {
+            if shell.replication.is_none() {
                 b.ledger.counted(index, topic, &shell.counts(topic, now))?;
             }
             self.see_policies(b, index, topic)?;
@@ -181,7 +181,7 @@ impl World<'_> {
                 shell.unsubscribe(state.topic, state.channel, conn);
             }
             b.ledger.hung_up((index, state.topic, state.channel, conn));
-            b.copies.hung_up(index, conn);
+            b.replica_ledger.hung_up(index, conn);
             self.connect_after(Duration::from_millis(500), state.consumer, index);
         }
     }
@@ -196,14 +196,14 @@ impl World<'_> {
             }
             drop(shell);
             self.disconnect(b, index, |_| true);
-            self.end_copies(b, index);
+            self.end_replication(b, index);
             b.ledger.crashed(index, Survival::Written);
             if b.hosts[index].was_full {
                 b.ledger.may_forget_ids(index);
             }
             // A start finds no ids behind a gap in a log.
             if b.hosts[index].was_full || b.hosts[index].has_lost_data {
-                b.copies.may_forget_ids(index, None);
+                b.replica_ledger.may_forget_ids(index, None);
             }
         }
         self.brokers = Some(brokers);
@@ -272,8 +272,8 @@ impl World<'_> {
     pub(in crate::world) fn finish_broker(&mut self) -> Result {
         let healed = self.plan.heal_at.filter(|_| self.plan.core.is_none());
         self.with_brokers(|world, b| {
-            if b.has_copies() {
-                return world.finish_copies(b);
+            if b.is_replicated() {
+                return world.finish_replication(b);
             }
             let is_over =
                 healed.is_some_and(|heal| nanos(heal + b.plan.settle_time()) <= world.now);

@@ -57,7 +57,7 @@ impl World<'_> {
                 self.set_draining(b, index, true)?;
             }
         }
-        self.keep_copies(b, index)
+        self.run_replicator(b, index)
     }
 
     /// After the healing, ends all pauses and asks for the messages that wait for an operator.
@@ -89,9 +89,9 @@ impl World<'_> {
         else {
             return;
         };
-        let mut chapters = Vec::from_iter(shell.given(topic).into_keys());
-        chapters.extend(shell.resting(topic));
-        chapters.extend(shell.alone(topic));
+        let mut chapters = Vec::from_iter(shell.primary_chapters(topic).into_keys());
+        chapters.extend(shell.awaited_chapters(topic));
+        chapters.extend(shell.forgotten_chapters(topic));
         shell.forget_dropped(topic, |it| it == Some(channel));
         self.disconnect(b, index, |conn| (conn.topic, conn.channel) == (topic, channel));
         self.on_topic(b, index, topic, |machine, topic| {
@@ -101,15 +101,15 @@ impl World<'_> {
             topic.save_channel(&name, machine.now(), &NoLog);
             executor.order(&Subject::Channel(names::topic(topic.number()), name), false);
         });
-        b.copies.deleted(index, &chapters, |it| it == channel);
-        b.copies.deleted_in(&chapters, channel);
+        b.replica_ledger.deleted(index, &chapters, |it| it == channel);
+        b.replica_ledger.deleted_in(&chapters, channel);
         b.ledger.crashed(index, Survival::Unknown);
     }
 
     fn delete_topic(&mut self, b: &mut Brokers, index: usize, topic: u32) {
         self.disconnect(b, index, |conn| conn.topic == topic);
-        let alone = b.hosts[index].shell.as_ref().map(|shell| shell.alone(topic));
-        let served = self.on_topic(b, index, topic, |machine, topic| {
+        let forgotten = b.hosts[index].shell.as_ref().map(|shell| shell.forgotten_chapters(topic));
+        let chapters = self.on_topic(b, index, topic, |machine, topic| {
             let executor = Executor::new(machine);
             let name = names::topic(topic.number());
             let mut reports = machine.replicator().report();
@@ -119,16 +119,16 @@ impl World<'_> {
             executor.delete_parts(topic);
             Vec::from_iter(reports.into_iter().map(|report| report.chapter))
         });
-        let Some(mut served) = served else { return };
-        served.extend(alone.into_iter().flatten());
+        let Some(mut chapters) = chapters else { return };
+        chapters.extend(forgotten.into_iter().flatten());
         let host = &mut b.hosts[index];
         for shell in host.shell.iter_mut() {
             shell.remove_topic(topic);
         }
         host.store.remove_dir(topic);
         host.publishers.retain(|publish| publish.topic != topic);
-        b.copies.deleted(index, &served, |_| true);
-        b.copies.topic_deleted((index, topic));
+        b.replica_ledger.deleted(index, &chapters, |_| true);
+        b.replica_ledger.topic_deleted((index, topic));
         b.ledger.crashed(index, Survival::Unknown);
     }
 }

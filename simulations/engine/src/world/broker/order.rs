@@ -95,7 +95,7 @@ impl World<'_> {
                 if !has_room || has_turn || gauge.reads_no_further || stats.is_paused {
                     continue;
                 }
-                match b.has_copies() {
+                match b.is_replicated() {
                     true => self.has_no_free_key(b, shell, (index, topic, channel))?,
                     false => b.ledger.has_no_free_key((index, topic), channel)?,
                 }

@@ -13,11 +13,14 @@ impl World<'_> {
         let now = self.broker_now(index);
         let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
         let all = shell.dropped(topic, now).map_err(|error| unreadable(index, topic, &error))?;
-        let given = (shell.copies.is_some() && !all.is_empty()).then(|| shell.given(topic));
+        let primary_chapters =
+            (shell.replication.is_some() && !all.is_empty()).then(|| shell.primary_chapters(topic));
         for dropped in all {
             b.figures.dropped += dropped.count;
-            match (&given, dropped.channel) {
-                (Some(given), Some(channel)) => b.copies.dropped(channel, &dropped.left, given),
+            match (&primary_chapters, dropped.channel) {
+                (Some(primary_chapters), Some(channel)) => {
+                    b.replica_ledger.dropped(channel, &dropped.left, primary_chapters)
+                }
                 (Some(_), None) => {}
                 (None, _) => b.ledger.dropped((index, topic), &dropped, &b.rules, now)?,
             }
@@ -47,7 +50,7 @@ impl World<'_> {
             for letter in &letters.0 {
                 let channel = names::channel_number(&letter.channel);
                 if let Some((number, channel)) = number(&letter.body).zip(channel) {
-                    b.copies.finished(number, channel);
+                    b.replica_ledger.finished(number, channel);
                 }
             }
             b.ledger.are_dead((index, topic), &letters.1, &b.rules, now)?;

@@ -17,7 +17,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 impl World<'_> {
     /// Stores a batch in a chapter. The publishers then wait for copies. `ids`: those of `once`.
-    pub(super) fn publish_with_copies(
+    pub(super) fn publish_replicated(
         &mut self,
         b: &mut Brokers,
         home @ (index, topic): (usize, u32),
@@ -38,7 +38,7 @@ impl World<'_> {
         let Some((at, chapter, waiters, is_synced)) = published.flatten() else {
             b.figures.refused += numbers.len() as u64;
             self.record_broker(index, "refused", numbers[0]);
-            return self.keep_copies(b, index);
+            return self.run_replicator(b, index);
         };
         let mut stored = Vec::new();
         let mut repeats = Vec::new();
@@ -49,7 +49,12 @@ impl World<'_> {
             }
             stored.push(number);
             if let Some(&id) = ids.get(place) {
-                b.copies.stored_once(home, (number, id), now.wall, b.hosts[index].has_jumps)?;
+                b.replica_ledger.stored_once(
+                    home,
+                    (number, id),
+                    now.wall,
+                    b.hosts[index].has_jumps,
+                )?;
             }
         }
         let Some(shell) = &b.hosts[index].shell else { return Ok(()) };
@@ -64,9 +69,9 @@ impl World<'_> {
             let place = (home, &chapter, at.end.seq - stored.len() as u64);
             let mut channels = shell.channels(topic);
             if b.reused_ids.contains(&chapter.writer) {
-                channels.retain(|&channel| !b.copies.is_deleted_in(&chapter, channel));
+                channels.retain(|&channel| !b.replica_ledger.is_deleted_in(&chapter, channel));
             }
-            b.copies.stored(&stored, place, &channels, due);
+            b.replica_ledger.stored(&stored, place, &channels, due);
             self.record_broker(index, "publish", numbers[0]);
         }
         b.figures.repeats += repeats.len() as u64;
@@ -84,7 +89,7 @@ impl World<'_> {
             true => b.hosts[index].publishers.push(publish),
             false => b.figures.refused += numbers.len() as u64,
         }
-        self.keep_copies(b, index)
+        self.run_replicator(b, index)
     }
 
     /// Answers the publishers of a node that need not wait any longer.
@@ -93,9 +98,11 @@ impl World<'_> {
             let name = names::topic(publish.topic);
             let count = publish.stored.len() + publish.repeats.len();
             if !publish.originals.is_empty() {
-                self.look_at_originals(b, index, &mut publish);
+                self.poll_originals(b, index, &mut publish);
             }
-            let Some(copies) = publish.copies().filter(|_| publish.originals.is_empty()) else {
+            let Some(replica_count) =
+                publish.replica_count().filter(|_| publish.originals.is_empty())
+            else {
                 match self.now < publish.deadline {
                     true => b.hosts[index].publishers.push(publish),
                     false => b.figures.refused += count as u64,
@@ -106,23 +113,27 @@ impl World<'_> {
                 continue;
             };
             let min = usize::from(wanted.min).max(1);
-            if copies < min {
+            if replica_count < min {
                 b.figures.refused += count as u64;
                 continue;
             }
             b.figures.acknowledged += count as u64;
             // An operator may lower the replication factor to 2 later.
             let replicas = if b.plan.operations > 0.0 { 2 } else { b.plan.replicas };
-            b.copies.acknowledged(&publish.stored, copies, replicas);
+            b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
             for id in publish.repeats {
-                b.copies.repeat_acknowledged((index, publish.topic), id, min.min(replicas))?;
+                b.replica_ledger.repeat_acknowledged(
+                    (index, publish.topic),
+                    id,
+                    min.min(replicas),
+                )?;
             }
         }
         Ok(())
     }
 
     /// Takes the logs out of a publish whose originals are safe.
-    fn look_at_originals(&self, b: &mut Brokers, index: usize, publish: &mut Publish) {
+    fn poll_originals(&self, b: &mut Brokers, index: usize, publish: &mut Publish) {
         self.on_topic(b, index, publish.topic, |machine, topic| {
             publish.originals.retain(|first| {
                 match Executor::new(machine).originals(topic, *first, &publish.repeated_ids) {

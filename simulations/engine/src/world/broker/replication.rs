@@ -46,14 +46,14 @@ impl World<'_> {
     }
 
     /// Passes an input to a broker's replicator.
-    pub(super) fn tell_copies(&self, b: &mut Brokers, index: usize, input: Input<'_>) {
+    pub(super) fn tell_replicator(&self, b: &mut Brokers, index: usize, input: Input<'_>) {
         if let Some(mut replicator) = b.hosts[index].shell.as_ref().and_then(|it| it.replicator()) {
             replicator.handle(self.broker_now(index).mono, input);
         }
     }
 
     /// Loads the replicas of a broker that starts.
-    pub(super) fn begin_copies(&mut self, b: &mut Brokers, index: usize) -> Result {
+    pub(super) fn start_replication(&mut self, b: &mut Brokers, index: usize) -> Result {
         let host = &mut b.hosts[index];
         let node = &self.nodes[index];
         host.leaving = Leaving::No;
@@ -63,7 +63,7 @@ impl World<'_> {
         host.answers_received.clear();
         host.publishers.clear();
         for shell in host.shell.iter_mut() {
-            shell.begin_copies(node.id, node.epoch);
+            shell.start_replication(node.id, node.epoch);
         }
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
@@ -71,7 +71,7 @@ impl World<'_> {
         });
         match loaded {
             Some(Ok(_)) => {
-                self.broker_later(UPDATES_PERIOD, index, BrokerEvent::Tend { number: 0 })
+                self.broker_later(UPDATES_PERIOD, index, BrokerEvent::ReplicationTick { number: 0 })
             }
             Some(Err(error)) => {
                 let what = format!("cannot-load-copies={:?}", error.kind());
@@ -83,8 +83,17 @@ impl World<'_> {
     }
 
     /// Does the regular work for the copies of one node.
-    pub(super) fn tend_copies(&mut self, b: &mut Brokers, index: usize, number: u32) -> Result {
-        self.broker_later(UPDATES_PERIOD, index, BrokerEvent::Tend { number: number + 1 });
+    pub(super) fn replication_tick(
+        &mut self,
+        b: &mut Brokers,
+        index: usize,
+        number: u32,
+    ) -> Result {
+        self.broker_later(
+            UPDATES_PERIOD,
+            index,
+            BrokerEvent::ReplicationTick { number: number + 1 },
+        );
         let is_due = |period: std::time::Duration| {
             u128::from(number).is_multiple_of(period.as_millis() / UPDATES_PERIOD.as_millis())
         };
@@ -105,7 +114,7 @@ impl World<'_> {
         });
         if is_due(MEMBERS_PERIOD) {
             if b.hosts[index].shell.as_ref().is_some_and(|shell| shell.may_create()) {
-                self.look_at_members(b, index)?;
+                self.update_members(b, index)?;
             }
             self.tidy_up(b, index);
             self.on_machine(b, index, |machine| {
@@ -118,12 +127,12 @@ impl World<'_> {
                 }
             });
         }
-        self.tell_copies(b, index, Input::Wake);
-        self.keep_copies(b, index)
+        self.tell_replicator(b, index, Input::Wake);
+        self.run_replicator(b, index)
     }
 
     /// Carries out all outputs of a broker's replicator, in order.
-    pub(super) fn keep_copies(&mut self, b: &mut Brokers, index: usize) -> Result {
+    pub(super) fn run_replicator(&mut self, b: &mut Brokers, index: usize) -> Result {
         while b.hosts[index].io_batch.is_empty() {
             let Some(mut replicator) = b.hosts[index].shell.as_ref().and_then(|it| it.replicator())
             else {
@@ -138,7 +147,7 @@ impl World<'_> {
                 // A node ignores what it hears of another history under the same name.
                 answers.retain(|(chapter, _)| !b.reused_ids.contains(&chapter.writer));
                 for (chapter, done) in answers {
-                    b.copies.answered(index, chapter, done);
+                    b.replica_ledger.answered(index, chapter, done);
                 }
                 break;
             };
@@ -175,7 +184,7 @@ impl World<'_> {
     pub(super) fn io_batch_ended(&mut self, b: &mut Brokers, index: usize) -> Result {
         let jobs = std::mem::take(&mut b.hosts[index].io_batch);
         self.do_jobs(b, index, jobs)?;
-        self.keep_copies(b, index)
+        self.run_replicator(b, index)
     }
 
     /// The jobs of a batch run side by side, so any may end first. The last ones do here, because
@@ -192,22 +201,23 @@ impl World<'_> {
         match first {
             Output::Send { .. } => {
                 if let Some(Output::Send { to, frame }) = job.pop() {
-                    self.send_copy_frame(b, index, to, frame);
+                    self.send_frame(b, index, to, frame);
                 }
             }
             &(Output::Close { node, .. } | Output::HangUp(node)) => {
-                self.tell_copies(b, index, Input::Lost(node));
-                if let Some(other) = self.copies_at(node).filter(|&it| b.wires.close(index, it)) {
+                self.tell_replicator(b, index, Input::Lost(node));
+                if let Some(other) = self.index_of_id(node).filter(|&it| b.wires.close(index, it)) {
                     self.tell_of_end(index, other);
                 }
             }
             _ => {
-                let served = matches!(first, Output::Serve { .. }).then(|| first.clone());
+                let promotion = matches!(first, Output::Serve { .. }).then(|| first.clone());
                 self.on_machine(b, index, |machine| Executor::new(machine).do_job(job));
                 let host = &mut b.hosts[index];
                 let salvaged = host.shell.as_mut().map(|shell| std::mem::take(&mut shell.salvaged));
-                b.copies.moved(places_in(&host.store, salvaged.into_iter().flatten()));
-                served.map_or(Ok(()), |served| self.is_as_after_a_restart(b, index, &served))?;
+                b.replica_ledger.compacted(places_in(&host.store, salvaged.into_iter().flatten()));
+                promotion
+                    .map_or(Ok(()), |promotion| self.is_as_after_a_restart(b, index, &promotion))?;
             }
         }
         Ok(())
@@ -222,24 +232,25 @@ impl World<'_> {
             host.keys_busy_until = self.now + nanos(busy_for);
         }
         let Some((shell, chapter)) = host.shell.as_ref().zip(output.chapter()) else { return };
-        let changes_server = match output {
+        let changes_primary = match output {
             Output::Serve { .. } | Output::Cease(_) | Output::Remove(_) => true,
             Output::Salvage(job) => job.is_diverged(),
             // Another node has brought a forgotten chapter back. Its folder begins anew.
             Output::Save { .. } => shell.role_of(chapter) == Some(Role::Alone),
             _ => false,
         };
-        if changes_server {
-            b.copies.server_changed(index, chapter, b.is_planned);
+        if changes_primary {
+            b.replica_ledger.primary_changed(index, chapter, b.is_planned);
         }
         if matches!(output, Output::Forget(_) | Output::Remove(_)) {
             host.answers_received.retain(|(of, _)| of != chapter);
-            b.copies.forgotten(index, chapter);
+            b.replica_ledger.forgotten(index, chapter);
         }
         // These pass the topic's updates to the replicator. An answer on the queue lacks them.
         if !matches!(output, Output::Read { .. } | Output::Acknowledge { .. }) {
-            for (chapter, _) in
-                names::topic_number(&chapter.topic).map(|it| shell.given(it)).unwrap_or_default()
+            for (chapter, _) in names::topic_number(&chapter.topic)
+                .map(|it| shell.primary_chapters(it))
+                .unwrap_or_default()
             {
                 if let Some(done) =
                     shell.finished(&chapter).filter(|_| !host.answers.contains_key(&chapter))

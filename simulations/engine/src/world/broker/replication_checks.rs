@@ -18,7 +18,7 @@ const FORGET: Duration = Duration::from_secs(110);
 
 impl World<'_> {
     /// Checks a delivery from any part of a topic.
-    pub(super) fn delivered_copy(
+    pub(super) fn check_replicated_delivery(
         &self,
         b: &mut Brokers,
         whose @ (index, _, channel, _): (usize, u32, u32, u64),
@@ -26,10 +26,10 @@ impl World<'_> {
     ) -> Result {
         let now = self.broker_now(index);
         let is_calm = self.quiet_since == 0 && b.plan.operations == 0.0;
-        if is_calm || !b.copies.was_moved(message.number) {
-            b.copies.handed.delivered(whose, message, (now, b.plan.msg_timeout))?;
+        if is_calm || !b.replica_ledger.was_compacted(message.number) {
+            b.replica_ledger.deliveries.delivered(whose, message, (now, b.plan.msg_timeout))?;
         } else {
-            b.copies.handed.forget(index, |number| number == message.number);
+            b.replica_ledger.deliveries.forget(index, |number| number == message.number);
         }
         if b.rules.in_order.is_some() {
             self.has_turn(b, whose, message.number)?;
@@ -45,10 +45,10 @@ impl World<'_> {
         // work.
         let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].io_batch.is_empty());
         // A restored process ends the move that it had begun, whatever it hears of the old place.
-        let repeats_move =
-            b.reused_ids.contains(&self.nodes[index].id) && b.copies.was_moved(message.number);
-        let told = |chapter: &Chapter| shell.filter(|_| !repeats_move)?.finished(chapter);
-        b.copies.delivered(Delivery {
+        let repeats_compaction = b.reused_ids.contains(&self.nodes[index].id)
+            && b.replica_ledger.was_compacted(message.number);
+        let told = |chapter: &Chapter| shell.filter(|_| !repeats_compaction)?.finished(chapter);
+        b.replica_ledger.delivered(Delivery {
             node: index,
             channel,
             number: message.number,
@@ -68,7 +68,7 @@ impl World<'_> {
         // A node that stops waits only a moment for its consumers.
         let stays = |node: usize| b.hosts[node].leaving != Leaving::Stops;
         let counts = |other: usize| b.is_planned && stays(other) && stays(index);
-        b.copies.takes_turn(
+        b.replica_ledger.takes_turn(
             (index, channel, conn),
             number,
             (self.now, b.plan.msg_timeout),
@@ -76,14 +76,14 @@ impl World<'_> {
         )?;
         let host = &b.hosts[index];
         let Some(shell) = &host.shell else { return Ok(()) };
-        let given = shell.given(topic);
-        b.copies.passes_none((index, channel), number, |(chapter, seq), writer| {
+        let primary_chapters = shell.primary_chapters(topic);
+        b.replica_ledger.passes_none((index, channel), number, |(chapter, seq), writer| {
             // Until the two histories of a restored writer are told apart, what is finished in one
             // counts for the other.
             if b.reused_ids.contains(&chapter.writer) {
                 return false;
             }
-            if let Some(end) = given.get(chapter) {
+            if let Some(end) = primary_chapters.get(chapter) {
                 // A restored node may hold a backlog back that it had released before. And after a
                 // failover, another node may have released the later part of a paused one.
                 let state = shell.replicator().and_then(|it| Some(it.state(chapter)?.0.is_early));
@@ -109,7 +109,7 @@ impl World<'_> {
         let host = &b.hosts[index];
         let reports = shell.replicator().map(|replicator| replicator.report()).unwrap_or_default();
         let is_held_back = shell.topic(topic).is_none_or(|topic| topic.lock().is_paused());
-        let is_held_up = !shell.resting(topic).is_empty()
+        let is_held_up = !shell.awaited_chapters(topic).is_empty()
             || !host.io_batch.is_empty()
             || reports.iter().any(|report| report.is_suspended || report.damaged > 0)
             || self.now < host.keys_busy_until
@@ -118,12 +118,12 @@ impl World<'_> {
         if is_held_back || is_held_up {
             return Ok(());
         }
-        let given = shell.given(topic);
+        let primary_chapters = shell.primary_chapters(topic);
         let name = names::channel(channel);
         let Some(replicator) = shell.replicator() else { return Ok(()) };
-        b.copies.has_no_free_key((index, channel), |(chapter, seq)| {
+        b.replica_ledger.has_no_free_key((index, channel), |(chapter, seq)| {
             let finished = replicator.finished(chapter).and_then(|all| all.get(&name));
-            given.get(chapter).is_some_and(|end| seq < end)
+            primary_chapters.get(chapter).is_some_and(|end| seq < end)
                 && finished.is_some_and(|it| !it.contains(*seq))
         })
     }
@@ -133,16 +133,18 @@ impl World<'_> {
         &self,
         b: &Brokers,
         index: usize,
-        served: &Output,
+        promotion: &Output,
     ) -> Result {
         let (Output::Serve { chapter, prior_attempts, is_early: false, .. }, Some(shell)) =
-            (served, &b.hosts[index].shell)
+            (promotion, &b.hosts[index].shell)
         else {
             return Ok(());
         };
         let now = self.broker_now(index);
         let topic = names::topic_number(&chapter.topic).unwrap_or(0);
-        let Some(end) = shell.given(topic).get(chapter).copied().filter(|_| b.is_planned) else {
+        let Some(end) =
+            shell.primary_chapters(topic).get(chapter).copied().filter(|_| b.is_planned)
+        else {
             return Ok(());
         };
         let finished = shell.finished(chapter).unwrap_or_default();
@@ -168,7 +170,7 @@ impl World<'_> {
     }
 
     /// Checks the rules for all brokers with copies, at the end of the run.
-    pub(super) fn finish_copies(&self, b: &Brokers) -> Result {
+    pub(super) fn finish_replication(&self, b: &Brokers) -> Result {
         let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
         replication::is_one_message_each(b.hosts.iter().map(|host| &host.store), is_reused)?;
         let heal = self.plan.heal_at.filter(|_| self.plan.core.is_none());
@@ -179,7 +181,7 @@ impl World<'_> {
             return Ok(());
         }
         if b.plan.consumers > 0 && b.plan.requeue < 0.9 {
-            b.copies.all_delivered(self.now)?;
+            b.replica_ledger.all_delivered(self.now)?;
         }
         let mut reports = Vec::new();
         let mut replicas = Vec::new();

@@ -11,19 +11,20 @@ use crate::oracle::violation;
 use crate::world::{World, nanos};
 
 /// Time between two looks at a handover; see `src/node/replication/driver.rs`.
-const HAND_OVER_LOOK: Duration = Duration::from_millis(10);
+const HANDOVER_POLL_PERIOD: Duration = Duration::from_millis(10);
 
 const NS_PER_MS: u64 = 1_000_000;
 
 impl World<'_> {
     /// Lets a leaving node hand its chapters over first. Returns `false` if there is nothing to
     /// hand over, or if that was done.
-    pub(in crate::world) fn hand_over_copies(&mut self, index: usize) -> Result<bool> {
+    pub(in crate::world) fn begin_handover(&mut self, index: usize) -> Result<bool> {
         let mut has_begun = false;
         self.with_brokers(|world, b| {
             let host = &mut b.hosts[index];
-            let has_copies = host.shell.as_ref().is_some_and(|shell| shell.copies.is_some());
-            has_begun = has_copies && !std::mem::replace(&mut host.is_stopping, true);
+            let is_replicated =
+                host.shell.as_ref().is_some_and(|shell| shell.replication.is_some());
+            has_begun = is_replicated && !std::mem::replace(&mut host.is_stopping, true);
             match b.plan.drain_on_stop {
                 _ if !has_begun => Ok(()),
                 Duration::ZERO => world.begin_stop(b, index),
@@ -39,7 +40,7 @@ impl World<'_> {
     pub(super) fn set_draining(&mut self, b: &mut Brokers, index: usize, is_on: bool) -> Result {
         b.hosts[index].leaving = if is_on { Leaving::Drains } else { Leaving::No };
         self.on_machine(b, index, |machine| Executor::new(machine).set_draining(is_on));
-        self.keep_copies(b, index)
+        self.run_replicator(b, index)
     }
 
     /// Ends the drain of a node that stays.
@@ -57,13 +58,13 @@ impl World<'_> {
         b.hosts[index].leaving = Leaving::Stops;
         self.on_machine(b, index, |machine| Executor::new(machine).begin_stop());
         let since = (self.now / NS_PER_MS) as u32;
-        self.broker_later(HAND_OVER_LOOK, index, BrokerEvent::Leaves { since });
-        self.tell_copies(b, index, grapevine_replication::Input::Wake);
-        self.keep_copies(b, index)
+        self.broker_later(HANDOVER_POLL_PERIOD, index, BrokerEvent::Leaves { since });
+        self.tell_replicator(b, index, grapevine_replication::Input::Wake);
+        self.run_replicator(b, index)
     }
 
     /// Lets a node leave if its handover, which began at `since` (ms), is over.
-    pub(super) fn end_hand_over(&mut self, index: usize, since: u32) -> Result {
+    pub(super) fn end_handover(&mut self, index: usize, since: u32) -> Result {
         let mut is_over = self.now >= u64::from(since) * NS_PER_MS + nanos(HAND_OVER_MAX);
         self.with_brokers(|world, b| {
             let is_done = world.on_machine(b, index, |it| Executor::new(it).is_handed_over());
@@ -81,7 +82,7 @@ impl World<'_> {
         if is_over {
             return self.leave(index, self.nodes[index].has_left);
         }
-        self.broker_later(HAND_OVER_LOOK, index, BrokerEvent::Leaves { since });
+        self.broker_later(HANDOVER_POLL_PERIOD, index, BrokerEvent::Leaves { since });
         Ok(())
     }
 

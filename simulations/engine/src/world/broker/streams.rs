@@ -34,14 +34,14 @@ impl Host {
 
 impl World<'_> {
     /// Tells a broker which members are alive, and opens missing streams to them.
-    pub(super) fn look_at_members(&mut self, b: &mut Brokers, index: usize) -> Result {
+    pub(super) fn update_members(&mut self, b: &mut Brokers, index: usize) -> Result {
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(()) };
         let mut members = Vec::new();
         let mut reached = Vec::new();
         let states = cluster.membership().states();
         let zones = b.plan.zones;
         for (&node, identity) in cluster.membership().active() {
-            let Some(other) = self.copies_at(node) else { continue };
+            let Some(other) = self.index_of_id(node) else { continue };
             let takes_copies = b.hosts[other].leaving == Leaving::No;
             members.push(Member {
                 node,
@@ -58,32 +58,26 @@ impl World<'_> {
                 reached.push(other);
             }
         }
-        self.tell_copies(b, index, Input::Members(members));
+        self.tell_replicator(b, index, Input::Members(members));
         for other in reached {
             b.wires.open(index, other);
             for (at, to) in [(index, other), (other, index)] {
                 let node = self.nodes[to].id;
                 let epoch = self.nodes[to].epoch;
-                self.tell_copies(b, at, Input::Opened { node, epoch });
-                self.keep_copies(b, at)?;
+                self.tell_replicator(b, at, Input::Opened { node, epoch });
+                self.run_replicator(b, at)?;
             }
         }
         Ok(())
     }
 
     /// The index of the node with this id. A node that lost its disk has a new id.
-    pub(super) fn copies_at(&self, id: NodeId) -> Option<usize> {
+    pub(super) fn index_of_id(&self, id: NodeId) -> Option<usize> {
         self.oracle.views.node_of(id).filter(|&index| self.nodes[index].id == id)
     }
 
-    pub(super) fn send_copy_frame(
-        &mut self,
-        b: &mut Brokers,
-        from: usize,
-        to: NodeId,
-        bytes: Vec<u8>,
-    ) {
-        let Some(to) = self.copies_at(to) else { return };
+    pub(super) fn send_frame(&mut self, b: &mut Brokers, from: usize, to: NodeId, bytes: Vec<u8>) {
+        let Some(to) = self.index_of_id(to) else { return };
         let known = answered_chapter(&bytes).and_then(|chapter| {
             let host = &b.hosts[from];
             let present = || host.shell.as_ref()?.finished(&chapter);
@@ -98,7 +92,7 @@ impl World<'_> {
     }
 
     /// Delivers the next frame of a stream, unless a cut delays it.
-    pub(super) fn copy_frame(
+    pub(super) fn receive_frame(
         &mut self,
         b: &mut Brokers,
         index: usize,
@@ -118,15 +112,15 @@ impl World<'_> {
             }
             b.wires.close(other, index);
             for (at, to) in [(index, other), (other, index)] {
-                self.copies_lost(b, at, to)?;
+                self.stream_lost(b, at, to)?;
             }
             return Ok(());
         }
         let Some(SentFrame { bytes, known }) = way.take() else { return Ok(()) };
         b.hosts[index].answers_received.extend(known);
         b.hosts[index].note_waiting_answers();
-        self.tell_copies(b, index, Input::Frame { from: self.nodes[other].id, bytes: &bytes });
-        self.keep_copies(b, index)
+        self.tell_replicator(b, index, Input::Frame { from: self.nodes[other].id, bytes: &bytes });
+        self.run_replicator(b, index)
     }
 
     /// Tells the other end that a stream has ended, if the network connects them.
@@ -138,18 +132,18 @@ impl World<'_> {
     }
 
     /// Reports the end of the stream to `other`, unless a new one is open.
-    pub(super) fn copies_lost(&mut self, b: &mut Brokers, index: usize, other: usize) -> Result {
+    pub(super) fn stream_lost(&mut self, b: &mut Brokers, index: usize, other: usize) -> Result {
         if b.wires.is_open(index, other) {
             return Ok(());
         }
-        self.tell_copies(b, index, Input::Lost(self.nodes[other].id));
-        self.keep_copies(b, index)
+        self.tell_replicator(b, index, Input::Lost(self.nodes[other].id));
+        self.run_replicator(b, index)
     }
 
     /// Ends the streams of a process that ended. If the machine lost its power, the other ends are
     /// not told.
-    pub(super) fn end_copies(&mut self, b: &mut Brokers, index: usize) {
-        b.copies.ended(index);
+    pub(super) fn end_replication(&mut self, b: &mut Brokers, index: usize) {
+        b.replica_ledger.ended(index);
         for other in b.wires.of(index) {
             b.wires.close(index, other);
             if !self.nodes[index].is_dark {
