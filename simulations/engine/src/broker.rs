@@ -3,13 +3,13 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `shell` | one process and its topics |
+//! | `process` | one process and its topics |
 //! | `store` | its data path, and what faults leave of it |
 //! | `clients` | consumers and their connections |
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
-//! | `copies`, `wires` | with `replicas`: the rules R1 to R11, and the streams between brokers |
+//! | `copies`, `streams` | with `replicas`: the rules R1 to R11, and the streams between brokers |
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
@@ -42,11 +42,11 @@ use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use ledger::Ledger;
 use process::replication::ReplicationOptions;
-use process::{Options, Shell};
+use process::{Options, Process};
 use publishers::Publishers;
 use replication::ReplicaLedger;
 use store::Store;
-use streams::Wires;
+use streams::Streams;
 
 /// Figures of a run.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -73,7 +73,7 @@ pub(crate) struct Figures {
 pub(crate) struct Host {
     pub(crate) store: Store,
     /// Its process, if one runs.
-    pub(crate) shell: Option<Shell>,
+    pub(crate) process: Option<Process>,
     /// Whether its disk has lied about fsync at some time.
     pub(crate) has_lied: bool,
     /// Its wall clock jumps at some time.
@@ -96,9 +96,9 @@ pub(crate) struct Host {
     /// Work on copies that waits for the disk. All later outputs wait behind it.
     pub(crate) io_batch: Vec<Vec<grapevine_replication::Output>>,
     /// The finished messages in answers that wait behind other outputs.
-    pub(crate) answers: BTreeMap<Chapter, streams::Done>,
+    pub(crate) answers: BTreeMap<Chapter, streams::FinishedRanges>,
     /// Answers that have come while outputs waited. They reach the topics behind those outputs.
-    pub(crate) answers_received: Vec<(Chapter, streams::Done)>,
+    pub(crate) answers_received: Vec<(Chapter, streams::FinishedRanges)>,
 }
 
 /// All brokers of a run.
@@ -113,7 +113,7 @@ pub(crate) struct Brokers {
     pub(crate) ledger: Ledger,
     /// The messages of runs with copies. `ledger` has those of all other runs.
     pub(crate) replica_ledger: ReplicaLedger,
-    pub(crate) wires: Wires,
+    pub(crate) streams: Streams,
     pub(crate) figures: Figures,
     pub(crate) rng: Domain,
     /// Registrations that the nodes still have to gossip: node, topic, channel.
@@ -153,7 +153,7 @@ impl Brokers {
             clients: clients(topics, &broker, rng),
             ledger: Ledger::default(),
             replica_ledger: ReplicaLedger::default(),
-            wires: Wires::default(),
+            streams: Streams::default(),
             figures: Figures::default(),
             rng,
             registrations: Vec::new(),
@@ -203,7 +203,7 @@ impl Brokers {
             segment_bytes_max: between(1, 500.0, 10_000.0),
             msg_timeout: self.plan.msg_timeout,
             policies: policies::policies(self.rules, self.has_json_bodies()),
-            id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.word(2) as u16 & 0x3f),
+            id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.bits(2) as u16 & 0x3f),
             replication: self.is_replicated().then(|| ReplicationOptions {
                 wanted: Wanted {
                     replicas: u8::try_from(self.plan.replicas).unwrap_or(u8::MAX),
@@ -280,8 +280,8 @@ pub(crate) const PUBLISH: u64 = 1;
 pub(crate) const POLL: u64 = 2;
 pub(crate) const ANSWER: u64 = 3;
 pub(crate) const POWER: u64 = 4;
-pub(crate) const ROOM: u64 = 5;
-pub(crate) const TURN: u64 = 6;
+pub(crate) const FREE_SPACE: u64 = 5;
+pub(crate) const PULL: u64 = 6;
 pub(crate) const REPEAT: u64 = 7;
 pub(crate) const ROT: u64 = 8;
 pub(crate) const OPERATION: u64 = 9;

@@ -190,7 +190,7 @@ impl Disk {
 
     /// Replaces the files before a restart. `other`: the disk of the node that
     /// [`DiskFate::CloneOf`] names.
-    pub(crate) fn befall(&mut self, now: u64, fate: DiskFate, other: Option<Files>) {
+    pub(crate) fn apply_fate(&mut self, now: u64, fate: DiskFate, other: Option<Files>) {
         let files = match fate {
             DiskFate::Keep | DiskFate::PowerLoss => return,
             DiskFate::Lose => Files::default(),
@@ -270,9 +270,9 @@ mod tests {
         for second in 1..=5 {
             write(&mut disk, second * 1_000_000_000, second);
         }
-        disk.befall(6_000_000_000, DiskFate::Old(Duration::from_secs(3)), None);
+        disk.apply_fate(6_000_000_000, DiskFate::Old(Duration::from_secs(3)), None);
         assert_eq!(disk.files().epoch, Some(3));
-        disk.befall(6_000_000_000, DiskFate::Lose, None);
+        disk.apply_fate(6_000_000_000, DiskFate::Lose, None);
         assert_eq!(*disk.files(), Files::default());
     }
 

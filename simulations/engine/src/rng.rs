@@ -59,7 +59,7 @@ pub struct Draw(pub u64);
 
 impl Draw {
     /// Value number `field`: 64 bits.
-    pub fn word(self, field: u64) -> u64 {
+    pub fn bits(self, field: u64) -> u64 {
         // SplitMix64, entered at `field`.
         let mut z = self.0.wrapping_add((field + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -69,7 +69,7 @@ impl Draw {
 
     /// Value number `field`, from 0 to below 1.
     pub fn unit(self, field: u64) -> f64 {
-        share(self.word(field))
+        share(self.bits(field))
     }
 
     /// Whether an event of probability `p` happens, by value number `field`.
@@ -87,7 +87,7 @@ impl Draw {
     /// If the last thing is removed, only the choices of that thing change.
     pub fn pick(self, field: u64, count: usize) -> usize {
         // Lamping and Veach, "A Fast, Minimal Memory, Consistent Hash Algorithm", 2014.
-        let mut key = self.word(field);
+        let mut key = self.bits(field);
         let mut chosen = 0;
         let mut next = 0;
         while next < count {

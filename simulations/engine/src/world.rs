@@ -47,7 +47,7 @@ use node::{Arrival, Node};
 use queue::{Event, Queue, Task};
 use streams::Pipes;
 
-pub(crate) use hooks::{Cause, Deed, End, NodeView, key_name, producer, topic_name};
+pub(crate) use hooks::{Action, Cause, End, NodeView, key_name, producer, topic_name};
 pub(crate) use incarnations::{quickest_timings, slowest_timings};
 pub(crate) use node::index_of;
 pub use progress::Progress;
@@ -136,7 +136,7 @@ impl<'r> World<'r> {
     /// Runs to the end, or to the first violation.
     pub fn run(self, recorder: Option<&'r mut dyn Recorder>) -> Outcome {
         let deviation = self.plan.knobs.buggify;
-        let seed = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
+        let seed = Domain::new(self.plan.seed, "buggify").draw(&[]).bits(0);
         let (mut outcome, reached) = watch(deviation, seed, || self.run_watched(recorder));
         outcome.stats.coverage.extend(reached.names().map(str::to_owned));
         outcome
@@ -182,7 +182,7 @@ impl<'r> World<'r> {
     /// this one was then.
     fn as_it_was(&self, then: Duration) -> Result<World<'static>, Violation> {
         let mut world = World::new(&self.plan).until(then);
-        let seed = Domain::new(self.plan.seed, "buggify").draw(&[]).word(0);
+        let seed = Domain::new(self.plan.seed, "buggify").draw(&[]).bits(0);
         watch(self.plan.knobs.buggify, seed, || world.run_events()).0?;
         Ok(world)
     }
@@ -222,10 +222,10 @@ impl<'r> World<'r> {
 
     fn happen(&mut self, event: Event) -> Result<(), Violation> {
         match event {
-            Event::Datagram { to, parcel } => self.datagram_arrives(to as usize, parcel),
+            Event::Datagram { to, packet } => self.datagram_arrives(to as usize, packet),
             Event::Wake { node } => self.wake(node as usize),
-            Event::Turn { node } => {
-                self.nodes[node as usize].turn_at = None;
+            Event::Resume { node } => {
+                self.nodes[node as usize].resume_at = None;
                 self.go_on(node as usize)
             }
             Event::Pipe { pipe, side } => self.deliver(pipe, side),
@@ -270,7 +270,7 @@ impl<'r> World<'r> {
         }
         if node.is_paused() || node.busy_until > now || !node.inbox.is_empty() {
             if let Some(dropped) = node.inbox.add(arrival) {
-                self.drop_parcel(index, &dropped, "buffer");
+                self.drop_packet(index, &dropped, "buffer");
             }
             return self.go_on(index);
         }
@@ -286,14 +286,14 @@ impl<'r> World<'r> {
                 return Ok(());
             }
             if node.busy_until > now {
-                if node.turn_at.is_none() {
-                    node.turn_at = Some(node.busy_until);
-                    self.queue.add(node.busy_until, Event::Turn { node: index as u32 });
+                if node.resume_at.is_none() {
+                    node.resume_at = Some(node.busy_until);
+                    self.queue.add(node.busy_until, Event::Resume { node: index as u32 });
                 }
                 return Ok(());
             }
-            if let Some(parcel) = node.inbox.datagrams.pop_front() {
-                self.give_now(index, Arrival::Datagram(parcel))?;
+            if let Some(packet) = node.inbox.datagrams.pop_front() {
+                self.give_now(index, Arrival::Datagram(packet))?;
             } else if node.is_wake_due(now) {
                 self.wake_now(index)?;
             } else if let Some(arrival) = node.inbox.others.pop_front() {

@@ -276,5 +276,5 @@ impl Views {
 
 /// A pseudo-random number for each member, so that different sets have different sums.
 fn key_of(node: usize) -> u64 {
-    Draw(0).word(node as u64)
+    Draw(0).bits(node as u64)
 }

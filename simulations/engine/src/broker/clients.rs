@@ -34,7 +34,7 @@ pub(crate) struct Conn {
     pub(crate) topic: u32,
     pub(crate) channel: u32,
     /// Whether a turn of the connection is on the queue.
-    pub(crate) has_turn: bool,
+    pub(crate) is_pull_scheduled: bool,
 }
 
 /// An answer on its way from a consumer to its node.

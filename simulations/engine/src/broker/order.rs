@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_broker::{Gauge, Now};
 use grapevine_storage::{Cursor, PartId};
 
-use super::process::Shell;
+use super::process::Process;
 
 /// The window of `once`. Ids both survive restarts and expire within a run.
 pub(crate) const WINDOW: Duration = Duration::from_secs(12);
@@ -22,7 +22,7 @@ pub(crate) const fn key_of(number: u64) -> u32 {
     2 + mixed.saturating_sub(4) as u32
 }
 
-impl Shell {
+impl Process {
     /// The gauges of a topic and its channels.
     pub(crate) fn gauges(&self, topic: u32, now: Now) -> Vec<Gauge> {
         self.topics.get(&topic).map(|hosted| hosted.stored.lock().gauges(now)).unwrap_or_default()

@@ -12,7 +12,7 @@ use grapevine_broker::{
 use grapevine_storage::{Log, LogOptions, MemoryDisk, Mode};
 
 use super::names;
-use super::process::Shell;
+use super::process::Process;
 use super::store::Store;
 
 /// The policies among which `any` chooses.
@@ -71,7 +71,7 @@ pub(crate) struct Dropped {
 /// Dropped messages that a process has counted, by topic and channel.
 pub(crate) type Counted = BTreeMap<(u32, Option<u32>), u64>;
 
-impl Shell {
+impl Process {
     /// Queues of a topic from which policies have dropped messages since the last call.
     pub(crate) fn dropped(&mut self, topic: u32, now: Now) -> io::Result<Vec<Dropped>> {
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Vec::new()) };
@@ -107,7 +107,7 @@ impl Shell {
     /// will end. A crash may come between two calls.
     pub(crate) fn bury(&mut self, topic: u32) -> io::Result<(Vec<DeadLetter>, Vec<DeadLetter>)> {
         let Some(hosted) = self.topics.get(&topic) else { return Ok(Default::default()) };
-        let stored = self.letters.remove(&topic).unwrap_or_default();
+        let stored = self.dead_letters.remove(&topic).unwrap_or_default();
         if !stored.is_empty() {
             hosted.stored.touch();
         }
@@ -119,7 +119,7 @@ impl Shell {
         let mut wakes = Wakes::default();
         core.wake_for_free_keys(&mut wakes);
         wakes.wake();
-        self.letters.insert(topic, next.clone());
+        self.dead_letters.insert(topic, next.clone());
         Ok((stored, next))
     }
 

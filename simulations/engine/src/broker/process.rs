@@ -113,7 +113,7 @@ pub(crate) enum WaitingRequest {
 }
 
 /// One process.
-pub(crate) struct Shell {
+pub(crate) struct Process {
     pub(super) topics: BTreeMap<u32, Hosted>,
     pub(super) ids: Arc<IdSource>,
     pub(super) saved_ids: u64,
@@ -123,7 +123,7 @@ pub(crate) struct Shell {
     woken: Arc<Woken>,
     conns: u64,
     /// Requests that wait for the first answer from the cluster.
-    pub(crate) held: Vec<WaitingRequest>,
+    pub(crate) waiting_requests: Vec<WaitingRequest>,
     /// The cluster has answered.
     pub(crate) is_synced: bool,
     /// `--init-grace` is over.
@@ -135,7 +135,7 @@ pub(crate) struct Shell {
     /// Numbers of dropped messages that the ledger knows.
     pub(super) dropped: Counted,
     /// Dead letters that are being stored, by topic.
-    pub(super) letters: BTreeMap<u32, Vec<DeadLetter>>,
+    pub(super) dead_letters: BTreeMap<u32, Vec<DeadLetter>>,
     /// Topics and channels that the executor has created. The cluster does not know them yet.
     pub(crate) created: Vec<(u32, Option<u32>)>,
     /// Chapters that have got the records of others. The ledger does not know them yet.
@@ -144,13 +144,13 @@ pub(crate) struct Shell {
     pub(crate) replication: Option<Rc<Replication>>,
 }
 
-impl std::fmt::Debug for Shell {
+impl std::fmt::Debug for Process {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shell").field("topics", &self.topics.len()).finish_non_exhaustive()
     }
 }
 
-impl Shell {
+impl Process {
     fn file_options(&self) -> FileOptions {
         let mode = match self.options.mode {
             // With copies nothing stays in memory, so a crash takes only what the disk loses. The
@@ -190,13 +190,13 @@ impl Shell {
             cache: Arc::new(CacheBudget::new(CACHE_BYTES_MAX)),
             woken: Arc::default(),
             conns: 0,
-            held: Vec::new(),
+            waiting_requests: Vec::new(),
             is_synced: false,
             is_grace_over: false,
             is_exiting: false,
             armed_at: u64::MAX,
             dropped: Counted::new(),
-            letters: BTreeMap::new(),
+            dead_letters: BTreeMap::new(),
             created: Vec::new(),
             salvaged: Vec::new(),
             replication: None,
@@ -216,7 +216,7 @@ impl Shell {
     /// Takes a topic out that is being deleted.
     pub(crate) fn remove_topic(&mut self, topic: u32) {
         self.topics.remove(&topic);
-        self.letters.remove(&topic);
+        self.dead_letters.remove(&topic);
         self.forget_dropped(topic, |_| true);
     }
 
@@ -232,12 +232,12 @@ impl Shell {
         self.armed_at = u64::MAX;
         self.is_synced = later.is_synced;
         self.is_grace_over = later.is_grace_over;
-        self.held.clear();
+        self.waiting_requests.clear();
     }
 
     /// Consumers whose subscription waits for the cluster.
-    pub(crate) fn held_consumers(&self) -> impl Iterator<Item = u32> {
-        self.held.iter().filter_map(|held| match held {
+    pub(crate) fn waiting_consumers(&self) -> impl Iterator<Item = u32> {
+        self.waiting_requests.iter().filter_map(|request| match request {
             WaitingRequest::Subscribe(consumer) => Some(*consumer),
             WaitingRequest::Publish(_) => None,
         })

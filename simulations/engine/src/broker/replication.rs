@@ -14,7 +14,7 @@ pub(crate) use self::records::{Readable, Records, places_in, readable, readable_
 use super::ledger::Deliveries;
 use super::names;
 use super::store::Store;
-use super::streams::Done;
+use super::streams::FinishedRanges;
 use crate::oracle::violation;
 use crate::outcome::Violation;
 
@@ -47,10 +47,10 @@ struct Message {
 pub(crate) struct ReplicaLedger {
     messages: BTreeMap<u64, Message>,
     /// Finished messages that a new server learned from answers, by node and chapter.
-    known: BTreeMap<(usize, Chapter), Done>,
+    known: BTreeMap<(usize, Chapter), FinishedRanges>,
     /// What each process has delivered.
     pub(crate) deliveries: Deliveries,
-    order: order::Order,
+    order: order::KeyOrder,
     /// The channels that operators have deleted, with the chapters that each deletion covers.
     deletions: BTreeSet<(Chapter, u32)>,
     /// Messages acknowledged with fewer copies than wanted.
@@ -67,7 +67,7 @@ pub(crate) struct Delivery<'a> {
     pub(crate) channel: u32,
     pub(crate) number: u64,
     /// Returns the finished messages of a chapter that the node knows.
-    pub(crate) told: &'a dyn Fn(&Chapter) -> Option<Done>,
+    pub(crate) told: &'a dyn Fn(&Chapter) -> Option<FinishedRanges>,
     /// Whether nothing has gone wrong in this run so far.
     pub(crate) is_calm: bool,
     /// The node's wall clock, and the time of the run in ns.
@@ -123,7 +123,7 @@ impl ReplicaLedger {
         let is_there = |message: &Message| message.places.iter().any(|(of, _)| of == chapter);
         self.deliveries.forget(node, |number| self.messages.get(&number).is_none_or(is_there));
         if !is_planned {
-            self.order.forget_turns(|turn| turn.is_at(node));
+            self.order.forget_in_flight(|flight| flight.is_at(node));
         }
     }
 
@@ -140,7 +140,7 @@ impl ReplicaLedger {
     }
 
     /// Notes the finished messages in an answer to a node that claims a chapter.
-    pub(crate) fn answered(&mut self, node: usize, chapter: Chapter, done: Done) {
+    pub(crate) fn answered(&mut self, node: usize, chapter: Chapter, done: FinishedRanges) {
         let known = self.known.entry((node, chapter)).or_default();
         for (channel, ranges) in done {
             known.entry(channel).or_default().union(&ranges);
@@ -156,7 +156,7 @@ impl ReplicaLedger {
     pub(crate) fn ended(&mut self, node: usize) {
         self.known.retain(|(of, _), _| *of != node);
         self.deliveries.forget(node, |_| true);
-        self.order.forget_turns(|turn| turn.is_at(node));
+        self.order.forget_in_flight(|flight| flight.is_at(node));
     }
 
     /// Checks that a consumer may get a message, and notes it.
@@ -175,7 +175,9 @@ impl ReplicaLedger {
         let name = names::channel(channel);
         let (chapter, seq) = &message.places[0];
         let what = format!("chapter={chapter} record={seq} channel={name}");
-        let has = |done: &Done, seq: u64| done.get(&name).is_some_and(|done| done.contains(seq));
+        let has = |done: &FinishedRanges, seq: u64| {
+            done.get(&name).is_some_and(|done| done.contains(seq))
+        };
         let is_told = |(of, seq): &(Chapter, u64)| told(of).is_some_and(|done| has(&done, *seq));
         let is_answered = |(of, seq): &(Chapter, u64)| {
             self.known.get(&(node, of.clone())).is_some_and(|done| has(done, *seq))
@@ -228,7 +230,7 @@ impl ReplicaLedger {
             }
         }
         self.deliveries.forget(node, |_| true);
-        self.order.forget_turns(|turn| turn.is_at(node));
+        self.order.forget_in_flight(|flight| flight.is_at(node));
     }
 
     /// Notes that a channel's deletion covers `chapters`.

@@ -10,10 +10,10 @@ use crate::plan::DiskTrouble;
 use crate::rng::Draw;
 
 /// Most bytes that still fit on a full disk. They cut a write short.
-const ROOM_BYTES_MAX: f64 = 300.0;
+const FREE_BYTES_MAX: f64 = 300.0;
 
 /// How likely lost power leaves only a part of the unsynced data, not all or nothing.
-const PART_SHARE: f64 = 0.3;
+const TORN_SHARE: f64 = 0.3;
 
 /// Share of damage that is aimed at the files of messages.
 const SEGMENT_SHARE: f64 = 0.6;
@@ -27,23 +27,22 @@ pub(crate) struct TopicDir {
     /// Its log and its journal.
     pub(crate) main: MemoryDisk,
     /// Its side log.
-    pub(crate) side: MemoryDisk,
+    pub(crate) compacted: MemoryDisk,
 }
 
 impl TopicDir {
     /// The disks of the topic.
     pub(crate) fn files(&self) -> TopicFiles<MemoryDisk> {
         let log = self.main.clone();
-        let side = self.side.clone();
-        TopicFiles { log, side, journal: self.main.clone() }
+        TopicFiles { log, side: self.compacted.clone(), journal: self.main.clone() }
     }
 
     fn disks(&self) -> [&MemoryDisk; 2] {
-        [&self.main, &self.side]
+        [&self.main, &self.compacted]
     }
 
-    fn copy(&self) -> Self {
-        Self { main: self.main.snapshot(), side: self.side.snapshot() }
+    fn snapshot(&self) -> Self {
+        Self { main: self.main.snapshot(), compacted: self.compacted.snapshot() }
     }
 }
 
@@ -57,9 +56,9 @@ struct Content {
 }
 
 impl Content {
-    fn copy(&self) -> Self {
-        let topics = self.topics.iter().map(|(&topic, dir)| (topic, dir.copy())).collect();
-        let chapters = self.chapters.iter().map(|(chapter, dir)| (chapter.clone(), dir.copy()));
+    fn snapshot(&self) -> Self {
+        let topics = self.topics.iter().map(|(&topic, dir)| (topic, dir.snapshot())).collect();
+        let chapters = self.chapters.iter().map(|(chapter, dir)| (chapter.clone(), dir.snapshot()));
         Self { topics, chapters: chapters.collect(), node: self.node.snapshot() }
     }
 
@@ -156,9 +155,9 @@ impl Store {
         Ok(dir)
     }
 
-    /// Gives a disk the present troubles. If it is full, `room` bytes still fit.
-    fn trouble(&self, disk: &MemoryDisk, room: u64) {
-        disk.set_room(self.is_full.then_some(room));
+    /// Gives a disk the present troubles. If it is full, `free_bytes` bytes still fit.
+    fn trouble(&self, disk: &MemoryDisk, free_bytes: u64) {
+        disk.set_room(self.is_full.then_some(free_bytes));
         disk.set_lies(self.lies);
         disk.set_bad_syncs(self.has_bad_syncs);
     }
@@ -199,14 +198,14 @@ impl Store {
         self.lies = troubles.contains(&DiskTrouble::FsyncLies);
         self.has_bad_syncs = troubles.contains(&DiskTrouble::FsyncFails);
         for (field, disk) in (0..).zip(self.content.disks()) {
-            self.trouble(disk, (draw.unit(field) * ROOM_BYTES_MAX) as u64);
+            self.trouble(disk, (draw.unit(field) * FREE_BYTES_MAX) as u64);
         }
     }
 
     /// Stores a copy of the content at `now`, if the history is kept.
     pub(crate) fn remember(&mut self, now: u64) {
         if let Some(history) = &mut self.history {
-            history.push((now, self.content.copy()));
+            history.push((now, self.content.snapshot()));
         }
     }
 
@@ -215,7 +214,7 @@ impl Store {
         let mut field = 0;
         let mut keep = |unsynced: u64| {
             field += 3;
-            if draw.chance(field, torn.unwrap_or(PART_SHARE)) {
+            if draw.chance(field, torn.unwrap_or(TORN_SHARE)) {
                 (draw.unit(field + 1) * unsynced as f64) as u64
             } else {
                 u64::from(draw.chance(field + 2, 0.5)) * unsynced
@@ -238,13 +237,13 @@ impl Store {
     /// Restores the last stored content at or before `then` (ns).
     pub(crate) fn go_back(&mut self, then: u64) {
         let before = self.history.iter().flatten().take_while(|(at, _)| *at <= then);
-        let content = before.last().map(|(_, content)| content.copy());
+        let content = before.last().map(|(_, content)| content.snapshot());
         self.replace(content.unwrap_or_default());
     }
 
     /// Copies the content of another store.
     pub(crate) fn become_like(&mut self, other: &Self) {
-        self.replace(other.content.copy());
+        self.replace(other.content.snapshot());
     }
 
     fn replace(&mut self, content: Content) {

@@ -8,20 +8,20 @@ use grapevine_replication::Chapter;
 use grapevine_storage::Ranges;
 
 /// The finished messages of each channel.
-pub(crate) type Done = BTreeMap<ChannelName, Ranges>;
+pub(crate) type FinishedRanges = BTreeMap<ChannelName, Ranges>;
 
 /// A frame on its way.
 #[derive(Debug)]
 pub(crate) struct SentFrame {
     pub(crate) bytes: Vec<u8>,
     /// For an answer about a chapter: the finished messages that its sender knew.
-    pub(crate) known: Option<(Chapter, Done)>,
+    pub(crate) known: Option<(Chapter, FinishedRanges)>,
 }
 
 /// One direction of a stream.
 #[derive(Debug, Default)]
-pub(crate) struct Way {
-    letters: VecDeque<SentFrame>,
+pub(crate) struct Direction {
+    frames: VecDeque<SentFrame>,
     /// When the last frame arrives.
     last: u64,
     /// Since when a cut delays the first frame.
@@ -29,16 +29,16 @@ pub(crate) struct Way {
 }
 
 #[derive(Debug)]
-struct Wire {
+struct Stream {
     number: u32,
     /// The ways to the node with the lower index, and to the other.
-    ways: [Way; 2],
+    directions: [Direction; 2],
 }
 
 /// All streams.
 #[derive(Debug, Default)]
-pub(crate) struct Wires {
-    by_pair: BTreeMap<(usize, usize), Wire>,
+pub(crate) struct Streams {
+    by_pair: BTreeMap<(usize, usize), Stream>,
     opened: u32,
 }
 
@@ -46,12 +46,12 @@ const fn pair(one: usize, other: usize) -> (usize, usize) {
     if one < other { (one, other) } else { (other, one) }
 }
 
-impl Wires {
+impl Streams {
     /// Opens a stream. An older one ends, and its frames on the way are lost.
     pub(crate) fn open(&mut self, one: usize, other: usize) {
         self.opened += 1;
-        let wire = Wire { number: self.opened, ways: Default::default() };
-        self.by_pair.insert(pair(one, other), wire);
+        let stream = Stream { number: self.opened, directions: Default::default() };
+        self.by_pair.insert(pair(one, other), stream);
     }
 
     pub(crate) fn is_open(&self, one: usize, other: usize) -> bool {
@@ -74,29 +74,35 @@ impl Wires {
     pub(crate) fn send(
         &mut self,
         (from, to): (usize, usize),
-        letter: SentFrame,
+        frame: SentFrame,
         now: u64,
         delay: u64,
     ) -> Option<(u32, u64)> {
-        let wire = self.by_pair.get_mut(&pair(from, to))?;
-        let way = &mut wire.ways[usize::from(to > from)];
-        way.last = way.last.max(now + delay);
-        way.letters.push_back(letter);
-        Some((wire.number, way.last))
+        let stream = self.by_pair.get_mut(&pair(from, to))?;
+        let direction = &mut stream.directions[usize::from(to > from)];
+        direction.last = direction.last.max(now + delay);
+        direction.frames.push_back(frame);
+        Some((stream.number, direction.last))
     }
 
     /// The way from `from` to `to`, if stream `number` is still there.
-    pub(crate) fn way(&mut self, from: usize, to: usize, number: u32) -> Option<&mut Way> {
-        let wire = self.by_pair.get_mut(&pair(from, to)).filter(|wire| wire.number == number)?;
-        Some(&mut wire.ways[usize::from(to > from)])
+    pub(crate) fn direction(
+        &mut self,
+        from: usize,
+        to: usize,
+        number: u32,
+    ) -> Option<&mut Direction> {
+        let stream =
+            self.by_pair.get_mut(&pair(from, to)).filter(|stream| stream.number == number)?;
+        Some(&mut stream.directions[usize::from(to > from)])
     }
 }
 
-impl Way {
+impl Direction {
     /// Takes the next frame.
     pub(crate) fn take(&mut self) -> Option<SentFrame> {
         self.stalled_since = None;
-        mutant!(ReordersFrames, return self.letters.pop_back());
-        self.letters.pop_front()
+        mutant!(ReordersFrames, return self.frames.pop_back());
+        self.frames.pop_front()
     }
 }

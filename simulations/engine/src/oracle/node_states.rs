@@ -20,7 +20,7 @@ use grapevine_protocol::Moment;
 
 use crate::outcome::Violation;
 use crate::plan::{DiskFate, DiskTrouble, Fault, Plan};
-use crate::world::{Cause, Deed, NodeView};
+use crate::world::{Action, Cause, NodeView};
 
 use incarnation::Life;
 use owner_logs::{LogId, Owner, OwnerLogs};
@@ -99,9 +99,9 @@ impl NodeStates {
     }
 
     /// Notes what a client or an operator did at the node.
-    pub(crate) fn did(&mut self, node: usize, deed: &Deed<'_>, now: Moment) {
+    pub(crate) fn did(&mut self, node: usize, action: &Action<'_>, now: Moment) {
         if let Some(life) = &mut self.lives[node] {
-            life.rows.did(deed, now);
+            life.rows.did(action, now);
         }
     }
 

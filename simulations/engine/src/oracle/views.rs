@@ -85,7 +85,7 @@ struct SeenNode {
     left: Vec<(usize, u64)>,
     has_stopped: bool,
     /// When the node last opened a stream.
-    knocked_at: Moment,
+    dialed_at: Moment,
     /// Since when the node has no members although it knows of nodes that are down.
     lonely_since: Option<Moment>,
     /// Nodes whose addresses belong, or belonged, to members of this node.
@@ -295,8 +295,8 @@ impl Views {
     }
 
     /// A node opens a stream.
-    pub(crate) fn knocked(&mut self, node: usize, now: Moment) {
-        self.nodes[node].knocked_at = now;
+    pub(crate) fn dialed(&mut self, node: usize, now: Moment) {
+        self.nodes[node].dialed_at = now;
     }
 
     /// A datagram is about to be handed to a core.
@@ -364,7 +364,7 @@ impl Views {
 
     pub(super) fn look(&mut self, nodes: &[NodeView<'_>], now: Moment) -> Result<(), Violation> {
         self.check_probes(nodes)?;
-        self.check_knocks(nodes, now)?;
+        self.check_reconnects(nodes, now)?;
         self.check_addresses(nodes, now)?;
         self.check_retention(nodes, now)?;
         let late = self.figures.overdue(now).next();

@@ -13,9 +13,9 @@ impl World<'_> {
         let outside = self.note_progress(Some(index as u32));
         // The cause is for the oracle, kind and payload are for the hash chain.
         let (input, cause, kind, payload) = match arrival {
-            Arrival::Datagram(ref parcel) => {
-                let from = parcel.source;
-                let bytes = &parcel.bytes;
+            Arrival::Datagram(ref packet) => {
+                let from = packet.source;
+                let bytes = &packet.bytes;
                 self.oracle.views.received(index, from, bytes.len());
                 (Input::Datagram { from, bytes }, Cause::Datagram, 0, summary(bytes))
             }

@@ -53,9 +53,9 @@ pub(super) enum BrokerEvent {
     /// A consumer connects to a node.
     Connect { consumer: u32, node: u32 },
     /// A connection pulls messages.
-    Turn { conn: u32 },
+    Pull { conn: u32 },
     /// An answer to a message arrives.
-    Answer { letter: Reply },
+    Answer { reply: Reply },
     /// A round of checkpoints.
     Round,
     /// A background sync.
@@ -95,8 +95,8 @@ impl BrokerEvent {
             Self::Publish { number } => (64, number),
             Self::Poll { consumer, number } => (65, consumer << 16 | (number & 0xffff)),
             Self::Connect { consumer, .. } => (66, consumer),
-            Self::Turn { conn } => (67, conn),
-            Self::Answer { letter } => (68, letter.number as u32),
+            Self::Pull { conn } => (67, conn),
+            Self::Answer { reply } => (68, reply.number as u32),
             Self::Round => (69, 0),
             Self::Sync => (70, 0),
             Self::Synced { topic } => (71, topic),
@@ -150,7 +150,9 @@ impl World<'_> {
         for (node, topic, channel) in registrations {
             let topic = names::topic(topic);
             let channel = channel.map(names::channel);
-            self.local(node, |clerk| clerk.register(ProducerId::NSQD, &topic, channel.as_deref()))?;
+            self.local(node, |registrar| {
+                registrar.register(ProducerId::NSQD, &topic, channel.as_deref())
+            })?;
         }
         Ok(())
     }
@@ -173,15 +175,15 @@ impl World<'_> {
             BrokerEvent::Connect { consumer, node } => {
                 self.connect_consumer(b, consumer, node as usize)?
             }
-            BrokerEvent::Turn { conn } => self.consumer_turn(b, index, u64::from(conn))?,
-            BrokerEvent::Answer { letter } => self.consumer_answers(b, letter)?,
+            BrokerEvent::Pull { conn } => self.consumer_pulls(b, index, u64::from(conn))?,
+            BrokerEvent::Answer { reply } => self.consumer_answers(b, reply)?,
             BrokerEvent::Round => self.broker_round(b, index)?,
             BrokerEvent::Sync => self.broker_sync(b, index),
             BrokerEvent::Synced { topic } => self.sync_ended(b, index, topic),
             BrokerEvent::Due => {
-                if let Some(shell) = &mut b.hosts[index].shell {
-                    shell.armed_at = u64::MAX;
-                    shell.expire(self.broker_now(index));
+                if let Some(process) = &mut b.hosts[index].process {
+                    process.armed_at = u64::MAX;
+                    process.expire(self.broker_now(index));
                 }
                 self.settle_broker(b, index);
             }
@@ -232,14 +234,14 @@ impl World<'_> {
     fn publish_at(&mut self, b: &mut Brokers, index: usize, number: u64) -> Result {
         let draw = b.rng.draw(&[PUBLISH, number]);
         let topic = draw.pick(1, b.topics as usize) as u32;
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        if shell.is_exiting {
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        if process.is_exiting {
             b.figures.refused += 1;
             return Ok(());
         }
-        if !shell.has_topic(topic) {
-            if !shell.may_create() {
-                shell.held.push(WaitingRequest::Publish(number));
+        if !process.has_topic(topic) {
+            if !process.may_create() {
+                process.waiting_requests.push(WaitingRequest::Publish(number));
                 return Ok(());
             }
             if !self.create_topic(b, index, topic)? {
@@ -260,7 +262,7 @@ impl World<'_> {
         let mut batch = Batch::new();
         let ids = order::ids(b, (index, topic), &numbers);
         let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
-        let topic_core = b.hosts[index].shell.as_ref().and_then(|shell| shell.topic(topic));
+        let topic_core = b.hosts[index].process.as_ref().and_then(|process| process.topic(topic));
         let marker = topic_core.and_then(|it| it.lock().marker()).filter(|_| b.has_json_bodies());
         for (at, number) in numbers.iter().enumerate() {
             if let Some(marker) = &marker {
@@ -276,10 +278,10 @@ impl World<'_> {
         b.figures.published += count;
         if b.is_replicated() {
             self.publish_replicated(b, (index, topic), (&mut batch, &numbers, &ids), deliver_at)?;
-            return self.see_dropped(b, index, topic);
+            return self.check_dropped(b, index, topic);
         }
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        match shell.publish(topic, &mut batch, now) {
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        match process.publish(topic, &mut batch, now) {
             Err(error) => {
                 b.figures.refused += count;
                 self.record_broker(index, "refused", numbers[0]);
@@ -295,7 +297,7 @@ impl World<'_> {
                 self.stored_at(b, (index, topic), (numbers, end), (deliver_at, due));
             }
         }
-        self.see_dropped(b, index, topic)?;
+        self.check_dropped(b, index, topic)?;
         self.settle_broker(b, index);
         Ok(())
     }
@@ -315,7 +317,7 @@ impl World<'_> {
         if !b.is_fsync() || mutant!(AcksBeforeSync) {
             self.acknowledge(b, &numbers);
         } else if b.hosts[index]
-            .shell
+            .process
             .as_mut()
             .is_some_and(|it| it.wait_for_device(topic, end, numbers))
         {
@@ -335,8 +337,8 @@ impl World<'_> {
     }
 
     fn sync_ended(&mut self, b: &mut Brokers, index: usize, topic: u32) {
-        let Some(shell) = &mut b.hosts[index].shell else { return };
-        let (done, refused, again) = shell.end_sync(topic);
+        let Some(process) = &mut b.hosts[index].process else { return };
+        let (done, refused, again) = process.end_sync(topic);
         b.figures.refused += refused.len() as u64;
         self.acknowledge(b, &done);
         if again {
@@ -348,8 +350,8 @@ impl World<'_> {
     fn create_topic(&mut self, b: &mut Brokers, index: usize, topic: u32) -> Result<bool> {
         let now = self.broker_now(index);
         let host = &mut b.hosts[index];
-        let Some(shell) = &mut host.shell else { return Ok(false) };
-        if shell.create_topic(&mut host.store, topic, now).is_err() {
+        let Some(process) = &mut host.process else { return Ok(false) };
+        if process.create_topic(&mut host.store, topic, now).is_err() {
             return Ok(false);
         }
         b.ledger.topic_made(index, topic);
@@ -358,8 +360,8 @@ impl World<'_> {
         for channel in channels_for(cluster, topic) {
             self.create_channel(b, index, topic, channel);
         }
-        let Some(shell) = &b.hosts[index].shell else { return Ok(false) };
-        if shell.is_synced
+        let Some(process) = &b.hosts[index].process else { return Ok(false) };
+        if process.is_synced
             && let Some(cluster) = self.nodes[index].cluster.as_ref()
         {
             let mut known = channels_held(cluster, topic);
@@ -375,15 +377,15 @@ impl World<'_> {
 
     fn create_channel(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
         let now = self.broker_now(index);
-        let Some(shell) = &mut b.hosts[index].shell else { return };
+        let Some(process) = &mut b.hosts[index].process else { return };
         // As at a real node: the first channel would get the backlog alone.
-        if shell.replication.is_some()
-            && shell.topic(topic).is_some_and(|it| it.takes_lack_of_channels())
+        if process.replication.is_some()
+            && process.topic(topic).is_some_and(|it| it.takes_lack_of_channels())
         {
             self.on_topic(b, index, topic, |machine, topic| machine.create_known_channels(topic));
         }
-        let Some(shell) = &mut b.hosts[index].shell else { return };
-        if shell.create_channel(topic, &names::channel(channel), now) {
+        let Some(process) = &mut b.hosts[index].process else { return };
+        if process.create_channel(topic, &names::channel(channel), now) {
             self.on_topic(b, index, topic, |machine, topic| {
                 Executor::new(machine).change(topic, |_, _, _| ())
             });
@@ -394,22 +396,22 @@ impl World<'_> {
     /// Tells the ledger and the cluster of a new channel.
     fn channel_made(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
         let now = self.broker_now(index);
-        let Some(shell) = &b.hosts[index].shell else { return };
+        let Some(process) = &b.hosts[index].process else { return };
         b.ledger.channel_made(index, topic, channel, self.now);
         b.registrations.push((index, topic, Some(channel)));
         // Creating a channel saves the whole topic, unless the save fails.
-        if shell.is_saved(topic) {
+        if process.is_saved(topic) {
             b.ledger.saved(index, topic, now);
         }
     }
 
     /// Resumes publishes and subscriptions that waited for the cluster or the grace.
     fn broker_may_create(&mut self, b: &mut Brokers, index: usize, is_heard: bool) -> Result {
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        shell.is_synced |= is_heard;
-        shell.is_grace_over |= !is_heard;
-        for held in std::mem::take(&mut shell.held) {
-            match held {
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        process.is_synced |= is_heard;
+        process.is_grace_over |= !is_heard;
+        for request in std::mem::take(&mut process.waiting_requests) {
+            match request {
                 WaitingRequest::Publish(number) => self.publish_at(b, index, number)?,
                 WaitingRequest::Subscribe(consumer) => self.subscribe(b, consumer, index)?,
             }
@@ -419,16 +421,16 @@ impl World<'_> {
 
     /// After a broker call: gives woken connections a turn, and schedules the next deadline.
     fn settle_broker(&mut self, b: &mut Brokers, index: usize) {
-        let Some(shell) = &mut b.hosts[index].shell else { return };
-        let woken = shell.take_woken();
+        let Some(process) = &mut b.hosts[index].process else { return };
+        let woken = process.take_woken();
         let node = &self.nodes[index];
-        let due = shell.next_due().map(|moment| node.clock.when(moment).max(self.now));
-        if let Some(at) = due.filter(|at| *at < shell.armed_at) {
-            shell.armed_at = at;
+        let due = process.next_due().map(|moment| node.clock.when(moment).max(self.now));
+        if let Some(at) = due.filter(|at| *at < process.armed_at) {
+            process.armed_at = at;
             self.broker_later(Duration::from_nanos(at - self.now), index, BrokerEvent::Due);
         }
         for conn in woken {
-            self.turn_soon(b, index, conn);
+            self.pull_soon(b, index, conn);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::incarnations::CLUSTER;
 use super::node::{Arrival, Node};
-use super::outputs::{LEAVE_MAX, Wire};
+use super::outputs::{LEAVE_MAX, WireVersion};
 use super::queue::{Event, Task};
 use super::{Cause, World, kind, nanos};
 use crate::outcome::Violation;
@@ -217,14 +217,16 @@ impl World<'_> {
     pub(super) fn update_nodes(&mut self) -> Result<(), Violation> {
         for index in 0..self.nodes.len() {
             let mut slow = None;
-            let mut wire = Wire::OWN;
+            let mut wire = WireVersion::OWN;
             let mut troubles = Vec::new();
             for fault in in_force(&self.plan, &self.active) {
                 match fault {
                     Fault::SlowCpu { node, per_input } if *node == index => {
                         slow = slow.max(Some(nanos(*per_input)));
                     }
-                    Fault::Wire { node, version } if *node == index => wire = Wire::other(*version),
+                    Fault::Wire { node, version } if *node == index => {
+                        wire = WireVersion::other(*version)
+                    }
                     Fault::Disk { node, trouble } if *node == index => troubles.push(*trouble),
                     _ => {}
                 }
@@ -271,10 +273,10 @@ impl World<'_> {
         let next = Event::Junk { fault: fault as u32, number: number + 1 };
         self.after(super::pause(pause), next);
         let len = (draw.unit(1) * JUNK_BYTES_MAX as f64) as usize;
-        let mut bytes: Vec<u8> = (0..len).map(|at| draw.word(100 + at as u64) as u8).collect();
+        let mut bytes: Vec<u8> = (0..len).map(|at| draw.bits(100 + at as u64) as u8).collect();
         // Some are sealed with the cluster's name, so that they pass the first checks.
         if draw.chance(2, 0.5) {
-            let sender = Sender { node: NodeId(draw.word(5)), epoch: draw.word(6), counter: 0 };
+            let sender = Sender { node: NodeId(draw.bits(5)), epoch: draw.bits(6), counter: 0 };
             if draw.chance(6, 0.5) {
                 bytes = encode(&Datagram { swim: &bytes, message: None });
             }

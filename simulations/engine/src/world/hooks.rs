@@ -29,7 +29,7 @@ pub(crate) enum Cause {
 
 /// An action at a node, in NSQ's words. The node's state must show it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Deed<'a> {
+pub(crate) enum Action<'a> {
     /// A producer describes itself. It is the node's own nsqd or a foreign one.
     Describes { producer: ProducerId, what: &'a Producer },
     /// A producer has a topic, and perhaps a channel in it.

@@ -8,9 +8,9 @@ use grapevine_gossip::config::{Profile, Timings};
 use grapevine_gossip::identity::next_epoch;
 use grapevine_gossip::{NodeId, ProducerId};
 
-use super::node::Made;
+use super::node::Name;
 use super::queue::Task;
-use super::{Cause, Deed, End, World, kind, nanos, producer};
+use super::{Action, Cause, End, World, kind, nanos, producer};
 use crate::disk::{self, Write};
 use crate::outcome::Violation;
 use crate::plan::{DiskFate, Knobs, Plan};
@@ -37,7 +37,7 @@ impl World<'_> {
         if node.cluster.is_some() || node.is_booting {
             return Ok(());
         }
-        self.befall_disk(index);
+        self.apply_disk_fate(index);
         let draw = Domain::new(self.plan.seed, "node")
             .draw(&[index as u64, u64::from(self.nodes[index].starts)]);
         let node = &mut self.nodes[index];
@@ -46,17 +46,17 @@ impl World<'_> {
         node.is_booting = true;
         node.is_leaving = false;
         node.has_left = false;
-        node.is_dark = false;
+        node.is_powered_off = false;
         node.clock.begin(self.now);
         let mut latency = node.disk.latency();
         if node.disk.files().node.is_none() {
-            node.disk.begin(Write::Node(NodeId(draw.word(0).max(1))));
+            node.disk.begin(Write::Node(NodeId(draw.bits(0).max(1))));
             latency *= 2;
         }
         let wall_ms = u64::try_from(node.clock.wall_ns(self.now) / 1_000_000).unwrap_or(0);
-        node.id = node.disk.files().node.unwrap_or(NodeId(draw.word(0).max(1)));
+        node.id = node.disk.files().node.unwrap_or(NodeId(draw.bits(0).max(1)));
         self.oracle.node_states.found(index, node.id, node.disk.files().epoch);
-        node.epoch = next_epoch(node.disk.files().epoch, wall_ms, draw.word(1));
+        node.epoch = next_epoch(node.disk.files().epoch, wall_ms, draw.bits(1));
         node.disk.begin(Write::Epoch(node.epoch));
         self.later(latency, index, Task::Booted);
         Ok(())
@@ -70,9 +70,9 @@ impl World<'_> {
         if !node.is_booting {
             return Ok(());
         }
-        let is_kept =
+        let has_id =
             node.disk.files().node == Some(node.id) || node.disk.finish(now, &Write::Node(node.id));
-        if !is_kept || !node.disk.finish(now, &Write::Epoch(node.epoch)) {
+        if !has_id || !node.disk.finish(now, &Write::Epoch(node.epoch)) {
             self.later(disk::RETRY, index, Task::Booted);
             return Ok(());
         }
@@ -82,7 +82,7 @@ impl World<'_> {
         let time = node.clock.read(now);
         let epoch = node.epoch;
         let mut cluster = Cluster::new(boot, time);
-        cluster.restore(node.disk.files().cluster, !node.made.items.is_empty());
+        cluster.restore(node.disk.files().cluster, !node.inventory.items.is_empty());
         node.cluster = Some(cluster);
         self.read_keys(index);
         let node = &mut self.nodes[index];
@@ -116,7 +116,7 @@ impl World<'_> {
             timings: timings(&self.plan.knobs, profile),
             inactive_producer_timeout: INACTIVE_AFTER,
             tombstone_lifetime: TOMBSTONE_LIFETIME,
-            seed: rng.draw(&[index as u64, u64::from(node.starts)]).word(0),
+            seed: rng.draw(&[index as u64, u64::from(node.starts)]).bits(0),
         }
     }
 
@@ -126,16 +126,16 @@ impl World<'_> {
         let mut own = producer(index, 0);
         own.remote_address = node.addr().to_string();
         // Ephemeral channels ended with the process that had them.
-        node.made.items.retain(|made| made.topic < Made::BURST || made.channel.is_none());
+        node.inventory.items.retain(|name| name.topic < Name::BURST || name.channel.is_none());
         for foreign in node.foreign.iter_mut() {
             foreign.producer = None;
         }
-        let all = node.made.items.clone();
-        self.register(index, |clerk| {
-            clerk.did(Deed::Describes { producer: ProducerId::NSQD, what: &own });
-            clerk.own.set_producer_info(own);
-            for made in all {
-                clerk.change(ProducerId::NSQD, made, true);
+        let all = node.inventory.items.clone();
+        self.register(index, |registrar| {
+            registrar.did(Action::Describes { producer: ProducerId::NSQD, what: &own });
+            registrar.own.set_producer_info(own);
+            for name in all {
+                registrar.change(ProducerId::NSQD, name, true);
             }
         });
         self.connect_foreign(index);
@@ -149,24 +149,24 @@ impl World<'_> {
         node.life += 1;
         node.armed_at = u64::MAX;
         node.busy_until = 0;
-        node.turn_at = None;
-        let is_dark = node.is_dark;
+        node.resume_at = None;
+        let is_powered_off = node.is_powered_off;
         let Some(cluster) = node.cluster.take() else { return };
         // A node stores its names as they change. Only what it has at its end matters here.
         let names = cluster.names_to_store(node.clock.read(self.now).at).text();
         if names != node.disk.files().names {
             node.disk.finish(self.now, &Write::Names(names));
         }
-        let parcels = std::mem::take(&mut node.inbox).datagrams;
-        node.recorded.copies.clear();
+        let packets = std::mem::take(&mut node.inbox).datagrams;
+        node.recorded.remote_states.clear();
         for (name, count) in cluster.counters() {
             *self.stats.counters.entry(name.to_owned()).or_default() += count;
         }
-        for parcel in parcels {
-            self.drop_parcel(index, &parcel, "dead");
+        for packet in packets {
+            self.drop_packet(index, &packet, "dead");
         }
         self.end_broker(index);
-        self.end_streams(index, is_dark, how);
+        self.end_streams(index, is_powered_off, how);
         self.oracle.ended(index, now, how);
         let to = match how {
             End::Crashed => "crashed",
@@ -180,7 +180,7 @@ impl World<'_> {
         let rng = Domain::new(self.plan.seed, "disk");
         let node = &mut self.nodes[index];
         let draw = rng.draw(&[index as u64, u64::from(node.starts)]);
-        node.is_dark = fate == DiskFate::PowerLoss;
+        node.is_powered_off = fate == DiskFate::PowerLoss;
         match fate {
             DiskFate::PowerLoss => node.disk.lose_power(self.now, draw),
             _ => node.disk.crash(self.now, draw),
@@ -194,23 +194,25 @@ impl World<'_> {
     }
 
     /// Applies the planned fate to the disk of a node that starts.
-    fn befall_disk(&mut self, index: usize) {
+    fn apply_disk_fate(&mut self, index: usize) {
         let now = self.now;
         let Some(fate) = self.nodes[index].fate.take() else { return };
-        self.befall_broker(index, fate);
-        let (files, made) = match fate {
+        self.apply_broker_disk_fate(index, fate);
+        let (files, name) = match fate {
             DiskFate::CloneOf(of) => {
                 let Some(other) = self.nodes.get(of) else { return };
-                (Some(other.disk.files().clone()), other.made.items.clone())
+                (Some(other.disk.files().clone()), other.inventory.items.clone())
             }
             DiskFate::Lose => (None, std::collections::BTreeSet::new()),
-            DiskFate::Old(age) => (None, self.nodes[index].made.at(now.saturating_sub(nanos(age)))),
+            DiskFate::Old(age) => {
+                (None, self.nodes[index].inventory.at(now.saturating_sub(nanos(age))))
+            }
             DiskFate::Keep | DiskFate::PowerLoss => return,
         };
         let node = &mut self.nodes[index];
-        node.disk.befall(now, fate, files);
-        for changed in &node.made.items ^ &made {
-            node.made.note(now, changed, made.contains(&changed));
+        node.disk.apply_fate(now, fate, files);
+        for changed in &node.inventory.items ^ &name {
+            node.inventory.note(now, changed, name.contains(&changed));
         }
     }
 }

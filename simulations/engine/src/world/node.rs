@@ -9,8 +9,8 @@ use grapevine_gossip::{NodeId, ProducerId};
 
 use super::NodeView;
 use super::clock::{Clock, WALL_OFF_MS_MAX, WALL_OFF_REPLICATED_MS_MAX};
-use super::outputs::{Parcel, Wire};
-use super::record::{Mark, Recorded};
+use super::outputs::{Packet, WireVersion};
+use super::record::{Recorded, TraceTag};
 use crate::disk::Disk;
 use crate::plan::{DiskFate, Plan};
 use crate::rng::Domain;
@@ -25,10 +25,10 @@ pub(super) const BALANCER: SocketAddr =
 /// Something that reaches a process.
 #[derive(Debug)]
 pub(super) enum Arrival {
-    Datagram(Rc<Parcel>),
+    Datagram(Rc<Packet>),
     Accepted(ConnId, SocketAddr),
     Connected(ConnId),
-    Frame { conn: ConnId, bytes: Vec<u8>, mark: Mark },
+    Frame { conn: ConnId, bytes: Vec<u8>, tag: TraceTag },
     Closed { conn: ConnId, is_refused: bool },
     Resolved(usize),
     Persisted(u64),
@@ -38,7 +38,7 @@ pub(super) enum Arrival {
 /// Inputs that wait for a process that is paused or busy.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    pub(super) datagrams: VecDeque<Rc<Parcel>>,
+    pub(super) datagrams: VecDeque<Rc<Packet>>,
     pub(super) others: VecDeque<Arrival>,
 }
 
@@ -48,12 +48,12 @@ impl Inbox {
     }
 
     /// Adds `arrival`. Returns a datagram for which there is no room.
-    pub(super) fn add(&mut self, arrival: Arrival) -> Option<Rc<Parcel>> {
+    pub(super) fn add(&mut self, arrival: Arrival) -> Option<Rc<Packet>> {
         match arrival {
-            Arrival::Datagram(parcel) if self.datagrams.len() >= SOCKET_DATAGRAMS_MAX => {
-                return Some(parcel);
+            Arrival::Datagram(packet) if self.datagrams.len() >= SOCKET_DATAGRAMS_MAX => {
+                return Some(packet);
             }
-            Arrival::Datagram(parcel) => self.datagrams.push_back(parcel),
+            Arrival::Datagram(packet) => self.datagrams.push_back(packet),
             other => self.others.push_back(other),
         }
         None
@@ -62,14 +62,14 @@ impl Inbox {
 
 /// A topic, or a channel of a topic, that clients of a node created.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Made {
-    /// Number of the topic; those of a burst of topics begin at [`Made::BURST`].
+pub(super) struct Name {
+    /// Number of the topic; those of a burst of topics begin at [`Name::BURST`].
     pub(super) topic: u32,
     /// Number of the channel.
     pub(super) channel: Option<u32>,
 }
 
-impl Made {
+impl Name {
     /// First number of the topics of a burst.
     pub(super) const BURST: u32 = 1 << 24;
 
@@ -90,27 +90,27 @@ impl Made {
 /// The topics and channels of one nsqd.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
-    pub(super) items: BTreeSet<Made>,
+    pub(super) items: BTreeSet<Name>,
     /// Changes of `items`, for backups: time, item, and whether it was created.
-    log: Vec<(u64, Made, bool)>,
+    log: Vec<(u64, Name, bool)>,
 }
 
 impl Inventory {
     /// Notes one topic or channel that was created or deleted.
-    pub(super) fn note(&mut self, now: u64, made: Made, is_made: bool) {
-        let changed = if is_made { self.items.insert(made) } else { self.items.remove(&made) };
+    pub(super) fn note(&mut self, now: u64, name: Name, is_created: bool) {
+        let changed = if is_created { self.items.insert(name) } else { self.items.remove(&name) };
         if changed {
-            self.log.push((now, made, is_made));
+            self.log.push((now, name, is_created));
         }
     }
 
     /// Notes a client's change. A channel needs its topic, and ends with it.
-    pub(super) fn change(&mut self, now: u64, made: Made, is_made: bool) {
-        self.note(now, made, is_made);
-        if is_made {
-            self.note(now, Made { channel: None, ..made }, true);
-        } else if made.channel.is_none() {
-            let channels = self.items.iter().filter(|other| other.topic == made.topic);
+    pub(super) fn change(&mut self, now: u64, name: Name, is_created: bool) {
+        self.note(now, name, is_created);
+        if is_created {
+            self.note(now, Name { channel: None, ..name }, true);
+        } else if name.channel.is_none() {
+            let channels = self.items.iter().filter(|other| other.topic == name.topic);
             for channel in Vec::from_iter(channels.copied()) {
                 self.note(now, channel, false);
             }
@@ -118,10 +118,10 @@ impl Inventory {
     }
 
     /// The topics and channels at `then`.
-    pub(super) fn at(&self, then: u64) -> BTreeSet<Made> {
+    pub(super) fn at(&self, then: u64) -> BTreeSet<Name> {
         let mut past = Self::default();
-        for &(at, made, is_made) in self.log.iter().take_while(|(at, ..)| *at <= then) {
-            past.note(at, made, is_made);
+        for &(at, name, is_created) in self.log.iter().take_while(|(at, ..)| *at <= then) {
+            past.note(at, name, is_created);
         }
         past.items
     }
@@ -133,7 +133,7 @@ pub(super) struct Foreign {
     /// Its id at the node's registrar, while it is connected.
     pub(super) producer: Option<ProducerId>,
     /// Its topics and channels.
-    pub(super) made: Inventory,
+    pub(super) inventory: Inventory,
 }
 
 /// One node.
@@ -156,7 +156,7 @@ pub(super) struct Node {
     /// The node said goodbye and is not started again.
     pub(super) has_left: bool,
     /// The node lost power, so its kernel does not answer either.
-    pub(super) is_dark: bool,
+    pub(super) is_powered_off: bool,
     pub(super) is_stranger: bool,
     /// What a fault does to the disk before the next start.
     pub(super) fate: Option<DiskFate>,
@@ -170,15 +170,15 @@ pub(super) struct Node {
     /// Time that each input takes, in ns.
     pub(super) slow: Option<u64>,
     pub(super) busy_until: u64,
-    pub(super) turn_at: Option<u64>,
+    pub(super) resume_at: Option<u64>,
     pub(super) inbox: Inbox,
     /// The pipe and the side of each stream.
     pub(super) conns: BTreeMap<ConnId, (u32, u8)>,
     pub(super) accepted: u64,
     /// The version of the wire format that the node speaks.
-    pub(super) wire: Wire,
+    pub(super) wire: WireVersion,
     /// Topics and channels that the node's nsqd has on disk.
-    pub(super) made: Inventory,
+    pub(super) inventory: Inventory,
     pub(super) foreign: Vec<Foreign>,
     pub(super) lamport: u64,
     pub(super) recorded: Recorded,

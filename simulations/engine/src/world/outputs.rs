@@ -8,7 +8,7 @@ use grapevine_gossip::cluster::{ClusterEvent, Output};
 
 use super::node::{Arrival, translated};
 use super::queue::{Event, Task};
-use super::record::Mark;
+use super::record::TraceTag;
 use super::{End, World};
 use crate::disk::{self, Write};
 use crate::network::Fate;
@@ -34,8 +34,8 @@ pub(super) const OUTSIDE: u32 = u32::MAX;
 
 /// A datagram on its way.
 #[derive(Clone, Debug)]
-pub(super) struct Parcel {
-    pub(super) mark: Mark,
+pub(super) struct Packet {
+    pub(super) tag: TraceTag,
     pub(super) source: SocketAddr,
     /// How often the receiver had moved when the datagram was sent.
     pub(super) moves: u8,
@@ -48,7 +48,7 @@ impl World<'_> {
         match output {
             Output::Datagram { to, bytes } => self.send(from, to, bytes)?,
             Output::Connect { conn, to } => {
-                self.oracle.views.knocked(from, now);
+                self.oracle.views.dialed(from, now);
                 self.connect(from, conn, to);
             }
             Output::Write(conn, bytes) => {
@@ -91,25 +91,25 @@ impl World<'_> {
         // Without its own seal: the overhead has room for one, whether there is a key or not.
         let len = revealed.len();
         self.count_bytes(from, len + DATAGRAM_OVERHEAD, false);
-        let mark = self.mark(from as u32);
+        let tag = self.tag(from as u32);
         let target = self.index_of(to);
-        self.record_send(mark, target, &bytes, false);
+        self.record_send(tag, target, &bytes, false);
         let Some(to) = target else { return Ok(()) };
         let node = &self.nodes[from];
         let source = if self.network.translates(from, to) { translated(from) } else { node.addr() };
-        let mut parcel = Parcel { mark, source, moves: self.nodes[to].moves, bytes };
-        node.wire.translate(&mut parcel.bytes);
-        match self.network.carry(from, to, parcel.bytes.len(), self.now) {
+        let mut packet = Packet { tag, source, moves: self.nodes[to].moves, bytes };
+        node.wire.translate(&mut packet.bytes);
+        match self.network.carry(from, to, packet.bytes.len(), self.now) {
             Fate::Lost(reason) => {
-                self.drop_parcel(to, &parcel, reason);
+                self.drop_packet(to, &packet, reason);
             }
             Fate::Arrives { after, again, damage } => {
-                damage.apply(&mut parcel.bytes);
-                let parcel = Rc::new(parcel);
+                damage.apply(&mut packet.bytes);
+                let packet = Rc::new(packet);
                 let to = to as u32;
                 for after in [after].into_iter().chain(again) {
-                    let parcel = Rc::clone(&parcel);
-                    self.queue.add(self.now + after, Event::Datagram { to, parcel });
+                    let packet = Rc::clone(&packet);
+                    self.queue.add(self.now + after, Event::Datagram { to, packet });
                 }
             }
         }
@@ -120,32 +120,32 @@ impl World<'_> {
     pub(super) fn datagram_arrives(
         &mut self,
         to: usize,
-        mut parcel: Rc<Parcel>,
+        mut packet: Rc<Packet>,
     ) -> Result<(), Violation> {
         let node = &self.nodes[to];
-        let from = parcel.mark.from;
+        let from = packet.tag.from;
         let reason = if from != OUTSIDE && !self.network.reaches(from as usize, to) {
             Some("cut")
-        } else if node.cluster.is_none() || node.moves != parcel.moves {
+        } else if node.cluster.is_none() || node.moves != packet.moves {
             Some("dead")
         } else {
             None
         };
         if let Some(reason) = reason {
-            self.drop_parcel(to, &parcel, reason);
+            self.drop_packet(to, &packet, reason);
             return Ok(());
         }
-        if node.wire != Wire::OWN {
-            node.wire.translate(&mut Rc::make_mut(&mut parcel).bytes);
+        if node.wire != WireVersion::OWN {
+            node.wire.translate(&mut Rc::make_mut(&mut packet).bytes);
         }
-        self.give(to, Arrival::Datagram(parcel))
+        self.give(to, Arrival::Datagram(packet))
     }
 
     /// Records that a datagram does not arrive.
-    pub(super) fn drop_parcel(&mut self, to: usize, parcel: &Parcel, reason: &'static str) {
+    pub(super) fn drop_packet(&mut self, to: usize, packet: &Packet, reason: &'static str) {
         if self.recorder.is_some() {
-            let msg = self.describe(Some(to), &parcel.bytes);
-            let Mark { id, from, .. } = parcel.mark;
+            let msg = self.describe(Some(to), &packet.bytes);
+            let TraceTag { id, from, .. } = packet.tag;
             self.record(Some(to), What::Drop { id, from, msg, reason });
         }
     }
@@ -218,9 +218,9 @@ impl World<'_> {
 
 /// The wire versions that a node pretends to speak. Its core always speaks those of this build.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) struct Wire(u8);
+pub(super) struct WireVersion(u8);
 
-impl Wire {
+impl WireVersion {
     /// The versions of this build.
     pub(super) const OWN: Self = Self(0);
 

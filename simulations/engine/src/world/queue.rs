@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::broker::BrokerEvent;
-use super::outputs::Parcel;
+use super::outputs::Packet;
 use crate::disk::Write;
 
 /// Something that happens at a certain time.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     /// A datagram reaches a node's socket.
-    Datagram { to: u32, parcel: Rc<Parcel> },
+    Datagram { to: u32, packet: Rc<Packet> },
     /// A node's timers may be due.
     Wake { node: u32 },
     /// A node that was busy or paused handles what waits.
-    Turn { node: u32 },
+    Resume { node: u32 },
     /// The next item on a stream reaches this end.
     Pipe { pipe: u32, side: u8 },
     /// A node's process starts, if none runs.
@@ -65,7 +65,7 @@ impl Event {
         match *self {
             Self::Datagram { to: node, .. }
             | Self::Wake { node }
-            | Self::Turn { node }
+            | Self::Resume { node }
             | Self::Start { node, .. }
             | Self::Task { node, .. } => Some(node),
             _ => None,

@@ -19,12 +19,12 @@ pub(super) struct Recorded {
     /// Of its own state.
     own: (u64, u64),
     /// Of its copies, by owner. They end with the process.
-    pub(super) copies: FxHashMap<NodeId, (u64, u64)>,
+    pub(super) remote_states: FxHashMap<NodeId, (u64, u64)>,
 }
 
 /// Data about a datagram or a frame for the recorder.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mark {
+pub(super) struct TraceTag {
     /// Number among the messages of the run.
     pub(super) id: u64,
     /// Index of the sender, or [`OUTSIDE`].
@@ -60,25 +60,25 @@ impl World<'_> {
     }
 
     /// Numbers a new message of `from`.
-    pub(super) fn mark(&mut self, from: u32) -> Mark {
+    pub(super) fn tag(&mut self, from: u32) -> TraceTag {
         self.messages += 1;
         let lamport = self.nodes.get(from as usize).map_or(0, |node| node.lamport);
-        Mark { id: self.messages, from, lamport }
+        TraceTag { id: self.messages, from, lamport }
     }
 
     pub(super) fn record_send(
         &mut self,
-        mark: Mark,
+        tag: TraceTag,
         to: Option<usize>,
         bytes: &[u8],
         stream: bool,
     ) {
         if self.recorder.is_some() {
             let msg = if stream { describe_frame(bytes) } else { self.describe(to, bytes) };
-            let id = mark.id;
+            let id = tag.id;
             let sz = bytes.len() as u32;
             let to = to.map_or(OUTSIDE, |to| to as u32);
-            self.record(Some(mark.from as usize), What::Send { id, to, msg, sz, stream });
+            self.record(Some(tag.from as usize), What::Send { id, to, msg, sz, stream });
         }
     }
 
@@ -93,9 +93,9 @@ impl World<'_> {
         if self.recorder.is_none() {
             return;
         }
-        let (Mark { id, from, lamport }, bytes, stream) = match arrival {
-            Arrival::Datagram(parcel) => (parcel.mark, &parcel.bytes, false),
-            Arrival::Frame { bytes, mark, .. } => (*mark, bytes, true),
+        let (TraceTag { id, from, lamport }, bytes, stream) = match arrival {
+            Arrival::Datagram(packet) => (packet.tag, &packet.bytes, false),
+            Arrival::Frame { bytes, tag, .. } => (*tag, bytes, true),
             _ => return,
         };
         let msg = if stream { describe_frame(bytes) } else { self.describe(Some(index), bytes) };
@@ -142,7 +142,7 @@ impl World<'_> {
         }
         for owner in touched.iter().map(|it| it.owner).filter(|owner| *owner != catalogue.me()) {
             let Some(&NodeState { epoch, ver, .. }) = catalogue.node_state(owner) else { continue };
-            if ver > 0 && recorded.copies.insert(owner, (epoch, ver)) != Some((epoch, ver)) {
+            if ver > 0 && recorded.remote_states.insert(owner, (epoch, ver)) != Some((epoch, ver)) {
                 learned.push(What::Apply { owner: number_of(&self.oracle, owner), epoch, ver });
             }
         }

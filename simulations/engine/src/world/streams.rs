@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 use super::node::{Arrival, BALANCER, Node, translated};
 use super::outputs::OUTSIDE;
 use super::queue::Event;
-use super::record::Mark;
+use super::record::TraceTag;
 use super::{End, World};
 use crate::network::RETRY_NS;
 use crate::outcome::Violation;
@@ -26,15 +26,15 @@ const STALL_NS_MAX: u64 = 10_000_000_000;
 
 /// Time between connection attempts, whose round trip is not known yet: RFC 6298, 2.1. Linux uses
 /// it for the first four attempts, and for neighbour discovery.
-const KNOCK_RETRY_NS: u64 = 1_000_000_000;
+const CONNECT_RETRY_NS: u64 = 1_000_000_000;
 
 /// An item on its way through a stream.
 #[derive(Debug)]
 enum Item {
     /// The attempt to open the stream.
-    Knock,
+    Connect,
     Connected,
-    Frame(Vec<u8>, Mark),
+    Frame(Vec<u8>, TraceTag),
     Closed {
         is_refused: bool,
     },
@@ -51,7 +51,7 @@ struct PipeEnd {
 
 /// Items on their way to one end.
 #[derive(Debug, Default)]
-struct Way {
+struct Direction {
     items: VecDeque<(u64, Item)>,
     /// When the last item arrives.
     last: u64,
@@ -67,7 +67,7 @@ struct Way {
 #[derive(Debug)]
 struct Pipe {
     ends: [PipeEnd; 2],
-    ways: [Way; 2],
+    directions: [Direction; 2],
 }
 
 /// Streams that are open or being opened.
@@ -89,7 +89,7 @@ impl Pipes {
         let (number, side) = node.conns.remove(&conn)?;
         let pipe = self.by_number.get_mut(&number)?;
         pipe.ends[usize::from(side)].is_open = false;
-        pipe.ways[usize::from(side)].items.clear();
+        pipe.directions[usize::from(side)].items.clear();
         Some((number, side, pipe))
     }
 }
@@ -105,7 +105,7 @@ impl World<'_> {
         match to {
             Some(to) => {
                 let delay = self.network.stream_delay(from, to);
-                self.push(pipe, 1, delay, Item::Knock);
+                self.push(pipe, 1, delay, Item::Connect);
             }
             // No node has that address.
             None => self.push(pipe, 0, CONNECT_NS_MAX, Item::Closed { is_refused: false }),
@@ -117,7 +117,7 @@ impl World<'_> {
         let seeds = self.plan.seeds.iter().copied();
         let running = Vec::from_iter(seeds.filter(|&seed| self.nodes[seed].cluster.is_some()));
         let ids = [from as u64, u64::from(self.nodes[from].life), conn.0];
-        let word = Domain::new(self.plan.seed, "balancer").draw(&ids).word(0);
+        let word = Domain::new(self.plan.seed, "balancer").draw(&ids).bits(0);
         running.get(word.checked_rem(running.len() as u64)? as usize).copied()
     }
 
@@ -127,10 +127,10 @@ impl World<'_> {
             PipeEnd { node: OUTSIDE, life: 0, conn: ConnId(u64::from(u32::MAX)), is_open: true };
         let pipe = self.open_pipe(outside, Some(to));
         let delay = 200_000;
-        self.push(pipe, 1, delay, Item::Knock);
+        self.push(pipe, 1, delay, Item::Connect);
         for frame in frames {
-            let mark = self.mark(OUTSIDE);
-            self.push(pipe, 1, delay, Item::Frame(frame, mark));
+            let tag = self.tag(OUTSIDE);
+            self.push(pipe, 1, delay, Item::Frame(frame, tag));
         }
         if closes {
             self.push(pipe, 1, delay, Item::Closed { is_refused: false });
@@ -141,7 +141,10 @@ impl World<'_> {
         let node = to.map_or(OUTSIDE, |to| to as u32);
         let acceptor = PipeEnd { node, life: 0, conn: ConnId(0), is_open: false };
         self.pipes.opened += 1;
-        let pipe = Pipe { ends: [opener, acceptor], ways: [Way::default(), Way::default()] };
+        let pipe = Pipe {
+            ends: [opener, acceptor],
+            directions: [Direction::default(), Direction::default()],
+        };
         self.pipes.by_number.insert(self.pipes.opened, pipe);
         self.pipes.opened
     }
@@ -150,34 +153,34 @@ impl World<'_> {
     fn push(&mut self, number: u32, side: u8, delay: u64, item: Item) {
         let now = self.now;
         let Some(pipe) = self.pipes.by_number.get_mut(&number) else { return };
-        let way = &mut pipe.ways[usize::from(side)];
-        way.last = way.last.max(now + delay);
-        way.items.push_back((way.last, item));
-        if !way.is_armed {
-            way.is_armed = true;
-            self.queue.add(way.last, Event::Pipe { pipe: number, side });
+        let direction = &mut pipe.directions[usize::from(side)];
+        direction.last = direction.last.max(now + delay);
+        direction.items.push_back((direction.last, item));
+        if !direction.is_armed {
+            direction.is_armed = true;
+            self.queue.add(direction.last, Event::Pipe { pipe: number, side });
         }
     }
 
     pub(super) fn write(&mut self, from: usize, conn: ConnId, mut bytes: Vec<u8>) {
         let Some(&(number, side)) = self.nodes[from].conns.get(&conn) else { return };
-        let mark = self.mark(from as u32);
+        let tag = self.tag(from as u32);
         let to = self.pipes.other_end(&self.nodes[from], conn).unwrap_or(OUTSIDE);
         let target = (to != OUTSIDE).then_some(to as usize);
-        self.record_send(mark, target, &bytes, true);
+        self.record_send(tag, target, &bytes, true);
         self.nodes[from].wire.translate(&mut bytes);
         let delay = match target {
             Some(to) => {
                 let now = self.now;
                 let sending = self.network.stream_sending(from, to, bytes.len());
                 let Some(pipe) = self.pipes.by_number.get_mut(&number) else { return };
-                let way = &mut pipe.ways[1 - usize::from(side)];
-                way.left = way.left.max(now) + sending;
-                way.left - now + self.network.stream_delay(from, to)
+                let direction = &mut pipe.directions[1 - usize::from(side)];
+                direction.left = direction.left.max(now) + sending;
+                direction.left - now + self.network.stream_delay(from, to)
             }
             None => 0,
         };
-        self.push(number, 1 - side, delay, Item::Frame(bytes, mark));
+        self.push(number, 1 - side, delay, Item::Frame(bytes, tag));
     }
 
     /// Closes one end. The other end learns of it after all that was written.
@@ -186,7 +189,7 @@ impl World<'_> {
             return;
         };
         let other = pipe.ends[1 - usize::from(side)];
-        if !other.is_open && pipe.ways[1 - usize::from(side)].items.is_empty() {
+        if !other.is_open && pipe.directions[1 - usize::from(side)].items.is_empty() {
             self.pipes.by_number.remove(&number);
             return;
         }
@@ -197,20 +200,20 @@ impl World<'_> {
         self.push(number, 1 - side, delay, Item::Closed { is_refused: false });
     }
 
-    /// Ends the streams of a process that ended. `is_dark`: its kernel is down too.
+    /// Ends the streams of a process that ended. `is_powered_off`: its kernel is down too.
     ///
     /// The kernel of a killed process sends what the process had written. If the process left data
     /// unread, the kernel resets the stream instead (RFC 1122, 4.2.2.13). After a reset, or without
     /// power, nothing more is sent.
-    pub(super) fn end_streams(&mut self, node: usize, is_dark: bool, how: End) {
+    pub(super) fn end_streams(&mut self, node: usize, is_powered_off: bool, how: End) {
         let conns: Vec<ConnId> = self.nodes[node].conns.keys().copied().collect();
         for conn in conns {
             let ids = [node as u64, u64::from(self.nodes[node].life), conn.0];
             let is_reset = Domain::new(self.plan.seed, "reset").draw(&ids).chance(0, 0.5);
-            if is_dark || (how == End::Crashed && is_reset) {
+            if is_powered_off || (how == End::Crashed && is_reset) {
                 self.lose_unsent(node, conn);
             }
-            if is_dark {
+            if is_powered_off {
                 self.pipes.shut(&mut self.nodes[node], conn);
             } else {
                 self.close(node, conn);
@@ -229,7 +232,7 @@ impl World<'_> {
         if let Some(&(number, side)) = self.nodes[node].conns.get(&conn)
             && let Some(pipe) = self.pipes.by_number.get_mut(&number)
         {
-            let items = &mut pipe.ways[1 - usize::from(side)].items;
+            let items = &mut pipe.directions[1 - usize::from(side)].items;
             items.retain(|(_, item)| !matches!(item, Item::Frame(..)));
         }
     }
@@ -240,29 +243,33 @@ impl World<'_> {
         let Some(pipe) = self.pipes.by_number.get_mut(&number) else { return Ok(()) };
         let to = pipe.ends[usize::from(side)];
         let from = pipe.ends[1 - usize::from(side)];
-        let is_cut = to.node != OUTSIDE
+        let is_partitioned = to.node != OUTSIDE
             && from.node != OUTSIDE
             && !self.network.connects(from.node as usize, to.node as usize);
-        let way = &mut pipe.ways[usize::from(side)];
-        way.is_armed = false;
+        let direction = &mut pipe.directions[usize::from(side)];
+        direction.is_armed = false;
         // A close passes a cut. It may be a timeout of the receiver's own kernel.
-        let is_local = matches!(way.items.front(), Some((_, Item::Closed { .. }))) && !from.is_open;
-        if is_cut && !is_local {
-            let since = *way.stalled_since.get_or_insert(now);
-            let is_knock = matches!(way.items.front(), Some((_, Item::Knock)));
-            let (most, retry) =
-                if is_knock { (CONNECT_NS_MAX, KNOCK_RETRY_NS) } else { (STALL_NS_MAX, RETRY_NS) };
+        let is_local =
+            matches!(direction.items.front(), Some((_, Item::Closed { .. }))) && !from.is_open;
+        if is_partitioned && !is_local {
+            let since = *direction.stalled_since.get_or_insert(now);
+            let is_connect = matches!(direction.items.front(), Some((_, Item::Connect)));
+            let (most, retry) = if is_connect {
+                (CONNECT_NS_MAX, CONNECT_RETRY_NS)
+            } else {
+                (STALL_NS_MAX, RETRY_NS)
+            };
             if now - since >= most {
                 return self.give_up(number);
             }
-            way.is_armed = true;
+            direction.is_armed = true;
             self.queue.add(now + retry, Event::Pipe { pipe: number, side });
             return Ok(());
         }
-        way.stalled_since = None;
-        let item = way.items.pop_front();
-        if let Some((at, _)) = way.items.front() {
-            way.is_armed = true;
+        direction.stalled_since = None;
+        let item = direction.items.pop_front();
+        if let Some((at, _)) = direction.items.front() {
+            direction.is_armed = true;
             self.queue.add((*at).max(now), Event::Pipe { pipe: number, side });
         }
         match item {
@@ -274,12 +281,12 @@ impl World<'_> {
     fn arrive(&mut self, number: u32, side: u8, item: Item) -> Result<(), Violation> {
         let Some(pipe) = self.pipes.by_number.get_mut(&number) else { return Ok(()) };
         let end = &mut pipe.ends[usize::from(side)];
-        if matches!(item, Item::Knock) {
-            return self.knock(number);
+        if matches!(item, Item::Connect) {
+            return self.accept(number);
         }
         if !end.is_open || end.node == OUTSIDE {
             let is_over = pipe.ends.iter().all(|end| !end.is_open)
-                && pipe.ways.iter().all(|way| way.items.is_empty());
+                && pipe.directions.iter().all(|direction| direction.items.is_empty());
             if is_over {
                 self.pipes.by_number.remove(&number);
             }
@@ -292,11 +299,11 @@ impl World<'_> {
             return Ok(());
         }
         let arrival = match item {
-            Item::Knock => return Ok(()),
+            Item::Connect => return Ok(()),
             Item::Connected => Arrival::Connected(conn),
-            Item::Frame(mut bytes, mark) => {
+            Item::Frame(mut bytes, tag) => {
                 self.nodes[index].wire.translate(&mut bytes);
-                Arrival::Frame { conn, bytes, mark }
+                Arrival::Frame { conn, bytes, tag }
             }
             Item::Closed { is_refused } => {
                 end.is_open = false;
@@ -311,13 +318,13 @@ impl World<'_> {
     }
 
     /// Handles an attempt to open a stream at the machine that it is meant for.
-    fn knock(&mut self, number: u32) -> Result<(), Violation> {
+    fn accept(&mut self, number: u32) -> Result<(), Violation> {
         let Some(pipe) = self.pipes.by_number.get_mut(&number) else { return Ok(()) };
         let from = pipe.ends[0].node;
         let to = pipe.ends[1].node as usize;
         let node = &mut self.nodes[to];
         if node.cluster.is_none() {
-            let (delay, is_refused) = if node.is_dark {
+            let (delay, is_refused) = if node.is_powered_off {
                 (CONNECT_NS_MAX, false)
             } else if from == OUTSIDE {
                 (0, true)

@@ -7,10 +7,10 @@ use grapevine_gossip::ProducerId;
 use grapevine_gossip::registrar::Registrar;
 use grapevine_protocol::Moment;
 
-use super::node::Made;
-use super::outputs::{OUTSIDE, Parcel};
+use super::node::Name;
+use super::outputs::{OUTSIDE, Packet};
 use super::queue::{Event, Task};
-use super::{Cause, Deed, World, kind, producer, topic_name};
+use super::{Action, Cause, World, kind, producer, topic_name};
 use crate::oracle::Oracle;
 use crate::outcome::Violation;
 use crate::rng::{Domain, Draw};
@@ -38,37 +38,37 @@ mod field {
 }
 
 /// A node's registrar, with the oracle, which must hear of all that is written there.
-pub(super) struct Clerk<'a, 'r> {
+pub(super) struct AuditedRegistrar<'a, 'r> {
     pub(super) own: &'a mut Registrar<'r>,
     oracle: &'a mut Oracle,
     index: usize,
     now: Moment,
 }
 
-impl Clerk<'_, '_> {
+impl AuditedRegistrar<'_, '_> {
     /// Tells the oracle what a client does at the node.
-    pub(super) fn did(&mut self, deed: Deed<'_>) {
-        self.oracle.node_states.did(self.index, &deed, self.now);
+    pub(super) fn did(&mut self, action: Action<'_>) {
+        self.oracle.node_states.did(self.index, &action, self.now);
     }
 
     /// A producer registers a topic, and perhaps a channel in it.
     pub(super) fn register(&mut self, producer: ProducerId, topic: &str, channel: Option<&str>) {
-        self.did(Deed::Registers { producer, topic, channel });
+        self.did(Action::Registers { producer, topic, channel });
         self.own.register(producer, topic, channel);
     }
 
     /// A producer creates or deletes a topic or channel of the workload.
-    pub(super) fn change(&mut self, producer: ProducerId, made: Made, is_made: bool) {
-        let topic = &*made.topic_name();
-        let channel = made.channel_name();
+    pub(super) fn change(&mut self, producer: ProducerId, name: Name, is_created: bool) {
+        let topic = &*name.topic_name();
+        let channel = name.channel_name();
         let channel = channel.as_deref();
-        if is_made {
+        if is_created {
             self.register(producer, topic, channel);
         } else if producer == ProducerId::NSQD {
-            self.did(Deed::Deletes { topic, channel });
+            self.did(Action::Deletes { topic, channel });
             self.own.delete(topic, channel);
         } else {
-            self.did(Deed::Unregisters { producer, topic, channel });
+            self.did(Action::Unregisters { producer, topic, channel });
             self.own.unregister(producer, topic, channel);
         }
     }
@@ -115,7 +115,7 @@ impl World<'_> {
         let topic = draw.pick(field::TOPIC, self.plan.topics) as u32;
         let is_channel = workload.channels > 0 && draw.chance(field::IS_CHANNEL, CHANNEL_SHARE);
         let channel = is_channel.then(|| draw.pick(field::CHANNEL, workload.channels) as u32);
-        let made = Made { topic, channel };
+        let name = Name { topic, channel };
         let is_burst = draw.chance(field::BURST, workload.bursts);
         let registers = draw.chance(field::REGISTER, workload.register);
         let steps: &[bool] = match (is_burst, registers) {
@@ -127,19 +127,21 @@ impl World<'_> {
         let now = self.now;
         let node = &mut self.nodes[index];
         let (producer, had) = match draw.pick(field::ACTOR, 1 + node.foreign.len()).checked_sub(1) {
-            None => (Some(ProducerId::NSQD), &mut node.made),
+            None => (Some(ProducerId::NSQD), &mut node.inventory),
             Some(at) if draw.chance(field::HANGUP, HANGUP_SHARE) => return self.hang_up(index, at),
-            Some(at) => (node.foreign[at].producer, &mut node.foreign[at].made),
+            Some(at) => (node.foreign[at].producer, &mut node.foreign[at].inventory),
         };
         let Some(producer) = producer else {
             self.connect_foreign(index);
             return self.after_local(index);
         };
         // All steps happen at one instant.
-        for &is_made in steps.iter() {
-            had.change(now, made, is_made);
+        for &is_created in steps.iter() {
+            had.change(now, name, is_created);
         }
-        self.local(index, |clerk| steps.iter().for_each(|&step| clerk.change(producer, made, step)))
+        self.local(index, |registrar| {
+            steps.iter().for_each(|&step| registrar.change(producer, name, step))
+        })
     }
 
     /// The connection of a foreign producer ends.
@@ -147,9 +149,9 @@ impl World<'_> {
         let Some(producer) = self.nodes[index].foreign[number].producer.take() else {
             return Ok(());
         };
-        self.local(index, |clerk| {
-            clerk.did(Deed::HangsUp { producer });
-            clerk.own.producer_gone(producer);
+        self.local(index, |registrar| {
+            registrar.did(Action::HangsUp { producer });
+            registrar.own.producer_gone(producer);
         })
     }
 
@@ -161,14 +163,14 @@ impl World<'_> {
         }
         let mut all = std::mem::take(&mut node.foreign);
         let is_first = all.iter().all(|foreign| foreign.producer.is_none());
-        self.register(index, |clerk| {
+        self.register(index, |registrar| {
             for (number, foreign) in (1..).zip(&mut all).filter(|(_, it)| it.producer.is_none()) {
                 let what = producer(index, number);
-                let id = clerk.own.producer_connected(what.clone());
-                clerk.did(Deed::Describes { producer: id, what: &what });
+                let id = registrar.own.producer_connected(what.clone());
+                registrar.did(Action::Describes { producer: id, what: &what });
                 foreign.producer = Some(id);
-                for &made in foreign.made.items.iter() {
-                    clerk.change(id, made, true);
+                for &name in foreign.inventory.items.iter() {
+                    registrar.change(id, name, true);
                 }
             }
         });
@@ -185,10 +187,10 @@ impl World<'_> {
         }
         let foreign = self.nodes[index].foreign.iter();
         let producers: Vec<ProducerId> = foreign.filter_map(|foreign| foreign.producer).collect();
-        self.local(index, |clerk| {
+        self.local(index, |registrar| {
             for producer in producers {
-                clerk.did(Deed::Pings { producer });
-                clerk.own.producer_seen(producer);
+                registrar.did(Action::Pings { producer });
+                registrar.own.producer_seen(producer);
             }
         })
     }
@@ -204,7 +206,7 @@ impl World<'_> {
         let first = draw.pick(0, topics);
         for number in 0..count.min(topics) {
             let topic = ((first + number) % topics) as u32;
-            self.nodes[index].made.note(self.now, Made { topic, channel: None }, true);
+            self.nodes[index].inventory.note(self.now, Name { topic, channel: None }, true);
         }
     }
 
@@ -214,15 +216,15 @@ impl World<'_> {
         index: usize,
         topics: usize,
         channels: usize,
-        is_made: bool,
+        is_created: bool,
     ) -> Result<(), Violation> {
         let topics = 0..u32::try_from(topics).unwrap_or(u32::MAX);
         let channels = 0..u32::try_from(channels).unwrap_or(u32::MAX);
-        let all: Vec<Made> = topics
+        let all: Vec<Name> = topics
             .flat_map(|topic| {
-                let topic = Made::BURST + topic;
-                let whole = std::iter::once(Made { topic, channel: None });
-                whole.chain(channels.clone().map(move |c| Made { topic, channel: Some(c) }))
+                let topic = Name::BURST + topic;
+                let whole = std::iter::once(Name { topic, channel: None });
+                whole.chain(channels.clone().map(move |c| Name { topic, channel: Some(c) }))
             })
             .collect();
         let now = self.now;
@@ -230,13 +232,13 @@ impl World<'_> {
         if !node.is_up() {
             return Ok(());
         }
-        for &made in &all {
-            node.made.note(now, made, is_made);
+        for &name in &all {
+            node.inventory.note(now, name, is_created);
         }
-        let all = all.into_iter().filter(|made| is_made || made.channel.is_none());
-        self.local(index, |clerk| {
-            for made in all {
-                clerk.change(ProducerId::NSQD, made, is_made);
+        let all = all.into_iter().filter(|name| is_created || name.channel.is_none());
+        self.local(index, |registrar| {
+            for name in all {
+                registrar.change(ProducerId::NSQD, name, is_created);
             }
         })
     }
@@ -250,25 +252,30 @@ impl World<'_> {
     ) -> Result<(), Violation> {
         let topic = topic_name(topic);
         let node = producer(of, 0).node();
-        self.oracle.node_states.did(of, &Deed::Hides { topic: &topic }, Moment(self.now));
-        self.local(at, |clerk| clerk.own.tombstone(&topic, &node))
+        self.oracle.node_states.did(of, &Action::Hides { topic: &topic }, Moment(self.now));
+        self.local(at, |registrar| registrar.own.tombstone(&topic, &node))
     }
 
     /// Writes into a node's state, if its process runs. The outputs of the core stay in it.
-    pub(super) fn register(&mut self, index: usize, write: impl FnOnce(&mut Clerk<'_, '_>)) {
+    pub(super) fn register(
+        &mut self,
+        index: usize,
+        write: impl FnOnce(&mut AuditedRegistrar<'_, '_>),
+    ) {
         let node = &mut self.nodes[index];
         let oracle = &mut self.oracle;
         let now = Moment(self.now);
         let Some(cluster) = node.cluster.as_mut() else { return };
-        cluster
-            .local(node.clock.read(self.now), |own| write(&mut Clerk { own, oracle, index, now }));
+        cluster.local(node.clock.read(self.now), |own| {
+            write(&mut AuditedRegistrar { own, oracle, index, now })
+        });
     }
 
     /// Writes local facts into a node's state, unless its process is paused or down.
     pub(super) fn local(
         &mut self,
         index: usize,
-        write: impl FnOnce(&mut Clerk<'_, '_>),
+        write: impl FnOnce(&mut AuditedRegistrar<'_, '_>),
     ) -> Result<(), Violation> {
         let outside = self.note_progress(Some(index as u32));
         if !self.nodes[index].is_up() {
@@ -303,8 +310,7 @@ impl World<'_> {
     /// Sends a datagram from outside the cluster.
     pub(super) fn send_from_outside(&mut self, to: usize, bytes: Vec<u8>) {
         let source = std::net::SocketAddr::from(([192, 0, 2, 7], 4162));
-        let parcel =
-            Parcel { mark: self.mark(OUTSIDE), source, moves: self.nodes[to].moves, bytes };
-        self.queue.add(self.now, Event::Datagram { to: to as u32, parcel: Rc::new(parcel) });
+        let packet = Packet { tag: self.tag(OUTSIDE), source, moves: self.nodes[to].moves, bytes };
+        self.queue.add(self.now, Event::Datagram { to: to as u32, packet: Rc::new(packet) });
     }
 }

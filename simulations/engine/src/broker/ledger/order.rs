@@ -87,7 +87,7 @@ impl Ledger {
     }
 
     /// Q5 and Q6: checks that it is the turn of a message, before its delivery is noted.
-    pub(crate) fn has_turn(&self, home: Home, channel: u32, number: u64, now: Now) -> Result {
+    pub(crate) fn is_next_of_key(&self, home: Home, channel: u32, number: u64, now: Now) -> Result {
         let Some(ledger) =
             self.topics.get(&home).filter(|_| self.homes.get(&number) == Some(&home))
         else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use grapevine_broker::{ChannelStats, IdSource, Notice, Now, StoredTopic, TopicOwner};
 
-use super::{Hosted, Options, Shell};
+use super::{Hosted, Options, Process};
 use crate::broker::names;
 use crate::broker::store::Store;
 
@@ -16,28 +16,28 @@ impl TopicOwner for NoLog {
     fn tell(&self, _: Notice<'_>) {}
 }
 
-impl Shell {
+impl Process {
     /// Starts a process, which loads its files. An unreadable file is an error.
     pub(crate) fn start(store: &Store, options: Options, now: Now) -> io::Result<Self> {
         let mark = IdSource::load_mark(&store.node())?;
         let ids = IdSource::new(options.id_bits, mark.unwrap_or(0));
-        let mut shell = Self::empty(options, ids);
+        let mut process = Self::empty(options, ids);
         for topic in store.topics() {
             let Some(dir) = store.dir(topic) else { continue };
-            let options = shell.file_options();
-            let settings = Arc::clone(&shell.settings);
+            let options = process.file_options();
+            let settings = Arc::clone(&process.settings);
             let name = names::topic(topic);
             let loaded = StoredTopic::load(name, dir.files(), options, settings, now, &NoLog);
             let (stored, highest_id) = loaded?;
-            shell.ids.raise(highest_id);
-            stored.lock().set_policies(&shell.options.policies);
+            process.ids.raise(highest_id);
+            stored.lock().set_policies(&process.options.policies);
             stored.recall_ids(now)?;
-            shell.topics.insert(topic, Hosted::new(topic, stored));
+            process.topics.insert(topic, Hosted::new(topic, stored));
         }
         // On a full disk ids still follow the clock.
-        drop(shell.save_ids(store));
-        shell.expire(now);
-        Ok(shell)
+        drop(process.save_ids(store));
+        process.expire(now);
+        Ok(process)
     }
 
     /// Numbers of a topic's channels, in order.
@@ -77,18 +77,18 @@ impl Shell {
     /// that are fully on disk, and whether their checkpoints are.
     pub(crate) fn stop(&mut self, store: &Store, now: Now) -> Vec<(u32, bool)> {
         self.is_exiting = true;
-        let mut kept = Vec::new();
+        let mut flushed = Vec::new();
         for (&topic, Hosted { stored, .. }) in &self.topics {
             stored.lock().exit();
             let is_flushed = stored.lock().flush().is_ok();
             let is_saved = stored.save_last(now, &NoLog);
             let is_synced = stored.sync_all(&NoLog).is_ok();
             if is_flushed {
-                kept.push((topic, is_saved && is_synced));
+                flushed.push((topic, is_saved && is_synced));
             }
         }
         drop(self.save_ids(store));
-        kept
+        flushed
     }
 
     /// Statistics of a topic's channels.

@@ -14,13 +14,13 @@ use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, Me
 
 use super::files::NoLog;
 use super::replication::Replication;
-use super::{Shell, SimulatedTopic};
+use super::{Process, SimulatedTopic};
 use crate::broker::names;
 use crate::broker::store::Store;
 
 /// A process with its disk and its view of the cluster, at one moment.
 pub(crate) struct Machine<'a> {
-    shell: RefCell<&'a mut Shell>,
+    process: RefCell<&'a mut Process>,
     store: RefCell<&'a mut Store>,
     replication: Rc<Replication>,
     ids: Arc<IdSource>,
@@ -32,16 +32,16 @@ pub(crate) struct Machine<'a> {
 impl<'a> Machine<'a> {
     /// `None` if messages have no replicas.
     pub(crate) fn new(
-        shell: &'a mut Shell,
+        process: &'a mut Process,
         store: &'a mut Store,
         now: Now,
         known_channels: &'a dyn Fn(u32) -> Vec<u32>,
     ) -> Option<Self> {
-        let replication = Rc::clone(shell.replication.as_ref()?);
-        let ids = Arc::clone(&shell.ids);
-        let shell = RefCell::new(shell);
+        let replication = Rc::clone(process.replication.as_ref()?);
+        let ids = Arc::clone(&process.ids);
+        let process = RefCell::new(process);
         let store = RefCell::new(store);
-        Some(Self { shell, store, replication, ids, now, known_channels })
+        Some(Self { process, store, replication, ids, now, known_channels })
     }
 }
 
@@ -68,15 +68,15 @@ impl Host for Machine<'_> {
     }
 
     fn file_options(&self, _: &TopicName) -> FileOptions {
-        self.shell.borrow().file_options()
+        self.process.borrow().file_options()
     }
 
     fn replica_options(&self) -> LogOptions {
-        self.shell.borrow().file_options().side
+        self.process.borrow().file_options().side
     }
 
     fn is_fsync(&self) -> bool {
-        self.shell.borrow().options.is_fsync
+        self.process.borrow().options.is_fsync
     }
 
     fn wanted(&self, topic: &TopicName) -> Wanted {
@@ -91,7 +91,7 @@ impl Host for Machine<'_> {
 
     fn keeps_history(&self, topic: &TopicName) -> bool {
         let has_retention =
-            self.shell.borrow().options.policies.rules(topic, None).retention.is_some();
+            self.process.borrow().options.policies.rules(topic, None).retention.is_some();
         has_retention && !self.store.borrow().is_full()
     }
 
@@ -108,7 +108,7 @@ impl Host for Machine<'_> {
     }
 
     fn create_chapter(&self, chapter: &Chapter) -> io::Result<()> {
-        self.shell.borrow_mut().salvaged.push(chapter.clone());
+        self.process.borrow_mut().salvaged.push(chapter.clone());
         self.chapter_disk(chapter).map(drop)
     }
 
@@ -137,11 +137,11 @@ impl Host for Machine<'_> {
     fn report_write(&self, _: &TopicName, _: Option<&io::Error>) {}
 
     fn topic(&self, name: &TopicName) -> Option<Arc<SimulatedTopic>> {
-        self.shell.borrow().topic(names::topic_number(name)?).cloned()
+        self.process.borrow().topic(names::topic_number(name)?).cloned()
     }
 
     fn topics(&self) -> Vec<Arc<SimulatedTopic>> {
-        self.shell.borrow().topics.values().map(|hosted| Arc::clone(&hosted.stored)).collect()
+        self.process.borrow().topics.values().map(|hosted| Arc::clone(&hosted.stored)).collect()
     }
 
     fn create_topic(
@@ -153,8 +153,8 @@ impl Host for Machine<'_> {
             return Ok(topic);
         }
         let number = names::topic_number(name).ok_or(io::ErrorKind::InvalidInput)?;
-        self.shell.borrow_mut().create_topic(&mut self.store.borrow_mut(), number, self.now)?;
-        self.shell.borrow_mut().created.push((number, None));
+        self.process.borrow_mut().create_topic(&mut self.store.borrow_mut(), number, self.now)?;
+        self.process.borrow_mut().created.push((number, None));
         let topic = self.topic(name).ok_or(io::ErrorKind::NotFound)?;
         self.create_known_channels(&topic);
         prepare(&topic);
@@ -171,13 +171,14 @@ impl Host for Machine<'_> {
     }
 
     fn channels_created(&self, topic: &Arc<SimulatedTopic>, channels: &[ChannelName]) {
-        let mut shell = self.shell.borrow_mut();
-        if let Some(hosted) = shell.topics.get_mut(&topic.number()).filter(|_| !channels.is_empty())
+        let mut process = self.process.borrow_mut();
+        if let Some(hosted) =
+            process.topics.get_mut(&topic.number()).filter(|_| !channels.is_empty())
         {
             hosted.is_saved = hosted.stored.save(self.now, &NoLog);
         }
         let numbers = channels.iter().filter_map(|name| names::channel_number(name));
-        shell.created.extend(numbers.map(|channel| (topic.number(), Some(channel))));
+        process.created.extend(numbers.map(|channel| (topic.number(), Some(channel))));
     }
 
     fn with_topic<R>(

@@ -11,7 +11,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_replication::{Chapter, Config, Replicator, Wanted};
 use grapevine_storage::Ranges;
 
-use super::{Shell, SimulatedTopic};
+use super::{Process, SimulatedTopic};
 use crate::broker::names;
 
 /// `--replicas` and the flags beside it.
@@ -50,7 +50,7 @@ impl Replication {
     }
 }
 
-impl Shell {
+impl Process {
     /// Gives the process a replicator, if messages have copies.
     pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64) {
         self.replication = self.options.replication.map(|ReplicationOptions { wanted, config }| {

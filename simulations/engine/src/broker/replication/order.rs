@@ -15,27 +15,27 @@ use crate::oracle::violation;
 use crate::world::nanos;
 
 /// Longest time between two deliveries of a key that is making progress.
-const TURN_GAP_MAX: Duration = Duration::from_secs(10);
+const DELIVERY_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// A node and a topic.
 type Home = (usize, u32);
 
 /// What the rules remember beside the messages.
 #[derive(Debug, Default)]
-pub(super) struct Order {
+pub(super) struct KeyOrder {
     /// The messages of each key that are not deferred, as they were stored.
-    lines: BTreeMap<(Home, u32), Vec<u64>>,
+    key_queues: BTreeMap<(Home, u32), Vec<u64>>,
     /// The message in flight of each key and channel.
-    turns: BTreeMap<(Home, u32, u32), Turn>,
+    in_flight: BTreeMap<(Home, u32, u32), InFlight>,
     /// The last message that each key and channel has delivered, and when (ns of the run).
-    last_turns: BTreeMap<(Home, u32, u32), (u64, u64)>,
+    last_deliveries: BTreeMap<(Home, u32, u32), (u64, u64)>,
     /// The last message that was stored with each id.
     firsts: BTreeMap<(Home, u64), First>,
 }
 
 /// A message that a consumer has.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Turn {
+pub(super) struct InFlight {
     node: usize,
     conn: u64,
     number: u64,
@@ -50,28 +50,28 @@ struct First {
     may_be_forgotten: bool,
 }
 
-impl Turn {
+impl InFlight {
     pub(super) const fn is_at(&self, node: usize) -> bool {
         self.node == node
     }
 }
 
-impl Order {
+impl KeyOrder {
     pub(super) fn stored(&mut self, number: u64, message: &Message) {
         if message.due == (0, 0) {
-            self.lines.entry((message.home, key_of(number))).or_default().push(number);
+            self.key_queues.entry((message.home, key_of(number))).or_default().push(number);
         }
     }
 
     /// Whether a channel is still delivering messages that are older than `number`. One slow key
     /// holds up all others once its line has reached the limit.
     pub(super) fn is_behind(&self, home: Home, channel: u32, number: u64, now: u64) -> bool {
-        let mut keys = self.last_turns.range((home, channel, 0)..=(home, channel, u32::MAX));
-        keys.any(|(_, &(older, at))| older < number && now - at < nanos(TURN_GAP_MAX))
+        let mut keys = self.last_deliveries.range((home, channel, 0)..=(home, channel, u32::MAX));
+        keys.any(|(_, &(older, at))| older < number && now - at < nanos(DELIVERY_GAP_MAX))
     }
 
-    pub(super) fn forget_turns(&mut self, is_over: impl Fn(&Turn) -> bool) {
-        self.turns.retain(|_, turn| !is_over(turn));
+    pub(super) fn forget_in_flight(&mut self, is_over: impl Fn(&InFlight) -> bool) {
+        self.in_flight.retain(|_, flight| !is_over(flight));
     }
 }
 
@@ -83,7 +83,7 @@ fn sure(timeout: Duration) -> u64 {
 impl ReplicaLedger {
     /// Q5: checks that no other message of the key is in flight, and notes this one. `counts`:
     /// whether one that is in flight at another node counts.
-    pub(crate) fn takes_turn(
+    pub(crate) fn takes_key(
         &mut self,
         (node, channel, conn): (usize, u32, u64),
         number: u64,
@@ -93,22 +93,23 @@ impl ReplicaLedger {
         let Some(message) = self.messages.get(&number).filter(|it| !it.outlived_its_topic) else {
             return Ok(());
         };
-        let turn = Turn { node, conn, number, until: now + sure(timeout) };
-        let line = (message.home, channel, key_of(number));
-        self.order.last_turns.insert(line, (number, now));
-        let before = self.order.turns.insert(line, turn);
+        let flight = InFlight { node, conn, number, until: now + sure(timeout) };
+        let key = (message.home, channel, key_of(number));
+        self.order.last_deliveries.insert(key, (number, now));
+        let before = self.order.in_flight.insert(key, flight);
         // A move gives a message another writer. And chapters of one writer that have no replica
         // in common go to different nodes when it leaves.
-        let stays = |other: &Turn| match self.messages.get(&other.number).map(|it| &it.places[..]) {
-            Some([(chapter, _)]) if message.places.len() == 1 => {
-                *chapter == message.places[0].0 || [node, other.node].contains(&message.home.0)
-            }
-            _ => false,
-        };
+        let stays =
+            |other: &InFlight| match self.messages.get(&other.number).map(|it| &it.places[..]) {
+                Some([(chapter, _)]) if message.places.len() == 1 => {
+                    *chapter == message.places[0].0 || [node, other.node].contains(&message.home.0)
+                }
+                _ => false,
+            };
         match before
             .filter(|it| it.until > now && (it.node == node || counts(it.node) && stays(it)))
         {
-            Some(Turn { node: at, number: other, .. }) => {
+            Some(InFlight { node: at, number: other, .. }) => {
                 let what = format!("channel=c{channel} message={number} other={other} at={at}");
                 Err(violation("Q5", "one-at-a-time", node, what))
             }
@@ -117,19 +118,19 @@ impl ReplicaLedger {
     }
 
     /// Notes an answer that a broker has accepted.
-    pub(crate) fn ends_turn(&mut self, (node, channel): (usize, u32), number: u64, answer: Answer) {
+    pub(crate) fn frees_key(&mut self, (node, channel): (usize, u32), number: u64, answer: Answer) {
         let Some(message) = self.messages.get(&number) else { return };
-        let line = (message.home, channel, key_of(number));
-        let is_this = |turn: &Turn| (turn.node, turn.number) == (node, number);
-        if !matches!(answer, Answer::Touch) && self.order.turns.get(&line).is_some_and(is_this) {
-            self.order.turns.remove(&line);
+        let key = (message.home, channel, key_of(number));
+        let is_this = |flight: &InFlight| (flight.node, flight.number) == (node, number);
+        if !matches!(answer, Answer::Touch) && self.order.in_flight.get(&key).is_some_and(is_this) {
+            self.order.in_flight.remove(&key);
         }
     }
 
     /// Notes the end of a connection.
     pub(crate) fn hung_up(&mut self, node: usize, conn: u64) {
         self.deliveries.hung_up(node, conn);
-        self.order.forget_turns(|turn| (turn.node, turn.conn) == (node, conn));
+        self.order.forget_in_flight(|flight| (flight.node, flight.conn) == (node, conn));
     }
 
     /// Q6: checks that a first delivery passes no unfinished message of its key. `must_wait_for`:
@@ -142,9 +143,9 @@ impl ReplicaLedger {
     ) -> Result {
         let message = self.messages.get(&number).filter(|it| !it.got.contains(&channel));
         let Some(message) = message.filter(|it| it.places.len() == 1) else { return Ok(()) };
-        let line = self.order.lines.get(&(message.home, key_of(number)));
-        let Some(line) = line.filter(|line| line.contains(&number)) else { return Ok(()) };
-        for earlier in line.iter().take_while(|it| **it != number) {
+        let key = self.order.key_queues.get(&(message.home, key_of(number)));
+        let Some(key) = key.filter(|key| key.contains(&number)) else { return Ok(()) };
+        for earlier in key.iter().take_while(|it| **it != number) {
             let Some(Message { places, lost: 0, channels, finished, .. }) =
                 self.messages.get(earlier)
             else {
@@ -241,8 +242,8 @@ impl ReplicaLedger {
     /// Notes that an operator has deleted a topic at a node. Later messages belong to a new topic,
     /// so they need not wait for those that other nodes still deliver.
     pub(crate) fn topic_deleted(&mut self, home: Home) {
-        self.order.lines.retain(|(of, _), _| *of != home);
-        self.order.turns.retain(|(of, ..), _| *of != home);
+        self.order.key_queues.retain(|(of, _), _| *of != home);
+        self.order.in_flight.retain(|(of, ..), _| *of != home);
         self.may_forget_ids(home.0, Some(home.1));
         for message in self.messages.values_mut().filter(|it| it.home == home) {
             message.outlived_its_topic = true;

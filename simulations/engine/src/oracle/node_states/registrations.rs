@@ -9,7 +9,7 @@ use grapevine_protocol::Moment;
 
 use super::owner_logs::{name, state};
 use super::rules::{Broken, ROWS};
-use crate::world::Deed;
+use crate::world::Action;
 
 /// A foreign producer heard of within this time must not be hidden. This is half of the world's
 /// inactive-producer timeout, since a node's clock may run at another rate.
@@ -37,13 +37,13 @@ impl Rows {
     /// Applies an action of a client or an operator.
     ///
     /// Source: nsqlookupd/lookup_protocol_v1.go:108-187 (nsq 3103474b).
-    pub(super) fn did(&mut self, deed: &Deed<'_>, now: Moment) {
-        match *deed {
-            Deed::Describes { producer, what } => {
+    pub(super) fn did(&mut self, action: &Action<'_>, now: Moment) {
+        match *action {
+            Action::Describes { producer, what } => {
                 let must = Must::Producer { producer: Box::new(what.clone()), heard_at: now };
                 self.insert(Key::record(producer), must);
             }
-            Deed::Registers { producer, topic, channel } => {
+            Action::Registers { producer, topic, channel } => {
                 let is_known = self.must.contains_key(&Key::record(producer));
                 if is_known || producer == ProducerId::NSQD {
                     self.register(Key::new(producer, topic, ""));
@@ -52,22 +52,22 @@ impl Rows {
                     }
                 }
             }
-            Deed::Deletes { topic, channel: Some(channel) } => {
+            Action::Deletes { topic, channel: Some(channel) } => {
                 self.remove(&Key::new(ProducerId::NSQD, topic, channel));
             }
-            Deed::Deletes { topic, channel: None } => {
+            Action::Deletes { topic, channel: None } => {
                 for key in self.of(ProducerId::NSQD, topic) {
                     self.remove(&key);
                 }
             }
-            Deed::Unregisters { producer, topic, channel } => {
+            Action::Unregisters { producer, topic, channel } => {
                 for key in self.of(producer, topic) {
                     if channel.is_none_or(|channel| *key.channel == *channel) {
                         self.leave_name(&key);
                     }
                 }
             }
-            Deed::HangsUp { producer } => {
+            Action::HangsUp { producer } => {
                 let all = self.must.keys().filter(|key| key.producer == producer);
                 let all: Vec<Key> = all.filter(|key| !key.topic.is_empty()).cloned().collect();
                 for key in all {
@@ -75,13 +75,13 @@ impl Rows {
                 }
                 self.remove(&Key::record(producer));
             }
-            Deed::Pings { producer } => {
+            Action::Pings { producer } => {
                 let must = self.must.get_mut(&Key::record(producer));
                 if let Some(Must::Producer { heard_at, .. }) = must {
                     *heard_at = now;
                 }
             }
-            Deed::Hides { topic } => {
+            Action::Hides { topic } => {
                 self.hidden.insert(topic.to_owned());
             }
         }

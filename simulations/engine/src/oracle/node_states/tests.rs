@@ -14,7 +14,7 @@ use super::{NodeStates, bounds};
 use crate::outcome::Violation;
 use crate::plan::{DiskFate, Fault, Plan};
 use crate::testing::failing_plan;
-use crate::world::{Cause, Deed};
+use crate::world::{Action, Cause};
 
 const OWNER: NodeId = NodeId(100);
 const HOLDER: NodeId = NodeId(101);
@@ -63,14 +63,14 @@ impl Stage {
         for step in steps {
             let producer = ProducerId::NSQD;
             let channel = None;
-            let (deed, value) = match step.strip_prefix('-') {
-                Some(topic) => (Deed::Deletes { topic, channel }, None),
+            let (action, value) = match step.strip_prefix('-') {
+                Some(topic) => (Action::Deletes { topic, channel }, None),
                 None => {
-                    let deed = Deed::Registers { producer, topic: step, channel };
-                    (deed, Some(Value::REGISTERED))
+                    let action = Action::Registers { producer, topic: step, channel };
+                    (action, Some(Value::REGISTERED))
                 }
             };
-            self.node_states.did(0, &deed, Moment::default());
+            self.node_states.did(0, &action, Moment::default());
             self.owner.write(key(step.trim_start_matches('-')), value, Moment::default());
         }
         self.owner_handled(Cause::Local)
@@ -262,7 +262,7 @@ fn s8_a_write_that_nobody_at_the_node_made_is_noticed() {
 #[test]
 fn s8_a_producer_is_hidden_where_somebody_asked_for_it_and_listed_again_by_a_timer() {
     let mut stage = Stage::new().written(&["a"]);
-    stage.node_states.did(0, &Deed::Hides { topic: "a" }, Moment::default());
+    stage.node_states.did(0, &Action::Hides { topic: "a" }, Moment::default());
     stage.owner.write(key("a"), Some(HIDDEN), Moment::default());
     assert_eq!(stage.owner_handled(Cause::Datagram), Ok(()));
     stage.owner.write(key("a"), Some(Value::REGISTERED), Moment::default());
@@ -380,8 +380,8 @@ fn v4_a_registration_that_is_not_there_or_should_not_be_is_noticed() {
     let mut stage = Stage::new();
     let producer = ProducerId::NSQD;
     let topic = "a";
-    let deed = Deed::Registers { producer, topic, channel: Some("c") };
-    stage.node_states.did(0, &deed, Moment::default());
+    let action = Action::Registers { producer, topic, channel: Some("c") };
+    stage.node_states.did(0, &action, Moment::default());
     stage.owner.write(key("a"), Some(Value::REGISTERED), Moment::default());
     let result = stage.owner_handled(Cause::Local);
     assert_broken(result, "V4", "key=a/c is=deleted must=live");
@@ -400,12 +400,12 @@ fn v4_a_foreign_producer_that_hangs_up_leaves_its_names() {
     let mut stage = Stage::new();
     let producer = ProducerId(1);
     let what = Producer { hostname: "stock".to_owned(), ..Producer::default() };
-    for deed in [
-        Deed::Describes { producer, what: &what },
-        Deed::Registers { producer, topic: "a", channel: Some("c#ephemeral") },
-        Deed::HangsUp { producer },
+    for action in [
+        Action::Describes { producer, what: &what },
+        Action::Registers { producer, topic: "a", channel: Some("c#ephemeral") },
+        Action::HangsUp { producer },
     ] {
-        stage.node_states.did(0, &deed, Moment::default());
+        stage.node_states.did(0, &action, Moment::default());
     }
     let names = |topic, channel| Key::new(ProducerId::NAMES, topic, channel);
     stage.owner.write(names("a", ""), Some(Value::REGISTERED), Moment::default());

@@ -53,12 +53,12 @@ impl Views {
     }
 
     /// V9: a node without members tries those that are down, even if the network is bad.
-    pub(super) fn check_knocks(
+    pub(super) fn check_reconnects(
         &mut self,
         nodes: &[NodeView<'_>],
         now: Moment,
     ) -> Result<(), Violation> {
-        let most = self.bounds.knock;
+        let most = self.bounds.reconnect;
         for (at, node) in nodes.iter().enumerate() {
             let known = &mut self.nodes[at];
             let cluster = node.cluster.filter(|cluster| {
@@ -72,7 +72,7 @@ impl Views {
                 continue;
             };
             let since = *known.lonely_since.get_or_insert(now);
-            let since = since.max(known.knocked_at).max(self.conditions.fast_at());
+            let since = since.max(known.dialed_at).max(self.conditions.fast_at());
             let age = now.since(since);
             if age > most && !self.conditions.is_slow() && cluster.sizes().outbound == 0 {
                 let what = format!("members=0 since={age:.1?} most={most:?}");

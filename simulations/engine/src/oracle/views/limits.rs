@@ -30,7 +30,7 @@ pub(super) struct Bounds {
     pub(super) leave: Duration,
     pub(super) leave_in_loss: Duration,
     /// V9: a node without members tries to reach another node.
-    pub(super) knock: Duration,
+    pub(super) reconnect: Duration,
     /// V6: the node state of an owner that is down is forgotten.
     pub(super) retention: Duration,
     /// V5: after a fault between two nodes has ended, one may still declare the other dead.
@@ -78,7 +78,7 @@ impl Bounds {
             content: content.mul_f64(factor),
             leave: leave(plan.nodes),
             leave_in_loss: leave_in_loss.mul_f64(factor),
-            knock: (2 * timings.reconnect_period).mul_f64(1.3) + BASE,
+            reconnect: (2 * timings.reconnect_period).mul_f64(1.3) + BASE,
             // Nodes check once a second, and their clocks may run at another rate.
             retention: timings.detached_kept.mul_f64(1.3) + BASE,
             blame: timings.suspicion + 2 * BASE,

@@ -5,19 +5,19 @@ use std::time::Duration;
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Link, Reply};
 use crate::broker::process::{Answer, Delivered, WaitingRequest};
-use crate::broker::{ANSWER, Brokers, POLL, TURN, names};
+use crate::broker::{ANSWER, Brokers, POLL, PULL, names};
 use crate::world::{STANDSTILL, World};
 
 /// Longest time between two polls of `/lookup`. Real clients take a minute, but runs are short.
 const POLL_SECONDS: f64 = 4.0;
 
-/// Pause before a consumer retries a node that was down. After `TRIES_MAX` attempts only a
+/// Pause before a consumer retries a node that was down. After `ATTEMPTS_MAX` attempts only a
 /// new poll can name the node again.
 const RECONNECT: Duration = Duration::from_secs(1);
-const TRIES_MAX: u32 = 5;
+const ATTEMPTS_MAX: u32 = 5;
 
 /// Longest delay by the network and a client's scheduler, in ns.
-const TURN_NS_MAX: f64 = 400_000.0;
+const PULL_DELAY_NS_MAX: f64 = 400_000.0;
 
 /// Average time that a consumer works on a message.
 const WORK_SECONDS: f64 = 0.03;
@@ -72,12 +72,12 @@ impl World<'_> {
         let Some(Link::Trying(prior_attempts)) = consumer.links.get_mut(&index) else {
             return Ok(());
         };
-        let accepts = b.hosts[index].shell.as_ref().is_some_and(|shell| !shell.is_exiting);
+        let accepts = b.hosts[index].process.as_ref().is_some_and(|process| !process.is_exiting);
         if accepts && self.nodes[index].is_up() {
             return self.subscribe(b, number, index);
         }
         *prior_attempts += 1;
-        if *prior_attempts >= TRIES_MAX {
+        if *prior_attempts >= ATTEMPTS_MAX {
             consumer.links.remove(&index);
             return Ok(());
         }
@@ -91,11 +91,11 @@ impl World<'_> {
         let topic = consumer.topic;
         let channel = consumer.channel;
         let rdy = consumer.rdy;
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        if !shell.has_topic(topic) {
-            if !shell.may_create() {
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        if !process.has_topic(topic) {
+            if !process.may_create() {
                 consumer.links.insert(index, Link::WaitingRequest);
-                shell.held.push(WaitingRequest::Subscribe(number));
+                process.waiting_requests.push(WaitingRequest::Subscribe(number));
                 return Ok(());
             }
             if !self.create_topic(b, index, topic)? {
@@ -103,16 +103,16 @@ impl World<'_> {
             }
         }
         self.create_channel(b, index, topic, channel);
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        let Some(conn) = shell.subscribe(topic, channel, rdy) else {
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        let Some(conn) = process.subscribe(topic, channel, rdy) else {
             return self.refused(b, number, index);
         };
         b.figures.connections += 1;
         b.clients.consumers[number as usize].links.insert(index, Link::Open(conn));
-        let state = Conn { consumer: number, topic, channel, has_turn: false };
+        let state = Conn { consumer: number, topic, channel, is_pull_scheduled: false };
         b.clients.conns.insert((index, conn), state);
         self.settle_broker(b, index);
-        self.turn_soon(b, index, conn);
+        self.pull_soon(b, index, conn);
         Ok(())
     }
 
@@ -123,31 +123,31 @@ impl World<'_> {
     }
 
     /// Schedules a turn of a connection, unless one is scheduled.
-    pub(super) fn turn_soon(&mut self, b: &mut Brokers, index: usize, conn: u64) {
+    pub(super) fn pull_soon(&mut self, b: &mut Brokers, index: usize, conn: u64) {
         let Some(state) = b.clients.conns.get_mut(&(index, conn)) else { return };
-        if std::mem::replace(&mut state.has_turn, true) {
+        if std::mem::replace(&mut state.is_pull_scheduled, true) {
             return;
         }
-        let draw = b.rng.draw(&[TURN, index as u64, conn, self.now]);
-        let pause = Duration::from_nanos((draw.unit(0) * TURN_NS_MAX) as u64);
-        self.broker_later(pause, index, BrokerEvent::Turn { conn: conn as u32 });
+        let draw = b.rng.draw(&[PULL, index as u64, conn, self.now]);
+        let pause = Duration::from_nanos((draw.unit(0) * PULL_DELAY_NS_MAX) as u64);
+        self.broker_later(pause, index, BrokerEvent::Pull { conn: conn as u32 });
     }
 
     /// Pulls messages for a connection. Without any, the next message wakes the connection.
-    pub(super) fn consumer_turn(&mut self, b: &mut Brokers, index: usize, conn: u64) -> Result {
+    pub(super) fn consumer_pulls(&mut self, b: &mut Brokers, index: usize, conn: u64) -> Result {
         let Some(state) = b.clients.conns.get_mut(&(index, conn)) else { return Ok(()) };
-        state.has_turn = false;
+        state.is_pull_scheduled = false;
         let Conn { topic, channel, .. } = *state;
         let now = self.broker_now(index);
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        let pulled = shell.pull(topic, channel, conn, now);
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        let pulled = process.pull(topic, channel, conn, now);
         let (got, pulled) = pulled.map_err(|error| unreadable(index, topic, &error))?;
         let is_parked = pulled.has_more
             || !pulled.is_ready
             || !got.is_empty()
-            || shell.park(topic, channel, conn, now);
+            || process.park(topic, channel, conn, now);
         if pulled.has_more || (pulled.is_ready && !got.is_empty()) || !is_parked {
-            self.turn_soon(b, index, conn);
+            self.pull_soon(b, index, conn);
         }
         for message in got {
             b.figures.delivered += 1;
@@ -157,14 +157,14 @@ impl World<'_> {
                 self.check_replicated_delivery(b, whose, message)?;
             } else {
                 if b.rules.in_order.is_some() {
-                    b.ledger.has_turn((index, topic), channel, message.number, now)?;
+                    b.ledger.is_next_of_key((index, topic), channel, message.number, now)?;
                 }
                 b.ledger.may_come((index, topic, channel), message, &b.rules_at(index), now)?;
                 b.ledger.delivered(whose, message, now, b.plan.msg_timeout)?;
             }
             self.work_on(b, index, conn, channel, message);
         }
-        self.see_dropped(b, index, topic)?;
+        self.check_dropped(b, index, topic)?;
         self.settle_broker(b, index);
         Ok(())
     }
@@ -202,28 +202,28 @@ impl World<'_> {
         for (after, answer) in answers {
             let id = message.id;
             let number = message.number;
-            let letter = Reply { node: index, life, conn, id, number, answer };
-            self.broker_after(after, BrokerEvent::Answer { letter });
+            let reply = Reply { node: index, life, conn, id, number, answer };
+            self.broker_after(after, BrokerEvent::Answer { reply });
         }
     }
 
     /// Handles an answer at its node. Then the connection may take more messages.
-    pub(super) fn consumer_answers(&mut self, b: &mut Brokers, letter: Reply) -> Result {
-        let Reply { node: index, life, conn, id, number, answer } = letter;
+    pub(super) fn consumer_answers(&mut self, b: &mut Brokers, reply: Reply) -> Result {
+        let Reply { node: index, life, conn, id, number, answer } = reply;
         let node = &self.nodes[index];
         if node.life != life {
             return Ok(());
         }
         if node.is_paused() {
-            self.broker_after(STANDSTILL, BrokerEvent::Answer { letter });
+            self.broker_after(STANDSTILL, BrokerEvent::Answer { reply });
             return Ok(());
         }
         let Some(&Conn { topic, channel, .. }) = b.clients.conns.get(&(index, conn)) else {
             return Ok(());
         };
         let now = self.broker_now(index);
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        let is_taken = shell.answer((topic, channel, conn), id, answer, now).is_ok();
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        let is_taken = process.answer((topic, channel, conn), id, answer, now).is_ok();
         let op = match answer {
             _ if !is_taken => {
                 b.figures.late_answers += 1;
@@ -242,14 +242,14 @@ impl World<'_> {
         };
         self.record_broker(index, op, number);
         if is_taken {
-            b.replica_ledger.ends_turn((index, channel), number, answer);
+            b.replica_ledger.frees_key((index, channel), number, answer);
         }
         let whose = (index, topic, channel, conn);
         let time = (now, b.plan.msg_timeout);
         b.ledger.answered(whose, number, answer, is_taken, time)?;
         b.replica_ledger.deliveries.answered(whose, number, (answer, is_taken), time)?;
         self.settle_broker(b, index);
-        self.turn_soon(b, index, conn);
+        self.pull_soon(b, index, conn);
         Ok(())
     }
 }

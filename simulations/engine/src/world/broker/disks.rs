@@ -68,7 +68,7 @@ impl World<'_> {
                 host.leaving == Default::default() && host.up_since <= then
             };
             world.nodes[index].is_up()
-                && host.is_some_and(|it| it.shell.is_some() && is_staying(it))
+                && host.is_some_and(|it| it.process.is_some() && is_staying(it))
         };
         let is_too_many = self.plan.faults.iter().filter(is_restored).count() >= SNAPSHOTS_MAX;
         if !self.plan.is_replicated() || !is_running(self) || is_too_many {
@@ -91,16 +91,16 @@ impl World<'_> {
         let before = readable(&b.hosts[index].store);
         let host = &mut b.hosts[index];
         let snapshot = &mut earlier.hosts[index];
-        if let Some((restored, later)) = snapshot.shell.as_mut().zip(host.shell.as_ref()) {
+        if let Some((restored, later)) = snapshot.process.as_mut().zip(host.process.as_ref()) {
             restored.replace(later);
             for (conn, state) in earlier.clients.hang_up(index, |_| true) {
                 restored.unsubscribe(state.topic, state.channel, conn);
             }
-            for consumer in later.held_consumers() {
+            for consumer in later.waiting_consumers() {
                 b.clients.consumers[consumer as usize].links.remove(&index);
             }
         }
-        host.shell = snapshot.shell.take();
+        host.process = snapshot.process.take();
         host.store = std::mem::take(&mut snapshot.store);
         host.io_batch = std::mem::take(&mut snapshot.io_batch);
         host.answers.clear();

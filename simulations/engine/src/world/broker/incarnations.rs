@@ -11,9 +11,9 @@ use grapevine_protocol::Moment;
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::Conn;
 use crate::broker::ledger::{Left, Survival};
-use crate::broker::process::{Answer, NoLog, Shell};
+use crate::broker::process::{Answer, NoLog, Process};
 use crate::broker::replication::{places_in, readable};
-use crate::broker::{Brokers, POWER, ROOM, names};
+use crate::broker::{Brokers, FREE_SPACE, POWER, names};
 use crate::oracle::violation;
 use crate::plan::{DiskFate, DiskTrouble};
 use crate::rng::Domain;
@@ -40,25 +40,25 @@ impl World<'_> {
         let host = &mut b.hosts[index];
         host.up_since = self.now;
         host.known.clear();
-        let shell = Shell::start(&host.store, options, now).map_err(|error| {
+        let process = Process::start(&host.store, options, now).map_err(|error| {
             violation("M1", "nothing-lost", index, format!("cannot-load={:?}", error.kind()))
         })?;
-        let topics = shell.topics();
+        let topics = process.topics();
         b.ledger.all_loaded(index, &topics)?;
         let mut found = Vec::new();
         for topic in topics {
-            let channels = shell.channels(topic);
+            let channels = process.channels(topic);
             b.ledger.loaded(index, topic, &channels, now)?;
             found.push((topic, channels));
         }
-        host.shell = Some(shell);
+        host.process = Some(process);
         self.with_brokers(|world, b| world.start_replication(b, index))?;
-        self.register(index, |clerk| {
+        self.register(index, |registrar| {
             for (topic, channels) in found {
                 let topic = names::topic(topic);
-                clerk.register(ProducerId::NSQD, &topic, None);
+                registrar.register(ProducerId::NSQD, &topic, None);
                 for channel in channels {
-                    clerk.register(ProducerId::NSQD, &topic, Some(&names::channel(channel)));
+                    registrar.register(ProducerId::NSQD, &topic, Some(&names::channel(channel)));
                 }
             }
         });
@@ -83,41 +83,41 @@ impl World<'_> {
     /// Writes checkpoints of all that changed, and checks the counts of channels.
     pub(super) fn broker_round(&mut self, b: &mut Brokers, index: usize) -> Result {
         self.broker_later(ROUND, index, BrokerEvent::Round);
-        self.see_names(b, index)?;
+        self.check_names(b, index)?;
         let now = self.broker_now(index);
         let host = &mut b.hosts[index];
-        let Some(shell) = &mut host.shell else { return Ok(()) };
-        shell.round_of_node(&host.store);
-        for topic in shell.topics() {
+        let Some(process) = &mut host.process else { return Ok(()) };
+        process.round_of_node(&host.store);
+        for topic in process.topics() {
             let host = &mut b.hosts[index];
-            let Some(shell) = &mut host.shell else { return Ok(()) };
-            let is_saved = shell.round(topic, now) == Some(true);
+            let Some(process) = &mut host.process else { return Ok(()) };
+            let is_saved = process.round(topic, now) == Some(true);
             let compacted_into = self.on_topic(b, index, topic, |machine, topic| {
                 let mut copier = Executor::new(machine).copier(topic, now);
                 topic.move_copied(&mut copier, &NoLog);
                 copier.chapter().cloned()
             });
             b.replica_ledger.compacted(places_in(&b.hosts[index].store, compacted_into.flatten()));
-            self.see_dropped(b, index, topic)?;
+            self.check_dropped(b, index, topic)?;
             if is_saved {
                 b.ledger.saved(index, topic, now);
             }
-            let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-            if shell.replication.is_none() {
-                b.ledger.counted(index, topic, &shell.counts(topic, now))?;
+            let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+            if process.replication.is_none() {
+                b.ledger.counted(index, topic, &process.counts(topic, now))?;
             }
-            self.see_policies(b, index, topic)?;
+            self.check_policies(b, index, topic)?;
         }
         b.hosts[index].store.remember(self.now);
         self.settle_broker(b, index);
-        self.see_free_keys(b, index)
+        self.check_free_keys(b, index)
     }
 
     /// V10: a process goes on knowing each channel that it has known. Brokers delete none.
-    fn see_names(&self, b: &mut Brokers, index: usize) -> Result {
+    fn check_names(&self, b: &mut Brokers, index: usize) -> Result {
         let has_lost_data = b.hosts.iter().any(|host| host.has_lost_data);
         let host = &mut b.hosts[index];
-        let is_synced = host.shell.as_ref().is_some_and(|shell| shell.is_synced);
+        let is_synced = host.process.as_ref().is_some_and(|process| process.is_synced);
         let Some(cluster) = self.nodes[index].cluster.as_ref().filter(|_| is_synced) else {
             return Ok(());
         };
@@ -143,9 +143,9 @@ impl World<'_> {
         self.broker_later(SYNC_TIMEOUT, index, BrokerEvent::Sync);
         self.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
         let host = &mut b.hosts[index];
-        let Some(shell) = &mut host.shell else { return };
-        for topic in shell.topics() {
-            if shell.sync_now(topic) && !host.has_lied {
+        let Some(process) = &mut host.process else { return };
+        for topic in process.topics() {
+            if process.sync_now(topic) && !host.has_lied {
                 b.ledger.synced(index, topic);
             }
         }
@@ -158,8 +158,8 @@ impl World<'_> {
         let b = &mut *brokers;
         self.disconnect(b, index, |_| true);
         let host = &mut b.hosts[index];
-        if let Some(shell) = &mut host.shell {
-            for (topic, is_saved) in shell.stop(&host.store, now) {
+        if let Some(process) = &mut host.process {
+            for (topic, is_saved) in process.stop(&host.store, now) {
                 b.ledger.written(index, topic);
                 if is_saved {
                     b.ledger.saved(index, topic, now);
@@ -177,8 +177,8 @@ impl World<'_> {
         is_meant: impl Fn(&Conn) -> bool,
     ) {
         for (conn, state) in b.clients.hang_up(index, is_meant) {
-            if let Some(shell) = &mut b.hosts[index].shell {
-                shell.unsubscribe(state.topic, state.channel, conn);
+            if let Some(process) = &mut b.hosts[index].process {
+                process.unsubscribe(state.topic, state.channel, conn);
             }
             b.ledger.hung_up((index, state.topic, state.channel, conn));
             b.replica_ledger.hung_up(index, conn);
@@ -190,11 +190,11 @@ impl World<'_> {
     pub(in crate::world) fn end_broker(&mut self, index: usize) {
         let Some(mut brokers) = self.brokers.take() else { return };
         let b = &mut *brokers;
-        if let Some(shell) = b.hosts[index].shell.take() {
-            for consumer in shell.held_consumers() {
+        if let Some(process) = b.hosts[index].process.take() {
+            for consumer in process.waiting_consumers() {
                 b.clients.consumers[consumer as usize].links.remove(&index);
             }
-            drop(shell);
+            drop(process);
             self.disconnect(b, index, |_| true);
             self.end_replication(b, index);
             b.ledger.crashed(index, Survival::Written);
@@ -232,7 +232,7 @@ impl World<'_> {
     }
 
     /// Applies the planned fate to the disk of a node that starts.
-    pub(in crate::world) fn befall_broker(&mut self, index: usize, fate: DiskFate) {
+    pub(in crate::world) fn apply_broker_disk_fate(&mut self, index: usize, fate: DiskFate) {
         let now = self.now;
         let id = self.nodes[index].id;
         let Some(b) = self.brokers.as_deref_mut() else { return };
@@ -262,7 +262,8 @@ impl World<'_> {
     pub(in crate::world) fn trouble_broker(&mut self, index: usize, troubles: &[DiskTrouble]) {
         let Some(b) = self.brokers.as_deref_mut() else { return };
         let host = &mut b.hosts[index];
-        let draw = Domain::new(self.plan.seed, "broker room").draw(&[ROOM, index as u64, self.now]);
+        let draw =
+            Domain::new(self.plan.seed, "broker room").draw(&[FREE_SPACE, index as u64, self.now]);
         host.store.set_troubles(troubles, draw);
         host.was_full |= troubles.contains(&DiskTrouble::Full);
         host.has_lied |= troubles.contains(&DiskTrouble::FsyncLies);
@@ -286,13 +287,13 @@ impl World<'_> {
                 world.disconnect(b, index, |_| true);
                 let later = Now { mono: Moment(now.mono.as_nanos() + DAY_NS), ..now };
                 world.end_policies(b, index, later)?;
-                let Some(shell) = &mut b.hosts[index].shell else { continue };
-                if shell.is_exiting {
+                let Some(process) = &mut b.hosts[index].process else { continue };
+                if process.is_exiting {
                     continue;
                 }
-                for topic in shell.topics() {
+                for topic in process.topics() {
                     for channel in b.ledger.channels(index, topic) {
-                        let left = drain(shell, topic, channel, later);
+                        let left = drain(process, topic, channel, later);
                         let left = left.map_err(|error| unreadable(index, topic, &error))?;
                         // Consumers that got many messages again may still be busy with them.
                         let is_busy = b.ledger.is_busy((index, topic, channel), now);
@@ -309,15 +310,15 @@ impl World<'_> {
 }
 
 /// Takes all messages out of a channel.
-fn drain(shell: &mut Shell, topic: u32, channel: u32, now: Now) -> std::io::Result<Left> {
+fn drain(process: &mut Process, topic: u32, channel: u32, now: Now) -> std::io::Result<Left> {
     let mut left = Left::default();
-    shell.expire(now);
-    let Some(conn) = shell.subscribe(topic, channel, u64::MAX / 2) else { return Ok(left) };
+    process.expire(now);
+    let Some(conn) = process.subscribe(topic, channel, u64::MAX / 2) else { return Ok(left) };
     loop {
-        let (got, _) = shell.pull(topic, channel, conn, now)?;
-        if got.is_empty() && shell.park(topic, channel, conn, now) {
+        let (got, _) = process.pull(topic, channel, conn, now)?;
+        if got.is_empty() && process.park(topic, channel, conn, now) {
             // Others may wait behind a message that is set aside.
-            let set_aside = shell.end_set_aside(topic, channel)?;
+            let set_aside = process.end_set_aside(topic, channel)?;
             if set_aside.is_empty() {
                 return Ok(left);
             }
@@ -328,7 +329,7 @@ fn drain(shell: &mut Shell, topic: u32, channel: u32, now: Now) -> std::io::Resu
         for message in got {
             *left.0.entry(message.number).or_default() += 1;
             let whose = (topic, channel, conn);
-            shell.answer(whose, message.id, Answer::Finish, now).ok();
+            process.answer(whose, message.id, Answer::Finish, now).ok();
         }
     }
 }

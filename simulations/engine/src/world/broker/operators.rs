@@ -28,7 +28,7 @@ impl World<'_> {
         let topic = draw.pick(2, b.topics as usize) as u32;
         let channel = draw.pick(3, b.plan.channels.max(1)) as u32;
         let host = &b.hosts[index];
-        let is_there = host.shell.as_ref().is_some_and(|it| it.may_create() && !it.is_exiting);
+        let is_there = host.process.as_ref().is_some_and(|it| it.may_create() && !it.is_exiting);
         if !is_there || !self.nodes[index].is_up() || host.leaving != Leaving::No {
             return Ok(());
         }
@@ -84,15 +84,15 @@ impl World<'_> {
     }
 
     fn delete_channel(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
-        let Some(shell) =
-            b.hosts[index].shell.as_mut().filter(|it| it.channels(topic).contains(&channel))
+        let Some(process) =
+            b.hosts[index].process.as_mut().filter(|it| it.channels(topic).contains(&channel))
         else {
             return;
         };
-        let mut chapters = Vec::from_iter(shell.primary_chapters(topic).into_keys());
-        chapters.extend(shell.awaited_chapters(topic));
-        chapters.extend(shell.forgotten_chapters(topic));
-        shell.forget_dropped(topic, |it| it == Some(channel));
+        let mut chapters = Vec::from_iter(process.primary_chapters(topic).into_keys());
+        chapters.extend(process.awaited_chapters(topic));
+        chapters.extend(process.forgotten_chapters(topic));
+        process.forget_dropped(topic, |it| it == Some(channel));
         self.disconnect(b, index, |conn| (conn.topic, conn.channel) == (topic, channel));
         self.on_topic(b, index, topic, |machine, topic| {
             let executor = Executor::new(machine);
@@ -108,7 +108,8 @@ impl World<'_> {
 
     fn delete_topic(&mut self, b: &mut Brokers, index: usize, topic: u32) {
         self.disconnect(b, index, |conn| conn.topic == topic);
-        let forgotten = b.hosts[index].shell.as_ref().map(|shell| shell.forgotten_chapters(topic));
+        let forgotten =
+            b.hosts[index].process.as_ref().map(|process| process.forgotten_chapters(topic));
         let chapters = self.on_topic(b, index, topic, |machine, topic| {
             let executor = Executor::new(machine);
             let name = names::topic(topic.number());
@@ -122,8 +123,8 @@ impl World<'_> {
         let Some(mut chapters) = chapters else { return };
         chapters.extend(forgotten.into_iter().flatten());
         let host = &mut b.hosts[index];
-        for shell in host.shell.iter_mut() {
-            shell.remove_topic(topic);
+        for process in host.process.iter_mut() {
+            process.remove_topic(topic);
         }
         host.store.remove_dir(topic);
         host.publishers.retain(|publish| publish.topic != topic);

@@ -59,44 +59,45 @@ impl World<'_> {
         repeats: Vec<u64>,
     ) -> Result {
         let is_fsync = b.is_fsync();
-        let Some(shell) = b.hosts[index].shell.as_mut().filter(|_| !repeats.is_empty()) else {
+        let Some(process) = b.hosts[index].process.as_mut().filter(|_| !repeats.is_empty()) else {
             return Ok(());
         };
-        if let Some(end) = shell.unsynced_first(topic).filter(|_| is_fsync) {
-            if shell.wait_for_device(topic, end, repeats) {
+        if let Some(end) = process.unsynced_first(topic).filter(|_| is_fsync) {
+            if process.wait_for_device(topic, end, repeats) {
                 self.sync_began(index, topic);
             }
             return Ok(());
         }
         for &number in &repeats {
-            b.ledger.repeat_is_safe(number, |first| shell.waits_for_device(topic, first))?;
+            b.ledger.repeat_is_safe(number, |first| process.waits_for_device(topic, first))?;
         }
         self.acknowledge(b, &repeats);
         Ok(())
     }
 
     /// Q7: checks the channels of a node in which a consumer has room, and no turn to come.
-    pub(super) fn see_free_keys(&self, b: &Brokers, index: usize) -> Result {
+    pub(super) fn check_free_keys(&self, b: &Brokers, index: usize) -> Result {
         let is_checked = b.rules.in_order.is_some();
-        let Some(shell) = b.hosts[index].shell.as_ref().filter(|_| is_checked) else {
+        let Some(process) = b.hosts[index].process.as_ref().filter(|_| is_checked) else {
             return Ok(());
         };
         let now = self.broker_now(index);
-        for topic in shell.topics() {
+        for topic in process.topics() {
             for (stats, gauge) in
-                shell.counts(topic, now).iter().zip(&shell.gauges(topic, now)[1..])
+                process.counts(topic, now).iter().zip(&process.gauges(topic, now)[1..])
             {
                 let Some(channel) = names::channel_number(&stats.name) else { continue };
-                let has_room =
+                let has_credit =
                     stats.consumers.iter().any(|(_, it)| it.in_flight_count < it.ready_count);
                 let mut conns = b.clients.conns.range((index, 0)..=(index, u64::MAX));
-                let has_turn =
-                    conns.any(|(_, it)| (it.topic, it.channel) == (topic, channel) && it.has_turn);
-                if !has_room || has_turn || gauge.reads_no_further || stats.is_paused {
+                let is_pull_scheduled = conns.any(|(_, it)| {
+                    (it.topic, it.channel) == (topic, channel) && it.is_pull_scheduled
+                });
+                if !has_credit || is_pull_scheduled || gauge.reads_no_further || stats.is_paused {
                     continue;
                 }
                 match b.is_replicated() {
-                    true => self.has_no_free_key(b, shell, (index, topic, channel))?,
+                    true => self.has_no_free_key(b, process, (index, topic, channel))?,
                     false => b.ledger.has_no_free_key((index, topic), channel)?,
                 }
             }

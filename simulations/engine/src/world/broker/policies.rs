@@ -9,12 +9,12 @@ use crate::world::World;
 
 impl World<'_> {
     /// Tells the ledger what policies have dropped from a topic.
-    pub(super) fn see_dropped(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
+    pub(super) fn check_dropped(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
         let now = self.broker_now(index);
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        let all = shell.dropped(topic, now).map_err(|error| unreadable(index, topic, &error))?;
-        let primary_chapters =
-            (shell.replication.is_some() && !all.is_empty()).then(|| shell.primary_chapters(topic));
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        let all = process.dropped(topic, now).map_err(|error| unreadable(index, topic, &error))?;
+        let primary_chapters = (process.replication.is_some() && !all.is_empty())
+            .then(|| process.primary_chapters(topic));
         for dropped in all {
             b.figures.dropped += dropped.count;
             match (&primary_chapters, dropped.channel) {
@@ -29,7 +29,7 @@ impl World<'_> {
     }
 
     /// Checks the queues of a topic once a second, and stores its dead letters.
-    pub(super) fn see_policies(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
+    pub(super) fn check_policies(&self, b: &mut Brokers, index: usize, topic: u32) -> Result {
         if b.rules == Rules::default() {
             return Ok(());
         }
@@ -37,14 +37,14 @@ impl World<'_> {
         let now = self.broker_now(index);
         let rules = b.rules_at(index);
         let host = &mut b.hosts[index];
-        let Some(shell) = &mut host.shell else { return Ok(()) };
+        let Some(process) = &mut host.process else { return Ok(()) };
         if rules.retention.is_some() {
             let found = on_disk(&host.store, topic);
             let found = found.map_err(|error| unreadable(index, topic, &error))?;
             b.ledger.are_retained((index, topic), &found, &rules, now)?;
         }
         if b.rules.max_attempts.is_some() {
-            let letters = shell.bury(topic).map_err(|error| unreadable(index, topic, &error))?;
+            let letters = process.bury(topic).map_err(|error| unreadable(index, topic, &error))?;
             b.figures.dead_letters += letters.0.len() as u64;
             b.ledger.buried((index, topic), &letters.0);
             for letter in &letters.0 {
@@ -61,22 +61,22 @@ impl World<'_> {
     /// The last check, at the end of the run, without consumers. `later`: a time at which all
     /// deferrals and timeouts are over.
     pub(super) fn end_policies(&self, b: &mut Brokers, index: usize, later: Now) -> Result {
-        let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-        if b.rules == Rules::default() || shell.is_exiting {
+        let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+        if b.rules == Rules::default() || process.is_exiting {
             return Ok(());
         }
-        let topics = shell.topics();
+        let topics = process.topics();
         for topic in topics {
             let now = self.broker_now(index);
-            let Some(shell) = &mut b.hosts[index].shell else { return Ok(()) };
-            shell.drop_excess(topic, now);
-            self.see_dropped(b, index, topic)?;
-            if let Some(shell) = &mut b.hosts[index].shell {
-                shell.expire(later);
+            let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
+            process.drop_excess(topic, now);
+            self.check_dropped(b, index, topic)?;
+            if let Some(process) = &mut b.hosts[index].process {
+                process.expire(later);
             }
             // The first call finds the letters, the second one ends them.
-            self.see_policies(b, index, topic)?;
-            self.see_policies(b, index, topic)?;
+            self.check_policies(b, index, topic)?;
+            self.check_policies(b, index, topic)?;
         }
         Ok(())
     }

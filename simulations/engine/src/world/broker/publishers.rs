@@ -57,7 +57,7 @@ impl World<'_> {
                 )?;
             }
         }
-        let Some(shell) = &b.hosts[index].shell else { return Ok(()) };
+        let Some(process) = &b.hosts[index].process else { return Ok(()) };
         if let Some(chapter) = chapter {
             // A node counts a delay on its monotonic clock, which may run a little fast.
             let delay = (deliver_at - now.wall).max(0) / 10 * 9;
@@ -67,7 +67,7 @@ impl World<'_> {
                 (0, 0)
             };
             let place = (home, &chapter, at.end.seq - stored.len() as u64);
-            let mut channels = shell.channels(topic);
+            let mut channels = process.channels(topic);
             if b.reused_ids.contains(&chapter.writer) {
                 channels.retain(|&channel| !b.replica_ledger.is_deleted_in(&chapter, channel));
             }
@@ -75,7 +75,7 @@ impl World<'_> {
             self.record_broker(index, "publish", numbers[0]);
         }
         b.figures.repeats += repeats.len() as u64;
-        let originals = shell.topic(topic).filter(|_| !repeats.is_empty());
+        let originals = process.topic(topic).filter(|_| !repeats.is_empty());
         let publish = Publish {
             topic,
             stored,

@@ -29,7 +29,7 @@ impl World<'_> {
         let cluster = self.nodes[index].cluster.as_ref();
         let known = |topic| cluster.map(|cluster| channels_for(cluster, topic)).unwrap_or_default();
         let now = self.broker_now(index);
-        Some(work(&Machine::new(host.shell.as_mut()?, &mut host.store, now, &known)?))
+        Some(work(&Machine::new(host.process.as_mut()?, &mut host.store, now, &known)?))
     }
 
     /// The same for one of its topics.
@@ -47,7 +47,8 @@ impl World<'_> {
 
     /// Passes an input to a broker's replicator.
     pub(super) fn tell_replicator(&self, b: &mut Brokers, index: usize, input: Input<'_>) {
-        if let Some(mut replicator) = b.hosts[index].shell.as_ref().and_then(|it| it.replicator()) {
+        if let Some(mut replicator) = b.hosts[index].process.as_ref().and_then(|it| it.replicator())
+        {
             replicator.handle(self.broker_now(index).mono, input);
         }
     }
@@ -62,8 +63,8 @@ impl World<'_> {
         host.answers.clear();
         host.answers_received.clear();
         host.publishers.clear();
-        for shell in host.shell.iter_mut() {
-            shell.start_replication(node.id, node.epoch);
+        for process in host.process.iter_mut() {
+            process.start_replication(node.id, node.epoch);
         }
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
@@ -113,7 +114,7 @@ impl World<'_> {
             }
         });
         if is_due(MEMBERS_PERIOD) {
-            if b.hosts[index].shell.as_ref().is_some_and(|shell| shell.may_create()) {
+            if b.hosts[index].process.as_ref().is_some_and(|process| process.may_create()) {
                 self.update_members(b, index)?;
             }
             self.tidy_up(b, index);
@@ -134,7 +135,8 @@ impl World<'_> {
     /// Carries out all outputs of a broker's replicator, in order.
     pub(super) fn run_replicator(&mut self, b: &mut Brokers, index: usize) -> Result {
         while b.hosts[index].io_batch.is_empty() {
-            let Some(mut replicator) = b.hosts[index].shell.as_ref().and_then(|it| it.replicator())
+            let Some(mut replicator) =
+                b.hosts[index].process.as_ref().and_then(|it| it.replicator())
             else {
                 break;
             };
@@ -165,7 +167,8 @@ impl World<'_> {
                 self.do_jobs(b, index, jobs)?;
             }
         }
-        let created = b.hosts[index].shell.as_mut().map(|shell| std::mem::take(&mut shell.created));
+        let created =
+            b.hosts[index].process.as_mut().map(|process| std::mem::take(&mut process.created));
         for (topic, channel) in created.into_iter().flatten() {
             match channel {
                 Some(channel) => self.channel_made(b, index, topic, channel),
@@ -206,7 +209,8 @@ impl World<'_> {
             }
             &(Output::Close { node, .. } | Output::HangUp(node)) => {
                 self.tell_replicator(b, index, Input::Lost(node));
-                if let Some(other) = self.index_of_id(node).filter(|&it| b.wires.close(index, it)) {
+                if let Some(other) = self.index_of_id(node).filter(|&it| b.streams.close(index, it))
+                {
                     self.tell_of_end(index, other);
                 }
             }
@@ -214,7 +218,8 @@ impl World<'_> {
                 let promotion = matches!(first, Output::Serve { .. }).then(|| first.clone());
                 self.on_machine(b, index, |machine| Executor::new(machine).do_job(job));
                 let host = &mut b.hosts[index];
-                let salvaged = host.shell.as_mut().map(|shell| std::mem::take(&mut shell.salvaged));
+                let salvaged =
+                    host.process.as_mut().map(|process| std::mem::take(&mut process.salvaged));
                 b.replica_ledger.compacted(places_in(&host.store, salvaged.into_iter().flatten()));
                 promotion
                     .map_or(Ok(()), |promotion| self.is_as_after_a_restart(b, index, &promotion))?;
@@ -231,12 +236,12 @@ impl World<'_> {
             let busy_for = b.plan.msg_timeout * 3 + Duration::from_secs(2);
             host.keys_busy_until = self.now + nanos(busy_for);
         }
-        let Some((shell, chapter)) = host.shell.as_ref().zip(output.chapter()) else { return };
+        let Some((process, chapter)) = host.process.as_ref().zip(output.chapter()) else { return };
         let changes_primary = match output {
             Output::Serve { .. } | Output::Cease(_) | Output::Remove(_) => true,
             Output::Salvage(job) => job.is_diverged(),
             // Another node has brought a forgotten chapter back. Its folder begins anew.
-            Output::Save { .. } => shell.role_of(chapter) == Some(Role::Alone),
+            Output::Save { .. } => process.role_of(chapter) == Some(Role::Alone),
             _ => false,
         };
         if changes_primary {
@@ -249,11 +254,11 @@ impl World<'_> {
         // These pass the topic's updates to the replicator. An answer on the queue lacks them.
         if !matches!(output, Output::Read { .. } | Output::Acknowledge { .. }) {
             for (chapter, _) in names::topic_number(&chapter.topic)
-                .map(|it| shell.primary_chapters(it))
+                .map(|it| process.primary_chapters(it))
                 .unwrap_or_default()
             {
                 if let Some(done) =
-                    shell.finished(&chapter).filter(|_| !host.answers.contains_key(&chapter))
+                    process.finished(&chapter).filter(|_| !host.answers.contains_key(&chapter))
                 {
                     host.answers.insert(chapter, done);
                 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_replication::{Chapter, Leaving, Output};
 
 use super::Result;
-use crate::broker::process::{Delivered, Shell};
+use crate::broker::process::{Delivered, Process};
 use crate::broker::replication::{self, Delivery};
 use crate::broker::{Brokers, names};
 use crate::oracle::violation;
@@ -32,7 +32,7 @@ impl World<'_> {
             b.replica_ledger.deliveries.forget(index, |number| number == message.number);
         }
         if b.rules.in_order.is_some() {
-            self.has_turn(b, whose, message.number)?;
+            self.is_next_of_key(b, whose, message.number)?;
         }
         if b.rules.max_attempts.is_some_and(|max| message.attempts > max) {
             let what = format!(
@@ -43,11 +43,12 @@ impl World<'_> {
         }
         // Outputs keep their order, so the topic hears the core's updates after a batch of disk
         // work.
-        let shell = b.hosts[index].shell.as_ref().filter(|_| b.hosts[index].io_batch.is_empty());
+        let process =
+            b.hosts[index].process.as_ref().filter(|_| b.hosts[index].io_batch.is_empty());
         // A restored process ends the move that it had begun, whatever it hears of the old place.
         let repeats_compaction = b.reused_ids.contains(&self.nodes[index].id)
             && b.replica_ledger.was_compacted(message.number);
-        let told = |chapter: &Chapter| shell.filter(|_| !repeats_compaction)?.finished(chapter);
+        let told = |chapter: &Chapter| process.filter(|_| !repeats_compaction)?.finished(chapter);
         b.replica_ledger.delivered(Delivery {
             node: index,
             channel,
@@ -59,7 +60,7 @@ impl World<'_> {
     }
 
     /// Q5 and Q6: checks that it is the turn of a message.
-    fn has_turn(
+    fn is_next_of_key(
         &self,
         b: &mut Brokers,
         (index, topic, channel, conn): (usize, u32, u32, u64),
@@ -68,15 +69,15 @@ impl World<'_> {
         // A node that stops waits only a moment for its consumers.
         let stays = |node: usize| b.hosts[node].leaving != Leaving::Stops;
         let counts = |other: usize| b.is_planned && stays(other) && stays(index);
-        b.replica_ledger.takes_turn(
+        b.replica_ledger.takes_key(
             (index, channel, conn),
             number,
             (self.now, b.plan.msg_timeout),
             counts,
         )?;
         let host = &b.hosts[index];
-        let Some(shell) = &host.shell else { return Ok(()) };
-        let primary_chapters = shell.primary_chapters(topic);
+        let Some(process) = &host.process else { return Ok(()) };
+        let primary_chapters = process.primary_chapters(topic);
         b.replica_ledger.passes_none((index, channel), number, |(chapter, seq), writer| {
             // Until the two histories of a restored writer are told apart, what is finished in one
             // counts for the other.
@@ -86,12 +87,12 @@ impl World<'_> {
             if let Some(end) = primary_chapters.get(chapter) {
                 // A restored node may hold a backlog back that it had released before. And after a
                 // failover, another node may have released the later part of a paused one.
-                let state = shell.replicator().and_then(|it| Some(it.state(chapter)?.0.is_early));
-                let is_paused = || shell.topic(topic).is_some_and(|it| it.lock().is_paused());
+                let state = process.replicator().and_then(|it| Some(it.state(chapter)?.0.is_early));
+                let is_paused = || process.topic(topic).is_some_and(|it| it.lock().is_paused());
                 let may_be_held_back = host.has_lost_data || !b.is_planned && is_paused();
                 return seq < end && !(may_be_held_back && state == Some(true));
             }
-            let Some(replicator) = shell.replicator() else { return false };
+            let Some(replicator) = process.replicator() else { return false };
             let is_here =
                 replicator.copies_of(chapter, 0).is_some() && !replicator.is_over(chapter);
             let is_own = writer == index && host.leaving == Leaving::No && !host.has_lost_data;
@@ -103,13 +104,14 @@ impl World<'_> {
     pub(super) fn has_no_free_key(
         &self,
         b: &Brokers,
-        shell: &Shell,
+        process: &Process,
         (index, topic, channel): (usize, u32, u32),
     ) -> Result {
         let host = &b.hosts[index];
-        let reports = shell.replicator().map(|replicator| replicator.report()).unwrap_or_default();
-        let is_held_back = shell.topic(topic).is_none_or(|topic| topic.lock().is_paused());
-        let is_held_up = !shell.awaited_chapters(topic).is_empty()
+        let reports =
+            process.replicator().map(|replicator| replicator.report()).unwrap_or_default();
+        let is_held_back = process.topic(topic).is_none_or(|topic| topic.lock().is_paused());
+        let is_held_up = !process.awaited_chapters(topic).is_empty()
             || !host.io_batch.is_empty()
             || reports.iter().any(|report| report.is_suspended || report.damaged > 0)
             || self.now < host.keys_busy_until
@@ -118,9 +120,9 @@ impl World<'_> {
         if is_held_back || is_held_up {
             return Ok(());
         }
-        let primary_chapters = shell.primary_chapters(topic);
+        let primary_chapters = process.primary_chapters(topic);
         let name = names::channel(channel);
-        let Some(replicator) = shell.replicator() else { return Ok(()) };
+        let Some(replicator) = process.replicator() else { return Ok(()) };
         b.replica_ledger.has_no_free_key((index, channel), |(chapter, seq)| {
             let finished = replicator.finished(chapter).and_then(|all| all.get(&name));
             primary_chapters.get(chapter).is_some_and(|end| seq < end)
@@ -135,20 +137,20 @@ impl World<'_> {
         index: usize,
         promotion: &Output,
     ) -> Result {
-        let (Output::Serve { chapter, prior_attempts, is_early: false, .. }, Some(shell)) =
-            (promotion, &b.hosts[index].shell)
+        let (Output::Serve { chapter, prior_attempts, is_early: false, .. }, Some(process)) =
+            (promotion, &b.hosts[index].process)
         else {
             return Ok(());
         };
         let now = self.broker_now(index);
         let topic = names::topic_number(&chapter.topic).unwrap_or(0);
         let Some(end) =
-            shell.primary_chapters(topic).get(chapter).copied().filter(|_| b.is_planned)
+            process.primary_chapters(topic).get(chapter).copied().filter(|_| b.is_planned)
         else {
             return Ok(());
         };
-        let finished = shell.finished(chapter).unwrap_or_default();
-        for stats in shell.counts(topic, now) {
+        let finished = process.finished(chapter).unwrap_or_default();
+        for stats in process.counts(topic, now) {
             let Some((prior_attempts, done)) =
                 prior_attempts.get(&stats.name).zip(finished.get(&stats.name))
             else {
@@ -186,7 +188,7 @@ impl World<'_> {
         let mut reports = Vec::new();
         let mut replicas = Vec::new();
         for (index, host) in b.hosts.iter().enumerate() {
-            let Some(replicator) = host.shell.as_ref().and_then(Shell::replicator) else {
+            let Some(replicator) = host.process.as_ref().and_then(Process::replicator) else {
                 continue;
             };
             let missing = replicator.messages_short_of_copies();

@@ -23,7 +23,7 @@ impl World<'_> {
         self.with_brokers(|world, b| {
             let host = &mut b.hosts[index];
             let is_replicated =
-                host.shell.as_ref().is_some_and(|shell| shell.replication.is_some());
+                host.process.as_ref().is_some_and(|process| process.replication.is_some());
             has_begun = is_replicated && !std::mem::replace(&mut host.is_stopping, true);
             match b.plan.drain_on_stop {
                 _ if !has_begun => Ok(()),

@@ -8,7 +8,7 @@ use grapevine_gossip::message::Liveness;
 use grapevine_replication::{Input, Leaving, Member, answered_chapter};
 
 use super::{BrokerEvent, Result};
-use crate::broker::process::Shell;
+use crate::broker::process::Process;
 use crate::broker::streams::SentFrame;
 use crate::broker::{Brokers, Host};
 use crate::network::RETRY_NS;
@@ -20,8 +20,8 @@ const STALL_NS_MAX: u64 = 10_000_000_000;
 impl Host {
     /// Notes what the answers say that wait behind work on the disk, before a frame adds to it.
     fn note_waiting_answers(&mut self) {
-        let shell = self.shell.as_ref().filter(|_| !self.io_batch.is_empty());
-        let Some(replicator) = shell.and_then(Shell::replicator) else { return };
+        let process = self.process.as_ref().filter(|_| !self.io_batch.is_empty());
+        let Some(replicator) = process.and_then(Process::replicator) else { return };
         let mut last = None;
         while let Some(chapter) = replicator.chapter_after(last.as_ref()) {
             if let Some(finished) = replicator.finished(&chapter) {
@@ -53,14 +53,14 @@ impl World<'_> {
                 is_near: zones > 0 && index % zones == other % zones,
                 wire: WIRE_VERSION,
             });
-            let is_up = self.nodes[other].is_up() && b.hosts[other].shell.is_some();
-            if is_up && self.network.connects(index, other) && !b.wires.is_open(index, other) {
+            let is_up = self.nodes[other].is_up() && b.hosts[other].process.is_some();
+            if is_up && self.network.connects(index, other) && !b.streams.is_open(index, other) {
                 reached.push(other);
             }
         }
         self.tell_replicator(b, index, Input::Members(members));
         for other in reached {
-            b.wires.open(index, other);
+            b.streams.open(index, other);
             for (at, to) in [(index, other), (other, index)] {
                 let node = self.nodes[to].id;
                 let epoch = self.nodes[to].epoch;
@@ -80,13 +80,13 @@ impl World<'_> {
         let Some(to) = self.index_of_id(to) else { return };
         let known = answered_chapter(&bytes).and_then(|chapter| {
             let host = &b.hosts[from];
-            let present = || host.shell.as_ref()?.finished(&chapter);
+            let present = || host.process.as_ref()?.finished(&chapter);
             let done = host.answers.get(&chapter).cloned().or_else(present)?;
             Some((chapter, done))
         });
         let delay = self.network.stream_delay(from, to);
-        let letter = SentFrame { bytes, known };
-        let Some((number, at)) = b.wires.send((from, to), letter, self.now, delay) else { return };
+        let frame = SentFrame { bytes, known };
+        let Some((number, at)) = b.streams.send((from, to), frame, self.now, delay) else { return };
         let event = BrokerEvent::Frame { from: from as u32, number };
         self.broker_later(Duration::from_nanos(at - self.now), to, event);
     }
@@ -101,22 +101,22 @@ impl World<'_> {
     ) -> Result {
         let now = self.now;
         let other = from as usize;
-        let is_cut = !self.network.connects(other, index);
-        let Some(way) = b.wires.way(other, index, number) else { return Ok(()) };
-        if is_cut {
-            let since = *way.stalled_since.get_or_insert(now);
+        let is_partitioned = !self.network.connects(other, index);
+        let Some(direction) = b.streams.direction(other, index, number) else { return Ok(()) };
+        if is_partitioned {
+            let since = *direction.stalled_since.get_or_insert(now);
             if now - since < STALL_NS_MAX {
                 let event = BrokerEvent::Frame { from, number };
                 self.broker_later(Duration::from_nanos(RETRY_NS), index, event);
                 return Ok(());
             }
-            b.wires.close(other, index);
+            b.streams.close(other, index);
             for (at, to) in [(index, other), (other, index)] {
                 self.stream_lost(b, at, to)?;
             }
             return Ok(());
         }
-        let Some(SentFrame { bytes, known }) = way.take() else { return Ok(()) };
+        let Some(SentFrame { bytes, known }) = direction.take() else { return Ok(()) };
         b.hosts[index].answers_received.extend(known);
         b.hosts[index].note_waiting_answers();
         self.tell_replicator(b, index, Input::Frame { from: self.nodes[other].id, bytes: &bytes });
@@ -133,7 +133,7 @@ impl World<'_> {
 
     /// Reports the end of the stream to `other`, unless a new one is open.
     pub(super) fn stream_lost(&mut self, b: &mut Brokers, index: usize, other: usize) -> Result {
-        if b.wires.is_open(index, other) {
+        if b.streams.is_open(index, other) {
             return Ok(());
         }
         self.tell_replicator(b, index, Input::Lost(self.nodes[other].id));
@@ -144,9 +144,9 @@ impl World<'_> {
     /// not told.
     pub(super) fn end_replication(&mut self, b: &mut Brokers, index: usize) {
         b.replica_ledger.ended(index);
-        for other in b.wires.of(index) {
-            b.wires.close(index, other);
-            if !self.nodes[index].is_dark {
+        for other in b.streams.of(index) {
+            b.streams.close(index, other);
+            if !self.nodes[index].is_powered_off {
                 self.tell_of_end(index, other);
             }
         }
