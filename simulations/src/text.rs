@@ -103,7 +103,7 @@ pub(crate) fn event(what: &What, plan: &Plan) -> String {
         What::Apply { owner, epoch, ver } => {
             format!("has the state of node {owner} up to version {ver} (epoch {epoch:x})")
         }
-        What::Life { to, epoch } => format!("is {to} (epoch {epoch:x})"),
+        What::Process { to, epoch } => format!("is {to} (epoch {epoch:x})"),
         What::Fault { index, begins } => {
             let change = if *begins { "begins" } else { "ends" };
             let label =

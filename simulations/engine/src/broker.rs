@@ -50,7 +50,7 @@ use streams::Streams;
 
 /// Figures of a run.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct Figures {
+pub(crate) struct Counters {
     pub(crate) published: u64,
     pub(crate) acknowledged: u64,
     pub(crate) refused: u64,
@@ -114,7 +114,7 @@ pub(crate) struct Brokers {
     /// The messages of runs with copies. `ledger` has those of all other runs.
     pub(crate) replica_ledger: ReplicaLedger,
     pub(crate) streams: Streams,
-    pub(crate) figures: Figures,
+    pub(crate) counters: Counters,
     pub(crate) rng: Domain,
     /// Registrations that the nodes still have to gossip: node, topic, channel.
     pub(crate) registrations: Vec<(usize, u32, Option<u32>)>,
@@ -154,7 +154,7 @@ impl Brokers {
             ledger: Ledger::default(),
             replica_ledger: ReplicaLedger::default(),
             streams: Streams::default(),
-            figures: Figures::default(),
+            counters: Counters::default(),
             rng,
             registrations: Vec::new(),
             is_planned: true,
@@ -238,17 +238,17 @@ impl Brokers {
     }
 
     /// Figures by name.
-    pub(crate) fn figures(&self) -> BTreeMap<String, u64> {
-        let figures = serde_json::to_value(self.figures).and_then(serde_json::from_value);
-        let mut figures: BTreeMap<String, u64> = figures.unwrap_or_default();
-        figures.insert("redelivered".to_owned(), self.ledger.redelivered);
-        figures.insert("lost_allowed".to_owned(), self.ledger.lost_allowed);
+    pub(crate) fn counters(&self) -> BTreeMap<String, u64> {
+        let counters = serde_json::to_value(self.counters).and_then(serde_json::from_value);
+        let mut counters: BTreeMap<String, u64> = counters.unwrap_or_default();
+        counters.insert("redelivered".to_owned(), self.ledger.redelivered);
+        counters.insert("lost_allowed".to_owned(), self.ledger.lost_allowed);
         if self.is_replicated() {
-            figures.insert("degraded".to_owned(), self.replica_ledger.degraded);
-            figures.insert("redelivered".to_owned(), self.replica_ledger.redelivered);
-            figures.insert("lost_allowed".to_owned(), self.replica_ledger.lost_allowed);
+            counters.insert("degraded".to_owned(), self.replica_ledger.degraded);
+            counters.insert("redelivered".to_owned(), self.replica_ledger.redelivered);
+            counters.insert("lost_allowed".to_owned(), self.replica_ledger.lost_allowed);
         }
-        figures
+        counters
     }
 }
 

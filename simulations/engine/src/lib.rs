@@ -24,6 +24,6 @@ pub mod trace;
 pub mod world;
 
 pub use broker::policies::NAMES as POLICIES;
-pub use network::Cuts;
+pub use network::BlockedLinks;
 pub use oracle::rules_off;
 pub use world::World;

@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 use crate::plan::{Burst, Fault, Link, Plan};
 use crate::rng::{Domain, Draw};
 
-pub use blocked_links::Cuts;
+pub use blocked_links::BlockedLinks;
 
 pub(crate) use delay::NORMAL_P99;
 use delay::delay_ns;
@@ -79,7 +79,7 @@ pub(crate) struct Network {
     /// Datagrams and stream items sent so far on each link, `from * nodes + to`.
     sent: Vec<u32>,
     streamed: FxHashMap<usize, u32>,
-    cuts: Cuts,
+    blocked: BlockedLinks,
     /// The plan's link, then those of its rules, then those of faults.
     qualities: Vec<Link>,
     /// By link: index into `qualities`. Empty while all links have the first.
@@ -89,7 +89,7 @@ pub(crate) struct Network {
     /// When each datagram that waits for a link with a rate will have left.
     departures: FxHashMap<usize, VecDeque<u64>>,
     /// Nodes whose links to each other ignore all faults.
-    mended: Option<Vec<usize>>,
+    healed: Option<Vec<usize>>,
 }
 
 impl Network {
@@ -101,12 +101,12 @@ impl Network {
             stream_rng: Domain::new(plan.seed, "stream"),
             sent: vec![0; plan.nodes * plan.nodes],
             streamed: FxHashMap::default(),
-            cuts: Cuts::new(plan.nodes),
+            blocked: BlockedLinks::new(plan.nodes),
             qualities: Vec::new(),
             quality_of: Vec::new(),
             bad: FxHashMap::default(),
             departures: FxHashMap::default(),
-            mended: None,
+            healed: None,
         };
         network.update(plan, std::iter::empty());
         network
@@ -114,7 +114,7 @@ impl Network {
 
     /// Applies `faults`, and no others.
     pub(crate) fn update<'a>(&mut self, plan: &'a Plan, faults: impl Iterator<Item = &'a Fault>) {
-        self.cuts = Cuts::new(self.nodes);
+        self.blocked = BlockedLinks::new(self.nodes);
         self.qualities.clear();
         self.add_quality(&plan.link);
         self.quality_of.clear();
@@ -128,7 +128,7 @@ impl Network {
         let usual = self.quality_of.clone();
         for fault in faults {
             match fault {
-                Fault::Partition(partition) => self.cuts.add(partition),
+                Fault::Partition(partition) => self.blocked.add(partition),
                 Fault::Link { from, to, link } => {
                     let quality = self.add_quality(link);
                     self.set(from, to, quality);
@@ -136,8 +136,8 @@ impl Network {
                 _ => {}
             }
         }
-        if let Some(core) = &self.mended {
-            self.cuts.mend(core);
+        if let Some(core) = &self.healed {
+            self.blocked.heal(core);
             if !self.quality_of.is_empty() {
                 for &from in core {
                     for &to in core {
@@ -150,8 +150,8 @@ impl Network {
     }
 
     /// Restores the planned links between these nodes for the rest of the run.
-    pub(crate) fn mend(&mut self, nodes: &[usize]) {
-        self.mended = Some(nodes.to_vec());
+    pub(crate) fn heal(&mut self, nodes: &[usize]) {
+        self.healed = Some(nodes.to_vec());
     }
 
     fn add_quality(&mut self, link: &Link) -> u16 {
@@ -177,7 +177,7 @@ impl Network {
 
     /// Whether datagrams from `from` reach `to`.
     pub(crate) fn reaches(&self, from: usize, to: usize) -> bool {
-        !self.cuts.contains(from, to)
+        !self.blocked.contains(from, to)
     }
 
     /// Whether a stream gets through, which needs both directions. Retransmission does not help on
@@ -235,10 +235,10 @@ impl Network {
             .chance(field::DUP, link.dup)
             .then(|| takes(field::DUP_DELAY, field::DUP_REORDER, field::DUP_REORDER_BY));
         let flip = draw.chance(field::CORRUPT, link.corrupt);
-        let cut = draw.chance(field::TRUNCATE, link.truncate);
+        let is_truncated = draw.chance(field::TRUNCATE, link.truncate);
         let damage = Damage {
             flip: flip.then(|| draw.unit(field::CORRUPT_AT)),
-            keep: cut.then(|| draw.unit(field::TRUNCATE_AT)),
+            keep: is_truncated.then(|| draw.unit(field::TRUNCATE_AT)),
         };
         Fate::Arrives { after, again, damage }
     }
@@ -272,12 +272,12 @@ impl Network {
 
     /// Time that a datagram needs to leave over a link with a rate. `None`: the queue is full.
     fn queue(&mut self, at: usize, len: usize, now: u64) -> Option<u64> {
-        let Link { rate: Some(rate), queue: room, .. } = *self.link(at) else { return Some(0) };
+        let Link { rate: Some(rate), queue: capacity, .. } = *self.link(at) else { return Some(0) };
         let waiting = self.departures.entry(at).or_default();
         while waiting.front().is_some_and(|&departs| departs <= now) {
             waiting.pop_front();
         }
-        if waiting.len() >= room {
+        if waiting.len() >= capacity {
             return None;
         }
         let departs = waiting.back().copied().unwrap_or(now).max(now) + sending_ns(len, rate);

@@ -2,7 +2,7 @@
 //!
 //! The world reports every action to the oracle, and shows it each core after a call. Rules about
 //! one node state are checked on the touched keys. Rules about all nodes are checked each
-//! [`LOOK_PERIOD`](crate::world::LOOK_PERIOD).
+//! [`CHECK_PERIOD`](crate::world::CHECK_PERIOD).
 
 mod node_states;
 mod views;
@@ -95,9 +95,13 @@ impl Oracle {
     }
 
     /// Checks the rules about all nodes, each half second.
-    pub(crate) fn look(&mut self, nodes: &[NodeView<'_>], now: Moment) -> Result<(), Violation> {
-        self.node_states.look(nodes)?;
-        self.views.look(nodes, now)
+    pub(crate) fn check_all(
+        &mut self,
+        nodes: &[NodeView<'_>],
+        now: Moment,
+    ) -> Result<(), Violation> {
+        self.node_states.check_all(nodes)?;
+        self.views.check_all(nodes, now)
     }
 
     /// Makes the last checks of the run.

@@ -77,7 +77,8 @@ pub enum What {
     /// The node updated its replica of another node's state.
     Apply { owner: u32, epoch: u64, ver: u64 },
     /// The state of the node's process changes.
-    Life {
+    #[serde(rename = "life")]
+    Process {
         /// `up`, `crashed`, `left`, `paused`, `resumed`.
         to: &'static str,
         epoch: u64,

@@ -54,7 +54,7 @@ pub use progress::Progress;
 use progress::{kind, summary};
 
 /// Time between checks of the rules about all nodes.
-pub const LOOK_PERIOD: Duration = Duration::from_millis(500);
+pub const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Most wakes of one node at one instant. More would mean an endless loop.
 const WAKES_AT_ONCE_MAX: u32 = 10_000;
@@ -202,7 +202,7 @@ impl<'r> World<'r> {
         if let Some(heal) = self.plan.heal_at {
             self.queue.add(nanos(heal), Event::Heal);
         }
-        self.queue.add(nanos(LOOK_PERIOD), Event::Look);
+        self.queue.add(nanos(CHECK_PERIOD), Event::CheckAll);
         self.schedule_work();
         self.schedule_broker();
     }
@@ -213,7 +213,10 @@ impl<'r> World<'r> {
 
     /// Schedules a task of the present process of a node.
     fn later(&mut self, delay: Duration, index: usize, task: Task) {
-        self.after(delay, Event::Task { node: index as u32, life: self.nodes[index].life, task });
+        self.after(
+            delay,
+            Event::Task { node: index as u32, incarnation: self.nodes[index].incarnation, task },
+        );
     }
 
     fn moment(&self) -> Moment {
@@ -230,7 +233,11 @@ impl<'r> World<'r> {
             }
             Event::Pipe { pipe, side } => self.deliver(pipe, side),
             Event::Start { node, fault } => self.start(node as usize, fault),
-            Event::Task { node, life, .. } if self.nodes[node as usize].life != life => Ok(()),
+            Event::Task { node, incarnation, .. }
+                if self.nodes[node as usize].incarnation != incarnation =>
+            {
+                Ok(())
+            }
             Event::Task { node, task, .. } => self.run_task(node as usize, task),
             Event::Begin { fault } => self.begin_fault(fault as usize),
             Event::End { fault } => self.end_fault(fault as usize),
@@ -239,7 +246,7 @@ impl<'r> World<'r> {
             Event::Lookup { number } => self.lookup(number),
             Event::Broker(event) => self.broker(0, event),
             Event::Heal => self.heal(),
-            Event::Look => self.look(),
+            Event::CheckAll => self.check_all(),
             Event::Sample => {
                 self.sample();
                 self.after(SAMPLE_PERIOD, Event::Sample);
@@ -377,11 +384,11 @@ impl<'r> World<'r> {
         Ok(())
     }
 
-    fn look(&mut self) -> Result<(), Violation> {
-        self.after(LOOK_PERIOD, Event::Look);
+    fn check_all(&mut self) -> Result<(), Violation> {
+        self.after(CHECK_PERIOD, Event::CheckAll);
         let now = self.moment();
         let views: Vec<NodeView<'_>> = self.nodes.iter().map(Node::view).collect();
-        self.oracle.look(&views, now)
+        self.oracle.check_all(&views, now)
     }
 
     fn finish(&mut self) -> Result<(), Violation> {

@@ -112,8 +112,8 @@ impl<'a> Live<'a> {
 
 impl Recorder for Live<'_> {
     fn record(&mut self, record: &Record) {
-        use What::{Fault, Heal, Life, Member};
-        if matches!(record.what, Member { .. } | Life { .. } | Fault { .. } | Heal) {
+        use What::{Fault, Heal, Member, Process};
+        if matches!(record.what, Member { .. } | Process { .. } | Fault { .. } | Heal) {
             self.wait_until(record.t);
             Answer::default().say(&line(record, self.plan));
         }

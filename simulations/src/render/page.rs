@@ -177,7 +177,7 @@ fn legend(scene: &Scene, classes: &BTreeSet<Class>) -> Markup {
     html! {
         ul class="legend" {
             @for (word, swatch, meaning) in TERMS {
-                @if swatch != "cut" || classes.contains(&Class::Cut) {
+                @if swatch != "cut" || classes.contains(&Class::Partition) {
                     li { i class={ "swatch " (swatch) } {} (term(word, meaning)) }
                 }
                 @if swatch == "right" {

@@ -213,7 +213,7 @@ pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
         };
     }
     let text = describe::fault(first, plan);
-    if cause.class == Class::Cut {
+    if cause.class == Class::Partition {
         return format!("{text}. The nodes have to detect this themselves.");
     }
     format!("{text}.")

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use grapevine_engine::Cuts;
+use grapevine_engine::BlockedLinks;
 
 use crate::outcome::Violation;
 use crate::plan::{Fault, Partition, Plan};
@@ -65,7 +65,7 @@ pub(super) struct Notice {
     pub fault: usize,
     /// Its sides.
     pub sides: Vec<Vec<usize>>,
-    cuts: Cuts,
+    cuts: BlockedLinks,
     /// For each side: number of views that still list an unreachable node.
     believed: Vec<u32>,
     /// For each side: when that number became 0.
@@ -155,7 +155,7 @@ impl Recording {
         if sides.len() < 2 || matches!(partition, Partition::Oneway { .. }) {
             return;
         }
-        let cuts = Cuts::of(partition, self.nodes);
+        let cuts = BlockedLinks::of(partition, self.nodes);
         let unreachable = |&node: &usize| {
             let listed = self.views.members_of(node).filter(|&about| cuts.contains(node, about));
             if self.views.runs(node) { listed.count() as u32 } else { 0 }
@@ -209,7 +209,7 @@ impl Recorder for Recording {
             (What::Member { about, to }, Some(node)) if (*about as usize) < self.nodes => {
                 self.member(record.t, node, *about as usize, to);
             }
-            (What::Life { to, epoch }, Some(node)) => self.life(record.t, node, to, *epoch),
+            (What::Process { to, epoch }, Some(node)) => self.life(record.t, node, to, *epoch),
             (What::Fault { index, begins }, _) => self.fault(record.t, *index as usize, *begins),
             (What::Heal, _) => {
                 self.healed = Some(record.t);

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_engine::Cuts;
+use grapevine_engine::BlockedLinks;
 use serde::Serialize;
 
 use crate::outcome::Outcome;
@@ -296,7 +296,7 @@ fn bands(recording: &Recording, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> 
         let mut gaps = Vec::new();
         let mut blocked = Vec::new();
         if let Fault::Partition(partition) = &timed.fault {
-            let cuts = Cuts::of(partition, plan.nodes);
+            let cuts = BlockedLinks::of(partition, plan.nodes);
             let blocks = |from, to| cuts.contains(from, to);
             gaps = lanes
                 .windows(2)

@@ -128,7 +128,7 @@ pub fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String
 /// Describes two or three causes. A partition comes first.
 fn few(recording: &Recording, plan: &Plan, outcome: &Outcome, causes: &[Cause]) -> String {
     let main = main_cause(causes);
-    let is_cut = main.class == Class::Cut;
+    let is_cut = main.class == Class::Partition;
     let others = causes.iter().filter(|cause| !is_cut || *cause != main);
     let short: Vec<String> = others.map(|cause| past::short(plan, cause)).collect();
     if is_cut {
@@ -170,7 +170,7 @@ fn last_end(recording: &Recording, causes: &[Cause]) -> u64 {
 fn main_cause(causes: &[Cause]) -> &Cause {
     causes
         .iter()
-        .max_by_key(|cause| (cause.class == Class::Cut, cause.to - cause.from))
+        .max_by_key(|cause| (cause.class == Class::Partition, cause.to - cause.from))
         .unwrap_or(&causes[0])
 }
 
@@ -276,7 +276,7 @@ pub(super) fn chapters(recording: &Recording, plan: &Plan, outcome: &Outcome) ->
             && cause.class != Class::Crash
             && cause.class != Class::Move
         {
-            let text = if cause.class == Class::Cut {
+            let text = if cause.class == Class::Partition {
                 "The partition heals.".to_owned()
             } else {
                 format!("Ended: {}.", cause.label)

@@ -286,7 +286,7 @@ fn tombstone(Turn { ground, action, at, .. }: &Turn<'_>) -> Checked<Vec<Piece>> 
     Ok(vec![(*at, None, fault)])
 }
 
-/// Cuts off nodes one by one, and reconnects them in another order before `for` ends.
+/// BlockedLinks off nodes one by one, and reconnects them in another order before `for` ends.
 fn swizzle(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
     let of = &turn.action;
     let node_set = &turn.ground.node_set;

@@ -448,7 +448,8 @@ fn a_process_that_is_killed_while_it_stands_still_is_followed_by_one_that_runs()
 /// The seconds at which processes of a node started.
 fn ups(plan: &Plan, node: u32) -> Vec<u64> {
     let ups = records(plan).into_iter().filter(|record| {
-        record.n == Some(node) && matches!(record.what, crate::trace::What::Life { to: "up", .. })
+        record.n == Some(node)
+            && matches!(record.what, crate::trace::What::Process { to: "up", .. })
     });
     ups.map(|record| Duration::from_nanos(record.t).as_secs()).collect()
 }

@@ -60,7 +60,7 @@ impl Recorder for Watch<'_> {
             What::Send { msg, .. } => self.seen.count("send", msg),
             What::Drop { reason, .. } => self.seen.count("drop", reason),
             What::Member { to, .. } => self.seen.count("member", to),
-            What::Life { to, .. } => self.seen.count("life", to),
+            What::Process { to, .. } => self.seen.count("life", to),
             What::Write { live, .. } => {
                 self.seen.count("write", if *live { "new" } else { "gone" })
             }

@@ -123,7 +123,7 @@ fn starts(records: &[Record], node: u32) -> Vec<(u64, u64)> {
     let starts = records.iter().filter(|record| record.n == Some(node));
     starts
         .filter_map(|record| match record.what {
-            What::Life { to: "up", epoch } => Some((record.t, epoch)),
+            What::Process { to: "up", epoch } => Some((record.t, epoch)),
             _ => None,
         })
         .collect()
@@ -160,7 +160,7 @@ fn a_node_without_its_disk_or_at_a_new_address_is_taken_in_again() {
 fn a_node_that_leaves_for_good_is_not_started_again() {
     let (_, records) = with_fault(None, Fault::Leave { node: 3, restart: None });
     assert_eq!(starts(&records, 3).len(), 1);
-    let left = |record: &&Record| matches!(record.what, What::Life { to: "left", .. });
+    let left = |record: &&Record| matches!(record.what, What::Process { to: "left", .. });
     let left = records.iter().find(left).expect("it left");
     assert!(left.t < 5_500_000_000, "{}", left.t);
 }
@@ -301,7 +301,7 @@ fn a_healthy_core_agrees_while_the_rest_stays_broken() {
     plan.faults.push(fault(7, None, crash(0, DiskFate::Keep)));
     let (outcome, records) = traced(&plan);
     assert!(outcome.stats.members_agreed.is_some());
-    let resumed = |record: &Record| matches!(record.what, What::Life { to: "resumed", .. });
+    let resumed = |record: &Record| matches!(record.what, What::Process { to: "resumed", .. });
     assert!(!records.iter().any(resumed));
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct Conn {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reply {
     pub(crate) node: usize,
-    pub(crate) life: u32,
+    pub(crate) incarnation: u32,
     pub(crate) conn: u64,
     pub(crate) id: u64,
     pub(crate) number: u64,

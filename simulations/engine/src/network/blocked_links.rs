@@ -4,27 +4,27 @@ use crate::plan::Partition;
 
 /// For each pair of nodes: whether the link from the first to the second is cut.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Cuts {
+pub struct BlockedLinks {
     nodes: usize,
     /// At `from * nodes + to`.
-    is_cut: Vec<bool>,
+    is_blocked: Vec<bool>,
 }
 
-impl Cuts {
+impl BlockedLinks {
     pub(super) fn new(nodes: usize) -> Self {
-        Self { nodes, is_cut: vec![false; nodes * nodes] }
+        Self { nodes, is_blocked: vec![false; nodes * nodes] }
     }
 
     /// The links that a partition cuts in a cluster of `nodes`.
     pub fn of(partition: &Partition, nodes: usize) -> Self {
-        let mut cuts = Self::new(nodes);
-        cuts.add(partition);
-        cuts
+        let mut blocked = Self::new(nodes);
+        blocked.add(partition);
+        blocked
     }
 
     /// Whether the link from one node to the other is cut.
     pub fn contains(&self, from: usize, to: usize) -> bool {
-        self.is_cut[from * self.nodes + to]
+        self.is_blocked[from * self.nodes + to]
     }
 
     /// Cuts the links of `partition`.
@@ -32,52 +32,52 @@ impl Cuts {
         let nodes = self.nodes;
         let sides = partition.sides(self.nodes);
         match partition {
-            Partition::Split(_) => self.cut_where(|from, to| sides[from] != sides[to]),
+            Partition::Split(_) => self.block_where(|from, to| sides[from] != sides[to]),
             Partition::Oneway { from, to } => {
                 for &from in from {
                     for &to in to {
-                        self.cut(from, to);
+                        self.block(from, to);
                     }
                 }
             }
             Partition::Bridge { .. } => {
-                self.cut_where(|from, to| sides[from].abs_diff(sides[to]) > 1)
+                self.block_where(|from, to| sides[from].abs_diff(sides[to]) > 1)
             }
-            Partition::Ring { reach } => self.cut_where(|from, to| {
+            Partition::Ring { reach } => self.block_where(|from, to| {
                 let apart = from.abs_diff(to);
                 apart.min(nodes - apart) > *reach
             }),
-            Partition::Chain => self.cut_where(|from, to| from.abs_diff(to) > 1),
-            Partition::Star { hub } => self.cut_where(|from, to| from != *hub && to != *hub),
+            Partition::Chain => self.block_where(|from, to| from.abs_diff(to) > 1),
+            Partition::Star { hub } => self.block_where(|from, to| from != *hub && to != *hub),
             Partition::Links(links) => {
                 for &(one, other) in links {
-                    self.cut(one, other);
-                    self.cut(other, one);
+                    self.block(one, other);
+                    self.block(other, one);
                 }
             }
         }
     }
 
     /// Restores every link among `nodes`.
-    pub(super) fn mend(&mut self, nodes: &[usize]) {
+    pub(super) fn heal(&mut self, nodes: &[usize]) {
         for &from in nodes {
             for &to in nodes {
-                self.is_cut[from * self.nodes + to] = false;
+                self.is_blocked[from * self.nodes + to] = false;
             }
         }
     }
 
-    fn cut(&mut self, from: usize, to: usize) {
+    fn block(&mut self, from: usize, to: usize) {
         if from != to && from < self.nodes && to < self.nodes {
-            self.is_cut[from * self.nodes + to] = true;
+            self.is_blocked[from * self.nodes + to] = true;
         }
     }
 
-    fn cut_where(&mut self, is_cut: impl Fn(usize, usize) -> bool) {
+    fn block_where(&mut self, is_blocked: impl Fn(usize, usize) -> bool) {
         for from in 0..self.nodes {
             for to in 0..self.nodes {
-                if is_cut(from, to) {
-                    self.cut(from, to);
+                if is_blocked(from, to) {
+                    self.block(from, to);
                 }
             }
         }
@@ -88,32 +88,32 @@ impl Cuts {
 mod tests {
     use super::*;
 
-    fn cut_pairs(nodes: usize, partition: &Partition) -> Vec<(usize, usize)> {
-        let cuts = Cuts::of(partition, nodes);
+    fn blocked_pairs(nodes: usize, partition: &Partition) -> Vec<(usize, usize)> {
+        let blocked = BlockedLinks::of(partition, nodes);
         let pairs = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to)));
-        pairs.filter(|&(from, to)| cuts.contains(from, to)).collect()
+        pairs.filter(|&(from, to)| blocked.contains(from, to)).collect()
     }
 
     #[test]
     fn each_partition_cuts_what_its_name_says() {
-        let split = cut_pairs(3, &Partition::Split(vec![vec![0]]));
+        let split = blocked_pairs(3, &Partition::Split(vec![vec![0]]));
         assert_eq!(split, [(0, 1), (0, 2), (1, 0), (2, 0)]);
         let oneway = Partition::Oneway { from: vec![0], to: vec![0, 2] };
-        assert_eq!(cut_pairs(3, &oneway), [(0, 2)]);
+        assert_eq!(blocked_pairs(3, &oneway), [(0, 2)]);
         let bridge = Partition::Bridge { bridge: 1, side: vec![0] };
-        assert_eq!(cut_pairs(3, &bridge), [(0, 2), (2, 0)]);
-        let ring = cut_pairs(5, &Partition::Ring { reach: 1 });
+        assert_eq!(blocked_pairs(3, &bridge), [(0, 2), (2, 0)]);
+        let ring = blocked_pairs(5, &Partition::Ring { reach: 1 });
         assert!(ring.contains(&(0, 2)) && !ring.contains(&(0, 4)) && ring.len() == 10);
-        assert_eq!(cut_pairs(3, &Partition::Chain), [(0, 2), (2, 0)]);
-        assert_eq!(cut_pairs(3, &Partition::Star { hub: 0 }), [(1, 2), (2, 1)]);
-        assert_eq!(cut_pairs(3, &Partition::Links(vec![(1, 2)])), [(1, 2), (2, 1)]);
+        assert_eq!(blocked_pairs(3, &Partition::Chain), [(0, 2), (2, 0)]);
+        assert_eq!(blocked_pairs(3, &Partition::Star { hub: 0 }), [(1, 2), (2, 1)]);
+        assert_eq!(blocked_pairs(3, &Partition::Links(vec![(1, 2)])), [(1, 2), (2, 1)]);
     }
 
     #[test]
     fn mended_links_are_mended_in_any_partition() {
-        let mut cuts = Cuts::of(&Partition::Split(vec![(0..35).collect()]), 70);
-        assert!(cuts.contains(0, 69) && cuts.contains(69, 0));
-        cuts.mend(&[0, 69]);
-        assert!(!cuts.contains(0, 69) && !cuts.contains(69, 0) && cuts.contains(0, 68));
+        let mut blocked = BlockedLinks::of(&Partition::Split(vec![(0..35).collect()]), 70);
+        assert!(blocked.contains(0, 69) && blocked.contains(69, 0));
+        blocked.heal(&[0, 69]);
+        assert!(!blocked.contains(0, 69) && !blocked.contains(69, 0) && blocked.contains(0, 68));
     }
 }

@@ -22,9 +22,9 @@ use crate::outcome::Violation;
 use crate::plan::{DiskFate, DiskTrouble, Fault, Plan};
 use crate::world::{Action, Cause, NodeView};
 
-use incarnation::Life;
+use incarnation::Incarnation;
 use owner_logs::{LogId, Owner, OwnerLogs};
-use remote_states::Copied;
+use remote_states::RemoteUpdate;
 use rules::{AHEAD, Broken, EPOCH, OUTSIDER, UNDEAD};
 
 /// Every node state as its owner wrote it, and the state of each node's copies.
@@ -34,9 +34,9 @@ use rules::{AHEAD, Broken, EPOCH, OUTSIDER, UNDEAD};
 pub(crate) struct NodeStates {
     truth: OwnerLogs,
     /// Running processes, by node.
-    lives: Vec<Option<Box<Life>>>,
+    incarnations: Vec<Option<Box<Incarnation>>>,
     /// Nodes whose disk may have shown them an older epoch than they had used.
-    doubted: Vec<bool>,
+    may_reuse_epoch: Vec<bool>,
     /// By node: id and epoch that its next process finds on the disk.
     found: Vec<Option<(NodeId, u64)>>,
     /// By node: id and epoch of its last process.
@@ -47,8 +47,8 @@ impl NodeStates {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
             truth: OwnerLogs::default(),
-            lives: (0..plan.nodes).map(|_| None).collect(),
-            doubted: vec![false; plan.nodes],
+            incarnations: (0..plan.nodes).map(|_| None).collect(),
+            may_reuse_epoch: vec![false; plan.nodes],
             found: vec![None; plan.nodes],
             last: vec![None; plan.nodes],
         }
@@ -61,20 +61,20 @@ impl NodeStates {
         let lost = self.lost_epoch(node, id);
         let (log, broken) = self.begin(owner, epoch, node, None);
         let broken = broken.or(lost);
-        self.lives[node] = Some(Box::new(Life {
+        self.incarnations[node] = Some(Box::new(Incarnation {
             id,
             owner,
             log,
             epoch,
             durable: epoch,
             broken,
-            ..Life::default()
+            ..Incarnation::default()
         }));
     }
 
     pub(super) fn ended(&mut self, node: usize) {
-        if let Some(life) = self.lives[node].take() {
-            self.last[node] = Some((life.id, life.epoch));
+        if let Some(incarnation) = self.incarnations[node].take() {
+            self.last[node] = Some((incarnation.id, incarnation.epoch));
         }
     }
 
@@ -87,21 +87,21 @@ impl NodeStates {
     fn lost_epoch(&mut self, node: usize, id: NodeId) -> Option<Broken> {
         let (_, found) = self.found[node].take().filter(|(found, _)| *found == id)?;
         let (_, epoch) = self.last[node].filter(|(last, _)| *last == id)?;
-        let is_lost = found < epoch && !self.doubted[node];
+        let is_lost = found < epoch && !self.may_reuse_epoch[node];
         is_lost.then(|| Broken::new(&EPOCH, format!("epoch={epoch} found={found}")))
     }
 
     /// Notes that the node's disk has this epoch.
     pub(crate) fn persisted(&mut self, node: usize, epoch: u64) {
-        if let Some(life) = &mut self.lives[node] {
-            life.durable = epoch;
+        if let Some(incarnation) = &mut self.incarnations[node] {
+            incarnation.durable = epoch;
         }
     }
 
     /// Notes what a client or an operator did at the node.
     pub(crate) fn did(&mut self, node: usize, action: &Action<'_>, now: Moment) {
-        if let Some(life) = &mut self.lives[node] {
-            life.rows.did(action, now);
+        if let Some(incarnation) = &mut self.incarnations[node] {
+            incarnation.registrations.did(action, now);
         }
     }
 
@@ -116,8 +116,8 @@ impl NodeStates {
             _ => return,
         };
         for node in nodes {
-            if let Some(doubted) = self.doubted.get_mut(node) {
-                *doubted = true;
+            if let Some(may_reuse_epoch) = self.may_reuse_epoch.get_mut(node) {
+                *may_reuse_epoch = true;
             }
         }
     }
@@ -135,7 +135,7 @@ impl NodeStates {
         };
         let other = self.truth.log(log).node;
         self.truth.log_mut(log).is_contested = true;
-        let is_excused = self.doubted[node] || self.doubted[other];
+        let is_excused = self.may_reuse_epoch[node] || self.may_reuse_epoch[other];
         let what = format!("epoch={epoch} used-by={other} versions={}", self.truth.log(log).head());
         (log, (!is_excused).then(|| Broken::new(&EPOCH, what)))
     }
@@ -151,60 +151,63 @@ impl NodeStates {
         now: Moment,
         cause: Cause,
     ) -> Result<(), Violation> {
-        let Some(mut life) = self.lives[node].take() else { return Ok(()) };
-        let result = match life.broken.take() {
+        let Some(mut incarnation) = self.incarnations[node].take() else { return Ok(()) };
+        let result = match incarnation.broken.take() {
             Some(broken) => Err(broken),
-            None => self.examine_life(node, &mut life, catalogue, touched, now, cause),
+            None => self.examine_own_state(node, &mut incarnation, catalogue, touched, now, cause),
         };
         let result = result.and_then(|()| {
-            life.dropped.clear();
-            let me = life.id;
+            incarnation.dropped.clear();
+            let me = incarnation.id;
             let mut others = touched.iter().filter(|touched| touched.owner != me);
-            others.try_for_each(|touched| self.examine_copy(&mut life, catalogue, left, touched))
+            others.try_for_each(|touched| {
+                self.examine_remote_state(&mut incarnation, catalogue, left, touched)
+            })
         });
-        self.lives[node] = Some(life);
+        self.incarnations[node] = Some(incarnation);
         result.map_err(|broken| broken.at(node))
     }
 
     /// Checks the node's own state.
-    fn examine_life(
+    fn examine_own_state(
         &mut self,
         node: usize,
-        life: &mut Life,
+        incarnation: &mut Incarnation,
         catalogue: &Catalogue,
         touched: &[Touched],
         now: Moment,
         cause: Cause,
     ) -> Result<(), Broken> {
         let own = catalogue.own();
-        if own.epoch != life.epoch {
-            if own.epoch != life.durable {
-                let what = format!("epoch={} durable={}", own.epoch, life.durable);
+        if own.epoch != incarnation.epoch {
+            if own.epoch != incarnation.durable {
+                let what = format!("epoch={} durable={}", own.epoch, incarnation.durable);
                 return Err(Broken::new(&EPOCH, what));
             }
-            let (log, broken) = self.begin(life.owner, own.epoch, node, Some(life.log));
-            life.log = log;
-            life.epoch = own.epoch;
+            let (log, broken) =
+                self.begin(incarnation.owner, own.epoch, node, Some(incarnation.log));
+            incarnation.log = log;
+            incarnation.epoch = own.epoch;
             broken.map_or(Ok(()), Err)?;
         }
-        let log = self.truth.log_mut(life.log);
-        if let Some(touched) = touched.iter().find(|touched| touched.owner == life.id) {
+        let log = self.truth.log_mut(incarnation.log);
+        if let Some(touched) = touched.iter().find(|touched| touched.owner == incarnation.id) {
             incarnation::take_writes(log, own, &touched.touches, cause)?;
             for touch in &touched.touches {
-                life.rows.check(&touch.key, own, now)?;
+                incarnation.registrations.check(&touch.key, own, now)?;
             }
         }
         if own.ver != log.head() && !log.is_contested {
             let what = format!("ver={} written={} cause={cause:?}", own.ver, log.head());
             return Err(Broken::new(&OUTSIDER, what));
         }
-        life.rows.check_changed(own, now)
+        incarnation.registrations.check_changed(own, now)
     }
 
     /// Checks the node's copy of another's node state.
-    fn examine_copy(
+    fn examine_remote_state(
         &mut self,
-        life: &mut Life,
+        incarnation: &mut Incarnation,
         catalogue: &Catalogue,
         left: &BTreeMap<NodeId, u64>,
         touched: &Touched,
@@ -216,26 +219,27 @@ impl NodeStates {
             return if ver == 0 { Ok(()) } else { Err(Broken::new(&AHEAD, what)) };
         };
         let Some(replica) = replica else {
-            if let Some(epoch) = life.held.entry(owner).or_default().drop_it(&self.truth) {
+            if let Some(epoch) = incarnation.held.entry(owner).or_default().drop_it(&self.truth) {
                 match left.get(&touched.owner) {
                     Some(&left) if left >= epoch => {
-                        life.left.insert(owner, epoch);
+                        incarnation.left.insert(owner, epoch);
                     }
                     Some(_) => {}
-                    None => life.dropped.push((owner, epoch)),
+                    None => incarnation.dropped.push((owner, epoch)),
                 }
             }
             return Ok(());
         };
         let node_state = &replica.node_state;
-        let is_doubted = self.truth.nodes(owner).iter().any(|&node| self.doubted[node]);
-        let copied = Copied { owner, node_state, touches: &touched.touches, is_doubted };
-        copied.check(&self.truth, life.held.entry(owner).or_default())?;
-        if let Some(&left) = life.left.get(&owner)
+        let may_reuse_epoch =
+            self.truth.nodes(owner).iter().any(|&node| self.may_reuse_epoch[node]);
+        let update = RemoteUpdate { owner, node_state, touches: &touched.touches, may_reuse_epoch };
+        update.check(&self.truth, incarnation.held.entry(owner).or_default())?;
+        if let Some(&left) = incarnation.left.get(&owner)
             && node_state.ver > 0
             && node_state.epoch <= left
             && replica.is_shown()
-            && !is_doubted
+            && !may_reuse_epoch
         {
             let node = self.truth.nodes(owner).last().copied().unwrap_or_default();
             let what = format!("owner={node} epoch={} left={left}", node_state.epoch);
@@ -245,21 +249,23 @@ impl NodeStates {
     }
 
     pub(super) fn sent(&self, node: usize, bytes: &[u8]) -> Result<(), Violation> {
-        let (Some(life), Some(sender)) = (&self.lives[node], claimed_sender(bytes)) else {
+        let (Some(incarnation), Some(sender)) = (&self.incarnations[node], claimed_sender(bytes))
+        else {
             return Ok(());
         };
-        life.check_sender(sender).map_err(|broken| broken.at(node))
+        incarnation.check_sender(sender).map_err(|broken| broken.at(node))
     }
 
     pub(super) fn event(&mut self, node: usize, event: &ClusterEvent) {
-        let Some(life) = &mut self.lives[node] else { return };
+        let Some(incarnation) = &mut self.incarnations[node] else { return };
         match event {
-            ClusterEvent::NodeIdConflict => life.has_stopped = true,
+            ClusterEvent::NodeIdConflict => incarnation.has_stopped = true,
             ClusterEvent::MemberLeft(id) => {
                 let Some(owner) = self.truth.known(*id) else { return };
-                let mut dropped = life.dropped.iter().filter(|(dropped, _)| *dropped == owner);
+                let mut dropped =
+                    incarnation.dropped.iter().filter(|(dropped, _)| *dropped == owner);
                 if let Some(&(_, epoch)) = dropped.next_back() {
-                    life.left.insert(owner, epoch);
+                    incarnation.left.insert(owner, epoch);
                 }
             }
             _ => {}
@@ -277,7 +283,7 @@ impl NodeStates {
         Ok(())
     }
 
-    pub(super) fn look(&mut self, nodes: &[NodeView<'_>]) -> Result<(), Violation> {
+    pub(super) fn check_all(&mut self, nodes: &[NodeView<'_>]) -> Result<(), Violation> {
         for (node, view) in nodes.iter().enumerate() {
             if let Some(cluster) = view.cluster {
                 limits::check(&cluster.sizes(), self.truth.owners())

@@ -28,10 +28,10 @@ use crate::plan::{Fault, Partition, Plan};
 use crate::world::{Cause, End, NodeView, index_of, topic_name};
 
 use conditions::Conditions;
-use limits::Bounds;
+use limits::TimeLimits;
 use lookups::Answered;
-use measurements::{Departure, Figures};
-use paths::Ways;
+use measurements::{Departure, Measurements};
+use paths::Paths;
 use table::{NOBODY, Standing, Step, Table};
 use traffic::Traffic;
 
@@ -40,7 +40,7 @@ use traffic::Traffic;
 pub fn rules_off(plan: &Plan) -> &'static [&'static str] {
     if Conditions::new(plan).has_good_links() {
         &[]
-    } else if Ways::new(plan).is_any_untouched_since(Moment(0)) {
+    } else if Paths::new(plan).is_any_untouched_since(Moment(0)) {
         &["L3", "V7"]
     } else {
         &["L2", "L3", "V1", "V2", "V5", "V7"]
@@ -51,18 +51,18 @@ pub fn rules_off(plan: &Plan) -> &'static [&'static str] {
 #[derive(Debug)]
 pub(crate) struct Views {
     plan: Plan,
-    bounds: Bounds,
-    bounds_beside_faults: Bounds,
+    limits: TimeLimits,
+    limits_beside_faults: TimeLimits,
     conditions: Conditions,
-    ways: Ways,
+    paths: Paths,
     table: Table,
-    figures: Figures,
+    measurements: Measurements,
     pub(super) traffic: Traffic,
     /// What the oracle has seen of each node, beyond its cells in `table`.
     nodes: Vec<SeenNode>,
     healed_at: Option<Moment>,
     /// The last start or end of a process.
-    lives_changed_at: Moment,
+    incarnations_changed_at: Moment,
     /// Since when all nodes list each other. Counted only after the healing.
     members_agreed: Option<Moment>,
     lookups_agreed: Option<Moment>,
@@ -97,16 +97,16 @@ impl Views {
     pub(super) fn new(plan: &Plan) -> Self {
         let faults = plan.faults.iter().map(|timed| &timed.fault);
         Self {
-            bounds: Bounds::new(plan),
-            bounds_beside_faults: Bounds::beside_faults(plan),
+            limits: TimeLimits::new(plan),
+            limits_beside_faults: TimeLimits::beside_faults(plan),
             conditions: Conditions::new(plan),
-            ways: Ways::new(plan),
+            paths: Paths::new(plan),
             table: Table::new(plan.nodes),
-            figures: Figures::default(),
+            measurements: Measurements::default(),
             traffic: Traffic::new(plan),
             nodes: (0..plan.nodes).map(|_| SeenNode::default()).collect(),
             healed_at: None,
-            lives_changed_at: Moment(0),
+            incarnations_changed_at: Moment(0),
             members_agreed: None,
             lookups_agreed: None,
             releases: BTreeSet::new(),
@@ -128,25 +128,25 @@ impl Views {
         self.nodes[node] = SeenNode::default();
         self.traffic.started(node);
         let owner = self.table.owner(me.node, now);
-        self.figures.viewer_starts(owner);
+        self.measurements.viewer_starts(owner);
         let counts = !self.plan.strangers.contains(&node);
         if counts && self.conditions.is_clear() && self.table.is_agreed() {
-            self.figures.joins(node, now);
+            self.measurements.joins(node, now);
         }
         self.table.started(node, me.node, me.epoch, counts, now);
-        self.lives_changed_at = now;
+        self.incarnations_changed_at = now;
         self.note_agreement(now);
     }
 
     pub(super) fn ended(&mut self, node: usize, now: Moment, how: End) {
         let owner = self.table.viewers[node].owner;
-        self.figures.viewer_ends(node, &self.table, now);
+        self.measurements.viewer_ends(node, &self.table, now);
         let was_member = self.table.is_judged(node);
         self.table.ended(node, now);
         if was_member && how == End::Crashed && self.conditions.is_clear() {
             self.departs(owner, Departure::Crash, now);
         }
-        self.lives_changed_at = now;
+        self.incarnations_changed_at = now;
         self.note_agreement(now);
     }
 
@@ -162,12 +162,12 @@ impl Views {
             self.leaves(node, now);
         }
         let own = cluster.catalogue().own();
-        if self.table.is_news(node, own) {
+        if self.table.has_written(node, own) {
             let is_measured = self.conditions.is_undisturbed() && self.table.is_agreed();
             self.table.wrote(node, own, now);
             if is_measured {
                 let owner = self.table.viewers[node].owner;
-                self.figures.wrote(owner, own.ver, &self.table, now);
+                self.measurements.wrote(owner, own.ver, &self.table, now);
             }
             self.note_agreement(now);
         }
@@ -200,8 +200,8 @@ impl Views {
 
     fn departs(&mut self, owner: usize, why: Departure, now: Moment) {
         let is_clear = self.conditions.is_clear() || why != Departure::Leave;
-        let most = if is_clear { self.bounds.leave } else { self.bounds.leave_in_loss };
-        self.figures.departs(owner, why, (most, is_clear), &self.table, now);
+        let most = if is_clear { self.limits.leave } else { self.limits.leave_in_loss };
+        self.measurements.departs(owner, why, (most, is_clear), &self.table, now);
     }
 
     /// Handles that a node leaves: from this moment it is no member.
@@ -212,7 +212,7 @@ impl Views {
         }
         let was_member = self.table.is_judged(node);
         // A node that leaves need not hear of others that leave with it.
-        self.figures.viewer_ends(node, &self.table, now);
+        self.measurements.viewer_ends(node, &self.table, now);
         self.table.dismiss(owner, now);
         let it = &mut self.table.owners[owner];
         it.left_epoch = Some(it.epoch);
@@ -220,7 +220,7 @@ impl Views {
         {
             self.departs(owner, Departure::Leave, now);
         }
-        self.lives_changed_at = now;
+        self.incarnations_changed_at = now;
         self.note_agreement(now);
     }
 
@@ -252,7 +252,7 @@ impl Views {
 
     /// Updates the measurements after a cell changed.
     fn step(&mut self, node: usize, step: &Step, now: Moment) -> Result<(), Violation> {
-        let took = self.figures.step(node, step, &self.table, now);
+        let took = self.measurements.step(node, step, &self.table, now);
         self.note_agreement(now);
         took.map_or(Ok(()), |took| Err(self.slow_goodbye(node, step.owner, took)))
     }
@@ -319,13 +319,13 @@ impl Views {
         if let Some(timed) = self.plan.faults.get(index)
             && self.conditions.is_active(index) != begins
         {
-            self.ways.fault(&timed.fault, begins, now);
+            self.paths.fault(&timed.fault, begins, now);
         }
         self.conditions.fault(index, begins, now);
         if self.conditions.is_undisturbed() && was_undisturbed {
             return;
         }
-        self.figures.disturbed();
+        self.measurements.disturbed();
         if !begins || !self.conditions.is_alone(index) {
             return;
         }
@@ -339,11 +339,11 @@ impl Views {
                 let size_of = |side: usize| sides.iter().filter(|other| **other == side).count();
                 // The largest side counts as the cluster, from which the others vanish.
                 let cluster = (0..=groups.len()).max_by_key(|side| size_of(*side));
-                self.figures.sides.clone_from(&sides);
+                self.measurements.sides.clone_from(&sides);
                 for owner in 0..self.table.owners.len() {
                     let it = &self.table.owners[owner];
                     if it.standing == Standing::Member && Some(sides[it.node]) != cluster {
-                        self.departs(owner, Departure::Cut, now);
+                        self.departs(owner, Departure::Partition, now);
                     }
                 }
             }
@@ -356,26 +356,30 @@ impl Views {
         self.healed_at = Some(now);
         self.conditions.healed(self.plan.core.is_some(), now);
         if let Some(core) = self.plan.core.clone() {
-            self.figures.disturbed();
+            self.measurements.disturbed();
             self.table.restrict(&core, now);
         }
         self.note_agreement(now);
     }
 
-    pub(super) fn look(&mut self, nodes: &[NodeView<'_>], now: Moment) -> Result<(), Violation> {
+    pub(super) fn check_all(
+        &mut self,
+        nodes: &[NodeView<'_>],
+        now: Moment,
+    ) -> Result<(), Violation> {
         self.check_probes(nodes)?;
         self.check_reconnects(nodes, now)?;
         self.check_addresses(nodes, now)?;
         self.check_retention(nodes, now)?;
-        let late = self.figures.overdue(now).next();
+        let late = self.measurements.overdue(now).next();
         if let Some((owner, age)) = late {
             return Err(self.slow_goodbye(self.table.owners[owner].node, owner, age));
         }
-        self.look_at_times(nodes, now)
+        self.check_time_limits(nodes, now)
     }
 
     /// Checks the rules that limit how long something may stay wrong.
-    fn look_at_times(&mut self, nodes: &[NodeView<'_>], now: Moment) -> Result<(), Violation> {
+    fn check_time_limits(&mut self, nodes: &[NodeView<'_>], now: Moment) -> Result<(), Violation> {
         self.check_agreement(nodes, now)?;
         if !self.watched.contains("V5") && self.is_any_pair_watched(now) {
             self.watched.insert("V5");
@@ -416,9 +420,9 @@ impl Views {
         let after = |at: Option<Moment>| Some(at?.since(self.healed_at?));
         stats.members_agreed = after(self.members_agreed);
         stats.lookups_agreed = after(self.lookups_agreed);
-        stats.staleness_ms = std::mem::take(&mut self.figures.staleness_ms);
-        stats.joined_ms = std::mem::take(&mut self.figures.joined_ms);
-        stats.gone_ms = std::mem::take(&mut self.figures.gone_ms);
+        stats.staleness_ms = std::mem::take(&mut self.measurements.staleness_ms);
+        stats.joined_ms = std::mem::take(&mut self.measurements.joined_ms);
+        stats.gone_ms = std::mem::take(&mut self.measurements.gone_ms);
         stats.renewals = self.traffic.renewals;
         stats.false_downs = self.false_downs;
         stats.idle_bytes = self.idle(stats, now).map_or(0.0, |(average, _)| average);

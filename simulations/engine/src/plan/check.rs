@@ -15,8 +15,8 @@ const RATES: std::ops::RangeInclusive<f64> = 1e-9..=1e6;
 
 /// Allowed periods of the protocol. A shorter one would keep nodes busy with nothing else; no run
 /// lasts a year.
-const PERIODS: (Duration, Duration) = (Duration::from_millis(1), KEPT.1);
-const KEPT: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(365 * 24 * 3600));
+const PERIODS: (Duration, Duration) = (Duration::from_millis(1), RETENTIONS.1);
+const RETENTIONS: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(365 * 24 * 3600));
 
 /// Maximum number of topics in a run, and in a burst at one node.
 const TOPICS_MAX: usize = 100_000;
@@ -145,8 +145,8 @@ fn amounts(plan: &Plan) -> Vec<(String, Amount)> {
         ("knobs.spread_period", knobs.spread_period, PERIODS),
         ("knobs.digest_period", knobs.digest_period, PERIODS),
         ("knobs.reconnect_period", knobs.reconnect_period, PERIODS),
-        ("knobs.deletions_kept", knobs.deletions_kept, KEPT),
-        ("knobs.detached_kept", knobs.detached_kept, KEPT),
+        ("knobs.deletions_kept", knobs.deletions_kept, RETENTIONS),
+        ("knobs.detached_kept", knobs.detached_kept, RETENTIONS),
     ] {
         all.extend(time.map(|time| (key, Span(time, limits))));
     }

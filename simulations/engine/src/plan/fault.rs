@@ -119,7 +119,7 @@ macro_rules! kinds {
 
 // One line for each kind: its name in scenarios, its class, its worst severity, and its node.
 kinds! {
-    Self::Partition(_) => "partition", Cut, Heavy, None;
+    Self::Partition(_) => "partition", Partition, Heavy, None;
     Self::Link { .. } => "link", Link, Heavy, None;
     // Missing nodes and clients' requests do not disturb other nodes.
     Self::Crash { node, .. } => "crash", Crash, None, Some(node);
@@ -175,7 +175,7 @@ pub enum Severity {
 #[allow(missing_docs, reason = "`words` describes each")]
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Class {
-    Cut,
+    Partition,
     Link,
     Crash,
     Pause,
@@ -188,7 +188,7 @@ impl Class {
     /// The name in CSS and JSON, and the name in the legend.
     pub const fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::Cut => ("cut", "partition"),
+            Self::Partition => ("cut", "partition"),
             Self::Link => ("link", "bad links"),
             Self::Crash => ("crash", "crash"),
             Self::Pause => ("pause", "pause"),

@@ -236,7 +236,7 @@ impl World<'_> {
         let topic = draw.pick(1, b.topics as usize) as u32;
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         if process.is_exiting {
-            b.figures.refused += 1;
+            b.counters.refused += 1;
             return Ok(());
         }
         if !process.has_topic(topic) {
@@ -245,7 +245,7 @@ impl World<'_> {
                 return Ok(());
             }
             if !self.create_topic(b, index, topic)? {
-                b.figures.refused += 1;
+                b.counters.refused += 1;
                 self.record_broker(index, "refused", number * BATCH_MAX);
                 return Ok(());
             }
@@ -275,7 +275,7 @@ impl World<'_> {
             let marks = Marks { key: id.map(|_| key_of(*number)), id };
             batch.push_marked(&body, if mutant!(IgnoresDeferral) { 0 } else { deliver_at }, marks);
         }
-        b.figures.published += count;
+        b.counters.published += count;
         if b.is_replicated() {
             self.publish_replicated(b, (index, topic), (&mut batch, &numbers, &ids), deliver_at)?;
             return self.check_dropped(b, index, topic);
@@ -283,10 +283,10 @@ impl World<'_> {
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
         match process.publish(topic, &mut batch, now) {
             Err(error) => {
-                b.figures.refused += count;
+                b.counters.refused += count;
                 self.record_broker(index, "refused", numbers[0]);
                 if let PublishError::Full(_) = error {
-                    b.figures.overflowed += count;
+                    b.counters.overflowed += count;
                     b.ledger.was_full(index, topic, count, &b.rules)?;
                 }
             }
@@ -327,7 +327,7 @@ impl World<'_> {
 
     fn acknowledge(&mut self, b: &mut Brokers, numbers: &[u64]) {
         for &number in numbers {
-            b.figures.acknowledged += 1;
+            b.counters.acknowledged += 1;
             b.ledger.acknowledged(number);
         }
     }
@@ -339,7 +339,7 @@ impl World<'_> {
     fn sync_ended(&mut self, b: &mut Brokers, index: usize, topic: u32) {
         let Some(process) = &mut b.hosts[index].process else { return };
         let (done, refused, again) = process.end_sync(topic);
-        b.figures.refused += refused.len() as u64;
+        b.counters.refused += refused.len() as u64;
         self.acknowledge(b, &done);
         if again {
             self.sync_began(index, topic);

@@ -52,7 +52,7 @@ impl World<'_> {
             }
             Fault::Pause { node } => {
                 self.nodes[node].pauses += 1;
-                self.record_life(node, "paused");
+                self.record_process(node, "paused");
             }
             Fault::NewAddress { node } => {
                 self.nodes[node].moves = self.nodes[node].moves.wrapping_add(1);
@@ -102,7 +102,7 @@ impl World<'_> {
             Fault::Partition(_) | Fault::Link { .. } => self.update_network(),
             Fault::Pause { node } => {
                 self.nodes[node].pauses = self.nodes[node].pauses.saturating_sub(1);
-                self.record_life(node, "resumed");
+                self.record_process(node, "resumed");
                 self.go_on(node)?;
                 return self.arm(node);
             }
@@ -135,7 +135,7 @@ impl World<'_> {
         // Rules after the healing assume a core without deviations.
         coverage::disarm();
         if core.is_some() {
-            self.network.mend(&concerned);
+            self.network.heal(&concerned);
         }
         for index in 0..self.active.len() {
             let fault = &self.plan.faults[index].fault;
@@ -188,7 +188,7 @@ impl World<'_> {
         if node.cluster.is_none() {
             // A node that was about to start does not.
             node.is_booting = false;
-            node.life += 1;
+            node.incarnation += 1;
             return Ok(());
         }
         if !node.is_leaving && !node.is_paused() && self.begin_handover(index)? {

@@ -42,7 +42,7 @@ impl World<'_> {
             .draw(&[index as u64, u64::from(self.nodes[index].starts)]);
         let node = &mut self.nodes[index];
         node.starts += 1;
-        node.life += 1;
+        node.incarnation += 1;
         node.is_booting = true;
         node.is_leaving = false;
         node.has_left = false;
@@ -92,7 +92,7 @@ impl World<'_> {
             cluster.restore_names(time, StoredNames::parse(&node.disk.files().names));
         }
         self.link(kind::BOOTED, index, id.0 ^ epoch);
-        self.record_life(index, "up");
+        self.record_process(index, "up");
         self.record(Some(index), What::Persist { epoch });
         self.make_initial(index);
         self.describe_node(index);
@@ -146,7 +146,7 @@ impl World<'_> {
         let now = self.moment();
         let node = &mut self.nodes[index];
         node.is_booting = false;
-        node.life += 1;
+        node.incarnation += 1;
         node.armed_at = u64::MAX;
         node.busy_until = 0;
         node.resume_at = None;
@@ -172,7 +172,7 @@ impl World<'_> {
             End::Crashed => "crashed",
             End::Left => "left",
         };
-        self.record_life(index, to);
+        self.record_process(index, to);
     }
 
     /// Kills the process. With [`DiskFate::PowerLoss`] the whole machine goes down.

@@ -144,7 +144,7 @@ pub(super) struct Node {
     pub(super) cluster: Option<Cluster>,
     /// Grows with each start and each end, so that a later process ignores events of an earlier
     /// one.
-    pub(super) life: u32,
+    pub(super) incarnation: u32,
     /// Epoch of its process.
     pub(super) epoch: u64,
     /// Number of starts so far.

@@ -20,8 +20,8 @@ pub(super) enum Event {
     Pipe { pipe: u32, side: u8 },
     /// A node's process starts, if none runs.
     Start { node: u32, fault: u32 },
-    /// Something happens to the process `life` of a node, unless that process has ended.
-    Task { node: u32, life: u32, task: Task },
+    /// Something happens to the process `incarnation` of a node, unless that process has ended.
+    Task { node: u32, incarnation: u32, task: Task },
     /// A fault begins.
     Begin { fault: u32 },
     /// A fault ends.
@@ -37,7 +37,7 @@ pub(super) enum Event {
     /// The faults end.
     Heal,
     /// The rules about all nodes are checked.
-    Look,
+    CheckAll,
     /// The recorder gets a sample.
     Sample,
 }

@@ -55,8 +55,8 @@ impl World<'_> {
     }
 
     /// Records that the state of a node's process changes.
-    pub(super) fn record_life(&mut self, index: usize, to: &'static str) {
-        self.record(Some(index), What::Life { to, epoch: self.nodes[index].epoch });
+    pub(super) fn record_process(&mut self, index: usize, to: &'static str) {
+        self.record(Some(index), What::Process { to, epoch: self.nodes[index].epoch });
     }
 
     /// Numbers a new message of `from`.
@@ -154,7 +154,7 @@ impl World<'_> {
     /// Fills in the figures that are known only at the end of the run.
     pub(super) fn close_stats(&mut self) {
         if let Some(brokers) = &self.brokers {
-            self.stats.messages = brokers.figures();
+            self.stats.messages = brokers.counters();
         }
         let clusters = self.nodes.iter().filter_map(|node| node.cluster.as_ref());
         for (name, count) in clusters.flat_map(|cluster| cluster.counters()) {

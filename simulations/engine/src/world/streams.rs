@@ -44,7 +44,7 @@ enum Item {
 #[derive(Clone, Copy, Debug)]
 struct PipeEnd {
     node: u32,
-    life: u32,
+    incarnation: u32,
     conn: ConnId,
     is_open: bool,
 }
@@ -98,8 +98,12 @@ impl World<'_> {
     /// A node opens a stream.
     pub(super) fn connect(&mut self, from: usize, conn: ConnId, to: SocketAddr) {
         let to = if to == BALANCER { self.balance(from, conn) } else { self.index_of(to) };
-        let opener =
-            PipeEnd { node: from as u32, life: self.nodes[from].life, conn, is_open: true };
+        let opener = PipeEnd {
+            node: from as u32,
+            incarnation: self.nodes[from].incarnation,
+            conn,
+            is_open: true,
+        };
         let pipe = self.open_pipe(opener, to);
         self.nodes[from].conns.insert(conn, (pipe, 0));
         match to {
@@ -116,15 +120,19 @@ impl World<'_> {
     fn balance(&self, from: usize, conn: ConnId) -> Option<usize> {
         let seeds = self.plan.seeds.iter().copied();
         let running = Vec::from_iter(seeds.filter(|&seed| self.nodes[seed].cluster.is_some()));
-        let ids = [from as u64, u64::from(self.nodes[from].life), conn.0];
+        let ids = [from as u64, u64::from(self.nodes[from].incarnation), conn.0];
         let word = Domain::new(self.plan.seed, "balancer").draw(&ids).bits(0);
         running.get(word.checked_rem(running.len() as u64)? as usize).copied()
     }
 
     /// Opens a stream from outside to `to` and sends `frames`. Then closes it, or stays silent.
     pub(super) fn intrude(&mut self, to: usize, frames: Vec<Vec<u8>>, closes: bool) {
-        let outside =
-            PipeEnd { node: OUTSIDE, life: 0, conn: ConnId(u64::from(u32::MAX)), is_open: true };
+        let outside = PipeEnd {
+            node: OUTSIDE,
+            incarnation: 0,
+            conn: ConnId(u64::from(u32::MAX)),
+            is_open: true,
+        };
         let pipe = self.open_pipe(outside, Some(to));
         let delay = 200_000;
         self.push(pipe, 1, delay, Item::Connect);
@@ -139,7 +147,7 @@ impl World<'_> {
 
     fn open_pipe(&mut self, opener: PipeEnd, to: Option<usize>) -> u32 {
         let node = to.map_or(OUTSIDE, |to| to as u32);
-        let acceptor = PipeEnd { node, life: 0, conn: ConnId(0), is_open: false };
+        let acceptor = PipeEnd { node, incarnation: 0, conn: ConnId(0), is_open: false };
         self.pipes.opened += 1;
         let pipe = Pipe {
             ends: [opener, acceptor],
@@ -208,7 +216,7 @@ impl World<'_> {
     pub(super) fn end_streams(&mut self, node: usize, is_powered_off: bool, how: End) {
         let conns: Vec<ConnId> = self.nodes[node].conns.keys().copied().collect();
         for conn in conns {
-            let ids = [node as u64, u64::from(self.nodes[node].life), conn.0];
+            let ids = [node as u64, u64::from(self.nodes[node].incarnation), conn.0];
             let is_reset = Domain::new(self.plan.seed, "reset").draw(&ids).chance(0, 0.5);
             if is_powered_off || (how == End::Crashed && is_reset) {
                 self.lose_unsent(node, conn);
@@ -293,9 +301,9 @@ impl World<'_> {
             return Ok(());
         }
         let index = end.node as usize;
-        let life = end.life;
+        let incarnation = end.incarnation;
         let conn = end.conn;
-        if self.nodes[index].life != life {
+        if self.nodes[index].incarnation != incarnation {
             return Ok(());
         }
         let arrival = match item {
@@ -337,7 +345,8 @@ impl World<'_> {
         let conn = ConnId(ConnId::ACCEPTED + node.accepted);
         node.accepted += 1;
         node.conns.insert(conn, (number, 1));
-        pipe.ends[1] = PipeEnd { node: to as u32, life: node.life, conn, is_open: true };
+        pipe.ends[1] =
+            PipeEnd { node: to as u32, incarnation: node.incarnation, conn, is_open: true };
         // The kernel answers even if the process is paused.
         if from != OUTSIDE {
             let delay = self.network.stream_delay(to, from as usize);
@@ -355,7 +364,7 @@ impl World<'_> {
                 continue;
             }
             let node = &mut self.nodes[end.node as usize];
-            if node.life == end.life {
+            if node.incarnation == end.incarnation {
                 node.conns.remove(&end.conn);
                 let arrival = Arrival::Closed { conn: end.conn, is_refused: false };
                 self.give(end.node as usize, arrival)?;

@@ -84,7 +84,7 @@ impl Stage<'_> {
         let nodes = plan.nodes;
         let (cut, healed) = self.feed.cut;
         for node in 0..nodes {
-            self.tell(0, Some(node), What::Life { to: "up", epoch: 1 });
+            self.tell(0, Some(node), What::Process { to: "up", epoch: 1 });
             self.believes[node * nodes + node] = true;
         }
         let step = 50 * MS;

@@ -7,14 +7,14 @@ use grapevine_gossip::{NodeId, ProducerId};
 use rustc_hash::FxHashMap;
 
 use super::owner_logs::{Log, LogId, Owner, name, state};
-use super::registrations::Rows;
+use super::registrations::Registrations;
 use super::remote_states::HeldNodeState;
 use super::rules::{Broken, EPOCH, FOREIGN, LOST, OUTSIDER};
 use crate::world::Cause;
 
 /// A process that runs.
 #[derive(Debug, Default)]
-pub(super) struct Life {
+pub(super) struct Incarnation {
     pub(super) id: NodeId,
     pub(super) owner: Owner,
     /// The log that the process writes.
@@ -25,7 +25,7 @@ pub(super) struct Life {
     pub(super) durable: u64,
     /// The process found its id in use elsewhere, and stopped.
     pub(super) has_stopped: bool,
-    pub(super) rows: Rows,
+    pub(super) registrations: Registrations,
     /// What it holds of each owner.
     pub(super) held: FxHashMap<Owner, HeldNodeState>,
     /// Owners that left, and their epochs.
@@ -36,7 +36,7 @@ pub(super) struct Life {
     pub(super) broken: Option<Broken>,
 }
 
-impl Life {
+impl Incarnation {
     /// Checks that a packet of this sender may leave the node.
     pub(super) fn check_sender(&self, sender: Sender) -> Result<(), Broken> {
         let what = if self.has_stopped {
@@ -62,7 +62,7 @@ pub(super) fn take_writes(
             check_forgetting(log, own, touch, cause)?;
             continue;
         };
-        let told = || {
+        let describe = || {
             let is = state(entry.value.as_ref());
             format!("key={} ver={} is={is}", name(&touch.key), entry.ver)
         };
@@ -84,10 +84,10 @@ pub(super) fn take_writes(
             Cause::Stream | Cause::Persisted | Cause::Resolved | Cause::Leave => false,
         };
         if !may_write {
-            return Err(Broken::new(&OUTSIDER, format!("{} cause={cause:?}", told())));
+            return Err(Broken::new(&OUTSIDER, format!("{} cause={cause:?}", describe())));
         }
         if !log.is_contested && !log.push(&touch.key, entry) {
-            return Err(Broken::new(&FOREIGN, format!("{} written={}", told(), log.head())));
+            return Err(Broken::new(&FOREIGN, format!("{} written={}", describe(), log.head())));
         }
     }
     log.live_hash = own.live_hash().unwrap_or_default();

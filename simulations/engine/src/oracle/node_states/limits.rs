@@ -6,11 +6,11 @@ use grapevine_gossip::cluster::Sizes;
 use grapevine_gossip::membership::MEMBERS_MAX;
 use grapevine_gossip::node_state::NODE_STATE_KEYS_MAX;
 
-use super::rules::{BOUNDS, Broken};
+use super::rules::{Broken, TOO_MANY};
 
 /// Compares what a node holds with every bound. `owners`: how many there ever were.
 pub(super) fn check(sizes: &Sizes, owners: usize) -> Result<(), Broken> {
-    let bounds = [
+    let limits = [
         ("owners", sizes.owners, owners.min(MEMBERS_MAX + 1)),
         // A broadcast or a pull may belong to an owner that has just been forgotten.
         ("rumours", sizes.broadcasts, owners),
@@ -25,13 +25,13 @@ pub(super) fn check(sizes: &Sizes, owners: usize) -> Result<(), Broken> {
         ("inbound", sizes.inbound, Sizes::STREAMS_MAX),
         ("staged-bytes", sizes.staged_bytes, Sizes::STAGED_BYTES_MAX),
     ];
-    let broken = bounds.into_iter().find(|(_, held, most)| held > most);
+    let broken = limits.into_iter().find(|(_, held, most)| held > most);
     broken.map_or(Ok(()), |(what, held, most)| {
-        Err(Broken::new(&BOUNDS, format!("what={what} held={held} most={most}")))
+        Err(Broken::new(&TOO_MANY, format!("what={what} held={held} most={most}")))
     })
 }
 
 /// Reports names in the topic index that no node state has. They would make the index grow forever.
 pub(super) fn unowned(topics: usize) -> Broken {
-    Broken::new(&BOUNDS, format!("what=unowned-topics held={topics} most=0"))
+    Broken::new(&TOO_MANY, format!("what=unowned-topics held={topics} most=0"))
 }

@@ -8,7 +8,7 @@ use grapevine_gossip::{Producer, ProducerId};
 use grapevine_protocol::Moment;
 
 use super::owner_logs::{name, state};
-use super::rules::{Broken, ROWS};
+use super::rules::{Broken, OWN_REGISTRATIONS};
 use crate::world::Action;
 
 /// A foreign producer heard of within this time must not be hidden. This is half of the world's
@@ -17,7 +17,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(150);
 
 /// The registrations of one process.
 #[derive(Debug, Default)]
-pub(super) struct Rows {
+pub(super) struct Registrations {
     /// Every key that must be live.
     must: BTreeMap<Key, Must>,
     /// Topics for which an operator asked to hide the node's nsqd.
@@ -33,7 +33,7 @@ enum Must {
     Producer { producer: Box<Producer>, heard_at: Moment },
 }
 
-impl Rows {
+impl Registrations {
     /// Applies an action of a client or an operator.
     ///
     /// Source: nsqlookupd/lookup_protocol_v1.go:108-187 (nsq 3103474b).
@@ -147,7 +147,7 @@ impl Rows {
         }
         let is = state(is);
         let must = if must.is_some() { "live" } else { "deleted" };
-        Err(Broken::new(&ROWS, format!("key={} is={is} must={must}", name(key))))
+        Err(Broken::new(&OWN_REGISTRATIONS, format!("key={} is={is} must={must}", name(key))))
     }
 
     fn may_be_hidden(&self, key: &Key) -> bool {

@@ -35,16 +35,16 @@ impl HeldNodeState {
 }
 
 /// A copy after an event.
-pub(super) struct Copied<'a> {
+pub(super) struct RemoteUpdate<'a> {
     pub(super) owner: Owner,
     pub(super) node_state: &'a NodeState,
     /// Changes of its keys, in order.
     pub(super) touches: &'a [Touch],
     /// The owner's disk was restored or copied, or lied. Its epoch may then go back.
-    pub(super) is_doubted: bool,
+    pub(super) may_reuse_epoch: bool,
 }
 
-impl Copied<'_> {
+impl RemoteUpdate<'_> {
     /// Compares the copy with its last state and with the owner's log.
     pub(super) fn check(&self, truth: &OwnerLogs, held: &mut HeldNodeState) -> Result<(), Broken> {
         let NodeState { epoch, ver, .. } = *self.node_state;
@@ -79,7 +79,7 @@ impl Copied<'_> {
     /// Checks that the epoch does not go back. A disk fault excuses that for a new copy.
     fn check_epoch(&self, truth: &OwnerLogs, held: &HeldNodeState) -> Result<(), Broken> {
         let Some(log) = held.log.map(|log| truth.log(log)) else { return Ok(()) };
-        let excused = self.is_doubted && !held.is_held;
+        let excused = self.may_reuse_epoch && !held.is_held;
         if self.node_state.epoch >= log.epoch || excused {
             return Ok(());
         }
@@ -122,7 +122,7 @@ impl Copied<'_> {
                 self.check_removal(log, touch, before)?;
                 continue;
             };
-            let told = || {
+            let describe = || {
                 let node = log.node;
                 let key = name(&touch.key);
                 let is = state(entry.value.as_ref());
@@ -131,9 +131,9 @@ impl Copied<'_> {
             let write = log
                 .write(entry.ver)
                 .filter(|write| write.key == touch.key && write.value == entry.value);
-            let Some(write) = write else { return Err(Broken::new(&FOREIGN, told())) };
+            let Some(write) = write else { return Err(Broken::new(&FOREIGN, describe())) };
             if touch.before.is_some_and(|had| had > entry.ver) {
-                let what = format!("{} held={}", told(), touch.before.unwrap_or(0));
+                let what = format!("{} held={}", describe(), touch.before.unwrap_or(0));
                 return Err(Broken::new(&OLDER, what));
             }
             let last = if entry.ver <= before { log.last_at(write, before) } else { 0 };
@@ -143,7 +143,7 @@ impl Copied<'_> {
                 // new, or has emptied the copy.
                 let is_dead = log.write(last).is_some_and(|last| last.value.is_none());
                 let rule = if is_dead && last > entry.ver { &UNDEAD } else { &OLDER };
-                return Err(Broken::new(rule, format!("{} held={last}", told())));
+                return Err(Broken::new(rule, format!("{} held={last}", describe())));
             }
             put.push(entry.ver);
         }

@@ -14,8 +14,8 @@ pub(super) const UNLIKE: Rule = ("S7", "unlike-owner");
 pub(super) const OUTSIDER: Rule = ("S8", "written-from-outside");
 pub(super) const EPOCH: Rule = ("S9", "epoch-used-twice");
 pub(super) const UNDEAD: Rule = ("V3", "resurrection");
-pub(super) const ROWS: Rule = ("V4", "own-rows");
-pub(super) const BOUNDS: Rule = ("B2", "too-many");
+pub(super) const OWN_REGISTRATIONS: Rule = ("V4", "own-rows");
+pub(super) const TOO_MANY: Rule = ("B2", "too-many");
 
 /// A broken rule, before time and place are known.
 #[derive(Debug)]

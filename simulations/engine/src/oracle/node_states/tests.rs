@@ -10,7 +10,7 @@ use grapevine_gossip::node_state::{Delta, Key, Op, ProducerId, Snapshot, Value};
 use grapevine_gossip::{NodeId, Producer};
 use grapevine_protocol::Moment;
 
-use super::{NodeStates, bounds};
+use super::{NodeStates, limits};
 use crate::outcome::Violation;
 use crate::plan::{DiskFate, Fault, Plan};
 use crate::testing::failing_plan;

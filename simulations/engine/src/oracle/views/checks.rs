@@ -7,7 +7,7 @@ use grapevine_gossip::audit::Touched;
 use grapevine_gossip::cluster::Cluster;
 use grapevine_protocol::Moment;
 
-use super::limits::{Bounds, PAUSE_AFTER_STALL};
+use super::limits::{PAUSE_AFTER_STALL, TimeLimits};
 use super::table::{Cell, Owner, Standing};
 use super::{Views, lookups, traffic};
 use crate::oracle::violation;
@@ -29,8 +29,8 @@ const RELEASING_S: usize = 12;
 
 /// Time limits, and the time to which they apply.
 #[derive(Clone, Copy)]
-struct Limits<'a> {
-    bounds: &'a Bounds,
+struct Deadlines<'a> {
+    limits: &'a TimeLimits,
     from: Moment,
     now: Moment,
 }
@@ -58,7 +58,7 @@ impl Views {
         nodes: &[NodeView<'_>],
         now: Moment,
     ) -> Result<(), Violation> {
-        let most = self.bounds.reconnect;
+        let most = self.limits.reconnect;
         for (at, node) in nodes.iter().enumerate() {
             let known = &mut self.nodes[at];
             let cluster = node.cluster.filter(|cluster| {
@@ -91,7 +91,7 @@ impl Views {
         let Some(since) = self.conditions.steady_since() else { return Ok(()) };
         for (at, node) in nodes.iter().enumerate().filter(|(at, _)| self.table.is_judged(*at)) {
             let Some(told) = node.cluster.map(|it| it.membership().me().addr) else { continue };
-            if told != node.addr && now.since(since) > self.bounds.content {
+            if told != node.addr && now.since(since) > self.limits.content {
                 let what = format!("advertises={told} has={}", node.addr);
                 return Err(violation("L2", "old-address", at, what));
             }
@@ -141,8 +141,8 @@ impl Views {
             Err(violation("V6", name, at, what))
         };
         let age = now.since(since);
-        if age > self.bounds.retention {
-            return broken("never-forgotten", age, self.bounds.retention);
+        if age > self.limits.retention {
+            return broken("never-forgotten", age, self.limits.retention);
         }
         // A node must forget an owner that left soon after another node knows of it.
         let Some(left_at) = self.table.owners[owner].left_at else { return Ok(()) };
@@ -150,8 +150,8 @@ impl Views {
         let is_told = (0..self.nodes.len()).any(|other| {
             self.table.is_judged(other) && self.nodes[other].left.contains(&(owner, epoch))
         });
-        let age = now.since(since.max(left_at).max(steady_since).max(self.lives_changed_at));
-        let most = self.bounds.agreement;
+        let age = now.since(since.max(left_at).max(steady_since).max(self.incarnations_changed_at));
+        let most = self.limits.agreement;
         if is_told && self.table.is_judged(at) && self.is_judgeable() && age > most {
             return broken("kept-after-leaving", age, most);
         }
@@ -170,10 +170,10 @@ impl Views {
         now: Moment,
     ) -> Result<(), Violation> {
         let Some(healed_at) = self.healed_at else { return Ok(()) };
-        let from = healed_at.max(self.lives_changed_at).max(self.conditions.fast_at());
+        let from = healed_at.max(self.incarnations_changed_at).max(self.conditions.fast_at());
         let age = now.since(from);
         let links = if self.conditions.has_good_links() { 1 } else { 3 };
-        if self.lookups_agreed.is_some() || age <= self.bounds.agreement * links {
+        if self.lookups_agreed.is_some() || age <= self.limits.agreement * links {
             return Ok(());
         }
         // Only nodes that are wrong at this moment are blamed.
@@ -213,7 +213,7 @@ impl Views {
 
     /// Whether it has been calm for so long that something could be overdue.
     pub(super) fn is_overdue_watched(&self, now: Moment) -> bool {
-        let least = self.bounds.content.min(self.bounds.join).min(self.bounds.ghost);
+        let least = self.limits.content.min(self.limits.join).min(self.limits.ghost);
         self.conditions.has_good_links()
             && self.conditions.steady_since().is_some_and(|since| now.since(since) > least)
     }
@@ -236,12 +236,13 @@ impl Views {
             for (index, owner) in self.table.owners.iter().enumerate() {
                 let Some(cell) = self.table.cell(at, index) else { continue };
                 if let Some(since) = calm_since {
-                    let limits = Limits { bounds: &self.bounds, from: since.max(started), now };
-                    self.check_cell(nodes, at, owner, cell, limits)?;
+                    let deadlines =
+                        Deadlines { limits: &self.limits, from: since.max(started), now };
+                    self.check_cell(nodes, at, owner, cell, deadlines)?;
                 } else if let Some(since) = self.untouched_since(nodes, at, owner, cell) {
-                    let bounds = &self.bounds_beside_faults;
+                    let limits = &self.limits_beside_faults;
                     let from = since.max(started).max(cell.listed_at);
-                    self.check_cell(nodes, at, owner, cell, Limits { bounds, from, now })?;
+                    self.check_cell(nodes, at, owner, cell, Deadlines { limits, from, now })?;
                 }
             }
         }
@@ -258,9 +259,9 @@ impl Views {
     ) -> Option<Moment> {
         match owner.standing {
             // A node notices silence by itself.
-            Standing::Gone => self.ways.untouched_since(at, at),
+            Standing::Gone => self.paths.untouched_since(at, at),
             Standing::Member => {
-                let since = self.ways.untouched_since(at, owner.node)?;
+                let since = self.paths.untouched_since(at, owner.node)?;
                 // Only a third node can introduce a new process, and faults may touch that one.
                 let has_met = cell.epoch == Some(owner.epoch)
                     || nodes[at].cluster?.membership().is_down(owner.id, owner.epoch);
@@ -283,9 +284,9 @@ impl Views {
         at: usize,
         owner: &Owner,
         cell: Cell,
-        limits: Limits<'_>,
+        deadlines: Deadlines<'_>,
     ) -> Result<(), Violation> {
-        let Limits { bounds, from, now } = limits;
+        let Deadlines { limits, from, now } = deadlines;
         let who = || named(owner.node);
         let overdue = |since: Moment, most: Duration| {
             let age = now.since(since.max(from));
@@ -293,8 +294,8 @@ impl Views {
         };
         match owner.standing {
             Standing::Gone if cell.epoch.is_some() => {
-                let Some(age) = overdue(owner.since, bounds.ghost) else { return Ok(()) };
-                let what = format!("peer={} since={age:.1?} most={:?}", who(), bounds.ghost);
+                let Some(age) = overdue(owner.since, limits.ghost) else { return Ok(()) };
+                let what = format!("peer={} since={age:.1?} most={:?}", who(), limits.ghost);
                 Err(violation("L2", "ghost", at, what))
             }
             Standing::Member if cell.epoch != Some(owner.epoch) => {
@@ -302,9 +303,9 @@ impl Views {
                 let Some(seed_since) = self.seed_since(owner.node) else { return Ok(()) };
                 let since = owner.since.max(cell.listed_at).max(seed_since);
                 let (rule, name, most) = if owner.is_admitted {
-                    ("L2", "lost-member", bounds.member)
+                    ("L2", "lost-member", limits.member)
                 } else {
-                    ("L3", "exile", bounds.join)
+                    ("L3", "exile", limits.join)
                 };
                 let Some(age) = overdue(since, most) else { return Ok(()) };
                 let what = format!("peer={} since={age:.1?} most={most:?}", who());
@@ -318,7 +319,7 @@ impl Views {
                     owner.written_after(cell.ver).unwrap_or(cell.shown_at)
                 };
                 let since = since.max(listed);
-                let Some(age) = overdue(since, bounds.content) else { return Ok(()) };
+                let Some(age) = overdue(since, limits.content) else { return Ok(()) };
                 let clusters = (nodes[at].cluster, nodes.get(owner.node).and_then(|it| it.cluster));
                 let (is_phantom, key) = different_key(owner, clusters);
                 let what = format!("owner={} key={key} since={age:.1?} ver={}", who(), cell.ver);
@@ -349,7 +350,7 @@ impl Views {
         let before = before.min(until);
         // Idle time begins again after the last start or end of a process.
         let agreed = self.lookups_agreed.filter(|_| plan.core.is_none());
-        let from = agreed.map(|at| second(at.max(self.lives_changed_at)) + IDLE_AFTER_S);
+        let from = agreed.map(|at| second(at.max(self.incarnations_changed_at)) + IDLE_AFTER_S);
         let by_second = stats.bytes_by_second.iter().enumerate();
         let idle = by_second.filter(|&(at, _)| {
             let is_release = |from| at < from + RELEASING_S && self.releases.contains(&at);

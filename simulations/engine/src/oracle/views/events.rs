@@ -89,7 +89,7 @@ impl Views {
         // set back, others take it for its dead predecessor at the same address.
         let mut owners = self.table.owners.iter();
         let looks_dead = owners.any(|it| it.node == owner.node && it.epoch > owner.epoch);
-        let untouched = || self.ways.untouched_since(node, owner.node);
+        let untouched = || self.paths.untouched_since(node, owner.node);
         is_alive
             && !looks_dead
             && self.table.is_judged(node)
@@ -98,13 +98,13 @@ impl Views {
 
     /// Whether a fault that ended at `since` no longer explains a death.
     fn is_time_to_blame(&self, since: Moment, now: Moment) -> bool {
-        since == Moment(0) || now.since(since) >= self.bounds.blame
+        since == Moment(0) || now.since(since) >= self.limits.blame
     }
 
     /// Whether there are two nodes that may not declare each other dead.
     pub(super) fn is_any_pair_watched(&self, now: Moment) -> bool {
-        let since = now.as_nanos().saturating_sub(nanos(self.bounds.blame));
-        self.ways.is_any_untouched_since(Moment(since))
+        let since = now.as_nanos().saturating_sub(nanos(self.limits.blame));
+        self.paths.is_any_untouched_since(Moment(since))
     }
 
     /// Handles that a node stops because its id seems to be in use elsewhere.

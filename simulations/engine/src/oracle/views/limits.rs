@@ -15,7 +15,7 @@ use crate::world::slowest_timings;
 
 /// Time limits, with the rules that use them.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bounds {
+pub(super) struct TimeLimits {
     /// L1: after the healing, all nodes agree on the members and on every topic.
     pub(super) agreement: Duration,
     /// L2: each node lists a live node again.
@@ -37,7 +37,7 @@ pub(super) struct Bounds {
     pub(super) blame: Duration,
 }
 
-impl Bounds {
+impl TimeLimits {
     /// The limits while no heavy fault is active anywhere.
     pub(super) fn new(plan: &Plan) -> Self {
         Self::stretched(plan, stretch(plan, std::iter::empty()))

@@ -17,7 +17,7 @@ struct Change {
     waiting: usize,
 }
 
-/// Why an owner must vanish from the views. Figures have these names in lower case.
+/// Why an owner must vanish from the views.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Departure {
     Crash,
@@ -25,7 +25,19 @@ pub(super) enum Departure {
     /// The node stands still.
     Pause,
     /// The node is cut off.
-    Cut,
+    Partition,
+}
+
+impl Departure {
+    /// The reason in [`Stats::gone_ms`](crate::outcome::Stats::gone_ms).
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Crash => "crash",
+            Self::Leave => "leave",
+            Self::Pause => "pause",
+            Self::Partition => "cut",
+        }
+    }
 }
 
 /// An owner that departed and is still listed by some nodes.
@@ -43,7 +55,7 @@ struct Departing {
 
 /// Times that were measured, and measurements under way.
 #[derive(Debug, Default)]
-pub(super) struct Figures {
+pub(super) struct Measurements {
     changes: Vec<Change>,
     /// Nodes that started and do not know everything yet, with the time of their start.
     joining: BTreeMap<usize, Moment>,
@@ -56,7 +68,7 @@ pub(super) struct Figures {
     pub(super) gone_ms: Vec<(String, f32)>,
 }
 
-impl Figures {
+impl Measurements {
     /// Starts to measure a join. Called if nothing was wrong and all nodes agreed.
     pub(super) fn joins(&mut self, node: usize, now: Moment) {
         self.joining.insert(node, now);
@@ -72,19 +84,19 @@ impl Figures {
 
     /// Drops all measurements under way, because a fault disturbs them.
     pub(super) fn disturbed(&mut self) {
-        self.lives_changed();
+        self.incarnations_changed();
         self.departing.clear();
     }
 
     /// Drops measurements of writes and joins, because a process starts or ends.
-    fn lives_changed(&mut self) {
+    fn incarnations_changed(&mut self) {
         self.changes.clear();
         self.joining.clear();
     }
 
     /// Notes that a process starts, and drops the measurement of its owner's departure.
     pub(super) fn viewer_starts(&mut self, owner: usize) {
-        self.lives_changed();
+        self.incarnations_changed();
         self.departing.remove(&owner);
     }
 
@@ -115,12 +127,12 @@ impl Figures {
     }
 
     fn is_concerned(&self, why: Departure, at: usize, node: usize) -> bool {
-        why != Departure::Cut || self.sides.get(at) != self.sides.get(node)
+        why != Departure::Partition || self.sides.get(at) != self.sides.get(node)
     }
 
     /// Removes node `at`, which ended, from the measurements of departures.
     pub(super) fn viewer_ends(&mut self, at: usize, table: &Table, now: Moment) {
-        self.lives_changed();
+        self.incarnations_changed();
         for owner in Vec::from_iter(self.departing.keys().copied()) {
             if table.is_judged(at) && table.is_listed(at, owner) {
                 self.unlisted(at, owner, table, now);
@@ -193,7 +205,7 @@ impl Figures {
         let Departing { why, at: since, most, is_clear, .. } = self.departing.remove(&owner)?;
         let took = now.since(since);
         if is_clear {
-            self.gone_ms.push((format!("{why:?}").to_lowercase(), took.as_secs_f32() * 1e3));
+            self.gone_ms.push((why.name().to_owned(), took.as_secs_f32() * 1e3));
         }
         (why == Departure::Leave && took > most).then_some(took)
     }

@@ -3,12 +3,12 @@
 use grapevine_protocol::Moment;
 
 use super::links::Tolerance;
-use crate::network::Cuts;
+use crate::network::BlockedLinks;
 use crate::plan::{Fault, Link, Plan, Severity};
 
 /// The way between two nodes, with both directions and both ends.
 #[derive(Clone, Copy, Debug, Default)]
-struct Way {
+struct Path {
     /// Active faults that touch it. A bad link of the plan is one that never ends.
     faults: u32,
     /// When the last of them ended.
@@ -17,32 +17,32 @@ struct Way {
 
 /// The ways between all nodes. The way from a node to itself stands for the node alone.
 #[derive(Debug)]
-pub(super) struct Ways {
+pub(super) struct Paths {
     nodes: usize,
     tolerance: Tolerance,
     /// At `lower * nodes + higher`. Empty until something is wrong.
-    ways: Vec<Way>,
+    paths: Vec<Path>,
 }
 
-impl Ways {
+impl Paths {
     pub(super) fn new(plan: &Plan) -> Self {
-        let mut ways = Self { nodes: plan.nodes, tolerance: Tolerance::new(plan), ways: vec![] };
+        let mut paths = Self { nodes: plan.nodes, tolerance: Tolerance::new(plan), paths: vec![] };
         let links = plan.link_rules.iter().map(|rule| &rule.link).chain([&plan.link]);
-        let tolerance = ways.tolerance;
+        let tolerance = paths.tolerance;
         if links.into_iter().any(|link| tolerance.breaks(link)) {
-            ways.count(true, Moment(0), |from, to| {
+            paths.count(true, Moment(0), |from, to| {
                 from != to && tolerance.breaks(planned_link(plan, from, to))
             });
         }
-        ways
+        paths
     }
 
     /// A fault begins or ends.
     pub(super) fn fault(&mut self, fault: &Fault, begins: bool, now: Moment) {
         match fault {
             Fault::Partition(partition) => {
-                let cuts = Cuts::of(partition, self.nodes);
-                self.count(begins, now, |from, to| cuts.contains(from, to));
+                let blocked = BlockedLinks::of(partition, self.nodes);
+                self.count(begins, now, |from, to| blocked.contains(from, to));
             }
             Fault::Link { from: senders, to: receivers, link } => {
                 if self.tolerance.breaks(link) {
@@ -62,8 +62,8 @@ impl Ways {
     /// Since when no fault has touched the two nodes, or the links between them.
     pub(super) fn untouched_since(&self, one: usize, other: usize) -> Option<Moment> {
         let at = one.min(other) * self.nodes + one.max(other);
-        let way = self.ways.get(at).copied().unwrap_or_default();
-        (way.faults == 0).then_some(way.repaired_at)
+        let path = self.paths.get(at).copied().unwrap_or_default();
+        (path.faults == 0).then_some(path.repaired_at)
     }
 
     /// Whether some pair of nodes has been untouched since `at`.
@@ -73,18 +73,18 @@ impl Ways {
     }
 
     fn count(&mut self, begins: bool, now: Moment, touches: impl Fn(usize, usize) -> bool) {
-        self.ways.resize(self.nodes * self.nodes, Way::default());
+        self.paths.resize(self.nodes * self.nodes, Path::default());
         for lower in 0..self.nodes {
             for higher in lower..self.nodes {
                 if !touches(lower, higher) && !touches(higher, lower) {
                     continue;
                 }
-                let way = &mut self.ways[lower * self.nodes + higher];
+                let path = &mut self.paths[lower * self.nodes + higher];
                 if begins {
-                    way.faults += 1;
+                    path.faults += 1;
                 } else {
-                    way.faults = way.faults.saturating_sub(1);
-                    way.repaired_at = now;
+                    path.faults = path.faults.saturating_sub(1);
+                    path.repaired_at = now;
                 }
             }
         }

@@ -189,7 +189,7 @@ impl Table {
         self.viewers[at] =
             Viewer { owner: index, runs: true, since: now, cells, ..Viewer::default() };
         let is_in = self.core.as_ref().is_none_or(|core| core.contains(&at));
-        self.live(index, epoch, now);
+        self.begin_incarnation(index, epoch, now);
         let standing = match (counts, has_twin || !is_in) {
             (_, true) => Standing::Any,
             (true, _) => Standing::Member,
@@ -228,7 +228,7 @@ impl Table {
     }
 
     /// Starts the life `epoch` of owner `index`.
-    pub(super) fn live(&mut self, index: usize, epoch: u64, now: Moment) {
+    pub(super) fn begin_incarnation(&mut self, index: usize, epoch: u64, now: Moment) {
         self.update(index, |owner| {
             owner.epoch = epoch;
             owner.since = now;
@@ -348,7 +348,7 @@ impl Table {
 
     /// Whether the owner of node `at` wrote to its own state since the last call of
     /// [`wrote`](Self::wrote).
-    pub(super) fn is_news(&self, at: usize, own: &NodeState) -> bool {
+    pub(super) fn has_written(&self, at: usize, own: &NodeState) -> bool {
         let owner = &self.owners[self.viewers[at].owner];
         owner.head != fingerprint(own) && owner.node == at
     }
@@ -357,7 +357,7 @@ impl Table {
     pub(super) fn wrote(&mut self, at: usize, own: &NodeState, now: Moment) {
         let index = self.viewers[at].owner;
         if self.owners[index].epoch != own.epoch {
-            self.live(index, own.epoch, now);
+            self.begin_incarnation(index, own.epoch, now);
         }
         self.update(index, |owner| {
             owner.head = fingerprint(own);

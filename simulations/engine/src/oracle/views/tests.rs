@@ -88,10 +88,10 @@ impl Stage {
     }
 
     /// Checks the rules that limit how long something may stay wrong.
-    fn look(&mut self, now: Moment) -> Result<(), Violation> {
+    fn check_all(&mut self, now: Moment) -> Result<(), Violation> {
         let table = &self.views.table;
         assert_eq!((table.is_agreed(), table.is_current()), counted(table));
-        let late = self.views.figures.overdue(now).next();
+        let late = self.views.measurements.overdue(now).next();
         if let Some((owner, age)) = late {
             return Err(self.views.slow_goodbye(0, owner, age));
         }
@@ -158,11 +158,11 @@ fn cut() -> Fault {
 fn nodes_that_never_meet_after_the_healing_disagree() {
     let mut stage = Stage::new(&plan(vec![cut()]));
     stage.views.fault(0, true, at(1.5));
-    assert_eq!(rule(stage.look(at(39.0))), "none", "while they are cut off they may");
+    assert_eq!(rule(stage.check_all(at(39.0))), "none", "while they are cut off they may");
     stage.views.fault(0, false, at(40.0));
     stage.views.healed(at(40.0));
-    assert_eq!(rule(stage.look(at(42.0))), "none");
-    let broken = (42..80).map(|second| stage.look(at(f64::from(second)))).find(Result::is_err);
+    assert_eq!(rule(stage.check_all(at(42.0))), "none");
+    let broken = (42..80).map(|second| stage.check_all(at(f64::from(second)))).find(Result::is_err);
     assert!(["L1", "L3"].contains(&rule(broken.unwrap()).as_str()));
 }
 
@@ -182,19 +182,19 @@ fn agreement_is_known_at_the_very_moment() {
 #[test]
 fn a_start_that_nobody_notices_is_exile_and_one_that_some_notice_is_a_lost_member() {
     let mut stage = Stage::new(&plan(vec![]));
-    assert_eq!(rule(stage.look(at(60.0))), "L3");
+    assert_eq!(rule(stage.check_all(at(60.0))), "L3");
     let mut stage = Stage::agreed(&plan(vec![]));
     stage.views.table.lists(0, id(1), None, at(3.0));
-    assert_eq!(rule(stage.look(at(4.0))), "none");
-    assert_eq!(rule(stage.look(at(60.0))), "L2");
+    assert_eq!(rule(stage.check_all(at(4.0))), "none");
+    assert_eq!(rule(stage.check_all(at(60.0))), "L2");
 }
 
 #[test]
 fn who_is_gone_may_be_listed_for_a_while_and_no_longer() {
     let mut stage = Stage::agreed(&plan(vec![]));
     stage.views.ended(2, at(20.0), End::Crashed);
-    assert_eq!(rule(stage.look(at(26.0))), "none");
-    let broken = stage.look(at(50.0)).unwrap_err();
+    assert_eq!(rule(stage.check_all(at(26.0))), "none");
+    let broken = stage.check_all(at(50.0)).unwrap_err();
     assert_eq!((broken.rule.as_str(), broken.node), ("L2", Some(0)));
     assert!(broken.what.starts_with("peer=2 since=30"), "{}", broken.what);
 }
@@ -205,8 +205,8 @@ fn what_was_written_must_be_shown_soon() {
     register(&mut stage.clusters[1], 1, "t001");
     stage.views.handled(1, &stage.clusters[1], &[], at(20.0), Cause::Local).unwrap();
     assert!(stage.views.table.is_agreed() && !stage.views.table.is_current());
-    assert_eq!(rule(stage.look(at(21.0))), "none");
-    let broken = stage.look(at(40.0)).unwrap_err();
+    assert_eq!(rule(stage.check_all(at(21.0))), "none");
+    let broken = stage.check_all(at(40.0)).unwrap_err();
     assert_eq!(broken.rule, "V2");
     assert!(broken.what.contains("owner=1"), "{}", broken.what);
 }
@@ -217,13 +217,13 @@ fn a_change_is_stale_until_the_last_node_has_it() {
     register(&mut stage.clusters[1], 1, "t001");
     stage.views.handled(1, &stage.clusters[1], &[], at(20.0), Cause::Local).unwrap();
     for (viewer, now) in [(0, 20.1), (2, 20.3)] {
-        assert!(stage.views.figures.staleness_ms.is_empty());
+        assert!(stage.views.measurements.staleness_ms.is_empty());
         let copy = replica(stage.clusters[1].catalogue().own().clone());
         let owner = stage.views.table.owner(id(1), at(now));
         let step = stage.views.table.holds(viewer, owner, Some(&copy), at(now)).unwrap();
         stage.views.step(viewer, &step, at(now)).unwrap();
     }
-    let [staleness] = stage.views.figures.staleness_ms[..] else { panic!("one change") };
+    let [staleness] = stage.views.measurements.staleness_ms[..] else { panic!("one change") };
     assert!((299.0..301.0).contains(&staleness), "{staleness}");
     assert!(stage.views.table.is_current());
 }
@@ -272,8 +272,8 @@ fn a_dead_node_must_go_from_the_views_although_a_fault_lasts_elsewhere() {
     let mut stage = Stage::agreed(&plan(vec![Fault::Pause { node: 2 }]));
     stage.views.fault(0, true, at(10.0));
     stage.views.ended(1, at(11.0), End::Crashed);
-    assert_eq!(rule(stage.look(at(20.0))), "none");
-    assert_eq!(rule(stage.look(at(39.0))), "L2");
+    assert_eq!(rule(stage.check_all(at(20.0))), "none");
+    assert_eq!(rule(stage.check_all(at(39.0))), "L2");
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn latency_stretches_the_times_of_rules_and_switches_none_off() {
     let mut far = near.clone();
     far.link.delay = Delay::Const(Duration::from_millis(300));
     assert_eq!(rules_off(&far), [""; 0]);
-    let stretch = Bounds::new(&far).content.div_duration_f64(Bounds::new(&near).content);
+    let stretch = TimeLimits::new(&far).content.div_duration_f64(TimeLimits::new(&near).content);
     assert!((3.0..3.4).contains(&stretch), "{stretch}");
 }
 
@@ -315,7 +315,7 @@ fn on_links_that_are_bad_without_any_fault_rules_are_off_and_nothing_is_measured
             for node in nodes.iter_mut() {
                 node.is_paused = true;
             }
-            stage.views.look_at_times(&nodes, at(second)).unwrap();
+            stage.views.check_time_limits(&nodes, at(second)).unwrap();
         }
         stage.views.measured(at(21.0), &mut stats);
         assert_eq!(stats.watched.contains("V5"), is_watched);
@@ -332,13 +332,13 @@ fn a_goodbye_reaches_everyone_at_once_or_is_too_slow() {
         stage.views.handled(2, leaver, &[], at(20.0), Cause::Leave).unwrap();
         stage.down(0, 2, at(20.1)).unwrap();
         let result = stage.down(1, 2, at(last));
-        (rule(result), stage.views.figures.gone_ms.len())
+        (rule(result), stage.views.measurements.gone_ms.len())
     };
     assert_eq!(leaves(20.2), ("none".to_owned(), 1));
     assert_eq!(leaves(20.9).0, "V7");
     let mut stage = Stage::agreed(&plan(vec![]));
     stage.views.handled(2, &stage.clusters[2], &[], at(20.0), Cause::Leave).unwrap();
-    assert_eq!(rule(stage.look(at(21.0))), "V7");
+    assert_eq!(rule(stage.check_all(at(21.0))), "V7");
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn those_who_leave_together_need_not_hear_of_each_other() {
     for node in 0..3 {
         stage.views.handled(node, &stage.clusters[node], &[], at(20.0), Cause::Leave).unwrap();
     }
-    assert_eq!(rule(stage.look(at(21.0))), "none");
+    assert_eq!(rule(stage.check_all(at(21.0))), "none");
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl World<'_> {
         let Some(conn) = process.subscribe(topic, channel, rdy) else {
             return self.refused(b, number, index);
         };
-        b.figures.connections += 1;
+        b.counters.connections += 1;
         b.clients.consumers[number as usize].links.insert(index, Link::Open(conn));
         let state = Conn { consumer: number, topic, channel, is_pull_scheduled: false };
         b.clients.conns.insert((index, conn), state);
@@ -150,7 +150,7 @@ impl World<'_> {
             self.pull_soon(b, index, conn);
         }
         for message in got {
-            b.figures.delivered += 1;
+            b.counters.delivered += 1;
             self.record_broker(index, "deliver", message.number);
             let whose = (index, topic, channel, conn);
             if b.is_replicated() {
@@ -198,20 +198,20 @@ impl World<'_> {
         } else {
             answers.push((work, Answer::Finish));
         }
-        let life = self.nodes[index].life;
+        let incarnation = self.nodes[index].incarnation;
         for (after, answer) in answers {
             let id = message.id;
             let number = message.number;
-            let reply = Reply { node: index, life, conn, id, number, answer };
+            let reply = Reply { node: index, incarnation, conn, id, number, answer };
             self.broker_after(after, BrokerEvent::Answer { reply });
         }
     }
 
     /// Handles an answer at its node. Then the connection may take more messages.
     pub(super) fn consumer_answers(&mut self, b: &mut Brokers, reply: Reply) -> Result {
-        let Reply { node: index, life, conn, id, number, answer } = reply;
+        let Reply { node: index, incarnation, conn, id, number, answer } = reply;
         let node = &self.nodes[index];
-        if node.life != life {
+        if node.incarnation != incarnation {
             return Ok(());
         }
         if node.is_paused() {
@@ -226,16 +226,16 @@ impl World<'_> {
         let is_taken = process.answer((topic, channel, conn), id, answer, now).is_ok();
         let op = match answer {
             _ if !is_taken => {
-                b.figures.late_answers += 1;
+                b.counters.late_answers += 1;
                 "late"
             }
             Answer::Finish => {
-                b.figures.finished += 1;
+                b.counters.finished += 1;
                 b.replica_ledger.finished(number, channel);
                 "finish"
             }
             Answer::Requeue(_) => {
-                b.figures.requeued += 1;
+                b.counters.requeued += 1;
                 "requeue"
             }
             Answer::Touch => "touch",

@@ -46,7 +46,7 @@ pub(super) fn sort_out(
         stored.retain(|it| *it != number);
         repeats.push(number);
     }
-    b.figures.repeats += repeats.len() as u64;
+    b.counters.repeats += repeats.len() as u64;
     Ok((stored, repeats))
 }
 

@@ -16,7 +16,7 @@ impl World<'_> {
         let primary_chapters = (process.replication.is_some() && !all.is_empty())
             .then(|| process.primary_chapters(topic));
         for dropped in all {
-            b.figures.dropped += dropped.count;
+            b.counters.dropped += dropped.count;
             match (&primary_chapters, dropped.channel) {
                 (Some(primary_chapters), Some(channel)) => {
                     b.replica_ledger.dropped(channel, &dropped.left, primary_chapters)
@@ -45,7 +45,7 @@ impl World<'_> {
         }
         if b.rules.max_attempts.is_some() {
             let letters = process.bury(topic).map_err(|error| unreadable(index, topic, &error))?;
-            b.figures.dead_letters += letters.0.len() as u64;
+            b.counters.dead_letters += letters.0.len() as u64;
             b.ledger.buried((index, topic), &letters.0);
             for letter in &letters.0 {
                 let channel = names::channel_number(&letter.channel);

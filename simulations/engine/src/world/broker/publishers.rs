@@ -36,7 +36,7 @@ impl World<'_> {
             Some((stored, copier.chapter().cloned(), copier.waiters(), is_synced))
         });
         let Some((at, chapter, waiters, is_synced)) = published.flatten() else {
-            b.figures.refused += numbers.len() as u64;
+            b.counters.refused += numbers.len() as u64;
             self.record_broker(index, "refused", numbers[0]);
             return self.run_replicator(b, index);
         };
@@ -74,7 +74,7 @@ impl World<'_> {
             b.replica_ledger.stored(&stored, place, &channels, due);
             self.record_broker(index, "publish", numbers[0]);
         }
-        b.figures.repeats += repeats.len() as u64;
+        b.counters.repeats += repeats.len() as u64;
         let originals = process.topic(topic).filter(|_| !repeats.is_empty());
         let publish = Publish {
             topic,
@@ -87,7 +87,7 @@ impl World<'_> {
         };
         match is_synced {
             true => b.hosts[index].publishers.push(publish),
-            false => b.figures.refused += numbers.len() as u64,
+            false => b.counters.refused += numbers.len() as u64,
         }
         self.run_replicator(b, index)
     }
@@ -105,7 +105,7 @@ impl World<'_> {
             else {
                 match self.now < publish.deadline {
                     true => b.hosts[index].publishers.push(publish),
-                    false => b.figures.refused += count as u64,
+                    false => b.counters.refused += count as u64,
                 }
                 continue;
             };
@@ -114,10 +114,10 @@ impl World<'_> {
             };
             let min = usize::from(wanted.min).max(1);
             if replica_count < min {
-                b.figures.refused += count as u64;
+                b.counters.refused += count as u64;
                 continue;
             }
-            b.figures.acknowledged += count as u64;
+            b.counters.acknowledged += count as u64;
             // An operator may lower the replication factor to 2 later.
             let replicas = if b.plan.operations > 0.0 { 2 } else { b.plan.replicas };
             b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
