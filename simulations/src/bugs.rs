@@ -96,8 +96,8 @@ impl Search {
     ) -> Vec<Bug> {
         let deadline = Instant::now().checked_add(self.budget);
         let clean = Mutex::default();
-        let figures = OnceLock::new();
-        let searcher = Searcher { search: self, plan, run, deadline, clean, figures };
+        let metrics = OnceLock::new();
+        let searcher = Searcher { search: self, plan, run, deadline, clean, metrics };
         let next = AtomicUsize::new(0);
         let results = Mutex::new(Vec::new());
         in_threads(self.jobs, &|| {
@@ -122,7 +122,7 @@ struct Searcher<'a> {
     /// Whether each seed passes without a bug.
     clean: Mutex<BTreeMap<u64, bool>>,
     /// Figures of the first [`Search::population`] seeds without a bug. Computed when first needed.
-    figures: OnceLock<Option<BTreeMap<String, f64>>>,
+    metrics: OnceLock<Option<BTreeMap<String, f64>>>,
 }
 
 impl Searcher<'_> {
@@ -189,7 +189,7 @@ impl Searcher<'_> {
 
     /// Compares the figures of all runs so far with those of the same seeds without the bug.
     fn slower(&self, population: &Population, seeds: u64, started: Instant) -> Option<Found> {
-        let figures = self.figures.get_or_init(|| {
+        let metrics = self.metrics.get_or_init(|| {
             let mut clean = Population::default();
             for seed in 0..seeds {
                 if self.is_over() {
@@ -204,11 +204,11 @@ impl Searcher<'_> {
                     clean.add(&plan, &outcome);
                 }
             }
-            Some(baseline::figures(&clean))
+            Some(baseline::metrics(&clean))
         });
-        let now = baseline::figures(population);
-        let all = baseline::compare(figures.as_ref()?, &now);
-        let worst = all.into_iter().find(|comparison| !comparison.is_kept)?;
+        let now = baseline::metrics(population);
+        let all = baseline::compare(metrics.as_ref()?, &now);
+        let worst = all.into_iter().find(|comparison| !comparison.is_met)?;
         let rule = worst.rule.to_owned();
         let name = worst.name.to_owned();
         let took_s = started.elapsed().as_secs_f64();

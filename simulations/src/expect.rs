@@ -19,10 +19,11 @@ pub struct Promise {
     pub name: &'static str,
     /// Upper limit.
     pub promised: Amount,
-    /// `None`: nothing was measured, or the event never happened; see [`Self::is_kept`].
+    /// `None`: nothing was measured, or the event never happened; see [`Self::is_met`].
     pub measured: Option<Amount>,
     /// Whether the promise is kept. `None`: nothing was measured.
-    pub is_kept: Option<bool>,
+    #[serde(rename = "is_kept")]
+    pub is_met: Option<bool>,
     /// What it is about.
     #[serde(skip)]
     pub measure: &'static Measure,
@@ -58,7 +59,7 @@ pub fn promises(plan: &Plan, outcome: &Outcome) -> Vec<Promise> {
             name: rules::name(rule),
             promised: (measure.amount)(limit),
             measured: measured.map(measure.amount),
-            is_kept: measured.map(|measured| measured <= limit).or(never),
+            is_met: measured.map(|measured| measured <= limit).or(never),
             measure,
         })
     };
@@ -77,7 +78,7 @@ pub fn broken(plan: &Plan, outcome: &Outcome) -> Option<Violation> {
         return None;
     }
     let mut promises = promises(plan, outcome).into_iter();
-    let promise = promises.find(|promise| promise.is_kept == Some(false))?;
+    let promise = promises.find(|promise| promise.is_met == Some(false))?;
     let measured = promise.measured.map_or_else(|| "never".to_owned(), |amount| amount.to_string());
     Some(Violation {
         rule: promise.rule.to_owned(),
@@ -100,7 +101,7 @@ pub fn measured(plan: &Plan, outcome: &Outcome, is_measured: bool) -> Vec<&'stat
     let all = promises(plan, outcome);
     let has_result = |rule| match rule {
         "V1" => outcome.stats.watched.contains(rule),
-        _ => all.iter().any(|promise| promise.rule == rule && promise.is_kept.is_some()),
+        _ => all.iter().any(|promise| promise.rule == rule && promise.is_met.is_some()),
     };
     keys(plan).filter(|(_, rule)| has_result(*rule) == is_measured).map(|(key, _)| key).collect()
 }
@@ -151,7 +152,7 @@ mod tests {
     fn a_promise_that_is_kept_breaks_nothing() {
         let all = promises(&plan(), &outcome());
         assert_eq!(all.len(), 3);
-        assert!(all.iter().all(|promise| promise.is_kept == Some(true)), "{all:?}");
+        assert!(all.iter().all(|promise| promise.is_met == Some(true)), "{all:?}");
         assert_eq!(broken(&plan(), &outcome()), None);
     }
 
@@ -200,7 +201,7 @@ mod tests {
         let mut outcome = outcome();
         outcome.stats.members_agreed = None;
         assert_eq!(broken(&plan, &outcome), None);
-        assert_eq!(promises(&plan, &outcome)[0].is_kept, None);
+        assert_eq!(promises(&plan, &outcome)[0].is_met, None);
     }
 
     /// Points that are left once this run was counted.

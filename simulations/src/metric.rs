@@ -126,7 +126,7 @@ impl fmt::Display for Amount {
 
 /// One number for a measure over many runs, such as `converge.p99`.
 #[derive(Clone, Debug, Serialize)]
-pub struct Figure {
+pub struct Metric {
     /// Name, as in the scenario.
     pub name: String,
     /// What is measured.
@@ -146,7 +146,7 @@ const PARTS: [(&str, Option<f64>); 5] = [
     ("mean", None),
 ];
 
-impl Figure {
+impl Metric {
     /// Parses `staleness.p99`. Without a part, the 99th percentile is used.
     pub fn parse(name: &str) -> Result<Self, String> {
         let (measure, part) = name.split_once('.').unwrap_or((name, "p99"));

@@ -27,7 +27,7 @@ use self::error::{Checked, Mistake};
 use self::key::Key;
 pub(crate) use self::plan_file::text as text_of;
 pub use self::schema::SCHEMA;
-use crate::metric::Figure;
+use crate::metric::Metric;
 use crate::plan::{self, Plan};
 
 /// A parsed and checked scenario, which makes a plan for any seed.
@@ -66,7 +66,7 @@ impl Scenario {
         schema::check(&scenario.root(), &schema::ROOT)?;
         let report = scenario.root().get("report");
         for name in report.get("y").items() {
-            Figure::parse(name.word().unwrap_or_default()).or_else(|why| name.refuse(why))?;
+            Metric::parse(name.word().unwrap_or_default()).or_else(|why| name.refuse(why))?;
         }
         if let Some(x) = report.get("x").word().filter(|x| axis::find(&scenario.file, x).is_none())
         {
@@ -123,10 +123,10 @@ impl Scenario {
     }
 
     /// Settings of `simulate report`: the key for the x axis, and the figures.
-    pub fn report(&self) -> Option<(&str, Vec<Figure>)> {
+    pub fn report(&self) -> Option<(&str, Vec<Metric>)> {
         let report = self.root().get("report");
         let y = report.get("y");
-        let y = Vec::from_iter(y.items().filter_map(|name| Figure::parse(name.word()?).ok()));
+        let y = Vec::from_iter(y.items().filter_map(|name| Metric::parse(name.word()?).ok()));
         Some((report.get("x").word()?, y)).filter(|(_, y)| !y.is_empty())
     }
 }

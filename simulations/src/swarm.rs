@@ -212,7 +212,7 @@ impl Swarm {
     fn count(&mut self, run: Run, second: Option<Outcome>, order: &Order) {
         self.population.add(&run.plan, &run.outcome);
         let stable = order.until_coverage_stable;
-        if stable.is_some_and(|runs| self.population.runs_without_news() >= runs) {
+        if stable.is_some_and(|runs| self.population.runs_without_new_points() >= runs) {
             self.stopped = Stopped::Stable;
         }
         let failed = run.outcome.violation.is_some();

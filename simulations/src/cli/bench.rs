@@ -26,7 +26,7 @@ const CHAOS: &str = "swarm";
 const CHILD: &str = "GRAPEVINE_BENCH_CHILD";
 
 /// One measurement and its target.
-struct Reading {
+struct Measurement {
     item: Item,
     what: &'static str,
     value: f64,
@@ -39,7 +39,7 @@ struct Reading {
     broken: Option<String>,
 }
 
-impl Reading {
+impl Measurement {
     fn is_met(&self) -> bool {
         let is_met = |target: f64| {
             if self.is_rate { self.value >= target } else { self.value <= target }
@@ -54,17 +54,17 @@ pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
     }
     let wanted = |item| args.only.is_empty() || args.only.contains(&item);
     let jobs = threads(args.jobs);
-    let mut readings = Vec::new();
+    let mut measurements = Vec::new();
     if wanted(Item::Five) {
         let source = Source::open(FIVE.0, &[FIVE.1.to_owned()])?;
         let what = "runs/s: 5 nodes, 60 s, a partition";
         let target = (Item::Five, what, Some(150.0));
-        readings.push(rate(target, args.time, jobs, &|seed| source.plan(seed)));
+        measurements.push(rate(target, args.time, jobs, &|seed| source.plan(seed)));
     }
     if wanted(Item::Chaos) {
         let source = Source::open(CHAOS, &[])?;
         let target = (Item::Chaos, "runs/s: 5 nodes, 60 s, all fault classes", None);
-        readings.push(rate(target, args.time, jobs, &|seed| source.plan(seed)));
+        measurements.push(rate(target, args.time, jobs, &|seed| source.plan(seed)));
     }
     if wanted(Item::Hundred) {
         let partition = partition(100, "20s");
@@ -72,7 +72,7 @@ pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
             ("runs/s: 100 nodes, 60 s, a partition", Some(4.0), 0.0),
             ("runs/s: the same, and 3 changes/s", None, CHURN),
         ] {
-            readings.push(rate((Item::Hundred, what, target), args.time, jobs, &|seed| {
+            measurements.push(rate((Item::Hundred, what, target), args.time, jobs, &|seed| {
                 let mut plan = Plan { end: Duration::from_secs(60), ..partition(seed) };
                 plan.workload = Workload { initial: 1, churn, ..plan.workload };
                 plan
@@ -80,27 +80,29 @@ pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
         }
     }
     if wanted(Item::Thousand) {
-        readings.extend(thousand()?);
+        measurements.extend(thousand()?);
     }
-    let is_met = readings.iter().all(Reading::is_met);
+    let is_met = measurements.iter().all(Measurement::is_met);
     let verdict = if is_met { Verdict::Pass } else { Verdict::Violation };
-    answer.json(json!({ "jobs": jobs, "readings": Vec::from_iter(readings.iter().map(json_of)) }));
-    show(&readings, jobs, answer);
+    answer.json(
+        json!({ "jobs": jobs, "readings": Vec::from_iter(measurements.iter().map(json_of)) }),
+    );
+    show(&measurements, jobs, answer);
     Ok(verdict)
 }
 
-fn show(readings: &[Reading], jobs: usize, answer: &mut Answer) {
+fn show(measurements: &[Measurement], jobs: usize, answer: &mut Answer) {
     let mut table = summary::table();
     table.set_header(["", "measured", "target", ""]);
-    for reading in readings {
-        let sign = if reading.is_rate { ">=" } else { "<=" };
-        let mark = if reading.is_met() { "ok" } else { "MISSED" };
-        let Reading { what, value, unit, target, .. } = *reading;
+    for measurement in measurements {
+        let sign = if measurement.is_rate { ">=" } else { "<=" };
+        let mark = if measurement.is_met() { "ok" } else { "MISSED" };
+        let Measurement { what, value, unit, target, .. } = *measurement;
         let target = target.map(|target| format!("{sign} {target} {unit}")).unwrap_or_default();
         table.add_row([what, &format!("{value:.1} {unit}"), &target, mark]);
     }
     answer.say(&format!("{table}\n"));
-    for broken in readings.iter().filter_map(|reading| reading.broken.as_ref()) {
+    for broken in measurements.iter().filter_map(|measurement| measurement.broken.as_ref()) {
         answer.say(&format!("FAIL {broken}\n"));
     }
     answer.say(&format!(
@@ -109,15 +111,15 @@ fn show(readings: &[Reading], jobs: usize, answer: &mut Answer) {
     ));
 }
 
-fn json_of(reading: &Reading) -> Value {
+fn json_of(measurement: &Measurement) -> Value {
     json!({
-        "name": format!("{:?}", reading.item).to_lowercase(),
-        "what": reading.what,
-        "value": reading.value,
-        "unit": reading.unit,
-        "target": reading.target,
-        "is_met": reading.is_met(),
-        "broken": reading.broken,
+        "name": format!("{:?}", measurement.item).to_lowercase(),
+        "what": measurement.what,
+        "value": measurement.value,
+        "unit": measurement.unit,
+        "target": measurement.target,
+        "is_met": measurement.is_met(),
+        "broken": measurement.broken,
     })
 }
 
@@ -127,7 +129,7 @@ fn rate(
     budget: Duration,
     jobs: usize,
     plan: &(dyn Fn(u64) -> Plan + Sync),
-) -> Reading {
+) -> Measurement {
     let bar = answer::bar(budget.as_millis() as u64, "ms");
     let order = Order::all_of(0..u64::MAX, Some(jobs), Some(budget));
     let swarm = Swarm::run(&order, &|run| plan(run.seed), &execute, &|swarm| {
@@ -139,11 +141,11 @@ fn rate(
         Some(format!("{} seed {:#x}: {violation}", failure.plan.name, failure.item.seed))
     });
     let value = swarm.population.runs as f64 / swarm.took.as_secs_f64().max(1e-9);
-    Reading { item, what, value, unit: "/s", target, is_rate: true, broken }
+    Measurement { item, what, value, unit: "/s", target, is_rate: true, broken }
 }
 
 /// Runs 1000 nodes in a new process, so that its peak memory counts only this run.
-fn thousand() -> Result<[Reading; 2], String> {
+fn thousand() -> Result<[Measurement; 2], String> {
     let spinner = answer::spinner("1000 nodes, partitioned for 60 s");
     let output = selftest::in_another_process(&["bench"], &[(CHILD, "1")])?;
     spinner.finish_and_clear();
@@ -153,7 +155,7 @@ fn thousand() -> Result<[Reading; 2], String> {
     })?;
     let number = |key: &str| value[key].as_f64().unwrap_or(f64::NAN);
     let broken = value["broken"].as_str().map(str::to_owned);
-    let reading = |what, value, unit, target| Reading {
+    let measurement = |what, value, unit, target| Measurement {
         item: Item::Thousand,
         what,
         value,
@@ -164,8 +166,8 @@ fn thousand() -> Result<[Reading; 2], String> {
     };
     let time = "time: 1000 nodes, partitioned for 60 s, one core";
     Ok([
-        reading(time, number("took_s"), "s", Some(300.0)),
-        reading("... peak memory", number("peak_mb"), "MB", Some(2_048.0)),
+        measurement(time, number("took_s"), "s", Some(300.0)),
+        measurement("... peak memory", number("peak_mb"), "MB", Some(2_048.0)),
     ])
 }
 
@@ -195,7 +197,7 @@ mod tests {
 
     #[test]
     fn more_runs_and_less_memory_are_better() {
-        let reading = |value: f64, target, is_rate| Reading {
+        let measurement = |value: f64, target, is_rate| Measurement {
             item: Item::Five,
             what: "",
             value,
@@ -204,10 +206,14 @@ mod tests {
             is_rate,
             broken: None,
         };
-        assert!(reading(401.0, 400.0, true).is_met() && !reading(399.0, 400.0, true).is_met());
-        assert!(reading(511.0, 512.0, false).is_met() && !reading(513.0, 512.0, false).is_met());
-        assert!(!reading(f64::NAN, 512.0, false).is_met(), "what is not known is not met");
-        let broken = Reading { broken: Some(String::new()), ..reading(401.0, 400.0, true) };
+        assert!(
+            measurement(401.0, 400.0, true).is_met() && !measurement(399.0, 400.0, true).is_met()
+        );
+        assert!(
+            measurement(511.0, 512.0, false).is_met() && !measurement(513.0, 512.0, false).is_met()
+        );
+        assert!(!measurement(f64::NAN, 512.0, false).is_met(), "what is not known is not met");
+        let broken = Measurement { broken: Some(String::new()), ..measurement(401.0, 400.0, true) };
         assert!(!broken.is_met());
     }
 

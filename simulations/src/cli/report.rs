@@ -11,7 +11,7 @@ use super::summary::row;
 use super::{Ending, Verdict, summary};
 use crate::case::{COMMIT, Case};
 use crate::report::convergence::{Cell, LINES, Order, Report, Unit};
-use crate::report::page::{self, amount, figure_text};
+use crate::report::page::{self, amount, metric_text};
 use crate::report::sweep::Sweep;
 use crate::scenario;
 use crate::swarm::Run;
@@ -104,9 +104,9 @@ fn text_of(cell: &Cell, unit: Unit) -> String {
 }
 
 fn sentence(report: &Report, verdict: Verdict) -> String {
-    let figures = report.lines.iter().map(|(_, cells)| cells.len()).sum::<usize>();
+    let metrics = report.lines.iter().map(|(_, cells)| cells.len()).sum::<usize>();
     let what = format!(
-        "{figures} results from {} runs, {:.1} node-days simulated in {}, with all rules checked. \
+        "{metrics} results from {} runs, {:.1} node-days simulated in {}, with all rules checked. \
          Each cell shows the result, then its target.\n",
         text::count(report.runs.0),
         report.node_days,
@@ -199,11 +199,11 @@ fn along_an_axis(args: &ReportArgs, name: &str, answer: &mut Answer) -> Ending {
 
 fn table_of_sweep(sweep: &Sweep) -> Table {
     let mut table = summary::table();
-    let names = sweep.y.iter().map(|figure| figure.name.clone());
+    let names = sweep.y.iter().map(|metric| metric.name.clone());
     table.set_header(row(&sweep.x, names.chain(["runs", "failed"].map(str::to_owned))));
     for point in &sweep.points {
-        let figures = sweep.y.iter().zip(&point.figures);
-        let texts = figures.map(|(figure, value)| figure_text(figure, *value));
+        let metrics = sweep.y.iter().zip(&point.metrics);
+        let texts = metrics.map(|(metric, value)| metric_text(metric, *value));
         let counts = [point.runs, point.failed].map(text::count);
         table.add_row(row(&point.value, texts.chain(counts)));
     }

@@ -42,9 +42,9 @@ pub(super) fn table() -> Table {
 }
 
 /// A row of a table: its name, and right-aligned figures.
-pub(super) fn row(name: &str, figures: impl IntoIterator<Item = impl ToString>) -> Vec<Cell> {
-    let figures = figures.into_iter().map(|it| Cell::new(it).set_alignment(CellAlignment::Right));
-    [Cell::new(name)].into_iter().chain(figures).collect()
+pub(super) fn row(name: &str, metrics: impl IntoIterator<Item = impl ToString>) -> Vec<Cell> {
+    let metrics = metrics.into_iter().map(|it| Cell::new(it).set_alignment(CellAlignment::Right));
+    [Cell::new(name)].into_iter().chain(metrics).collect()
 }
 
 /// The table of one run.
@@ -160,7 +160,7 @@ pub(super) fn json_of_run(plan: &Plan, outcome: &Outcome) -> Value {
         "counters": stats.counters,
         "messages": stats.messages,
     });
-    with_figures(value, &population)
+    with_metrics(value, &population)
 }
 
 /// A swarm as JSON.
@@ -177,12 +177,12 @@ pub(super) fn json_of_swarm(swarm: &Swarm) -> Value {
         "faults": swarm.population.faults,
         "rules_off": swarm.population.rules_off,
         "never_agreed": swarm.population.never_agreed,
-        "news": swarm.population.news,
+        "news": swarm.population.new_points,
     });
-    with_figures(value, &swarm.population)
+    with_metrics(value, &swarm.population)
 }
 
-fn with_figures(mut value: Value, population: &Population) -> Value {
+fn with_metrics(mut value: Value, population: &Population) -> Value {
     value["events"] = json!(population.events);
     for measure in MEASURES {
         let all = population.of(measure);
@@ -215,9 +215,9 @@ pub(super) fn lines_of_swarm(swarm: &Swarm) -> String {
     let population = &swarm.population;
     let wall = swarm.took.as_secs_f64().max(1e-9);
     let faults = listed(population.faults.iter().map(|(class, runs)| format!("{class} {runs}")));
-    let news: Vec<String> = population.news.iter().map(ToString::to_string).collect();
+    let new_points: Vec<String> = population.new_points.iter().map(ToString::to_string).collect();
     // The first steps show how fast coverage grows, the last one whether it still does.
-    let news = match news.as_slice() {
+    let new_points = match new_points.as_slice() {
         [first @ .., last] if first.len() > 12 => format!("{} ... {last}", first[..12].join(" ")),
         all => all.join(" "),
     };
@@ -231,7 +231,7 @@ pub(super) fn lines_of_swarm(swarm: &Swarm) -> String {
     format!(
         "{} runs in {} ({:.0} runs/s), {} simulated ({:.0} times real time), {} events\n\
          faults (number of runs): {faults}\n\
-         coverage points reached: {}; new in each 100 runs: {news}\n\
+         coverage points reached: {}; new in each 100 runs: {new_points}\n\
          identity renewals: {}; live nodes declared dead without cause: {}; digest {:016x}\n\
          {off}",
         text::count(population.runs),

@@ -41,9 +41,9 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
     let seeds = args.seeds.clone().unwrap_or(default);
     let order = Order { scenarios: sources.len(), seeds, ..args.order.clone() };
     let swarm = work(&order, &sources);
-    let figures = baseline::figures(&swarm.population);
+    let metrics = baseline::metrics(&swarm.population);
     let compared: Vec<_> =
-        baseline.iter().flat_map(|before| baseline::compare(&before.figures, &figures)).collect();
+        baseline.iter().flat_map(|before| baseline::compare(&before.metrics, &metrics)).collect();
     let report = swarm.failures.first().and_then(|failure| {
         let plan = &failure.plan;
         let outcome = &failure.outcome;
@@ -53,11 +53,11 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
         let done = swarm.population.runs / sources.len() as u64;
         let seeds = (order.seeds.start, order.seeds.start + done);
         let commit = COMMIT.to_owned();
-        answer.written(Baseline { scenarios, seeds, commit, figures }.write(path));
+        answer.written(Baseline { scenarios, seeds, commit, metrics }.write(path));
     }
     let missed = never_reached(&swarm, &sources);
     let verdict = match verdict(&swarm, open_end, &missed) {
-        Verdict::Pass | Verdict::Undecided if compared.iter().any(|it| !it.is_kept) => {
+        Verdict::Pass | Verdict::Undecided if compared.iter().any(|it| !it.is_met) => {
             Verdict::Violation
         }
         verdict => verdict,
@@ -69,7 +69,7 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
     }
     answer.say(&report.map(|report| report.text()).unwrap_or_default());
     failures(&swarm, &sources, answer);
-    for comparison in compared.iter().filter(|it| !it.is_kept) {
+    for comparison in compared.iter().filter(|it| !it.is_met) {
         answer.say(&format!("FAIL {comparison}\n"));
     }
     if let Some((run, second)) = swarm.mismatches.first() {
@@ -82,12 +82,12 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
 }
 
 fn beside_baseline(compared: &[Comparison]) -> String {
-    let kept = compared.iter().filter(|it| it.is_kept).count();
+    let met = compared.iter().filter(|it| it.is_met).count();
     let most = baseline::WORSE_MAX * 100.0;
     match compared.len() {
         0 => String::new(),
         all => format!(
-            "{kept} of {all} metrics of all runs are at most {most:.0} % above the baseline.\n"
+            "{met} of {all} metrics of all runs are at most {most:.0} % above the baseline.\n"
         ),
     }
 }

@@ -113,7 +113,7 @@ fn head(recording: &Recording, plan: &Plan, outcome: &Outcome, headline: &str) -
             }
             h1 { (headline) }
             dl class="figures" {
-                @for (label, value, meaning) in story::figures(recording, plan, outcome) {
+                @for (label, value, meaning) in story::metrics(recording, plan, outcome) {
                     div { dt { (term(label, meaning)) } dd { (value) } }
                 }
             }

@@ -175,17 +175,17 @@ fn main_cause(causes: &[Cause]) -> &Cause {
 }
 
 /// Figures of the run: label, value, explanation.
-pub(super) fn figures(
+pub(super) fn metrics(
     recording: &Recording,
     plan: &Plan,
     outcome: &Outcome,
 ) -> Vec<(&'static str, String, &'static str)> {
-    let mut figures = Vec::new();
+    let mut metrics = Vec::new();
     let stats = &outcome.stats;
     if let Some(slowest) =
         recording.noticed.iter().filter_map(|notice| noticed_after(recording, notice)).max()
     {
-        figures.push((
+        metrics.push((
             "to detect the partition",
             time(slowest),
             "The time until every node had marked all unreachable nodes as down.",
@@ -195,26 +195,26 @@ pub(super) fn figures(
     if !causes.is_empty() && outcome.violation.is_none() {
         let from = last_end(recording, &causes);
         let after = past::agreed_after(recording, plan, outcome, from);
-        figures.push((
+        metrics.push((
             "to converge after healing",
             after.map_or_else(|| "never".to_owned(), time),
             "The time from the end of the last fault until every member list was correct.",
         ));
     }
-    figures.push((
+    metrics.push((
         "live nodes declared dead",
         describe::count(recording.mistaken),
         "How often a node marked a running node as down, also because of partitions and bad links.",
     ));
     if stats.false_downs > 0 || stats.watched.contains("V5") {
-        figures.push((
+        metrics.push((
             "... without cause",
             describe::count(stats.false_downs),
             "Cases with no fault worse than 5 % packet loss. This should be 0.",
         ));
     }
     if stats.idle_bytes > 0.0 {
-        figures.push((
+        metrics.push((
             "per node while idle",
             if stats.idle_bytes < 999.5 {
                 format!("{:.0} B/s", stats.idle_bytes)
@@ -227,16 +227,16 @@ pub(super) fn figures(
     let sent: u64 = recording.traffic.kinds.values().map(|(messages, _)| messages).sum();
     let lost: u64 = recording.traffic.reasons.values().sum();
     if sent > 0 {
-        figures.push((
+        metrics.push((
             "packets",
             describe::count(sent),
             "Gossip datagrams and stream frames between nodes. These are not queue messages.",
         ));
         if lost > 0 {
-            figures.push(("dropped", describe::count(lost), "Packets that the network dropped."));
+            metrics.push(("dropped", describe::count(lost), "Packets that the network dropped."));
         }
     }
-    figures
+    metrics
 }
 
 /// Time until all sides had noticed a partition.

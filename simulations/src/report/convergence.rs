@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::experiment::{self, Experiment};
 use crate::execute::execute;
-use crate::metric::{FALSE_DOWNS, Figure};
+use crate::metric::{FALSE_DOWNS, Metric};
 use crate::parse;
 use crate::swarm::{self, Population, Run, Swarm};
 
@@ -27,7 +27,7 @@ pub struct Line {
     /// The experiment that measures this line.
     pub experiment: Experiment,
     /// The measured figure, as in `[report]` of a scenario.
-    figure: &'static str,
+    metric: &'static str,
     /// Unit of the figure.
     pub unit: Unit,
     /// Upper limit for each of [`SIZES`].
@@ -50,14 +50,14 @@ pub enum Unit {
 /// [`SIZES`].
 macro_rules! lines {
     ($(
-        $name:literal $what:literal: $experiment:ident $figure:literal $unit:ident $targets:expr;
+        $name:literal $what:literal: $experiment:ident $metric:literal $unit:ident $targets:expr;
     )*) => {
         /// All lines of the table.
         pub const LINES: &[Line] = &[$(Line {
             name: $name,
             what: $what,
             experiment: experiment::$experiment,
-            figure: $figure,
+            metric: $metric,
             unit: Unit::$unit,
             targets: $targets,
         }),*];
@@ -225,15 +225,15 @@ impl Order {
 
 impl Cell {
     fn of(line: &Line, nodes: usize, population: &Population, node_days: f64) -> Self {
-        let figure = Figure::parse(line.figure).expect("a test measures each line");
-        let mut value = figure.of(population);
+        let metric = Metric::parse(line.metric).expect("a test measures each line");
+        let mut value = metric.of(population);
         let mut count = node_days;
         let mut spread = None;
         if line.unit != Unit::PerNodeDay {
-            let quantiles = population.of(figure.measure);
+            let quantiles = population.of(metric.measure);
             count = quantiles.count() as f64;
             spread =
-                quantiles.at([0.1, 0.5, 0.9, 0.99, 1.0]).map(|all| all.map(|it| figure.scaled(it)));
+                quantiles.at([0.1, 0.5, 0.9, 0.99, 1.0]).map(|all| all.map(|it| metric.scaled(it)));
         } else {
             let downs = population.sum(&FALSE_DOWNS) as f64;
             value = (node_days > 0.0).then(|| downs / node_days);

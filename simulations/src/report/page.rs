@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::convergence::{Cell, Report, Unit};
 use super::sweep::Sweep;
-use crate::metric::Figure;
+use crate::metric::Metric;
 
 /// Width and height of a strip in pixels.
 const STRIP: (f64, f64) = (230.0, 22.0);
@@ -137,7 +137,7 @@ pub fn sweep(sweep: &Sweep) -> String {
             " of them broke a rule."
         }
         @for (unit, is_time) in kinds {
-            @if sweep.y.iter().any(|figure| figure.is_time() == is_time) {
+            @if sweep.y.iter().any(|metric| metric.is_time() == is_time) {
                 h2 { (unit) }
                 (chart(sweep, is_time))
             }
@@ -146,14 +146,14 @@ pub fn sweep(sweep: &Sweep) -> String {
         div class="scroll" { table {
             tr {
                 th { (sweep.x) }
-                @for figure in &sweep.y { th class="n" { (figure.name) } }
+                @for metric in &sweep.y { th class="n" { (metric.name) } }
                 th class="n" { "runs" } th class="n" { "failed" }
             }
             @for point in &sweep.points {
                 tr {
                     td { (point.value) }
-                    @for (figure, value) in sweep.y.iter().zip(&point.figures) {
-                        td class="n" { (figure_text(figure, *value)) }
+                    @for (metric, value) in sweep.y.iter().zip(&point.metrics) {
+                        td class="n" { (metric_text(metric, *value)) }
                     }
                     td class="n" { (point.runs) } td class="n" { (point.failed) }
                 }
@@ -164,19 +164,19 @@ pub fn sweep(sweep: &Sweep) -> String {
 }
 
 /// Formats a figure of a sweep with its unit.
-pub fn figure_text(figure: &Figure, value: Option<f64>) -> String {
+pub fn metric_text(metric: &Metric, value: Option<f64>) -> String {
     match value {
         None => "-".to_owned(),
-        Some(seconds) if figure.is_time() => amount(seconds, Unit::Seconds),
+        Some(seconds) if metric.is_time() => amount(seconds, Unit::Seconds),
         Some(number) if number >= 10.0 => format!("{number:.0}"),
         Some(number) => format!("{number:.2}"),
     }
 }
 
 fn chart(sweep: &Sweep, is_time: bool) -> Markup {
-    let lines: Vec<(usize, &Figure)> =
-        sweep.y.iter().enumerate().filter(|(_, figure)| figure.is_time() == is_time).collect();
-    let values = lines.iter().flat_map(|(at, _)| sweep.points.iter().map(|p| p.figures[*at]));
+    let lines: Vec<(usize, &Metric)> =
+        sweep.y.iter().enumerate().filter(|(_, metric)| metric.is_time() == is_time).collect();
+    let values = lines.iter().flat_map(|(at, _)| sweep.points.iter().map(|p| p.metrics[*at]));
     let top = values.flatten().fold(0.0_f64, f64::max).max(1e-9) * 1.05;
     let (width, height) = CHART;
     let (left, below) = CHART_FREE;
@@ -193,21 +193,21 @@ fn chart(sweep: &Sweep, is_time: bool) -> Markup {
                 line class="grid" x1=(left) x2=(width - 140.0)
                     y1=(px(y(top * share))) y2=(px(y(top * share))) {}
                 text x=(left - 6.0) y=(px(y(top * share) + 4.0)) text-anchor="end" {
-                    (figure_text(lines[0].1, Some(top * share)))
+                    (metric_text(lines[0].1, Some(top * share)))
                 }
             }
             @for (place, point) in places.iter().zip(&sweep.points) {
                 text x=(px(x(*place))) y=(height - 8.0) text-anchor="middle" { (point.value) }
             }
-            @for (number, (at, figure)) in lines.iter().enumerate() {
+            @for (number, (at, metric)) in lines.iter().enumerate() {
                 @let class = format!("y{}", number % COLOURS);
                 @let dots: Vec<(f64, f64)> = places.iter().zip(&sweep.points)
-                    .filter_map(|(place, point)| Some((x(*place), y(point.figures[*at]?))))
+                    .filter_map(|(place, point)| Some((x(*place), y(point.metrics[*at]?))))
                     .collect();
                 path class=(class) d=(path(&dots)) {}
                 @for (x, y) in &dots { circle class=(class) cx=(px(*x)) cy=(px(*y)) r="3" {} }
                 @if let Some((_, y)) = dots.last() {
-                    text x=(width - 132.0) y=(px(y + 4.0)) { (figure.name) }
+                    text x=(width - 132.0) y=(px(y + 4.0)) { (metric.name) }
                 }
             }
         }

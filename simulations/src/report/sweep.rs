@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::execute::execute;
-use crate::metric::Figure;
+use crate::metric::Metric;
 use crate::scenario::Scenario;
 use crate::scenario::axis::number_of;
 use crate::swarm::{Order, Swarm};
@@ -19,7 +19,8 @@ pub struct Point {
     /// The value as a number; times in seconds.
     pub number: Option<f64>,
     /// The figures, in the order of [`Sweep::y`]. `None`: nothing was measured.
-    pub figures: Vec<Option<f64>>,
+    #[serde(rename = "figures")]
+    pub metrics: Vec<Option<f64>>,
     /// Runs.
     pub runs: u64,
     /// Runs that broke a rule.
@@ -36,7 +37,7 @@ pub struct Sweep {
     /// The key that changes.
     pub x: String,
     /// The measured figures.
-    pub y: Vec<Figure>,
+    pub y: Vec<Metric>,
     /// Results for each value.
     pub points: Vec<Point>,
     /// Whether time ran out before all runs were done.
@@ -82,11 +83,11 @@ impl Sweep {
 }
 
 impl Point {
-    fn of(value: String, swarm: &Swarm, figures: &[Figure]) -> Self {
+    fn of(value: String, swarm: &Swarm, metrics: &[Metric]) -> Self {
         Self {
             number: number_of(&value),
             value,
-            figures: figures.iter().map(|figure| figure.of(&swarm.population)).collect(),
+            metrics: metrics.iter().map(|metric| metric.of(&swarm.population)).collect(),
             runs: swarm.population.runs,
             failed: swarm.failed,
             failure: swarm.failures.first().map(|run| (run.item.seed, text::fail(&run.outcome))),
@@ -109,16 +110,16 @@ mod tests {
         let values: Vec<_> = sweep.points.iter().map(|point| (point.number, point.runs)).collect();
         assert_eq!(values, [(Some(1.0), 3), (Some(12.0), 3)]);
         assert!(sweep.points.iter().all(|point| point.failed == 0), "{:?}", sweep.points);
-        let bytes = |at: usize| sweep.points[at].figures[0].unwrap();
+        let bytes = |at: usize| sweep.points[at].metrics[0].unwrap();
         assert!(bytes(0) > 50.0 && bytes(1) > 50.0);
         assert_ne!(bytes(0), bytes(1), "the longer partition is another run");
     }
 
     #[test]
     fn a_figure_that_does_not_exist_is_refused_with_those_that_do() {
-        assert!(Figure::parse("converge.p99").unwrap().is_time());
-        assert!(!Figure::parse("bytes").unwrap().is_time());
-        let refused = Figure::parse("convergence.p99").unwrap_err();
+        assert!(Metric::parse("converge.p99").unwrap().is_time());
+        assert!(!Metric::parse("bytes").unwrap().is_time());
+        let refused = Metric::parse("convergence.p99").unwrap_err();
         assert!(["converge,", "members,", "p50, p95"].iter().all(|it| refused.contains(it)));
     }
 }

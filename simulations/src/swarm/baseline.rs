@@ -9,7 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::Population;
-use crate::metric::Figure;
+use crate::metric::Metric;
 use crate::rules;
 
 /// Maximum increase over the baseline, as a share.
@@ -40,7 +40,8 @@ pub struct Baseline {
     /// Commit of the program that ran the swarm.
     pub commit: String,
     /// Figures by name. Those without measurements are missing.
-    pub figures: BTreeMap<String, f64>,
+    #[serde(rename = "figures")]
+    pub metrics: BTreeMap<String, f64>,
 }
 
 /// A figure and its baseline.
@@ -51,40 +52,42 @@ pub struct Comparison {
     /// Its name.
     pub name: &'static str,
     /// The figure.
-    pub figure: &'static str,
+    #[serde(rename = "figure")]
+    pub metric: &'static str,
     /// Value in the baseline.
     pub before: f64,
     /// Current value.
     pub now: f64,
     /// Whether the increase is within the limit.
-    pub is_kept: bool,
+    #[serde(rename = "is_kept")]
+    pub is_met: bool,
 }
 
 impl std::fmt::Display for Comparison {
     /// `P1 convergence members_agreed_p95_ms=7500 baseline=4000 (+88 %)`
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { rule, name, figure, before, now, .. } = self;
+        let Self { rule, name, metric, before, now, .. } = self;
         let worse = 100.0 * (now / before.max(1e-9) - 1.0);
-        write!(f, "{rule} {name} {figure}={now:.2} baseline={before:.2} ({worse:+.0} %)")
+        write!(f, "{rule} {name} {metric}={now:.2} baseline={before:.2} ({worse:+.0} %)")
     }
 }
 
 /// The figures to compare, by name.
-pub fn figures(population: &Population) -> BTreeMap<String, f64> {
-    let value = |figure| Figure::parse(figure).ok()?.unscaled(population);
+pub fn metrics(population: &Population) -> BTreeMap<String, f64> {
+    let value = |metric| Metric::parse(metric).ok()?.unscaled(population);
     WATCHED
         .iter()
-        .filter_map(|(_, key, figure, _)| Some(((*key).to_owned(), value(figure)?)))
+        .filter_map(|(_, key, metric, _)| Some(((*key).to_owned(), value(metric)?)))
         .collect()
 }
 
 /// Compares figures with a baseline. Figures that either side lacks are skipped.
 pub fn compare(before: &BTreeMap<String, f64>, now: &BTreeMap<String, f64>) -> Vec<Comparison> {
-    let one = |(rule, figure, _, noise)| {
-        let &before = before.get(figure)?;
-        let &now = now.get(figure)?;
-        let is_kept = now <= before * (1.0 + WORSE_MAX) || now - before <= noise;
-        Some(Comparison { rule, name: rules::name(rule), figure, before, now, is_kept })
+    let one = |(rule, metric, _, noise)| {
+        let &before = before.get(metric)?;
+        let &now = now.get(metric)?;
+        let is_met = now <= before * (1.0 + WORSE_MAX) || now - before <= noise;
+        Some(Comparison { rule, name: rules::name(rule), metric, before, now, is_met })
     };
     WATCHED.into_iter().filter_map(one).collect()
 }
@@ -125,8 +128,8 @@ mod tests {
     }
 
     fn broken(before: &Population, now: &Population) -> Vec<&'static str> {
-        let all = compare(&figures(before), &figures(now));
-        let mut rules: Vec<_> = all.iter().filter(|it| !it.is_kept).map(|it| it.rule).collect();
+        let all = compare(&metrics(before), &metrics(now));
+        let mut rules: Vec<_> = all.iter().filter(|it| !it.is_met).map(|it| it.rule).collect();
         rules.dedup();
         rules
     }
@@ -140,7 +143,7 @@ mod tests {
         assert_eq!(broken(&before, &population(2_700, 1_000, 2)), ["P1"]);
         assert_eq!(broken(&before, &population(2_000, 1_300, 2)), ["P3"]);
         assert_eq!(broken(&before, &population(2_000, 1_000, 3)), ["P4"]);
-        let all = compare(&figures(&before), &figures(&before));
+        let all = compare(&metrics(&before), &metrics(&before));
         assert_eq!(all.len(), 6, "no staleness was measured, so it is not compared");
     }
 
@@ -152,7 +155,7 @@ mod tests {
             scenarios: vec!["swarm".to_owned()],
             seeds: (0, 100),
             commit: "1a2b3c4".to_owned(),
-            figures: figures(&population(2_000, 1_000, 2)),
+            metrics: metrics(&population(2_000, 1_000, 2)),
         };
         baseline.write(&path).unwrap();
         assert_eq!(Baseline::read(&path), Ok(baseline));

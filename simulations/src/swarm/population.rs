@@ -12,8 +12,8 @@ use crate::plan::Plan;
 /// Significant digits of quantiles: the error is at most 0.1 %.
 const DIGITS: u8 = 3;
 
-/// Runs per step of [`Population::news`].
-const NEWS_STEP: u64 = 100;
+/// Runs per step of [`Population::new_points`].
+const NEW_POINTS_STEP: u64 = 100;
 
 /// Figures of many runs. Runs must be added in the order of seeds.
 #[derive(Clone, Debug, Default)]
@@ -31,14 +31,14 @@ pub struct Population {
     /// Coverage points, with the number of runs that reached each.
     pub coverage: BTreeMap<String, u64>,
     /// New coverage points in each hundred runs.
-    pub news: Vec<u64>,
+    pub new_points: Vec<u64>,
     /// Kinds of faults, with the number of runs that had them.
     pub faults: BTreeMap<&'static str, u64>,
     /// Rules that were off because of a bad network, with the number of runs.
     pub rules_off: BTreeMap<&'static str, u64>,
     /// Hash over the hashes of all runs. It does not depend on the number of threads.
     pub digest: u64,
-    last_news: u64,
+    last_new_point: u64,
 }
 
 /// A distribution.
@@ -85,8 +85,8 @@ impl Population {
     /// Adds a run.
     pub fn add(&mut self, plan: &Plan, outcome: &Outcome) {
         let stats = &outcome.stats;
-        if self.runs.is_multiple_of(NEWS_STEP) {
-            self.news.push(0);
+        if self.runs.is_multiple_of(NEW_POINTS_STEP) {
+            self.new_points.push(0);
         }
         self.runs += 1;
         self.events += stats.events;
@@ -97,9 +97,9 @@ impl Population {
         }
         for point in &stats.coverage {
             if !self.coverage.contains_key(point) {
-                self.last_news = self.runs;
-                if let Some(news) = self.news.last_mut() {
-                    *news += 1;
+                self.last_new_point = self.runs;
+                if let Some(new_points) = self.new_points.last_mut() {
+                    *new_points += 1;
                 }
             }
             *self.coverage.entry(point.clone()).or_default() += 1;
@@ -126,8 +126,8 @@ impl Population {
     }
 
     /// Number of runs since the last one that reached a new coverage point.
-    pub fn runs_without_news(&self) -> u64 {
-        self.runs - self.last_news
+    pub fn runs_without_new_points(&self) -> u64 {
+        self.runs - self.last_new_point
     }
 }
 

@@ -45,7 +45,7 @@ fn the_result_does_not_depend_on_the_number_of_threads() {
     };
     assert_eq!(staleness(&one), staleness(&many));
     assert_eq!(one.population.coverage.len(), 8);
-    assert_eq!(one.population.news, [8]);
+    assert_eq!(one.population.new_points, [8]);
 }
 
 #[test]

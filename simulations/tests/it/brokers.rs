@@ -177,8 +177,8 @@ fn the_copies_of_many_topics_do_not_wait_for_each_other() {
         let scenario =
             grapevine_simulations::scenario::Scenario::parse(&text, "slow").expect("valid");
         let outcome = execute(&scenario.plan(1), None);
-        let figures = outcome.stats.messages;
-        figures["degraded"] * 100 / figures["acknowledged"]
+        let metrics = outcome.stats.messages;
+        metrics["degraded"] * 100 / metrics["acknowledged"]
     };
     let [quick, slow, hanging] = ["0s", "20ms", "2s"].map(degraded);
     assert!(slow <= quick + 5 && hanging > 50, "per cent with one copy: {quick} {slow} {hanging}");

@@ -39,8 +39,8 @@ impl Seen {
     }
 
     /// A figure of all brokers together, such as `acknowledged`.
-    fn said(&self, figure: &str) -> u64 {
-        self.messages.get(figure).copied().unwrap_or(0)
+    fn said(&self, metric: &str) -> u64 {
+        self.messages.get(metric).copied().unwrap_or(0)
     }
 
     /// Number of faults of a class that began.
