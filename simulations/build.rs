@@ -43,9 +43,9 @@ fn main() {
 }
 
 /// Output of a git command in the root of the repository; `None` if the command fails.
-fn git(words: &[&str]) -> Option<String> {
+fn git(args: &[&str]) -> Option<String> {
     let output = Command::new("git")
-        .args(words)
+        .args(args)
         .current_dir("..")
         // Otherwise `git status` writes to the index, which triggers a rebuild.
         .env("GIT_OPTIONAL_LOCKS", "0")

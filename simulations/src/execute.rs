@@ -64,9 +64,9 @@ fn listen() {
                 return before(info);
             }
             let place = info.location().map(ToString::to_string).unwrap_or_default();
-            let words = info.payload_as_str().unwrap_or("no text");
-            let words = words.replace(char::is_control, " ");
-            PANIC.set(Some(Some(format!("at={place} text={words:?}"))));
+            let message = info.payload_as_str().unwrap_or("no text");
+            let message = message.replace(char::is_control, " ");
+            PANIC.set(Some(Some(format!("at={place} text={message:?}"))));
         }));
     });
 }
@@ -107,9 +107,9 @@ mod tests {
         }
     }
 
-    fn clumsy(second: u64, words: &'static str) -> Outcome {
+    fn clumsy(second: u64, message: &'static str) -> Outcome {
         let plan = builtin::find("partition-5").expect("it is built in").plan(3);
-        let mut recorder = Clumsy(Duration::from_secs(second), words);
+        let mut recorder = Clumsy(Duration::from_secs(second), message);
         execute(&plan, Some(&mut recorder))
     }
 
@@ -121,8 +121,8 @@ mod tests {
         assert_eq!(panic.at.as_secs(), 5);
         assert!(panic.event > 100 && panic.node.is_some(), "{panic}");
         assert!(panic.what.contains("execute.rs") && panic.what.contains("oh dear"), "{panic}");
-        let words = panic.to_string();
-        assert!(words.ends_with(&format!("t={:.3}s", panic.at.as_secs_f64())), "{words}");
+        let message = panic.to_string();
+        assert!(message.ends_with(&format!("t={:.3}s", panic.at.as_secs_f64())), "{message}");
         let unknown = panicked(Progress::default(), "at=x text=\"y\"".to_owned());
         let unknown = unknown.violation.expect("it panics").to_string();
         assert_eq!(unknown, "X1 panic node=unknown at=x text=\"y\" t=0.000s");

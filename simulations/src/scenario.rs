@@ -21,9 +21,9 @@ mod timing;
 
 pub(crate) use grapevine_engine::span;
 
-use self::drawn::{Dice, End};
+use self::drawn::{End, PlanRng};
 pub use self::error::ScenarioError;
-use self::error::{Checked, Mistake};
+use self::error::{Checked, KeyError};
 use self::key::Key;
 pub(crate) use self::plan_file::text as text_of;
 pub use self::schema::SCHEMA;
@@ -49,7 +49,7 @@ impl Scenario {
             toml::from_str(text).map_err(|error| ScenarioError::from_toml(&error, text, file))?;
         let stem = file.rsplit(['/', '\\']).next().unwrap_or(file);
         let stem = stem.strip_suffix(".toml").unwrap_or(stem);
-        Self::new(table.into(), stem).map_err(|mistake| mistake.locate(Some(text), file))
+        Self::new(table.into(), stem).map_err(|error| error.locate(Some(text), file))
     }
 
     /// Checks a file. Amounts and times are checked in two plans: one with all open values at their
@@ -66,21 +66,22 @@ impl Scenario {
         schema::check(&scenario.root(), &schema::ROOT)?;
         let report = scenario.root().get("report");
         for name in report.get("y").items() {
-            Metric::parse(name.word().unwrap_or_default()).or_else(|why| name.refuse(why))?;
+            Metric::parse(name.string().unwrap_or_default()).or_else(|why| name.refuse(why))?;
         }
-        if let Some(x) = report.get("x").word().filter(|x| axis::find(&scenario.file, x).is_none())
+        if let Some(x) =
+            report.get("x").string().filter(|x| axis::find(&scenario.file, x).is_none())
         {
             return report.get("x").refuse(format!("there is no key \"{x}\" in this file"));
         }
         for end in [End::Least, End::Most] {
-            let plan = expand::plan(&scenario.file, "", Dice { seed: 0, end: Some(end) })?;
+            let plan = expand::plan(&scenario.file, "", PlanRng { seed: 0, end: Some(end) })?;
             plan::problem(&plan).or_else(|| timing::problem(&plan)).map_or(Ok(()), Err)?;
         }
         Ok(scenario)
     }
 
     fn root(&self) -> Key<'_> {
-        Key::root(&self.file, Dice { seed: 0, end: None })
+        Key::root(&self.file, PlanRng { seed: 0, end: None })
     }
 
     /// Changes one value: `set("net.loss", "0.05")`, `set("fault.0.for", "9s")`.
@@ -102,17 +103,17 @@ impl Scenario {
             let flag = format!("--set {path}");
             let changed = change(&mut file, path, value);
             changed
-                .map_err(|message| Mistake::from((String::new(), message)).locate(None, &flag))?;
+                .map_err(|message| KeyError::from((String::new(), message)).locate(None, &flag))?;
             flags.push(flag);
         }
-        Self::new(file, &self.name).map_err(|mistake| mistake.locate(None, &flags.join(" ")))
+        Self::new(file, &self.name).map_err(|error| error.locate(None, &flags.join(" ")))
     }
 
     /// Makes the plan for a seed.
     pub fn plan(&self, seed: u64) -> Plan {
         match &self.exact {
             Some(plan) => Plan { seed, ..plan.as_ref().clone() },
-            None => expand::plan(&self.file, &self.name, Dice { seed, end: None })
+            None => expand::plan(&self.file, &self.name, PlanRng { seed, end: None })
                 .expect("the file was checked, and no mistake depends on the seed"),
         }
     }
@@ -126,8 +127,8 @@ impl Scenario {
     pub fn report(&self) -> Option<(&str, Vec<Metric>)> {
         let report = self.root().get("report");
         let y = report.get("y");
-        let y = Vec::from_iter(y.items().filter_map(|name| Metric::parse(name.word()?).ok()));
-        Some((report.get("x").word()?, y)).filter(|(_, y)| !y.is_empty())
+        let y = Vec::from_iter(y.items().filter_map(|name| Metric::parse(name.string()?).ok()));
+        Some((report.get("x").string()?, y)).filter(|(_, y)| !y.is_empty())
     }
 }
 

@@ -17,7 +17,7 @@ use crate::plan::Plan;
 
 /// What to run, and when to stop.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Order {
+pub struct Settings {
     /// Number of scenarios. Each seed is run with each of them.
     #[arg(skip)]
     pub scenarios: usize,
@@ -42,7 +42,7 @@ pub struct Order {
     pub keep_going: bool,
 }
 
-impl Order {
+impl Settings {
     /// Runs all these seeds of one scenario, also after failures.
     pub fn all_of(seeds: Range<u64>, jobs: Option<usize>, budget: Option<Duration>) -> Self {
         Self { scenarios: 1, seeds, jobs, budget, keep_going: true, ..Self::default() }
@@ -115,31 +115,31 @@ pub struct Swarm {
 impl Swarm {
     /// Runs all seeds. `plan` makes the plan of a run; `progress` is called after each run.
     pub fn run(
-        order: &Order,
+        settings: &Settings,
         plan: &(dyn Fn(Item) -> Plan + Sync),
         execute: &Execute<'_>,
         progress: &(dyn Fn(&Self) + Sync),
     ) -> Self {
         let started = Instant::now();
-        let wanted = order.runs();
-        let scenarios = order.scenarios.max(1) as u64;
+        let wanted = settings.runs();
+        let scenarios = settings.scenarios.max(1) as u64;
         let item_of = |index: u64| Item {
             scenario: usize::try_from(index % scenarios).unwrap_or_default(),
-            seed: order.seeds.start + index / scenarios,
+            seed: settings.seeds.start + index / scenarios,
         };
         let swarm = Self { wanted, ..Self::default() };
         let gathered = Mutex::new(Gathering { swarm, ..Gathering::default() });
         let gathering = || gathered.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_over = || order.budget.is_some_and(|budget| started.elapsed() >= budget);
-        in_threads(order.jobs, &|| {
+        let is_over = || settings.budget.is_some_and(|budget| started.elapsed() >= budget);
+        in_threads(settings.jobs, &|| {
             while !is_over() {
                 let Some(index) = gathering().give_out() else { break };
                 let item = item_of(index);
                 let plan = plan(item);
                 let outcome = execute(&plan, None);
-                let second = is_repeated(item.seed, order.twice).then(|| execute(&plan, None));
+                let second = is_repeated(item.seed, settings.twice).then(|| execute(&plan, None));
                 let mut gathering = gathering();
-                gathering.take(index, (Run { item, plan, outcome }, second), order);
+                gathering.take(index, (Run { item, plan, outcome }, second), settings);
                 gathering.swarm.took = started.elapsed();
                 progress(&gathering.swarm);
             }
@@ -180,38 +180,38 @@ fn is_repeated(seed: u64, share: f64) -> bool {
 struct Gathering {
     swarm: Swarm,
     /// Number of runs that were given out.
-    given: u64,
+    started: u64,
     /// Index of the next run to collect.
     next: u64,
     /// Runs that finished before one with a lower index. Their number is close to that of threads.
-    early: BTreeMap<u64, (Run, Option<Outcome>)>,
+    out_of_order: BTreeMap<u64, (Run, Option<Outcome>)>,
 }
 
 impl Gathering {
     /// The index of a run to do. Indices are given out in order, so all lower ones were before.
     fn give_out(&mut self) -> Option<u64> {
-        let is_open = self.swarm.stopped == Stopped::Done && self.given < self.swarm.wanted;
-        self.given += u64::from(is_open);
-        is_open.then(|| self.given - 1)
+        let is_open = self.swarm.stopped == Stopped::Done && self.started < self.swarm.wanted;
+        self.started += u64::from(is_open);
+        is_open.then(|| self.started - 1)
     }
 
     /// Takes a run, with its second result if it was repeated.
-    fn take(&mut self, index: u64, run: (Run, Option<Outcome>), order: &Order) {
-        self.early.insert(index, run);
-        while let Some((run, second)) = self.early.remove(&self.next) {
+    fn take(&mut self, index: u64, run: (Run, Option<Outcome>), settings: &Settings) {
+        self.out_of_order.insert(index, run);
+        while let Some((run, second)) = self.out_of_order.remove(&self.next) {
             self.next += 1;
             // Later runs are not counted, since their number depends on the threads.
             if self.swarm.stopped == Stopped::Done {
-                self.swarm.count(run, second, order);
+                self.swarm.count(run, second, settings);
             }
         }
     }
 }
 
 impl Swarm {
-    fn count(&mut self, run: Run, second: Option<Outcome>, order: &Order) {
+    fn count(&mut self, run: Run, second: Option<Outcome>, settings: &Settings) {
         self.population.add(&run.plan, &run.outcome);
-        let stable = order.until_coverage_stable;
+        let stable = settings.until_coverage_stable;
         if stable.is_some_and(|runs| self.population.runs_without_new_points() >= runs) {
             self.stopped = Stopped::Stable;
         }
@@ -230,7 +230,7 @@ impl Swarm {
                 self.failures.push(run);
             }
         }
-        if (failed || differs) && !order.keep_going {
+        if (failed || differs) && !settings.keep_going {
             self.stopped = Stopped::Failed;
         }
     }

@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::bugs::Search;
 use crate::parse::{jobs, rate, seed, seeds, time};
 use crate::report::convergence;
-use crate::swarm::Order;
+use crate::swarm::Settings;
 
 /// Simulate a whole cluster in one process, inject faults, and check how the nodes behave.
 ///
@@ -146,7 +146,7 @@ pub struct SwarmArgs {
     pub sets: Vec<String>,
     /// How the seeds are run.
     #[command(flatten)]
-    pub order: Order,
+    pub settings: Settings,
     /// Compare the metrics of all runs with this baseline file; without --seeds, run its seeds
     #[arg(long, value_name = "FILE")]
     pub baseline: Option<PathBuf>,
@@ -256,8 +256,8 @@ pub struct MutantsArgs {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub sets: Vec<String>,
     /// The set of planted bugs to look for
-    #[arg(long, value_enum, default_value = "first")]
-    pub shelf: SetName,
+    #[arg(long = "shelf", value_name = "SHELF", value_enum, default_value = "first")]
+    pub set: SetName,
     /// Look only for this bug, such as M07; may be given several times
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     pub only: Vec<String>,
@@ -283,7 +283,8 @@ pub enum SetName {
     /// Bugs of brokers, for a scenario with brokers
     Brokers,
     /// Bugs of replication, for a scenario with `replicas`
-    Copies,
+    #[value(name = "copies")]
+    Replication,
     /// Bugs of policies, for the scenario policies
     Policies,
     /// Bugs of in_order and once, for the scenario order
@@ -327,7 +328,7 @@ pub struct ReportArgs {
     pub sets: Vec<String>,
     /// What is measured.
     #[command(flatten)]
-    pub order: convergence::Order,
+    pub settings: convergence::Settings,
     /// Has no effect; docs/benchmarks.md compares real processes with simulated ones
     #[arg(long, value_name = "FILE", conflicts_with = "scenario")]
     pub fidelity: Option<PathBuf>,

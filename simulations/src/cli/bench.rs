@@ -11,7 +11,7 @@ use super::{Ending, Verdict, selftest, summary};
 use crate::execute::execute;
 use crate::plan::{Plan, Workload};
 use crate::report::experiment::partition;
-use crate::swarm::{Order, Swarm, threads};
+use crate::swarm::{Settings, Swarm, threads};
 
 /// Five nodes for 60 s. A partition cuts off two of them for 20 s.
 const FIVE: (&str, &str) = ("partition-5", "fault.0.for=20s");
@@ -131,8 +131,8 @@ fn rate(
     plan: &(dyn Fn(u64) -> Plan + Sync),
 ) -> Measurement {
     let bar = answer::bar(budget.as_millis() as u64, "ms");
-    let order = Order::all_of(0..u64::MAX, Some(jobs), Some(budget));
-    let swarm = Swarm::run(&order, &|run| plan(run.seed), &execute, &|swarm| {
+    let settings = Settings::all_of(0..u64::MAX, Some(jobs), Some(budget));
+    let swarm = Swarm::run(&settings, &|run| plan(run.seed), &execute, &|swarm| {
         bar.set_position(swarm.took.as_millis() as u64);
     });
     bar.finish_and_clear();

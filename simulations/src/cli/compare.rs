@@ -17,7 +17,7 @@ const BEFORE_LINES: usize = 5;
 const AFTER_LINES: usize = 3;
 
 /// The place where two runs begin to differ.
-pub(super) struct Parting {
+pub(super) struct Divergence {
     /// Number of the first checkpoint at which they differ.
     pub(super) checkpoint: usize,
     /// Events of both runs near that place.
@@ -27,7 +27,7 @@ pub(super) struct Parting {
     at: usize,
 }
 
-impl Parting {
+impl Divergence {
     /// Compares two runs, each a plan and its [track](crate::outcome::Outcome::track). `None`: the
     /// runs are equal.
     pub(super) fn find(
@@ -125,11 +125,12 @@ mod tests {
         let b = execute(&right, None);
         let a = a.track();
         let b = b.track();
-        let parting = Parting::find((&left, &a), (&right, &b), &execute).expect("they differ");
-        assert_eq!((parting.checkpoint, parting.event()), (1, Some(2_000)));
-        let text = parting.text(("A", &left), ("B", &right));
+        let divergence =
+            Divergence::find((&left, &a), (&right, &b), &execute).expect("they differ");
+        assert_eq!((divergence.checkpoint, divergence.event()), (1, Some(2_000)));
+        let text = divergence.text(("A", &left), ("B", &right));
         assert_eq!(text.lines().count(), 1 + 5 + 2 * 4, "{text}");
-        assert!(Parting::find((&left, &a), (&left, &a), &execute).is_none());
+        assert!(Divergence::find((&left, &a), (&left, &a), &execute).is_none());
     }
 
     #[test]
@@ -140,8 +141,8 @@ mod tests {
         b.checkpoints[1] ^= 8;
         let a = a.track();
         let b = b.track();
-        let parting = Parting::find((&plan, &a), (&plan, &b), &execute).expect("they differ");
-        assert_eq!(parting.event(), None);
-        assert!(parting.text(("A", &plan), ("B", &plan)).contains("not in the plan"));
+        let divergence = Divergence::find((&plan, &a), (&plan, &b), &execute).expect("they differ");
+        assert_eq!(divergence.event(), None);
+        assert!(divergence.text(("A", &plan), ("B", &plan)).contains("not in the plan"));
     }
 }

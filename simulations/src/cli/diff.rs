@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::answer::{self, Answer};
-use super::compare::Parting;
+use super::compare::Divergence;
 use super::{Ending, Verdict, source};
 use crate::case::{COMMIT, Case, Exactness, is_one_program};
 use crate::execute::execute;
@@ -97,8 +97,8 @@ fn verdict(left: &Side, right: &Side) -> Verdict {
 fn comparison(left: &Side, right: &Side) -> Option<String> {
     let a = left.case.track();
     let b = right.case.track();
-    let parting = Parting::find((&left.case.plan, &a), (&right.case.plan, &b), &execute)?;
-    Some(parting.text((&left.name, &left.case.plan), (&right.name, &right.case.plan)))
+    let divergence = Divergence::find((&left.case.plan, &a), (&right.case.plan, &b), &execute)?;
+    Some(divergence.text((&left.name, &left.case.plan), (&right.name, &right.case.plan)))
 }
 
 #[cfg(test)]

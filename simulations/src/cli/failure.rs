@@ -81,7 +81,7 @@ impl Report {
         let not_shrunk = shrunk.as_ref().err().cloned();
         Some(Self {
             fail: violation.clone(),
-            repro: format!("simulate replay --seed {:#x} {}", plan.seed, source.words()),
+            repro: format!("simulate replay --seed {:#x} {}", plan.seed, source.arguments()),
             case,
             shrunk: shrunk.ok(),
             not_shrunk,

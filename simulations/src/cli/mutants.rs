@@ -62,13 +62,13 @@ pub(super) fn run(args: &MutantsArgs, answer: &mut Answer) -> Ending {
 
 fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
     if args.only.is_empty() {
-        let sets: &[Set] = match args.shelf {
+        let sets: &[Set] = match args.set {
             SetName::First => &[Set::First, Set::Canary],
             SetName::Second => &[Set::Second, Set::Canary],
             SetName::Rules => &[Set::Rules, Set::Canary],
             SetName::Network => &[Set::Network],
             SetName::Brokers => &[Set::Brokers],
-            SetName::Copies => &[Set::Copies],
+            SetName::Replication => &[Set::Copies],
             SetName::Policies => &[Set::Policies],
             SetName::Order => &[Set::Order],
             SetName::Damage => &[Set::Damage],
@@ -87,8 +87,8 @@ fn chosen(args: &MutantsArgs) -> Result<Vec<Mutant>, String> {
 
 /// Passes if all bugs were found. Undecided if time ran out for a missed one.
 fn verdict(all: &[Bug]) -> Verdict {
-    let lives = |bug: &&Bug| bug.found.is_none();
-    match all.iter().filter(lives).map(|bug| bug.is_cut_short).max() {
+    let survives = |bug: &&Bug| bug.found.is_none();
+    match all.iter().filter(survives).map(|bug| bug.is_cut_short).max() {
         None => Verdict::Pass,
         Some(false) => Verdict::Violation,
         Some(true) => Verdict::Undecided,

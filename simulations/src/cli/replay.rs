@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::answer::Answer;
 use super::args::{ReplayArgs, Stop};
-use super::compare::Parting;
+use super::compare::Divergence;
 use super::run::Recorders;
 use super::source::{self, Source};
 use super::trace_file::TraceFile;
@@ -102,7 +102,7 @@ fn compare(case: &Case, outcome: &Outcome, answer: &mut Answer) -> Verdict {
              commit {COMMIT}.\n{}",
             case.hash,
             outcome.hash,
-            parting(case, outcome)
+            divergence(case, outcome)
         ),
         Exactness::OtherProgram => format!(
             "Not exact: the case was written by commit {}, this is {COMMIT}. The timeline is the \
@@ -120,10 +120,10 @@ fn compare(case: &Case, outcome: &Outcome, answer: &mut Answer) -> Verdict {
 
 /// Shows where the replay differs from its case. A case has no events, so the plan is executed
 /// twice more. The difference may not occur again.
-fn parting(case: &Case, outcome: &Outcome) -> String {
+fn divergence(case: &Case, outcome: &Outcome) -> String {
     let before = case.track();
     let now = outcome.track();
-    let found = Parting::find((&case.plan, &before), (&case.plan, &now), &execute);
+    let found = Divergence::find((&case.plan, &before), (&case.plan, &now), &execute);
     let names = (("first rerun", &case.plan), ("second rerun", &case.plan));
-    found.map(|parting| parting.text(names.0, names.1)).unwrap_or_default()
+    found.map(|divergence| divergence.text(names.0, names.1)).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use super::source::Source;
 use super::summary::row;
 use super::{Ending, Verdict, summary};
 use crate::case::{COMMIT, Case};
-use crate::report::convergence::{Cell, LINES, Order, Report, Unit};
+use crate::report::convergence::{Cell, LINES, Report, Settings, Unit};
 use crate::report::page::{self, amount, metric_text};
 use crate::report::sweep::Sweep;
 use crate::scenario;
@@ -28,15 +28,15 @@ pub(super) fn run(args: &ReportArgs, answer: &mut Answer) -> Ending {
 }
 
 fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
-    let order = &args.order;
-    refuse_unknown(&order.only)?;
+    let settings = &args.settings;
+    refuse_unknown(&settings.only)?;
     if args.fidelity.is_some() {
         answer::err(
             "--fidelity has no effect; docs/benchmarks.md compares real and simulated nodes\n",
         );
     }
-    let bar = answer::bar(order.total(), "runs");
-    let report = Report::make(order, &|| bar.inc(1));
+    let bar = answer::bar(settings.total(), "runs");
+    let report = Report::make(settings, &|| bar.inc(1));
     bar.finish_and_clear();
     let cases = write_cases(args, &report, answer);
     if let Some(path) = &args.html {
@@ -158,7 +158,7 @@ fn json_of(report: &Report) -> Value {
 fn along_an_axis(args: &ReportArgs, name: &str, answer: &mut Answer) -> Ending {
     let source = Source::open(name, &args.sets)?;
     let refused = |error: String| format!("{name}: {error}");
-    let Order { runs, jobs, budget, .. } = args.order;
+    let Settings { runs, jobs, budget, .. } = args.settings;
     let runs = runs.unwrap_or(SWEEP_RUNS);
     let bar = answer::spinner("run by run");
     let sweep =
@@ -180,9 +180,9 @@ fn along_an_axis(args: &ReportArgs, name: &str, answer: &mut Answer) -> Ending {
     answer.say(&format!("{}\n", table_of_sweep(&sweep)));
     for point in &sweep.points {
         if let Some((seed, violation)) = &point.failure {
-            let words = source.words();
+            let arguments = source.arguments();
             answer.say(&format!(
-                "FAIL {violation}\nrepro: simulate replay --seed {seed:#x} --set {}={} {words} \
+                "FAIL {violation}\nrepro: simulate replay --seed {seed:#x} --set {}={} {arguments} \
                  (commit {COMMIT})\n",
                 sweep.x, point.value
             ));

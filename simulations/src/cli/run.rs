@@ -88,7 +88,7 @@ fn executed(
 
 /// The command that writes this run's page again.
 pub(super) fn again(plan: &Plan, source: &Source) -> String {
-    format!("simulate run {} --seed {:#x} --html run.html", source.words(), plan.seed)
+    format!("simulate run {} --seed {:#x} --html run.html", source.arguments(), plan.seed)
 }
 
 /// `split-brain, seed 0x2a: 5 nodes, 60.0 s simulated in 31 ms (1,935 times real time)`

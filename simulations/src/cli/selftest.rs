@@ -11,7 +11,7 @@ use super::{Ending, Verdict};
 use crate::case::{COMMIT, Case, Exactness};
 use crate::execute::execute;
 use crate::plan::{Link, Plan};
-use crate::swarm::{Order, Swarm};
+use crate::swarm::{Settings, Swarm};
 use crate::text;
 
 /// The scenario with every kind of fault.
@@ -76,8 +76,8 @@ fn canary(source: &Source) -> Check {
 }
 
 fn double_run(source: &Source, seeds: u64) -> (Swarm, Check) {
-    let order = Order { twice: 1.0, ..Order::all_of(0..seeds, Some(2), None) };
-    let swarm = Swarm::run(&order, &|item| source.plan(item.seed), &execute, &|_| ());
+    let settings = Settings { twice: 1.0, ..Settings::all_of(0..seeds, Some(2), None) };
+    let swarm = Swarm::run(&settings, &|item| source.plan(item.seed), &execute, &|_| ());
     let result = if let Some((run, _)) = swarm.mismatches.first() {
         (Verdict::Nondeterminism, format!("seed {:#x} is not the same run twice", run.item.seed))
     } else if let Some(run) = swarm.failures.first() {
@@ -107,9 +107,9 @@ fn golden(source: &Source) -> Result<Check, String> {
 fn other_process(seeds: u64, swarm: &Swarm, env: &[(&str, &str)]) -> Result<Check, String> {
     let range = format!("0..{seeds}");
     let cases = std::env::temp_dir().display().to_string();
-    let words = ["swarm", SCENARIO, "--json", "--keep-going", "--no-shrink", "--jobs", "3"];
-    let words = [&words[..], &["--seeds", &range, "--cases", &cases]].concat();
-    let output = in_another_process(&words, env)?;
+    let args = ["swarm", SCENARIO, "--json", "--keep-going", "--no-shrink", "--jobs", "3"];
+    let args = [&args[..], &["--seeds", &range, "--cases", &cases]].concat();
+    let output = in_another_process(&args, env)?;
     let digest = serde_json::from_slice::<serde_json::Value>(&output.stdout)
         .ok()
         .and_then(|value| Some(value.get("digest")?.as_str()?.to_owned()));
@@ -122,10 +122,10 @@ fn other_process(seeds: u64, swarm: &Swarm, env: &[(&str, &str)]) -> Result<Chec
 }
 
 /// Runs a command of `simulate` in another process of this program.
-pub(super) fn in_another_process(words: &[&str], env: &[(&str, &str)]) -> Result<Output, String> {
+pub(super) fn in_another_process(args: &[&str], env: &[(&str, &str)]) -> Result<Output, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     // The example `simulate` has no such first word.
     let first = std::env::args().nth(1).filter(|word| word == "simulate");
-    let output = Command::new(&program).args(first).args(words).envs(env.iter().copied()).output();
+    let output = Command::new(&program).args(first).args(args).envs(env.iter().copied()).output();
     output.map_err(answer::at(&program))
 }

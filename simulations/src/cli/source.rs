@@ -52,7 +52,7 @@ impl Source {
     }
 
     /// Command line arguments that select this scenario and its changes.
-    pub(super) fn words(&self) -> String {
+    pub(super) fn arguments(&self) -> String {
         let sets: String = self.sets.iter().map(|set| format!("--set {} ", quoted(set))).collect();
         sets + &quoted(&self.name)
     }
@@ -72,17 +72,17 @@ pub(super) fn is_case(path: &Path) -> bool {
 /// Reads a case. For other files the error says what to do.
 pub(super) fn case(path: &Path, command: &str) -> Result<Case, String> {
     let name = path.display().to_string();
-    let words = quoted(&name);
+    let arguments = quoted(&name);
     let is_builtin = builtin::list().iter().any(|builtin| builtin.name == name);
     if is_builtin || path.extension().is_some_and(|extension| extension == "toml") {
         let hint = match command {
-            "replay" => format!("choose a run by its seed: simulate replay --seed 0 {words}"),
-            _ => format!("write a case with: simulate run {words} --case FILE"),
+            "replay" => format!("choose a run by its seed: simulate replay --seed 0 {arguments}"),
+            _ => format!("write a case with: simulate run {arguments} --case FILE"),
         };
         return Err(format!("{name} is a scenario, not a case; {hint}"));
     }
     if trace_file::is_name(path) {
-        return Err(format!("{name} is a trace, not a case; simulate render {words} draws it"));
+        return Err(format!("{name} is a trace, not a case; simulate render {arguments} draws it"));
     }
     if !path.exists() {
         return Err(nothing(&name));

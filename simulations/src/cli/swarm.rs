@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::answer::{self, Answer};
 use super::args::SwarmArgs;
-use super::compare::Parting;
+use super::compare::Divergence;
 use super::failure::Report;
 use super::source::Source;
 use super::summary;
@@ -17,7 +17,7 @@ use crate::execute::execute;
 use crate::expect;
 use crate::outcome::Outcome;
 use crate::swarm::baseline::{self, Baseline, Comparison};
-use crate::swarm::{Item, Order, Run, Stopped, Swarm};
+use crate::swarm::{Item, Run, Settings, Stopped, Swarm};
 use crate::text;
 
 /// Number of seeds if neither seeds nor a budget are given.
@@ -29,18 +29,18 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
         .iter()
         .map(|name| Source::open(name, &args.sets))
         .collect::<Result<Vec<_>, _>>()?;
-    let scenarios = Vec::from_iter(sources.iter().map(Source::words));
+    let scenarios = Vec::from_iter(sources.iter().map(Source::arguments));
     let baseline = args.baseline.as_deref().map(|path| opened(path, &scenarios)).transpose()?;
     // Without seeds, the budget sets the length of the swarm.
-    let open_end = args.seeds.is_none() && baseline.is_none() && args.order.budget.is_some();
+    let open_end = args.seeds.is_none() && baseline.is_none() && args.settings.budget.is_some();
     let default = match &baseline {
         Some(baseline) => baseline.seeds.0..baseline.seeds.1,
         None if open_end => 0..u64::MAX / sources.len() as u64,
         None => 0..SEEDS,
     };
     let seeds = args.seeds.clone().unwrap_or(default);
-    let order = Order { scenarios: sources.len(), seeds, ..args.order.clone() };
-    let swarm = work(&order, &sources);
+    let settings = Settings { scenarios: sources.len(), seeds, ..args.settings.clone() };
+    let swarm = work(&settings, &sources);
     let metrics = baseline::metrics(&swarm.population);
     let compared: Vec<_> =
         baseline.iter().flat_map(|before| baseline::compare(&before.metrics, &metrics)).collect();
@@ -51,7 +51,7 @@ pub(super) fn run(args: &SwarmArgs, answer: &mut Answer) -> Ending {
     });
     if let Some(path) = &args.write_baseline {
         let done = swarm.population.runs / sources.len() as u64;
-        let seeds = (order.seeds.start, order.seeds.start + done);
+        let seeds = (settings.seeds.start, settings.seeds.start + done);
         let commit = COMMIT.to_owned();
         answer.written(Baseline { scenarios, seeds, commit, metrics }.write(path));
     }
@@ -93,24 +93,24 @@ fn beside_baseline(compared: &[Comparison]) -> String {
 }
 
 /// Reads a baseline. Refuses one of other scenarios.
-fn opened(path: &Path, words: &[String]) -> Result<Baseline, String> {
+fn opened(path: &Path, arguments: &[String]) -> Result<Baseline, String> {
     let baseline = Baseline::read(path)?;
-    if baseline.scenarios == words {
+    if baseline.scenarios == arguments {
         return Ok(baseline);
     }
     let path = path.display();
     let theirs = baseline.scenarios.join(" ");
-    Err(format!("{path} is of {theirs}, this swarm of {}", words.join(" ")))
+    Err(format!("{path} is of {theirs}, this swarm of {}", arguments.join(" ")))
 }
 
-fn work(order: &Order, sources: &[Source]) -> Swarm {
-    let wanted = order.runs();
-    let by_time = order.budget.filter(|_| wanted > u64::from(u32::MAX));
+fn work(settings: &Settings, sources: &[Source]) -> Swarm {
+    let wanted = settings.runs();
+    let by_time = settings.budget.filter(|_| wanted > u64::from(u32::MAX));
     let length = by_time.map_or(wanted, |budget| budget.as_millis() as u64);
     let unit = if by_time.is_some() { "ms" } else { "runs" };
     let bar = answer::bar(length, unit);
     let plan = |item: Item| sources[item.scenario].plan(item.seed);
-    let swarm = Swarm::run(order, &plan, &execute, &|swarm| {
+    let swarm = Swarm::run(settings, &plan, &execute, &|swarm| {
         let done = swarm.population.runs;
         bar.set_position(by_time.map_or(done, |_| swarm.took.as_millis() as u64));
         bar.set_message(format!(
@@ -199,7 +199,7 @@ fn failures(swarm: &Swarm, sources: &[Source], answer: &mut Answer) {
         let seed = format!("{:#x}", failure.item.seed);
         let violation = &failure.outcome.violation;
         if let Some(violation) = violation.as_ref().filter(|_| !all.is_empty()) {
-            let repro = format!("simulate replay --seed {seed} {}", source.words());
+            let repro = format!("simulate replay --seed {seed} {}", source.arguments());
             answer.say(&format!("FAIL {violation}\nrepro: {repro} (commit {COMMIT})\n"));
         }
         all.push(json!({ "scenario": source.name, "seed": seed, "violation": violation }));
@@ -217,8 +217,8 @@ fn show(run: &Run, second: &Outcome, source: &Source, answer: &mut Answer) {
     ));
     let first = first.track();
     let second = second.track();
-    match Parting::find((plan, &first), (plan, &second), &execute) {
-        Some(parting) => answer.say(&parting.text(("first run", plan), ("second run", plan))),
+    match Divergence::find((plan, &first), (plan, &second), &execute) {
+        Some(divergence) => answer.say(&divergence.text(("first run", plan), ("second run", plan))),
         None => answer.say("The events are equal, but the metrics differ.\n"),
     }
 }

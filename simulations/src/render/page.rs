@@ -75,7 +75,7 @@ pub fn page(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
                 @if let Some(violation) = &outcome.violation {
                     (broken(recording, plan, violation))
                 }
-                (chapters(recording, plan, outcome))
+                (milestones(recording, plan, outcome))
                 (how())
                 (traffic(recording))
                 (again(recording, plan, outcome))
@@ -186,22 +186,22 @@ fn legend(scene: &Scene, classes: &BTreeSet<Class>) -> Markup {
                     }
                 }
             }
-            @for (id, name) in classes.range(Class::Link..).map(|class| class.words()) {
+            @for (id, name) in classes.range(Class::Link..).map(|class| class.names()) {
                 li { i class={ "swatch " (id) } {} (name) }
             }
         }
     }
 }
 
-fn chapters(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
+fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
     html! {
         section {
             h2 { "What happened" }
             ol id="story" {
-                @for chapter in story::chapters(recording, plan, outcome) {
-                    li class=(chapter.class) {
-                        button type="button" data-t=(chapter.t / 1_000_000) { (time(chapter.t)) }
-                        span { (chapter.text) }
+                @for milestone in story::milestones(recording, plan, outcome) {
+                    li class=(milestone.class) {
+                        button type="button" data-t=(milestone.t / 1_000_000) { (time(milestone.t)) }
+                        span { (milestone.text) }
                     }
                 }
             }
@@ -284,7 +284,7 @@ fn again(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
             h2 { "Reproduce this run" }
             p { "A run depends only on its scenario and its seed. An identical run has the same \
                 fingerprint." }
-            @match recording.words.as_deref() {
+            @match recording.command.as_deref() {
                 Some(command) => pre { "grapevine " (command) },
                 None => pre {
                     "grapevine simulate run " (plan.name) " --seed " (seed(plan)) " --html run.html"
@@ -333,7 +333,7 @@ fn two_views(recording: &Recording, node: usize, fields: &[(&str, &str)]) -> Mar
     }
     let owner = |name: &str| fields.iter().any(|(key, value)| *key == "owner" && *value == name);
     let is_right = |other: usize| {
-        recording.views.believes(node, other) == recording.views.runs(other)
+        recording.views.lists(node, other) == recording.views.runs(other)
             && recording.applied[node * recording.nodes + other].1 == recording.written[other]
     };
     let others = (0..recording.nodes).filter(|other| *other != node);
@@ -349,7 +349,7 @@ fn two_views(recording: &Recording, node: usize, fields: &[(&str, &str)]) -> Mar
             } }
             tbody {
                 @for other in rows.into_iter().take(ROWS_MAX) {
-                    @let held = recording.views.believes(node, other);
+                    @let held = recording.views.lists(node, other);
                     @let runs = recording.views.runs(other);
                     @let version = recording.applied[node * recording.nodes + other].1;
                     tr {

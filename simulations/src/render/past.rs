@@ -27,7 +27,8 @@ pub(super) fn cause(
     let gone = |node: usize| later(node, false, "it was removed from all views");
     match &first.fault {
         Fault::Partition(partition) => {
-            let cut = sentence(&format!("for {lasted} {}", cut(partition, plan)));
+            let partition_text =
+                sentence(&format!("for {lasted} {}", partition_text(partition, plan)));
             let noticed = recording
                 .noticed
                 .iter()
@@ -40,7 +41,7 @@ pub(super) fn cause(
                 )
             });
             let ending = ending(recording, plan, outcome, cause.to, "the partition healed");
-            format!("{cut}.{noticed} {ending}")
+            format!("{partition_text}.{noticed} {ending}")
         }
         Fault::Crash { node, .. } => {
             let back =
@@ -105,8 +106,8 @@ fn repeated(recording: &Recording, plan: &Plan, outcome: &Outcome, cause: &Cause
     if let Fault::Partition(partition) = &first.fault
         && cause.faults.iter().all(|&index| plan.faults[index].fault == first.fault)
     {
-        let cut = cut(partition, plan);
-        return format!("{} times within {lasted} {cut}. {ending}", sentence(&times));
+        let partition_text = partition_text(partition, plan);
+        return format!("{} times within {lasted} {partition_text}. {ending}", sentence(&times));
     }
     format!("{}, {times} times within {lasted}. {ending}", sentence(&cause.label))
 }
@@ -166,7 +167,7 @@ pub(super) fn short(plan: &Plan, cause: &Cause) -> String {
     }
     match &first.fault {
         Fault::Partition(partition) => {
-            format!("for {} {}", time(cause.to - cause.from), cut(partition, plan))
+            format!("for {} {}", time(cause.to - cause.from), partition_text(partition, plan))
         }
         Fault::Crash { node, .. } => format!("node {node} was killed at {at}"),
         Fault::Pause { node } => {
@@ -219,6 +220,6 @@ pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
     format!("{text}.")
 }
 
-fn cut(partition: &Partition, plan: &Plan) -> String {
+fn partition_text(partition: &Partition, plan: &Plan) -> String {
     describe::partition(partition, plan.nodes, "could")
 }

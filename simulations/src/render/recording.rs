@@ -28,7 +28,7 @@ pub struct Recording {
     pub(super) traffic: Traffic,
     pub(super) heat: Heat,
     /// For each node: time, new state (`up`, `crashed`, ...) and epoch of each change.
-    pub(super) lives: Vec<Vec<(u64, &'static str, u64)>>,
+    pub(super) process_changes: Vec<Vec<(u64, &'static str, u64)>>,
     /// For each fault of the plan: its real start and end.
     pub(super) spans: Vec<Span>,
     /// For each partition that began: when each side noticed it.
@@ -43,7 +43,7 @@ pub struct Recording {
     /// For each node: the version of its own state.
     pub(super) written: Vec<u64>,
     /// The command that draws this run again, if known.
-    pub(super) words: Option<String>,
+    pub(super) command: Option<String>,
     faults: Vec<Fault>,
     /// The last events of the run.
     recent: VecDeque<Record>,
@@ -65,9 +65,9 @@ pub(super) struct Notice {
     pub fault: usize,
     /// Its sides.
     pub sides: Vec<Vec<usize>>,
-    cuts: BlockedLinks,
+    blocked_links: BlockedLinks,
     /// For each side: number of views that still list an unreachable node.
-    believed: Vec<u32>,
+    still_listed: Vec<u32>,
     /// For each side: when that number became 0.
     pub at: Vec<Option<u64>>,
     /// Whether the partition still lasts.
@@ -85,7 +85,7 @@ impl Recording {
             nodes: plan.nodes,
             views: Views::new(plan),
             traffic: Traffic::new(plan, &groups),
-            lives: vec![Vec::new(); plan.nodes],
+            process_changes: vec![Vec::new(); plan.nodes],
             spans: vec![Span::default(); plan.faults.len()],
             applied: vec![(0, 0); detail * detail],
             written: vec![0; plan.nodes],
@@ -96,8 +96,8 @@ impl Recording {
     }
 
     /// Sets the command that draws this run again: `simulate render case-a-2a.sim`.
-    pub fn named(mut self, words: String) -> Self {
-        self.words = Some(words);
+    pub fn named(mut self, command: String) -> Self {
+        self.command = Some(command);
         self
     }
 
@@ -114,7 +114,8 @@ impl Recording {
         let nanos = |duration: Duration| duration.as_nanos() as u64;
         let planned = match (&timed.fault, timed.lasts) {
             (_, Some(lasts)) => from + nanos(lasts),
-            (Fault::Crash { node, .. } | Fault::Leave { node, .. }, None) => self.lives[*node]
+            (Fault::Crash { node, .. } | Fault::Leave { node, .. }, None) => self.process_changes
+                [*node]
                 .iter()
                 .find(|(t, to, _)| *t > from && *to == "up")
                 .map_or(self.end, |(t, _, _)| *t),
@@ -155,43 +156,53 @@ impl Recording {
         if sides.len() < 2 || matches!(partition, Partition::Oneway { .. }) {
             return;
         }
-        let cuts = BlockedLinks::of(partition, self.nodes);
+        let blocked_links = BlockedLinks::of(partition, self.nodes);
         let unreachable = |&node: &usize| {
-            let listed = self.views.members_of(node).filter(|&about| cuts.contains(node, about));
+            let listed =
+                self.views.members_of(node).filter(|&about| blocked_links.contains(node, about));
             if self.views.runs(node) { listed.count() as u32 } else { 0 }
         };
-        let believed: Vec<u32> = sides.iter().map(|it| it.iter().map(unreachable).sum()).collect();
-        let at = believed.iter().map(|left| (*left == 0).then_some(t)).collect();
-        let notice = Notice { fault, sides, cuts, believed, at, is_open: true, is_spoiled: false };
+        let still_listed: Vec<u32> =
+            sides.iter().map(|it| it.iter().map(unreachable).sum()).collect();
+        let at = still_listed.iter().map(|left| (*left == 0).then_some(t)).collect();
+        let notice = Notice {
+            fault,
+            sides,
+            blocked_links,
+            still_listed,
+            at,
+            is_open: true,
+            is_spoiled: false,
+        };
         self.noticed.push(notice);
     }
 
     fn member(&mut self, t: u64, node: usize, about: usize, to: &str) {
-        let was = self.views.believes(node, about);
+        let was = self.views.lists(node, about);
         self.mistaken += u64::from(to == "down" && was && self.views.runs(about));
         self.views.member(t, node, about, to);
-        let is = self.views.believes(node, about);
+        let is = self.views.lists(node, about);
         if was == is {
             return;
         }
         for notice in self.noticed.iter_mut().filter(|notice| notice.is_open) {
-            if !notice.cuts.contains(node, about) {
+            if !notice.blocked_links.contains(node, about) {
                 continue;
             }
             let Some(side) = notice.sides.iter().position(|side| side.contains(&node)) else {
                 continue;
             };
-            notice.believed[side] =
-                notice.believed[side].saturating_add_signed(if is { 1 } else { -1 });
-            if notice.believed[side] == 0 && notice.at[side].is_none() {
+            notice.still_listed[side] =
+                notice.still_listed[side].saturating_add_signed(if is { 1 } else { -1 });
+            if notice.still_listed[side] == 0 && notice.at[side].is_none() {
                 notice.at[side] = Some(t);
             }
         }
     }
 
-    fn life(&mut self, t: u64, node: usize, to: &'static str, epoch: u64) {
-        self.lives[node].push((t, to, epoch));
-        self.views.life(t, node, to);
+    fn process(&mut self, t: u64, node: usize, to: &'static str, epoch: u64) {
+        self.process_changes[node].push((t, to, epoch));
+        self.views.process(t, node, to);
         for notice in self.noticed.iter_mut() {
             notice.is_spoiled |= notice.is_open;
         }
@@ -209,7 +220,7 @@ impl Recorder for Recording {
             (What::Member { about, to }, Some(node)) if (*about as usize) < self.nodes => {
                 self.member(record.t, node, *about as usize, to);
             }
-            (What::Process { to, epoch }, Some(node)) => self.life(record.t, node, to, *epoch),
+            (What::Process { to, epoch }, Some(node)) => self.process(record.t, node, to, *epoch),
             (What::Fault { index, begins }, _) => self.fault(record.t, *index as usize, *begins),
             (What::Heal, _) => {
                 self.healed = Some(record.t);

@@ -13,14 +13,14 @@ use crate::render::describe;
 use crate::render::heat::Column;
 use crate::render::partitions::LANES_MAX;
 use crate::render::recording::Recording;
-use crate::render::story::{self, Chapter};
+use crate::render::story::{self, Milestone};
 use crate::render::traffic::{Fate, Traffic};
-use crate::render::views::Sight;
+use crate::render::views::ViewState;
 
 /// Number of views with their own colour. More colours would be hard to tell apart.
 const VIEWS_SHOWN: usize = 5;
 /// First code of a coloured view. Lower codes: dark -1, right 0, changing 1, other view 2.
-const SIGHT_FIRST: i64 = 3;
+const VIEW_CODE_FIRST: i64 = 3;
 
 /// All data of the page.
 #[derive(Debug, Serialize)]
@@ -35,10 +35,12 @@ pub(super) struct Scene {
     /// Whether lanes show groups instead of nodes.
     pub grouped: bool,
     pub faults: Vec<FaultBand>,
-    /// For each node: time, state (see [`life_code`]) and epoch of each change.
-    lives: Vec<Vec<u64>>,
+    /// For each node: time, state (see [`process_code`]) and epoch of each change.
+    #[serde(rename = "lives")]
+    process_changes: Vec<Vec<u64>>,
     /// For each node: time and code of each change of its view.
-    pub sights: Vec<Vec<i64>>,
+    #[serde(rename = "sights")]
+    pub states: Vec<Vec<i64>>,
     pub views: Vec<ViewName>,
     changes: Option<Changes>,
     heat: HeatPlanes,
@@ -46,7 +48,8 @@ pub(super) struct Scene {
     msgs: Messages,
     /// Time ranges in which all single messages are shown; `None`: the whole run.
     windows: Option<Vec<u64>>,
-    chapters: Vec<Chapter>,
+    #[serde(rename = "chapters")]
+    milestones: Vec<Milestone>,
     broken: Option<Broken>,
 }
 
@@ -175,14 +178,17 @@ impl Scene {
                 .collect(),
             grouped,
             faults: bands(recording, plan, &lanes),
-            lives: recording
-                .lives
+            process_changes: recording
+                .process_changes
                 .iter()
-                .map(|life| {
-                    life.iter().flat_map(|(t, to, epoch)| [ms(*t), life_code(to), *epoch]).collect()
+                .map(|process| {
+                    process
+                        .iter()
+                        .flat_map(|(t, to, epoch)| [ms(*t), process_code(to), *epoch])
+                        .collect()
                 })
                 .collect(),
-            sights: recording.views.sights.iter().map(|sights| coded(sights, &codes)).collect(),
+            states: recording.views.states.iter().map(|states| coded(states, &codes)).collect(),
             views,
             changes: changes(recording),
             heat: heat(recording),
@@ -196,9 +202,9 @@ impl Scene {
                     .flat_map(|(from, to)| [ms(*from), ms(*to)])
                     .collect()
             }),
-            chapters: story::chapters(recording, plan, outcome)
+            milestones: story::milestones(recording, plan, outcome)
                 .into_iter()
-                .map(|chapter| Chapter { t: ms(chapter.t), ..chapter })
+                .map(|milestone| Milestone { t: ms(milestone.t), ..milestone })
                 .collect(),
             broken: outcome.violation.as_ref().map(|violation| Broken {
                 t: violation.at.as_millis() as u64,
@@ -215,7 +221,7 @@ impl Scene {
     }
 }
 
-const fn life_code(to: &str) -> u64 {
+const fn process_code(to: &str) -> u64 {
     match to.as_bytes() {
         b"up" => 1,
         b"left" => 2,
@@ -228,40 +234,42 @@ const fn life_code(to: &str) -> u64 {
 /// The views with the longest total time over all nodes, and their codes.
 fn coloured_views(recording: &Recording) -> (Vec<ViewName>, BTreeMap<u64, i64>) {
     let mut held: BTreeMap<u64, u64> = BTreeMap::new();
-    for sights in &recording.views.sights {
-        for (index, (since, sight)) in sights.iter().enumerate() {
-            if let Sight::Other(print) = sight {
-                let until = sights.get(index + 1).map_or(recording.end, |(until, _)| *until);
-                *held.entry(*print).or_default() += until.saturating_sub(*since);
+    for states in &recording.views.states {
+        for (index, (since, state)) in states.iter().enumerate() {
+            if let ViewState::Other(fingerprint) = state {
+                let until = states.get(index + 1).map_or(recording.end, |(until, _)| *until);
+                *held.entry(*fingerprint).or_default() += until.saturating_sub(*since);
             }
         }
     }
     let least = recording.end * recording.nodes as u64 / 200;
     let mut most: Vec<(u64, u64)> = held
         .into_iter()
-        .filter(|(print, time)| *time > least && recording.views.members.contains_key(print))
-        .map(|(print, time)| (time, print))
+        .filter(|(fingerprint, time)| {
+            *time > least && recording.views.members.contains_key(fingerprint)
+        })
+        .map(|(fingerprint, time)| (time, fingerprint))
         .collect();
     most.sort_unstable_by(|one, other| other.cmp(one));
     most.truncate(VIEWS_SHOWN);
     let mut views = Vec::new();
     let mut codes = BTreeMap::new();
-    for (_, print) in most {
-        codes.insert(print, SIGHT_FIRST + views.len() as i64);
-        let members = recording.views.members[&print].clone();
+    for (_, fingerprint) in most {
+        codes.insert(fingerprint, VIEW_CODE_FIRST + views.len() as i64);
+        let members = recording.views.members[&fingerprint].clone();
         views.push(ViewName { text: describe::nodes(&members).replace(" and ", ", "), members });
     }
     (views, codes)
 }
 
-fn coded(sights: &[(u64, Sight)], codes: &BTreeMap<u64, i64>) -> Vec<i64> {
-    let mut flat: Vec<i64> = Vec::with_capacity(sights.len() * 2);
-    for (t, sight) in sights {
-        let code = match sight {
-            Sight::Dark => -1,
-            Sight::Right => 0,
-            Sight::Changing => 1,
-            Sight::Other(print) => codes.get(print).copied().unwrap_or(2),
+fn coded(states: &[(u64, ViewState)], codes: &BTreeMap<u64, i64>) -> Vec<i64> {
+    let mut flat: Vec<i64> = Vec::with_capacity(states.len() * 2);
+    for (t, state) in states {
+        let code = match state {
+            ViewState::Down => -1,
+            ViewState::Right => 0,
+            ViewState::Changing => 1,
+            ViewState::Other(fingerprint) => codes.get(fingerprint).copied().unwrap_or(2),
         };
         if flat.last() != Some(&code) {
             flat.extend([ms(*t) as i64, code]);
@@ -296,8 +304,8 @@ fn bands(recording: &Recording, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> 
         let mut gaps = Vec::new();
         let mut blocked = Vec::new();
         if let Fault::Partition(partition) = &timed.fault {
-            let cuts = BlockedLinks::of(partition, plan.nodes);
-            let blocks = |from, to| cuts.contains(from, to);
+            let blocked_links = BlockedLinks::of(partition, plan.nodes);
+            let blocks = |from, to| blocked_links.contains(from, to);
             gaps = lanes
                 .windows(2)
                 .map(|pair| match (blocks(pair[0], pair[1]), blocks(pair[1], pair[0])) {
@@ -319,7 +327,7 @@ fn bands(recording: &Recording, plan: &Plan, lanes: &[usize]) -> Vec<FaultBand> 
             }
         }
         bands.push(FaultBand {
-            c: timed.fault.class().words().0,
+            c: timed.fault.class().names().0,
             label: if gaps.is_empty() || timed.label.contains("partition") {
                 timed.label.clone()
             } else {
@@ -443,13 +451,14 @@ fn bundles(traffic: &Traffic) -> Bundles {
 fn messages(recording: &Recording, grouped: bool) -> Messages {
     let is_cause =
         |id: u64| recording.cone.as_ref().is_some_and(|cone| cone.messages.contains(&id));
-    let kept = recording.traffic.kept.iter().filter(|message| !grouped || is_cause(message.id));
-    let kept: Vec<_> = kept.collect();
+    let retained =
+        recording.traffic.retained.iter().filter(|message| !grouped || is_cause(message.id));
+    let retained: Vec<_> = retained.collect();
     let mut kinds: Vec<String> = Vec::new();
     let mut reasons: Vec<&'static str> = Vec::new();
-    let mut kind = Vec::with_capacity(kept.len());
-    let mut fate = Vec::with_capacity(kept.len());
-    for message in &kept {
+    let mut kind = Vec::with_capacity(retained.len());
+    let mut fate = Vec::with_capacity(retained.len());
+    for message in &retained {
         let name = format!("{}{}", message.kind, if message.stream { " (stream)" } else { "" });
         kind.push(index_of(&mut kinds, name));
         fate.push(match message.fate {
@@ -461,14 +470,14 @@ fn messages(recording: &Recording, grouped: bool) -> Messages {
     Messages {
         kinds,
         reasons,
-        sent: steps(kept.iter().map(|message| message.sent / 1_000)),
-        took: kept.iter().map(|message| (message.done - message.sent) / 1_000).collect(),
-        from: kept.iter().map(|message| message.from).collect(),
-        to: kept.iter().map(|message| message.to).collect(),
+        sent: steps(retained.iter().map(|message| message.sent / 1_000)),
+        took: retained.iter().map(|message| (message.done - message.sent) / 1_000).collect(),
+        from: retained.iter().map(|message| message.from).collect(),
+        to: retained.iter().map(|message| message.to).collect(),
         kind,
-        size: kept.iter().map(|message| message.size).collect(),
+        size: retained.iter().map(|message| message.size).collect(),
         fate,
-        cone: (0..kept.len()).filter(|at| is_cause(kept[*at].id)).collect(),
+        cone: (0..retained.len()).filter(|at| is_cause(retained[*at].id)).collect(),
     }
 }
 

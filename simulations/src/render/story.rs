@@ -11,11 +11,11 @@ use crate::render::past;
 use crate::render::recording::{Notice, Recording};
 
 /// Maximum number of chapters. Minor ones are removed first.
-const CHAPTERS_MAX: usize = 20;
+const MILESTONES_MAX: usize = 20;
 
 /// An important moment of the run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Chapter {
+pub(super) struct Milestone {
     /// Time in ns; in a scene, in ms.
     pub t: u64,
     /// Class for the colour: a class of faults, `agree`, `notice` or `broken`.
@@ -107,7 +107,7 @@ pub fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String
         [..] => {
             let classes: BTreeSet<Class> = causes.iter().map(|cause| cause.class).collect();
             let names: Vec<String> =
-                classes.iter().map(|class| class.words().1.to_owned()).collect();
+                classes.iter().map(|class| class.names().1.to_owned()).collect();
             format!(
                 "{} faults hit {} nodes within {length}: {}. {}",
                 many(causes.len()),
@@ -128,10 +128,10 @@ pub fn headline(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String
 /// Describes two or three causes. A partition comes first.
 fn few(recording: &Recording, plan: &Plan, outcome: &Outcome, causes: &[Cause]) -> String {
     let main = main_cause(causes);
-    let is_cut = main.class == Class::Partition;
-    let others = causes.iter().filter(|cause| !is_cut || *cause != main);
+    let is_partition = main.class == Class::Partition;
+    let others = causes.iter().filter(|cause| !is_partition || *cause != main);
     let short: Vec<String> = others.map(|cause| past::short(plan, cause)).collect();
-    if is_cut {
+    if is_partition {
         let main = past::cause(recording, plan, outcome, main);
         return format!("{main} In addition, {}.", describe::join(&short));
     }
@@ -153,7 +153,8 @@ fn few(recording: &Recording, plan: &Plan, outcome: &Outcome, causes: &[Cause]) 
 
 /// The last time before `t` at which a node's process changed.
 fn since(recording: &Recording, about: usize, t: u64) -> Option<u64> {
-    let before = recording.lives.get(about)?.iter().take_while(|(at, _, _)| *at <= t).last();
+    let before =
+        recording.process_changes.get(about)?.iter().take_while(|(at, _, _)| *at <= t).last();
     before.map(|(at, _, _)| *at)
 }
 
@@ -250,10 +251,10 @@ pub(super) fn noticed_after(recording: &Recording, notice: &Notice) -> Option<u6
 }
 
 /// Chapters of the run, ordered by time.
-pub(super) fn chapters(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Vec<Chapter> {
-    let mut chapters = Vec::new();
+pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Vec<Milestone> {
+    let mut milestones = Vec::new();
     let mut add = |t: u64, class: &'static str, text: String, is_minor: bool| {
-        chapters.push(Chapter { t, class, text: sentence(&text), is_minor });
+        milestones.push(Milestone { t, class, text: sentence(&text), is_minor });
     };
     let causes = causes(recording, plan);
     if let Some(at) = recording.views.agreed_from(0, recording.end)
@@ -267,7 +268,7 @@ pub(super) fn chapters(recording: &Recording, plan: &Plan, outcome: &Outcome) ->
         );
     }
     for cause in &causes {
-        let class = cause.class.words().0;
+        let class = cause.class.names().0;
         let text = past::begin(plan, cause);
         let lasts = cause.to > cause.from;
         add(cause.from, class, text, causes.len() > 8 && cause.class == Class::Other);
@@ -308,15 +309,15 @@ pub(super) fn chapters(recording: &Recording, plan: &Plan, outcome: &Outcome) ->
             add(at, "agree", again, false);
         }
     }
-    chapters.sort_by_key(|chapter| chapter.t);
-    if chapters.len() > CHAPTERS_MAX {
-        chapters.retain(|chapter| !chapter.is_minor);
+    milestones.sort_by_key(|milestone| milestone.t);
+    if milestones.len() > MILESTONES_MAX {
+        milestones.retain(|milestone| !milestone.is_minor);
     }
-    while chapters.len() > CHAPTERS_MAX {
+    while milestones.len() > MILESTONES_MAX {
         // The middle of a long run is the least interesting part.
-        chapters.remove(chapters.len() / 2);
+        milestones.remove(milestones.len() / 2);
     }
-    chapters
+    milestones
 }
 
 /// Adds a chapter for each side of a partition that noticed it.

@@ -165,7 +165,7 @@ impl Time {
             }
             @for (row, node) in order.iter().enumerate() {
                 (label("b r", LEFT - 10.0, middle(row) + 4.0, &format!("node {node}")))
-                (self.life(scene, *node, middle(row) - bar / 2.0, bar))
+                (self.process(scene, *node, middle(row) - bar / 2.0, bar))
             }
             (label("s", LEFT, below, "Blue: the node lists all running nodes. Other colours: it \
                 lists the nodes in the label. Grey: its list is changing. Hatched: a partition."))
@@ -174,12 +174,12 @@ impl Time {
     }
 
     /// Bars for a node's view over time.
-    fn life(&self, scene: &Scene, node: usize, y: f64, height: f64) -> Markup {
-        let sights: Vec<(f64, i64)> =
-            scene.sights[node].chunks_exact(2).map(|it| (it[0] as f64, it[1])).collect();
-        let until = |at: usize| sights.get(at + 1).map_or(self.end, |(next, _)| *next);
+    fn process(&self, scene: &Scene, node: usize, y: f64, height: f64) -> Markup {
+        let states: Vec<(f64, i64)> =
+            scene.states[node].chunks_exact(2).map(|it| (it[0] as f64, it[1])).collect();
+        let until = |at: usize| states.get(at + 1).map_or(self.end, |(next, _)| *next);
         html! {
-            @for (at, &(from, code)) in sights.iter().enumerate().filter(|(_, it)| it.1 >= 0) {
+            @for (at, &(from, code)) in states.iter().enumerate().filter(|(_, it)| it.1 >= 0) {
                 (self.bar(&format!("k{code}"), (from, until(at)), y, height))
                 @let view = usize::try_from(code - 3).ok().and_then(|view| scene.views.get(view));
                 @if let Some(view) = view {

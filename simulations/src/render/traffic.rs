@@ -75,8 +75,8 @@ pub(super) struct Traffic {
     /// For each slice and pair of ends: number of lost messages.
     pub lost: Vec<Vec<u32>>,
     /// Single messages, ordered by send time after the end of the run.
-    pub kept: Vec<Message>,
-    /// Time ranges in which `kept` is complete; empty: the whole run.
+    pub retained: Vec<Message>,
+    /// Time ranges in which `retained` is complete; empty: the whole run.
     pub windows: Vec<(u64, u64)>,
     /// Whether only messages in windows are kept.
     pub is_windowed: bool,
@@ -151,7 +151,7 @@ impl Traffic {
     /// Ends the collection and computes the windows.
     pub(super) fn end(&mut self, t: u64, is_violated: bool) {
         if is_violated {
-            self.kept.truncate(MESSAGES_MAX - RECENT_MAX);
+            self.retained.truncate(MESSAGES_MAX - RECENT_MAX);
             self.edge(t);
         }
         for message in std::mem::take(&mut self.pending).into_values() {
@@ -159,7 +159,7 @@ impl Traffic {
                 self.sort_in(Message { done: t, ..message });
             }
         }
-        self.kept.sort_by_key(|message| (message.sent, message.id));
+        self.retained.sort_by_key(|message| (message.sent, message.id));
         if self.is_windowed {
             for edge in std::mem::take(&mut self.edges) {
                 let from = edge.saturating_sub(WINDOW_NS);
@@ -170,8 +170,8 @@ impl Traffic {
                 }
             }
             // After the maximum number of messages, the windows are no longer complete.
-            if self.kept.len() >= MESSAGES_MAX - RECENT_MAX && !is_violated {
-                let last = self.kept.last().map_or(0, |message| message.sent);
+            if self.retained.len() >= MESSAGES_MAX - RECENT_MAX && !is_violated {
+                let last = self.retained.last().map_or(0, |message| message.sent);
                 self.windows.retain(|(from, _)| *from < last);
                 if let Some((_, to)) = self.windows.last_mut() {
                     *to = last.min(*to);
@@ -190,8 +190,8 @@ impl Traffic {
 
     fn sort_in(&mut self, message: Message) {
         if !self.is_windowed {
-            self.kept.push(message);
-            if self.kept.len() > MESSAGES_ALL {
+            self.retained.push(message);
+            if self.retained.len() > MESSAGES_ALL {
                 self.thin_out();
             }
             return;
@@ -204,19 +204,19 @@ impl Traffic {
     }
 
     fn keep(&mut self, message: Message) {
-        if self.kept.len() < MESSAGES_MAX {
-            self.kept.push(message);
+        if self.retained.len() < MESSAGES_MAX {
+            self.retained.push(message);
         }
     }
 
     /// Removes all messages that are not near an important moment.
     fn thin_out(&mut self) {
         self.is_windowed = true;
-        let all = std::mem::take(&mut self.kept);
+        let all = std::mem::take(&mut self.retained);
         for message in all {
             let is_near = self.edges.iter().any(|edge| edge.abs_diff(message.sent) <= WINDOW_NS);
             if is_near {
-                self.kept.push(message);
+                self.retained.push(message);
             } else {
                 push_recent(&mut self.recent, message, RECENT_MAX);
             }

@@ -33,9 +33,9 @@ pub(super) enum Process {
 
 /// A node's view, compared with the true state.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Sight {
+pub(super) enum ViewState {
     /// The node does not run.
-    Dark,
+    Down,
     /// The view is correct.
     Right,
     /// The view changes several times in a short time.
@@ -72,11 +72,11 @@ pub(super) struct Verdict {
 #[derive(Debug, Default)]
 pub(super) struct Views {
     nodes: usize,
-    believes: Vec<bool>,
+    lists: Vec<bool>,
     truth: Vec<Process>,
     strangers: Vec<usize>,
     /// For each node: sum of the keys of its listed members.
-    prints: Vec<u64>,
+    fingerprints: Vec<u64>,
     /// Sum of the keys of all running nodes.
     running: u64,
     /// Nodes in the state [`Process::Either`].
@@ -84,7 +84,7 @@ pub(super) struct Views {
     /// Running nodes with a wrong view.
     wrong: BTreeSet<usize>,
     /// For each node: time and result of each change of its view.
-    pub sights: Vec<Vec<(u64, Sight)>>,
+    pub states: Vec<Vec<(u64, ViewState)>>,
     /// Members of views that lasted, by print.
     pub members: BTreeMap<u64, Vec<usize>>,
     /// Changes of all views, ordered by time.
@@ -105,19 +105,19 @@ impl Views {
         let nodes = plan.nodes;
         Self {
             nodes,
-            believes: vec![false; nodes * nodes],
+            lists: vec![false; nodes * nodes],
             truth: vec![Process::Down; nodes],
             strangers: plan.strangers.clone(),
-            prints: vec![0; nodes],
-            sights: vec![vec![(0, Sight::Dark)]; nodes],
+            fingerprints: vec![0; nodes],
+            states: vec![vec![(0, ViewState::Down)]; nodes],
             open: vec![false; nodes],
             ..Self::default()
         }
     }
 
     /// Whether `node` lists `about` as a member.
-    pub(super) fn believes(&self, node: usize, about: usize) -> bool {
-        self.believes[node * self.nodes + about]
+    pub(super) fn lists(&self, node: usize, about: usize) -> bool {
+        self.lists[node * self.nodes + about]
     }
 
     /// Whether a node runs.
@@ -127,7 +127,7 @@ impl Views {
 
     /// Members that a node lists.
     pub(super) fn members_of(&self, node: usize) -> impl Iterator<Item = usize> {
-        (0..self.nodes).filter(move |about| self.believes(node, *about))
+        (0..self.nodes).filter(move |about| self.lists(node, *about))
     }
 
     /// Updates a node's view of another.
@@ -142,15 +142,15 @@ impl Views {
         if node == about || self.truth[node] == Process::Down {
             return;
         }
-        self.believe(node, about, code == 1);
+        self.set_listed(node, about, code == 1);
         self.keep(Change { t, node: node as u32, about: about as u32, to: code });
-        self.look(t, node);
+        self.compare(t, node);
         self.judge(t, about);
         self.note_agreement(t);
     }
 
     /// Updates the state of a node's process.
-    pub(super) fn life(&mut self, t: u64, node: usize, to: &str) {
+    pub(super) fn process(&mut self, t: u64, node: usize, to: &str) {
         self.truth[node] = match to {
             _ if self.strangers.contains(&node) => Process::Either,
             "up" | "resumed" => Process::Up,
@@ -160,7 +160,7 @@ impl Views {
         if !["resumed", "paused"].contains(&to) {
             let is_there = self.truth[node] != Process::Down;
             for about in 0..self.nodes {
-                self.believe(node, about, about == node && is_there);
+                self.set_listed(node, about, about == node && is_there);
             }
             let at = node as u32;
             let to = u8::from(to == "up");
@@ -172,7 +172,7 @@ impl Views {
         self.running = with(Process::Up).fold(0, |sum, at| sum.wrapping_add(key_of(at)));
         self.either = with(Process::Either).collect();
         for at in 0..self.nodes {
-            self.look(t, at);
+            self.compare(t, at);
             self.judge(t, at);
         }
         self.note_agreement(t);
@@ -186,57 +186,59 @@ impl Views {
         self.changes.push(change);
     }
 
-    fn believe(&mut self, node: usize, about: usize, is: bool) {
-        if std::mem::replace(&mut self.believes[node * self.nodes + about], is) != is {
-            let print = self.prints[node];
+    fn set_listed(&mut self, node: usize, about: usize, is: bool) {
+        if std::mem::replace(&mut self.lists[node * self.nodes + about], is) != is {
+            let fingerprint = self.fingerprints[node];
             let key = key_of(about);
-            self.prints[node] = if is { print.wrapping_add(key) } else { print.wrapping_sub(key) };
+            self.fingerprints[node] =
+                if is { fingerprint.wrapping_add(key) } else { fingerprint.wrapping_sub(key) };
         }
     }
 
     /// Whether a running node has a correct view.
     fn is_right(&self, node: usize) -> bool {
-        let either = self.either.iter().filter(|about| self.believes(node, **about));
-        let print = either.fold(self.prints[node], |print, at| print.wrapping_sub(key_of(*at)));
-        print == self.running
+        let either = self.either.iter().filter(|about| self.lists(node, **about));
+        let fingerprint = either
+            .fold(self.fingerprints[node], |fingerprint, at| fingerprint.wrapping_sub(key_of(*at)));
+        fingerprint == self.running
     }
 
     /// Compares a node's view with the true state and notes changes.
-    fn look(&mut self, t: u64, node: usize) {
-        let sight = match self.truth[node] {
-            Process::Down => Sight::Dark,
-            Process::Up if !self.is_right(node) => Sight::Other(self.prints[node]),
-            Process::Up | Process::Either => Sight::Right,
+    fn compare(&mut self, t: u64, node: usize) {
+        let state = match self.truth[node] {
+            Process::Down => ViewState::Down,
+            Process::Up if !self.is_right(node) => ViewState::Other(self.fingerprints[node]),
+            Process::Up | Process::Either => ViewState::Right,
         };
-        if matches!(sight, Sight::Other(_)) {
+        if matches!(state, ViewState::Other(_)) {
             self.wrong.insert(node);
         } else {
             self.wrong.remove(&node);
         }
-        let sights = &mut self.sights[node];
-        let Some(&(since, last)) = sights.last() else { return };
-        if last == sight {
+        let states = &mut self.states[node];
+        let Some(&(since, last)) = states.last() else { return };
+        if last == state {
             return;
         }
-        if matches!(last, Sight::Other(_)) && t - since < SETTLED_NS {
-            sights.pop();
-            if !matches!(sights.last(), Some((_, Sight::Changing))) {
-                sights.push((since, Sight::Changing));
+        if matches!(last, ViewState::Other(_)) && t - since < SETTLED_NS {
+            states.pop();
+            if !matches!(states.last(), Some((_, ViewState::Changing))) {
+                states.push((since, ViewState::Changing));
             }
         }
-        sights.push((t, sight));
+        states.push((t, state));
     }
 
     /// Stores the members of views that have lasted. Called for each sample, since doing this for
     /// every change would be slow.
     pub(super) fn sampled(&mut self, t: u64) {
         for node in 0..self.nodes {
-            if let Some(&(since, Sight::Other(print))) = self.sights[node].last()
+            if let Some(&(since, ViewState::Other(fingerprint))) = self.states[node].last()
                 && t - since >= SETTLED_NS
                 && self.members.len() < VIEWS_MAX
-                && !self.members.contains_key(&print)
+                && !self.members.contains_key(&fingerprint)
             {
-                self.members.insert(print, self.members_of(node).collect());
+                self.members.insert(fingerprint, self.members_of(node).collect());
             }
         }
     }
@@ -248,7 +250,7 @@ impl Views {
         }
         let there = self.runs(about);
         let mut others = (0..self.nodes).filter(|at| *at != about && self.runs(*at)).peekable();
-        if others.peek().is_some() && others.all(|at| self.believes(at, about) == there) {
+        if others.peek().is_some() && others.all(|at| self.lists(at, about) == there) {
             self.open[about] = false;
             self.verdicts.push(Verdict { t, about, there });
         }

@@ -91,7 +91,7 @@ lines! {
 
 /// Settings of a report.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Order {
+pub struct Settings {
     /// Cluster sizes; 1000 nodes take several minutes
     #[arg(long, value_name = "N,..", value_delimiter = ',', default_value = "10,100",
           value_parser = parse::nodes)]
@@ -144,23 +144,24 @@ pub struct Report {
 
 impl Report {
     /// Runs all experiments. `progress` is called after each run.
-    pub fn make(order: &Order, progress: &(dyn Fn() + Sync)) -> Self {
+    pub fn make(settings: &Settings, progress: &(dyn Fn() + Sync)) -> Self {
         let started = Instant::now();
         let mut report = Self {
-            lines: order.lines().map(|line| (line, Vec::new())).collect(),
+            lines: settings.lines().map(|line| (line, Vec::new())).collect(),
             broken: Vec::new(),
             runs: (0, 0),
             node_days: 0.0,
             took: Duration::ZERO,
         };
-        let parts = order.parts();
+        let parts = settings.parts();
         for (done, &(nodes, experiment, runs)) in parts.iter().enumerate() {
             // Each experiment gets a share of the remaining time, so that all are measured.
             let rest = (parts.len() - done) as u32;
-            let budget = order.budget.map(|all| all.saturating_sub(started.elapsed()) / rest);
-            let order = swarm::Order::all_of(0..runs, order.jobs, budget);
+            let budget = settings.budget.map(|all| all.saturating_sub(started.elapsed()) / rest);
+            let settings = swarm::Settings::all_of(0..runs, settings.jobs, budget);
             let scenario = experiment.scenario(nodes);
-            let swarm = Swarm::run(&order, &|it| scenario.plan(it.seed), &execute, &|_| progress());
+            let swarm =
+                Swarm::run(&settings, &|it| scenario.plan(it.seed), &execute, &|_| progress());
             report.add(nodes, experiment, swarm);
         }
         report.took = started.elapsed();
@@ -198,7 +199,7 @@ impl Report {
     }
 }
 
-impl Order {
+impl Settings {
     fn lines(&self) -> impl Iterator<Item = Line> {
         let is_wanted =
             |line: &Line| self.only.is_empty() || self.only.iter().any(|it| it == line.name);
@@ -249,14 +250,14 @@ impl Cell {
 mod tests {
     use super::*;
 
-    fn order(only: &[&str]) -> Order {
+    fn settings(only: &[&str]) -> Settings {
         let only = only.iter().map(|&name| name.to_owned()).collect();
-        Order { nodes: vec![5], only, runs: Some(3), budget: None, jobs: Some(1) }
+        Settings { nodes: vec![5], only, runs: Some(3), budget: None, jobs: Some(1) }
     }
 
     #[test]
     fn every_figure_of_the_table_is_measured_and_plausible() {
-        let report = Report::make(&order(&[]), &|| ());
+        let report = Report::make(&settings(&[]), &|| ());
         assert_eq!(report.lines.len(), LINES.len());
         assert!(report.broken.is_empty(), "{:?}", report.broken[0].outcome.violation);
         for (line, cells) in &report.lines {

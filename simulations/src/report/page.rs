@@ -232,14 +232,15 @@ fn page(title: &str, body: &Markup) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::convergence::Order;
+    use crate::report::convergence::Settings;
     use crate::scenario::Scenario;
 
     #[test]
     fn the_page_of_a_report_shows_each_figure_beside_its_target_and_loads_nothing() {
         let only = vec!["kill".to_owned(), "idle".to_owned()];
-        let order = Order { nodes: vec![5], only, runs: Some(1), budget: None, jobs: Some(1) };
-        let report = Report::make(&order, &|| ());
+        let settings =
+            Settings { nodes: vec![5], only, runs: Some(1), budget: None, jobs: Some(1) };
+        let report = Report::make(&settings, &|| ());
         let page = convergence(&report);
         for part in ["5 nodes", "a node is removed after kill -9, p50", "1.00 s", "<svg", "</svg>"]
         {

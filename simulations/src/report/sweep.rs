@@ -8,7 +8,7 @@ use crate::execute::execute;
 use crate::metric::Metric;
 use crate::scenario::Scenario;
 use crate::scenario::axis::number_of;
-use crate::swarm::{Order, Swarm};
+use crate::swarm::{Settings, Swarm};
 use crate::text;
 
 /// Figures for one value of the key.
@@ -72,8 +72,8 @@ impl Sweep {
         for value in axis.values {
             let at = scenario.set(&axis.path, &value).map_err(|error| error.to_string())?;
             let left = budget.map(|budget| budget.saturating_sub(started.elapsed()));
-            let order = Order::all_of(0..runs, jobs, left);
-            let swarm = Swarm::run(&order, &|it| at.plan(it.seed), &execute, &|_| progress());
+            let settings = Settings::all_of(0..runs, jobs, left);
+            let swarm = Swarm::run(&settings, &|it| at.plan(it.seed), &execute, &|_| progress());
             sweep.is_cut_short |= swarm.population.runs < runs;
             sweep.points.push(Point::of(value, &swarm, &sweep.y));
         }

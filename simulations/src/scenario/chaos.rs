@@ -9,9 +9,9 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::plan::{Burst, Delay, DiskFate, DiskTrouble, Fault, Knobs, Link, Partition, TimedFault};
-use crate::scenario::drawn::{Dice, rounded};
+use crate::scenario::drawn::{PlanRng, rounded};
 use crate::scenario::error::Checked;
-use crate::scenario::expand::{Ground, with_a_seed};
+use crate::scenario::expand::{Context, with_a_seed};
 use crate::scenario::key::Key;
 use crate::scenario::nodes::NodeSet;
 
@@ -106,33 +106,33 @@ struct ChaosRng<'a> {
     intensity: f64,
     /// Number of the fault within its class.
     number: u64,
-    ground: &'a Ground,
-    dice: Dice,
+    context: &'a Context,
+    rng: PlanRng,
     node_set: &'a NodeSet,
 }
 
 /// Draws the faults and parameters of `[chaos]`.
-pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
-    let dice = ground.node_set.dice;
+pub(super) fn draw(context: &Context, table: &Key<'_>) -> Checked<Drawing> {
+    let rng = context.node_set.rng;
     let mut drawing = Drawing::default();
-    let mut everywhere = ground.link.clone();
+    let mut everywhere = context.link.clone();
     let mut names = Vec::new();
     let intensity = table.get("intensity");
     let said = table.get("classes");
     intensity.must_be_share()?;
-    let (least, most) = intensity.bounds().unwrap_or((0.1, 1.0));
+    let (least, most) = intensity.range().unwrap_or((0.1, 1.0));
     let classes = said.value().and_then(|all| all.clone().try_into().ok());
     let classes: Vec<ChaosClass> = classes.unwrap_or_else(|| USUAL.to_vec());
     said.require(!classes.is_empty(), "name a class, or leave it out for all")?;
     for class in classes.into_iter().filter(|_| table.is_there()) {
         let ids = [class as u64];
-        if dice.share("chaos.on", &ids) < 0.5 {
+        if rng.share("chaos.on", &ids) < 0.5 {
             continue;
         }
-        let intensity = dice.log(least, most, "chaos.intensity", &ids);
+        let intensity = rng.log(least, most, "chaos.intensity", &ids);
         let intensity = intensity.clamp(0.0, 1.0);
         let chaos_rng =
-            ChaosRng { class, intensity, number: 0, ground, dice, node_set: &ground.node_set };
+            ChaosRng { class, intensity, number: 0, context, rng, node_set: &context.node_set };
         if let Some(name) = chaos_rng.worsen(&mut everywhere) {
             names.push(name);
             continue;
@@ -143,15 +143,15 @@ pub(super) fn draw(ground: &Ground, table: &Key<'_>) -> Checked<Drawing> {
             ChaosClass::Balancer => drawing.has_balancer = true,
             ChaosClass::Foreign => drawing.foreign = 1 + chaos_rng.index(3, "foreign"),
             ChaosClass::Core => {
-                let seeds: Vec<usize> = (0..ground.node_set.nodes.min(2)).collect();
+                let seeds: Vec<usize> = (0..context.node_set.nodes.min(2)).collect();
                 drawing.core =
-                    Some(with_a_seed(ground.node_set.random("run.liveness.core", &[]), &seeds));
+                    Some(with_a_seed(context.node_set.random("run.liveness.core", &[]), &seeds));
             }
             _ => drawing.faults.extend(chaos_rng.timeline()),
         }
     }
     if !names.is_empty() {
-        let (from, to) = ground.window;
+        let (from, to) = context.window;
         drawing.faults.push(TimedFault {
             at: from,
             lasts: Some(to.saturating_sub(from)),
@@ -173,15 +173,15 @@ impl ChaosRng<'_> {
     }
 
     fn share(&self, what: &str) -> f64 {
-        self.dice.share(&Self::place(what), &self.ids())
+        self.rng.share(&Self::place(what), &self.ids())
     }
 
     fn index(&self, count: usize, what: &str) -> usize {
-        self.dice.index(count, &Self::place(what), &self.ids())
+        self.rng.index(count, &Self::place(what), &self.ids())
     }
 
     fn log(&self, low: f64, high: f64, what: &str) -> f64 {
-        self.dice.log(low, high, &Self::place(what), &self.ids())
+        self.rng.log(low, high, &Self::place(what), &self.ids())
     }
 
     fn seconds(&self, low: f64, high: f64, what: &str) -> Duration {
@@ -266,7 +266,7 @@ impl ChaosRng<'_> {
 
     /// All faults of this class.
     fn timeline(mut self) -> Vec<TimedFault> {
-        let (from, to) = self.ground.window;
+        let (from, to) = self.context.window;
         let window = to.saturating_sub(from).as_secs_f64();
         let most = (window / FAULT_PAUSE_S * self.intensity).ceil().clamp(1.0, FAULTS_MAX);
         let count = 1 + self.index(most as usize, "count");
@@ -317,7 +317,7 @@ impl ChaosRng<'_> {
                 lasting(Fault::SlowCpu { node, per_input }, "slow cpu")
             }
             ChaosClass::Leave => {
-                let is_back = self.share("back") < 0.6 || self.ground.seeds.first() == Some(&node);
+                let is_back = self.share("back") < 0.6 || self.context.seeds.first() == Some(&node);
                 let restart = is_back.then(|| self.seconds(0.05, 10.0, "down"));
                 event(Fault::Leave { node, restart }, "leave")
             }
@@ -347,7 +347,7 @@ impl ChaosRng<'_> {
                 event(Fault::Burst { node, topics, channels, delete_after }, "topic burst")
             }
             ChaosClass::Tombstone => {
-                let topic = self.index(self.ground.topics.max(1), "topic");
+                let topic = self.index(self.context.topics.max(1), "topic");
                 event(Fault::Tombstone { at: node, of: self.other(node), topic }, "tombstone")
             }
             _ => event(self.crash(node), "crash"),
@@ -356,7 +356,7 @@ impl ChaosRng<'_> {
 
     /// A firewall that drops the datagrams to `node`, those from it, both, or those of all nodes.
     fn firewall(&self, node: usize) -> Vec<Fault> {
-        let link = Link { blocks_udp: true, ..self.ground.link.clone() };
+        let link = Link { blocks_udp: true, ..self.context.link.clone() };
         let between = |from: &[usize], to: &[usize]| Fault::Link {
             from: from.to_vec(),
             to: to.to_vec(),
@@ -443,8 +443,8 @@ impl ChaosRng<'_> {
 
     fn swizzle(&self, lasts: Duration) -> Vec<(Duration, Option<Duration>, Fault, &'static str)> {
         let nodes = self.some(self.node_set.nodes.div_ceil(2), "who");
-        let there = self.dice.shuffled(&nodes, &Self::place("cut"), &self.ids());
-        let back = self.dice.shuffled(&nodes, &Self::place("heal"), &self.ids());
+        let there = self.rng.shuffled(&nodes, &Self::place("cut"), &self.ids());
+        let back = self.rng.shuffled(&nodes, &Self::place("heal"), &self.ids());
         let step = lasts / (2 * nodes.len().max(1)) as u32;
         let pieces = there.iter().enumerate().map(|(i, &node)| {
             let place = back.iter().position(|&other| other == node).unwrap_or(0);
@@ -460,7 +460,7 @@ impl ChaosRng<'_> {
         let link = Link {
             loss: rounded(self.intensity * (0.2 + 0.8 * self.share("loss"))),
             delay: self.delay(),
-            ..self.ground.link.clone()
+            ..self.context.link.clone()
         };
         match self.index(3, "ends") {
             0 => Fault::Link { from: vec![node], to: Vec::new(), link },

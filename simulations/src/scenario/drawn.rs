@@ -33,7 +33,7 @@ pub(crate) trait Scalar: Copy + PartialOrd + fmt::Debug {
 
 /// Draws open values. Each place in the file has its own random choice.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Dice {
+pub(crate) struct PlanRng {
     /// Seed of the run.
     pub seed: u64,
     /// If set, all values are at this end of their range. This is used to check a scenario.
@@ -49,7 +49,7 @@ pub(crate) enum End {
     Most,
 }
 
-impl Dice {
+impl PlanRng {
     /// Random key of a place in the scenario. `ids` distinguish repetitions.
     pub(crate) fn key(self, place: &str, ids: &[u64]) -> u64 {
         let mut all = vec![rng::key(0, place, &[])];
@@ -85,18 +85,18 @@ impl Dice {
 
 impl<T: Scalar> Drawn<T> {
     /// Draws the value.
-    pub(crate) fn draw(&self, dice: Dice, place: &str, ids: &[u64]) -> T {
-        match (self, dice.end) {
-            (_, Some(End::Least)) => self.bounds().0,
-            (_, Some(End::Most)) => self.bounds().1,
+    pub(crate) fn draw(&self, rng: PlanRng, place: &str, ids: &[u64]) -> T {
+        match (self, rng.end) {
+            (_, Some(End::Least)) => self.range().0,
+            (_, Some(End::Most)) => self.range().1,
             (Self::Is(value), None) => *value,
-            (Self::Range(low, high), None) => T::between(*low, *high, dice.share(place, ids)),
-            (Self::OneOf(all), None) => all[dice.index(all.len(), place, ids)],
+            (Self::Range(low, high), None) => T::between(*low, *high, rng.share(place, ids)),
+            (Self::OneOf(all), None) => all[rng.index(all.len(), place, ids)],
         }
     }
 
     /// Minimum and maximum of the value.
-    pub(crate) fn bounds(&self) -> (T, T) {
+    pub(crate) fn range(&self) -> (T, T) {
         match self {
             Self::Is(value) => (*value, *value),
             Self::Range(low, high) => (*low, *high),
@@ -264,15 +264,15 @@ mod tests {
 
     #[test]
     fn ranges_and_choices_are_drawn_within_their_bounds_and_reach_them() {
-        let dice = |seed| Dice { seed, end: None };
+        let rng = |seed| PlanRng { seed, end: None };
         let nodes = open::<u64>("3..9").unwrap();
-        let all = Vec::from_iter((0..500).map(|seed| nodes.draw(dice(seed), "cluster.nodes", &[])));
+        let all = Vec::from_iter((0..500).map(|seed| nodes.draw(rng(seed), "cluster.nodes", &[])));
         assert_eq!((all.iter().min(), all.iter().max()), (Some(&3), Some(&9)));
         let rest = open::<Duration>(vec!["5s", "15s"]).unwrap();
         let loss = open("0.0..0.2").unwrap();
         for seed in 0..100 {
-            assert!([5, 15].contains(&rest.draw(dice(seed), "x", &[]).as_secs()));
-            assert!((0.0..=0.2).contains(&loss.draw(dice(seed), "x", &[])));
+            assert!([5, 15].contains(&rest.draw(rng(seed), "x", &[]).as_secs()));
+            assert!((0.0..=0.2).contains(&loss.draw(rng(seed), "x", &[])));
         }
         assert_eq!(open("-1h"), Ok(Drawn::Is(Jump(-3_600_000))));
     }

@@ -37,7 +37,7 @@ impl fmt::Display for ScenarioError {
 
 /// A mistake at a key such as `fault.2.crash.node`.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Mistake {
+pub(super) struct KeyError {
     path: String,
     /// Further lines are hints.
     message: String,
@@ -45,9 +45,9 @@ pub(super) struct Mistake {
     is_in_name: bool,
 }
 
-pub(super) type Checked<T = ()> = Result<T, Mistake>;
+pub(super) type Checked<T = ()> = Result<T, KeyError>;
 
-impl From<Problem> for Mistake {
+impl From<Problem> for KeyError {
     fn from((path, message): Problem) -> Self {
         Self { path, message, is_in_name: false }
     }
@@ -56,7 +56,7 @@ impl From<Problem> for Mistake {
 /// Minimum similarity of a suggested name (Jaro-Winkler, 0 to 1).
 const NEAR: f64 = 0.75;
 
-impl Mistake {
+impl KeyError {
     /// A `key` or a `word` that is not among the accepted ones.
     pub(super) fn unknown(path: &str, what: &str, name: &str, accepted: &[&str]) -> Self {
         let nearest = crate::text::nearest(name, accepted, NEAR);
@@ -122,7 +122,7 @@ mod tests {
         let text = "schema = 1\n[[fault]]\nat = \"1s\"\n[[fault]]\ncrash = { node = 7 }\n";
         let at = |path: &str| {
             let error =
-                Mistake::from((path.to_owned(), String::new())).locate(Some(text), "x.toml");
+                KeyError::from((path.to_owned(), String::new())).locate(Some(text), "x.toml");
             (error.line, error.column)
         };
         assert_eq!(at("schema"), (1, 10));
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn an_unknown_key_comes_with_the_nearest_and_all_accepted_ones() {
-        let unknown = |name| Mistake::unknown("", "key", name, &["at", "for", "partition"]);
+        let unknown = |name| KeyError::unknown("", "key", name, &["at", "for", "partition"]);
         let ScenarioError { message, notes, .. } = unknown("parttion").locate(None, "");
         assert_eq!(message, "unknown key \"parttion\"");
         assert_eq!(notes, ["did you mean \"partition\"?", "accepted here: at, for, partition"]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_engine::POLICIES;
 
-use super::drawn::{Dice, Drawn, When};
+use super::drawn::{Drawn, PlanRng, When};
 use super::error::Checked;
 use super::key::Key;
 use super::nodes::{NodeSet, Nodes};
@@ -32,7 +32,7 @@ const PEACE: Duration = Duration::from_secs(30);
 const STARTS: Duration = Duration::from_millis(200);
 
 /// Values that are drawn before the faults.
-pub(super) struct Ground {
+pub(super) struct Context {
     pub(super) node_set: NodeSet,
     /// The first must not leave for good: a node without its disk finds others only by seeds.
     pub(super) seeds: Vec<usize>,
@@ -45,49 +45,49 @@ pub(super) struct Ground {
     /// Start and end of chaos.
     pub(super) window: (Duration, Duration),
     /// Latest time for repetitions, if the file sets one.
-    pub(super) bound: Option<Duration>,
+    pub(super) repeat_until: Option<Duration>,
     /// Latest time for parts of longer faults, if the file sets one.
     pub(super) limit: Option<Duration>,
 }
 
 /// Makes the plan for a file that the schema allows.
-pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> {
-    let file = Key::root(file, dice);
+pub(super) fn plan(file: &toml::Value, name: &str, rng: PlanRng) -> Checked<Plan> {
+    let file = Key::root(file, rng);
     let [version, cluster, run] = ["schema", "cluster", "run"].map(|name| file.get(name));
     let said = version.exact().unwrap_or(u32::MAX);
     version.require(
         (1..=VERSION).contains(&said),
         format!("there is no version {said}; write schema = {VERSION}"),
     )?;
-    let ground = ground(&file, NodeSet::of(&cluster, dice)?)?;
-    let node_set = &ground.node_set;
-    let is_mended = is_mended(&run)?;
+    let context = context(&file, NodeSet::of(&cluster, rng)?)?;
+    let node_set = &context.node_set;
+    let heals = heals(&run)?;
     let starts = starts(&cluster, node_set)?;
     let mut faults = Vec::new();
     for (table, index) in file.get("fault").items().zip(0..) {
-        faults.extend(faults::expand(&ground, &table, index)?);
+        faults.extend(faults::expand(&context, &table, index)?);
     }
     timing::shorten_forestalled(&mut faults);
     let over = faults.iter().map(|it| it.at + length(it).unwrap_or(FAULT_LASTS)).max();
-    let drawn = chaos::draw(&ground, &file.get("chaos"))?;
+    let drawn = chaos::draw(&context, &file.get("chaos"))?;
     faults.extend(drawn.faults);
     faults.sort_by_key(|fault| fault.at);
     // A random fault without a duration ends with the window of chaos.
     let over = over.max(faults.iter().map(|it| it.at + length(it).unwrap_or_default()).max());
-    let over = over.max(file.has("chaos").then_some(ground.window.1));
-    let heal_at = is_mended.then(|| heal_at(&run, over, &starts));
+    let over = over.max(file.has("chaos").then_some(context.window.1));
+    let heal_at = heals.then(|| heal_at(&run, over, &starts));
     let end = run.get("end").time(heal_at.unwrap_or_default());
     let core = run.get("liveness").get("core");
     let is_random = core.value().map(Nodes::of) == Some(Ok(Nodes::Random));
     let core = node_set.select_some(&core)?;
-    let core = core.map(|core| if is_random { with_a_seed(core, &ground.seeds) } else { core });
+    let core = core.map(|core| if is_random { with_a_seed(core, &context.seeds) } else { core });
     let broker = file.has("broker").then(|| broker(&file.get("broker"), said));
     // With the timeouts of a real node, a short run would end before its messages can be checked.
     let settle_time = broker.as_ref().filter(|_| said > 1).map(BrokerPlan::settle_time);
     let after_heal = settle_time.unwrap_or_default().max(AFTER_HEAL);
     Ok(Plan {
         name: name.to_owned(),
-        seed: dice.seed,
+        seed: rng.seed,
         nodes: node_set.nodes,
         has_balancer: cluster.get("balancer").flag().unwrap_or(false) || drawn.has_balancer,
         starts,
@@ -96,38 +96,38 @@ pub(super) fn plan(file: &toml::Value, name: &str, dice: Dice) -> Checked<Plan> 
         change_key: cluster.get("change_key").draw(),
         regions: node_set.regions.clone().into_iter().collect(),
         knobs: knobs(&file.get("knobs"), &drawn.knobs),
-        topics: ground.topics,
+        topics: context.topics,
         workload: workload(&file.get("workload"), drawn.foreign),
         faults,
         heal_at,
-        core: core.or(drawn.core).filter(|_| is_mended),
-        end: end.unwrap_or(heal_at.unwrap_or(ground.window.1) + after_heal),
+        core: core.or(drawn.core).filter(|_| heals),
+        end: end.unwrap_or(heal_at.unwrap_or(context.window.1) + after_heal),
         broker,
-        expect: expect(&file.get("expect"), is_mended)?,
-        seeds: ground.seeds,
-        link: ground.link,
-        link_rules: ground.rules,
+        expect: expect(&file.get("expect"), heals)?,
+        seeds: context.seeds,
+        link: context.link,
+        link_rules: context.rules,
     })
 }
 
-fn ground(file: &Key<'_>, node_set: NodeSet) -> Checked<Ground> {
+fn context(file: &Key<'_>, node_set: NodeSet) -> Checked<Context> {
     let [cluster, net, run, topics] = ["cluster", "net", "run", "topics"].map(|it| file.get(it));
-    let is_wan = cluster.get("profile").word() == Some("wan");
+    let is_wan = cluster.get("profile").string() == Some("wan");
     let link = links::link(&net, if is_wan { &links::WAN } else { &Link::LAN });
     let heal = fixed(&run.get("heal"));
     let end = fixed(&run.get("end"));
     let window = window(&file.get("chaos"), &run.get("heal"))?;
     let limit = heal.or(end.filter(|_| run.get("heal").when() == Some(When::Never)));
-    let bound = limit.or(file.has("chaos").then_some(window.1));
+    let repeat_until = limit.or(file.has("chaos").then_some(window.1));
     let seeds = node_set.select(&cluster.get("seeds"))?;
-    Ok(Ground {
+    Ok(Context {
         seeds: seeds.unwrap_or_else(|| (0..node_set.nodes.min(2)).collect()),
         rules: links::rules(&net, &link, &node_set)?,
         link,
         topics: topics.count("count", TOPICS),
-        topics_least: topics.get("count").bounds().map_or(TOPICS as u64, |(least, _)| least),
+        topics_least: topics.get("count").range().map_or(TOPICS as u64, |(least, _)| least),
         window,
-        bound: bound.or(end.map(|end| end.saturating_sub(AFTER_HEAL))),
+        repeat_until: repeat_until.or(end.map(|end| end.saturating_sub(AFTER_HEAL))),
         limit,
         node_set,
     })
@@ -137,14 +137,14 @@ fn ground(file: &Key<'_>, node_set: NodeSet) -> Checked<Ground> {
 fn window(chaos: &Key<'_>, heal: &Key<'_>) -> Checked<(Duration, Duration)> {
     let key = chaos.get("window");
     let ends = key.pair(key.place(), ["from", "to"]);
-    let bounds = ends.as_ref().and_then(|[from, to]| from.bounds().zip(to.bounds()));
-    if let Some(((_, from), (to, _))) = bounds.filter(|((_, from), (to, _))| to <= from) {
+    let range = ends.as_ref().and_then(|[from, to]| from.range().zip(to.range()));
+    if let Some(((_, from), (to, _))) = range.filter(|((_, from), (to, _))| to <= from) {
         let [to, from] = [to, from].map(span::format);
         return key.refuse(format!("it may end before it begins: {to} is not after {from}"));
     }
-    let (from, to) = bounds.map_or((CHAOS_BEGINS, CHAOS_BEGINS), |(from, to)| (from.1, to.1));
+    let (from, to) = range.map_or((CHAOS_BEGINS, CHAOS_BEGINS), |(from, to)| (from.1, to.1));
     if let Some(When::At(heal)) = heal.when().filter(|_| chaos.is_there())
-        && let (heal, _) = heal.bounds()
+        && let (heal, _) = heal.range()
         && (from >= heal || to > heal)
     {
         let [from, to, heal] = [from, to, heal].map(span::format);
@@ -162,19 +162,19 @@ fn fixed(key: &Key<'_>) -> Option<Duration> {
 }
 
 /// Whether the run has a healing.
-fn is_mended(run: &Key<'_>) -> Checked<bool> {
+fn heals(run: &Key<'_>) -> Checked<bool> {
     let heal = run.get("heal");
     let end = run.get("end");
     let is_after_heal = |key: &Key<'_>| matches!(key.when(), Some(When::Heal(_)));
-    let is_mended = heal.when() != Some(When::Never);
+    let heals = heal.when() != Some(When::Never);
     heal.require(!is_after_heal(&heal), "write a time such as \"60s\", or \"never\"")?;
     end.require(end.when() != Some(When::Never), "a run must have an end")?;
     end.require(
-        is_mended || !is_after_heal(&end),
+        heals || !is_after_heal(&end),
         "faults never heal in this run: write a time such as \"90s\"",
     )?;
-    run.get("liveness").only_if(is_mended, "the core must heal: set run.heal to a time")?;
-    Ok(is_mended)
+    run.get("liveness").only_if(heals, "the core must heal: set run.heal to a time")?;
+    Ok(heals)
 }
 
 /// Time of the healing: from the file, or when the last fault is `over`.
@@ -200,11 +200,11 @@ fn starts(cluster: &Key<'_>, node_set: &NodeSet) -> Checked<Vec<Option<Duration>
         let absent = node_set.select(&absent)?.unwrap_or_default();
         let usual = Drawn::Range(Duration::ZERO, STARTS);
         let time = |key: Key<'_>| key.draw().unwrap_or_else(|| key.draw_from(&usual));
-        let of_node = |node| (!absent.contains(&node)).then(|| time(start.turn(node as u64)));
+        let of_node = |node| (!absent.contains(&node)).then(|| time(start.repetition(node as u64)));
         return Ok((0..node_set.nodes).map(of_node).collect());
     };
     let len = all.len() as u64;
-    let is_one_each = cluster.get("nodes").bounds() == Some((len, len));
+    let is_one_each = cluster.get("nodes").range() == Some((len, len));
     starts.require(is_one_each, format!("it has {len} times; set nodes = {len}"))?;
     let is_alone = !start.is_there() && !absent.is_there();
     starts.require(is_alone, "it covers all nodes: leave out start and absent")?;
@@ -259,7 +259,7 @@ fn workload(table: &Key<'_>, foreign: usize) -> Workload {
 
 /// `version`: that of the file. Version 1 has shorter timeouts than a node.
 fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
-    let word = |name, all: &[&'static str], otherwise| match table.get(name).word() {
+    let word = |name, all: &[&'static str], otherwise| match table.get(name).string() {
         Some("any") => all[table.get(name).pick(all.len())].to_owned(),
         Some("os") | None => str::to_owned(otherwise),
         Some(word) => word.to_owned(),
@@ -292,10 +292,10 @@ fn broker(table: &Key<'_>, version: u32) -> BrokerPlan {
     }
 }
 
-fn expect(table: &Key<'_>, is_mended: bool) -> Checked<Expect> {
+fn expect(table: &Key<'_>, heals: bool) -> Checked<Expect> {
     let after_heal = |key: Key<'_>| {
         key.only_if(matches!(key.when(), Some(When::Heal(_))), "write \"heal + 5s\"")?;
-        key.only_if(is_mended, "faults never heal in this run").map(|()| key.time(Duration::ZERO))
+        key.only_if(heals, "faults never heal in this run").map(|()| key.time(Duration::ZERO))
     };
     let staleness = table.get("staleness");
     let bytes = table.get("bytes_per_node_s");
@@ -310,7 +310,7 @@ fn expect(table: &Key<'_>, is_mended: bool) -> Checked<Expect> {
         false_down: table.get("false_down").exact(),
         bytes_idle: bytes.get("idle").exact(),
         bytes_p99: bytes.get("p99").exact(),
-        sometimes: points.items().filter_map(|it| it.word().map(str::to_owned)).collect(),
+        sometimes: points.items().filter_map(|it| it.string().map(str::to_owned)).collect(),
         sometimes_runs: table.get("sometimes_runs").exact().unwrap_or(0),
     })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::drawn::Jump;
 use super::error::Checked;
-use super::expand::Ground;
+use super::expand::Context;
 use super::key::Key;
 use super::nodes::Nodes;
 use super::{links, partition, span};
@@ -29,9 +29,9 @@ enum Make {
     /// One fault for each node that `node` or `where` selects.
     AtNode(fn(&Key<'_>, usize) -> Checked<Fault>),
     /// Any faults; `where` may select their nodes.
-    Where(fn(&Turn<'_>) -> Checked<Vec<Piece>>),
+    Where(fn(&Repetition<'_>) -> Checked<Vec<Piece>>),
     /// Any faults; the action itself says where.
-    Itself(fn(&Turn<'_>) -> Checked<Vec<Piece>>),
+    Itself(fn(&Repetition<'_>) -> Checked<Vec<Piece>>),
 }
 
 const LASTS: bool = true;
@@ -64,8 +64,8 @@ const ACTIONS: [(&str, bool, Make); 19] = {
 };
 
 /// One repetition of a fault.
-pub(super) struct Turn<'a> {
-    pub(super) ground: &'a Ground,
+pub(super) struct Repetition<'a> {
+    pub(super) context: &'a Context,
     /// The whole `[[fault]]`, and its action.
     pub(super) table: Key<'a>,
     pub(super) action: Key<'a>,
@@ -74,7 +74,7 @@ pub(super) struct Turn<'a> {
 }
 
 /// Makes all faults of a table, which is number `index` in the file.
-pub(super) fn expand(ground: &Ground, table: &Key<'_>, index: u32) -> Checked<Vec<TimedFault>> {
+pub(super) fn expand(context: &Context, table: &Key<'_>, index: u32) -> Checked<Vec<TimedFault>> {
     let mut actions = ACTIONS.into_iter().filter(|(name, ..)| table.has(name));
     let Some((name, lasts, make)) = actions.next() else {
         return table.refuse("no fault is named: add partition, crash, pause, ...");
@@ -85,7 +85,7 @@ pub(super) fn expand(ground: &Ground, table: &Key<'_>, index: u32) -> Checked<Ve
         return table.get(second).refuse(message);
     }
     check_times(table, name, lasts)?;
-    let label = match table.get("label").word() {
+    let label = match table.get("label").string() {
         Some(label) => label.to_owned(),
         None if name == "partition" && table.has("flap") => "flapping".to_owned(),
         None if name == "partition" => partition::label(&table.get(name)).to_owned(),
@@ -93,14 +93,14 @@ pub(super) fn expand(ground: &Ground, table: &Key<'_>, index: u32) -> Checked<Ve
     };
     let group = table.get("group").exact().unwrap_or(index);
     // Flapping and staged faults end with the healing.
-    let limit = ground.limit.filter(|_| table.has("flap") || table.get(name).has("staged"));
+    let limit = context.limit.filter(|_| table.has("flap") || table.get(name).has("staged"));
     let mut faults = Vec::new();
-    for (at, repetition) in begins(ground, table).into_iter().zip(0..) {
-        let table = table.turn(repetition);
+    for (at, repetition) in begins(context, table).into_iter().zip(0..) {
+        let table = table.repetition(repetition);
         let action = table.get(name);
         let lasts = table.get("for").draw();
-        let turn = Turn { ground, table, action, at, lasts };
-        for (at, lasts, fault) in turn.flapping(turn.pieces(name, make)?) {
+        let repetition = Repetition { context, table, action, at, lasts };
+        for (at, lasts, fault) in repetition.flapping(repetition.pieces(name, make)?) {
             if limit.is_none_or(|limit| at < limit) {
                 faults.push(TimedFault { at, lasts, fault, group, label: label.clone() });
             }
@@ -124,7 +124,7 @@ fn check_times(table: &Key<'_>, action: &str, may_last: bool) -> Checked {
     flap.get("duty").must_be_share()?;
     flap.only_if(lasts.is_there(), "add \"for\": how long the fault flaps")?;
     until.only_if(every.is_there(), "\"until\" needs \"every\"")?;
-    let Some(((_, at), (end, _))) = at.bounds::<Duration>().zip(until.bounds()) else {
+    let Some(((_, at), (end, _))) = at.range::<Duration>().zip(until.range()) else {
         return Ok(());
     };
     let [late, early] = [at, end].map(span::format);
@@ -132,11 +132,11 @@ fn check_times(table: &Key<'_>, action: &str, may_last: bool) -> Checked {
 }
 
 /// When each repetition begins.
-fn begins(ground: &Ground, table: &Key<'_>) -> Vec<Duration> {
+fn begins(context: &Context, table: &Key<'_>) -> Vec<Duration> {
     let mut at = table.or("at", Duration::ZERO);
-    let until = table.get("until").draw().or(ground.bound).unwrap_or(at + REPEATS_FOR);
+    let until = table.get("until").draw().or(context.repeat_until).unwrap_or(at + REPEATS_FOR);
     let mut begins = vec![at];
-    while let Some(pause) = table.get("every").turn(begins.len() as u64).draw() {
+    while let Some(pause) = table.get("every").repetition(begins.len() as u64).draw() {
         at += MS.max(pause);
         if at >= until || begins.len() > REPETITIONS_MAX {
             break;
@@ -146,7 +146,7 @@ fn begins(ground: &Ground, table: &Key<'_>) -> Vec<Duration> {
     begins
 }
 
-impl Turn<'_> {
+impl Repetition<'_> {
     fn pieces(&self, name: &str, make: Make) -> Checked<Vec<Piece>> {
         let place = self.table.get("where");
         let node = self.action.get("node");
@@ -172,14 +172,14 @@ impl Turn<'_> {
     fn nodes(&self) -> Checked<Option<Vec<usize>>> {
         let node = Some(self.action.get("node")).filter(Key::is_there);
         let key = node.unwrap_or_else(|| self.table.get("where"));
-        self.ground.node_set.select_some(&key.drawn_as("fault.node"))
+        self.context.node_set.select_some(&key.drawn_as("fault.node"))
     }
 
     /// Refuses the copy of a disk that does not exist, or that the selected `nodes` have already.
     fn check_clone(&self, nodes: &Key<'_>) -> Checked {
         let disk = self.action.get("disk");
         let Some(Ok(DiskFate::CloneOf(of))) = disk.value().map(disk_fate) else { return Ok(()) };
-        self.ground.node_set.check(&disk, &[of])?;
+        self.context.node_set.check(&disk, &[of])?;
         let nodes = nodes.value().map(Nodes::of);
         let is_own = matches!(nodes, Some(Ok(Nodes::List(all))) if all.contains(&of));
         disk.require(!is_own, format!("node {of}'s disk would be a copy of itself"))
@@ -273,35 +273,35 @@ fn burst(of: &Key<'_>, node: usize) -> Checked<Fault> {
     Ok(Fault::Burst { node, topics, channels, delete_after: of.get("delete_after").draw() })
 }
 
-fn tombstone(Turn { ground, action, at, .. }: &Turn<'_>) -> Checked<Vec<Piece>> {
+fn tombstone(Repetition { context, action, at, .. }: &Repetition<'_>) -> Checked<Vec<Piece>> {
     let one = |name| {
-        ground.node_set.select_some(&action.get(name)).map(|all| all.map_or(0, |all| all[0]))
+        context.node_set.select_some(&action.get(name)).map(|all| all.map_or(0, |all| all[0]))
     };
-    let topics = ground.topics_least;
+    let topics = context.topics_least;
     let message = format!("topics are numbered from 0 to {}", topics.saturating_sub(1));
     let topic = action.get("topic");
-    topic.require(topic.bounds().is_none_or(|(_, most): (u64, _)| most < topics), message)?;
+    topic.require(topic.range().is_none_or(|(_, most): (u64, _)| most < topics), message)?;
     let fault =
         Fault::Tombstone { at: one("at")?, of: one("of")?, topic: action.count("topic", 0) };
     Ok(vec![(*at, None, fault)])
 }
 
 /// BlockedLinks off nodes one by one, and reconnects them in another order before `for` ends.
-fn swizzle(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let of = &turn.action;
-    let node_set = &turn.ground.node_set;
-    let ids = turn.action.ids();
+fn swizzle(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
+    let of = &repetition.action;
+    let node_set = &repetition.context.node_set;
+    let ids = repetition.action.ids();
     of.get("nodes")
         .must_be_in((1, node_set.least), format!("from 1 to {} nodes", node_set.least))?;
     let all =
         node_set.some(of.count("nodes", node_set.nodes.div_ceil(2)), "fault.swizzle.who", ids);
-    let there = node_set.dice.shuffled(&all, "fault.swizzle.cut", ids);
-    let back = node_set.dice.shuffled(&all, "fault.swizzle.heal", ids);
+    let there = node_set.rng.shuffled(&all, "fault.swizzle.cut", ids);
+    let back = node_set.rng.shuffled(&all, "fault.swizzle.heal", ids);
     let gap = of.or("gap", SECOND);
     let last = all.len() as u32 - 1;
-    let end = turn.at + turn.lasts.unwrap_or(gap * (2 * last + 4));
+    let end = repetition.at + repetition.lasts.unwrap_or(gap * (2 * last + 4));
     let pieces = there.into_iter().zip(0..).map(|(node, number)| {
-        let at = turn.at + gap * number;
+        let at = repetition.at + gap * number;
         let position = back.iter().position(|&other| other == node).unwrap_or(0) as u32;
         let lasts = end.saturating_sub(gap * (last - position)).saturating_sub(at).max(MS);
         (at, Some(lasts), Fault::Partition(Partition::Split(vec![vec![node]])))
@@ -309,45 +309,46 @@ fn swizzle(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
     Ok(pieces.collect())
 }
 
-fn rolling_restart(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let of = &turn.action;
+fn rolling_restart(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
+    let of = &repetition.action;
     of.get("batch").must_be_in((1, usize::MAX), "at least one node at a time".to_owned())?;
     let batch = of.count("batch", 1);
     let gap = of.or("gap", 5 * SECOND);
     let restart = Some(of.or("down", SECOND));
-    let nodes = turn.nodes()?.unwrap_or_else(|| turn.ground.node_set.all());
+    let nodes = repetition.nodes()?.unwrap_or_else(|| repetition.context.node_set.all());
     let pieces = nodes.into_iter().enumerate().map(|(number, node)| {
         let fault = match of.get("graceful").flag() {
             Some(false) => Fault::Crash { node, restart, disk: DiskFate::Keep, moves: false },
             _ => Fault::Leave { node, restart },
         };
-        (turn.at + gap * (number / batch) as u32, None, fault)
+        (repetition.at + gap * (number / batch) as u32, None, fault)
     });
     Ok(pieces.collect())
 }
 
 /// Upgrades one node after the other. All have the new version when `for` ends.
-fn upgrade(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let gap = turn.action.or("gap", 5 * SECOND);
-    let pieces = (0..turn.ground.node_set.nodes).map(|node| {
+fn upgrade(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
+    let gap = repetition.action.or("gap", 5 * SECOND);
+    let pieces = (0..repetition.context.node_set.nodes).map(|node| {
         let after = gap * node as u32;
-        let lasts = turn.lasts.map(|lasts| lasts.saturating_sub(after).max(MS));
-        (turn.at + after, lasts, wire(&turn.action, node))
+        let lasts = repetition.lasts.map(|lasts| lasts.saturating_sub(after).max(MS));
+        (repetition.at + after, lasts, wire(&repetition.action, node))
     });
     Ok(pieces.collect())
 }
 
-fn link(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let of = &turn.action;
-    let ground = turn.ground;
+fn link(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
+    let of = &repetition.action;
+    let context = repetition.context;
     let is_plain = !of.has("from") && !of.has("to");
-    turn.table
+    repetition
+        .table
         .get("where")
         .only_if(is_plain, "the link selects its own nodes: leave out \"where\"")?;
-    let (from, to, both) = match turn.nodes()? {
+    let (from, to, both) = match repetition.nodes()? {
         Some(nodes) => (nodes, Vec::new(), true),
         None => {
-            let [from, to] = ["from", "to"].map(|name| ground.node_set.side(&of.get(name)));
+            let [from, to] = ["from", "to"].map(|name| context.node_set.side(&of.get(name)));
             (from?, to?, of.get("both").flag().unwrap_or(false))
         }
     };
@@ -356,12 +357,16 @@ fn link(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
     };
     let piece = |from: &[usize], to: &[usize]| {
         // The last rule that covers all these links says what they are like without the fault.
-        let rule = ground.rules.iter().rfind(|rule| {
+        let rule = context.rules.iter().rfind(|rule| {
             (within(from, &rule.from) && within(to, &rule.to))
                 || (rule.both && within(from, &rule.to) && within(to, &rule.from))
         });
-        let link = links::link(of, rule.map_or(&ground.link, |rule| &rule.link));
-        (turn.at, turn.lasts, Fault::Link { from: from.to_vec(), to: to.to_vec(), link })
+        let link = links::link(of, rule.map_or(&context.link, |rule| &rule.link));
+        (
+            repetition.at,
+            repetition.lasts,
+            Fault::Link { from: from.to_vec(), to: to.to_vec(), link },
+        )
     };
     let back = (both && from != to).then(|| piece(&to, &from));
     Ok([piece(&from, &to)].into_iter().chain(back).collect())

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use toml::Value;
 
-use super::drawn::{Dice, Drawn, Scalar, When};
-use super::error::{Checked, Mistake};
+use super::drawn::{Drawn, PlanRng, Scalar, When};
+use super::error::{Checked, KeyError};
 
 /// Keys that have a second name.
 pub(super) const ALIASES: [(&str, &str); 4] =
@@ -22,13 +22,13 @@ pub(super) struct Key<'a> {
     /// seed another plan.
     place: String,
     ids: Vec<u64>,
-    dice: Dice,
+    rng: PlanRng,
 }
 
 impl<'a> Key<'a> {
     /// The whole file.
-    pub(super) fn root(file: &'a Value, dice: Dice) -> Self {
-        Self { value: Some(file), path: String::new(), place: String::new(), ids: Vec::new(), dice }
+    pub(super) fn root(file: &'a Value, rng: PlanRng) -> Self {
+        Self { value: Some(file), path: String::new(), place: String::new(), ids: Vec::new(), rng }
     }
 
     /// A key of this table.
@@ -48,12 +48,12 @@ impl<'a> Key<'a> {
         all.map(|(value, index)| Self {
             value: Some(value),
             path: format!("{}.{index}", self.path),
-            ..self.turn(index)
+            ..self.repetition(index)
         })
     }
 
     /// The same key, with other random choices for each number.
-    pub(super) fn turn(&self, number: u64) -> Self {
+    pub(super) fn repetition(&self, number: u64) -> Self {
         Self { ids: [&self.ids[..], &[number]].concat(), ..self.clone() }
     }
 
@@ -95,7 +95,7 @@ impl<'a> Key<'a> {
         self.get(name).is_there()
     }
 
-    pub(super) fn word(&self) -> Option<&'a str> {
+    pub(super) fn string(&self) -> Option<&'a str> {
         self.value?.as_str()
     }
 
@@ -127,12 +127,12 @@ impl<'a> Key<'a> {
     }
 
     /// The least and the greatest value that a seed may draw.
-    pub(super) fn bounds<T: Scalar>(&self) -> Option<(T, T)> {
-        Drawn::of(self.value?).ok().map(|open| open.bounds())
+    pub(super) fn range<T: Scalar>(&self) -> Option<(T, T)> {
+        Drawn::of(self.value?).ok().map(|open| open.range())
     }
 
     pub(super) fn draw_from<T: Scalar>(&self, open: &Drawn<T>) -> T {
-        open.draw(self.dice, &self.place, &self.ids)
+        open.draw(self.rng, &self.place, &self.ids)
     }
 
     pub(super) fn draw<T: Scalar>(&self) -> Option<T> {
@@ -156,12 +156,12 @@ impl<'a> Key<'a> {
 
     /// A number from 0 to below `count`, for the word `any`.
     pub(super) fn pick(&self, count: usize) -> usize {
-        self.dice.index(count, &self.place, &self.ids)
+        self.rng.index(count, &self.place, &self.ids)
     }
 
     /// A mistake at this key. Further lines of `message` are hints.
     pub(super) fn refuse<T>(&self, message: impl Into<String>) -> Checked<T> {
-        Err(Mistake::from((self.path.clone(), message.into())))
+        Err(KeyError::from((self.path.clone(), message.into())))
     }
 
     pub(super) fn require(&self, holds: bool, message: impl Into<String>) -> Checked {
@@ -175,14 +175,14 @@ impl<'a> Key<'a> {
 
     /// Refuses a number that may be below 0 or above 1.
     pub(super) fn must_be_share(&self) -> Checked {
-        let (least, most) = self.bounds().unwrap_or((0.0, 0.0));
+        let (least, most) = self.range().unwrap_or((0.0, 0.0));
         let wrong = [least, most].into_iter().find(|share| !(0.0..=1.0).contains(share));
         wrong.map_or(Ok(()), |share| self.refuse(format!("{share} is not from 0 to 1")))
     }
 
     /// Refuses a time that may be 0.
     pub(super) fn must_last(&self) -> Checked {
-        let lasts = self.bounds::<Duration>().is_none_or(|(least, _)| !least.is_zero());
+        let lasts = self.range::<Duration>().is_none_or(|(least, _)| !least.is_zero());
         self.require(lasts, "it must be longer than 0")
     }
 
@@ -190,6 +190,6 @@ impl<'a> Key<'a> {
     pub(super) fn must_be_in(&self, allowed: (usize, usize), message: String) -> Checked {
         let is_in =
             |(least, most): (u64, u64)| least >= allowed.0 as u64 && most <= allowed.1 as u64;
-        self.require(self.bounds().is_none_or(is_in), message)
+        self.require(self.range().is_none_or(is_in), message)
     }
 }

@@ -15,7 +15,7 @@ pub(super) const WAN: Link = Link {
 
 /// The link that a table describes. `usual` has what the table leaves out.
 pub(super) fn link(table: &Key<'_>, usual: &Link) -> Link {
-    let base = match table.get("base").word() {
+    let base = match table.get("base").string() {
         Some("lan") => &Link::LAN,
         Some("wan") => &WAN,
         _ => usual,

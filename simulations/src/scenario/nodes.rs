@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use toml::Value;
 
-use super::drawn::Dice;
+use super::drawn::PlanRng;
 use super::error::Checked;
 use super::key::Key;
 use crate::plan::{NODES_MAX, Partition};
@@ -63,18 +63,18 @@ pub(super) struct NodeSet {
     pub(super) nodes: usize,
     pub(super) least: usize,
     pub(super) regions: BTreeMap<String, Vec<usize>>,
-    pub(super) dice: Dice,
+    pub(super) rng: PlanRng,
 }
 
 impl NodeSet {
     /// Reads `[cluster]`.
-    pub(super) fn of(cluster: &Key<'_>, dice: Dice) -> Checked<Self> {
+    pub(super) fn of(cluster: &Key<'_>, rng: PlanRng) -> Checked<Self> {
         let count = cluster.get("nodes");
         count.must_be_in((1, usize::MAX), "a cluster has at least one node".to_owned())?;
         count.must_be_in((1, NODES_MAX), format!("at most {NODES_MAX} nodes"))?;
-        let least = count.bounds().map_or(NODES, |(least, _): (u64, _)| least as usize);
+        let least = count.range().map_or(NODES, |(least, _): (u64, _)| least as usize);
         let nodes = cluster.count("nodes", NODES);
-        let mut node_set = Self { nodes, least, regions: BTreeMap::new(), dice };
+        let mut node_set = Self { nodes, least, regions: BTreeMap::new(), rng };
         let regions = cluster.get("regions");
         for name in regions.value().and_then(Value::as_table).into_iter().flat_map(|it| it.keys()) {
             let nodes = node_set.select_some(&regions.get(name))?;
@@ -119,7 +119,7 @@ impl NodeSet {
 
     /// The nodes at one end of links; empty: all.
     pub(super) fn side(&self, key: &Key<'_>) -> Checked<Vec<usize>> {
-        Ok(self.select_some(key)?.filter(|_| key.word() != Some("all")).unwrap_or_default())
+        Ok(self.select_some(key)?.filter(|_| key.string() != Some("all")).unwrap_or_default())
     }
 
     /// Refuses nodes that some seed does not have, and nodes that are named twice.
@@ -148,11 +148,11 @@ impl NodeSet {
 
     /// A random number of random nodes.
     pub(super) fn random(&self, place: &str, ids: &[u64]) -> Vec<usize> {
-        self.some(1 + self.dice.index(self.nodes, &format!("{place}.count"), ids), place, ids)
+        self.some(1 + self.rng.index(self.nodes, &format!("{place}.count"), ids), place, ids)
     }
 
     fn some_of(&self, nodes: &[usize], count: usize, place: &str, ids: &[u64]) -> Vec<usize> {
-        let mut some = self.dice.shuffled(nodes, place, ids);
+        let mut some = self.rng.shuffled(nodes, place, ids);
         some.truncate(count);
         some.sort_unstable();
         some
@@ -167,7 +167,7 @@ impl NodeSet {
     pub(super) fn cut_links(&self, p: f64, place: &str, ids: &[u64]) -> Partition {
         let pairs = (0..self.nodes).flat_map(|a| (a + 1..self.nodes).map(move |b| (a, b)));
         let is_cut = |&(a, b): &(usize, usize)| {
-            self.dice.share(place, &[ids[0], ids[1], a as u64, b as u64]) < p
+            self.rng.share(place, &[ids[0], ids[1], a as u64, b as u64]) < p
         };
         Partition::Links(pairs.filter(is_cut).collect())
     }

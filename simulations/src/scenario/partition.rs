@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::error::Checked;
-use super::faults::{Piece, Turn};
+use super::faults::{Piece, Repetition};
 use super::key::Key;
 use super::nodes::NodeSet;
 use crate::plan::{Fault, Partition};
@@ -33,7 +33,7 @@ fn shapes(table: &Key<'_>) -> Vec<(&'static str, &'static str)> {
 
 /// Name for display.
 pub(super) fn label<'a>(key: &Key<'a>) -> &'a str {
-    match key.word() {
+    match key.string() {
         Some(word) if word.starts_with("random") => "random cuts",
         Some(word) => word,
         None => shapes(key).first().map_or("", |(_, label)| label),
@@ -41,20 +41,20 @@ pub(super) fn label<'a>(key: &Key<'a>) -> &'a str {
 }
 
 /// The faults of one turn.
-pub(super) fn pieces(turn: &Turn<'_>) -> Checked<Vec<Piece>> {
-    let key = &turn.action;
-    let node_set = &turn.ground.node_set;
-    let partition = match key.word() {
+pub(super) fn pieces(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
+    let key = &repetition.action;
+    let node_set = &repetition.context.node_set;
+    let partition = match key.string() {
         Some(word) => of_word(key, word, node_set)?,
         None => of_table(key, node_set)?,
     };
     let staged = key.get("staged");
-    let has_groups = (key.has("split") || key.has("groups")) && turn.lasts.is_some();
+    let has_groups = (key.has("split") || key.has("groups")) && repetition.lasts.is_some();
     staged.only_if(has_groups, "it goes with split or groups, and with \"for\"")?;
-    staged.only_if(!turn.table.has("flap"), "a flapping partition cannot heal in steps")?;
+    staged.only_if(!repetition.table.has("flap"), "a flapping partition cannot heal in steps")?;
     Ok(match (partition, staged.draw()) {
-        (Partition::Split(groups), Some(gap)) => in_stages(turn, groups, gap),
-        (partition, _) => vec![(turn.at, turn.lasts, Fault::Partition(partition))],
+        (Partition::Split(groups), Some(gap)) => in_stages(repetition, groups, gap),
+        (partition, _) => vec![(repetition.at, repetition.lasts, Fault::Partition(partition))],
     })
 }
 
@@ -96,7 +96,7 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
     Ok(match shape {
         "split" => split(&key, node_set)?,
         "groups" => groups(&key, node_set)?,
-        "minority" | "isolate" => few_and_rest(&key, oneway.word(), node_set)?,
+        "minority" | "isolate" => few_and_rest(&key, oneway.string(), node_set)?,
         "from" => {
             let side = |name| {
                 node_set.select(&table.get(name)).map(|some| some.unwrap_or_else(|| node_set.all()))
@@ -143,7 +143,7 @@ fn groups(key: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
         most => format!("from 2 to {most} groups"),
     };
     key.must_be_in((2, node_set.least), message)?;
-    let all = node_set.dice.shuffled(&node_set.all(), key.place(), key.ids());
+    let all = node_set.rng.shuffled(&node_set.all(), key.place(), key.ids());
     let count = key.clone().drawn_as("fault.partition.groups.count").draw().unwrap_or(2_u64);
     // Each group takes an equal share of the remaining nodes.
     let mut rest = all.as_slice();
@@ -180,12 +180,16 @@ fn few_and_rest(key: &Key<'_>, way: Option<&str>, node_set: &NodeSet) -> Checked
 }
 
 /// A split that heals in steps: the first two groups merge, then the third joins them.
-fn in_stages(turn: &Turn<'_>, mut groups: Vec<Vec<usize>>, gap: Duration) -> Vec<Piece> {
-    let rest = turn.ground.node_set.others(&groups.concat());
+fn in_stages(
+    repetition: &Repetition<'_>,
+    mut groups: Vec<Vec<usize>>,
+    gap: Duration,
+) -> Vec<Piece> {
+    let rest = repetition.context.node_set.others(&groups.concat());
     groups.extend(Some(rest).filter(|rest| !rest.is_empty()));
     let mut pieces = Vec::new();
-    let mut at = turn.at;
-    let mut lasts = turn.lasts.unwrap_or(gap);
+    let mut at = repetition.at;
+    let mut lasts = repetition.lasts.unwrap_or(gap);
     while groups.len() > 1 {
         pieces.push((at, Some(lasts), Fault::Partition(Partition::Split(groups.clone()))));
         at += lasts;

@@ -22,7 +22,7 @@ const NEVER: &str = "never";
 
 /// Writes a plan as TOML.
 pub(crate) fn text(plan: &Plan) -> String {
-    let Ok(Value::Object(mut table)) = serde_json::to_value(plan).map(spoken) else {
+    let Ok(Value::Object(mut table)) = serde_json::to_value(plan).map(to_file_form) else {
         return String::new();
     };
     table.remove("seed");
@@ -43,22 +43,22 @@ pub(super) fn read(file: &toml::Value) -> Result<Plan, String> {
 }
 
 /// Writes times as text and leaves out fields that are `None`.
-fn spoken(value: Value) -> Value {
+fn to_file_form(value: Value) -> Value {
     match value {
         Value::Object(table) => match serde_json::from_value::<Duration>(table.clone().into()) {
             Ok(time) => span::format(time).into(),
             Err(_) => {
                 let there = table.into_iter().filter(|(_, value)| !value.is_null());
-                there.map(|(key, value)| (key, spoken(value))).collect::<Map<_, _>>().into()
+                there.map(|(key, value)| (key, to_file_form(value))).collect::<Map<_, _>>().into()
             }
         },
-        Value::Array(all) => all.into_iter().map(spoken).collect(),
+        Value::Array(all) => all.into_iter().map(to_file_form).collect(),
         Value::Null => NEVER.into(),
         other => other,
     }
 }
 
-/// The reverse of [`spoken`].
+/// The reverse of [`to_file_form`].
 fn exact(value: Value) -> Value {
     match value {
         Value::Object(table) => {

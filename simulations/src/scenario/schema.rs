@@ -9,7 +9,7 @@ use serde_json::Value as Schema;
 use toml::Value;
 
 use super::drawn::{Drawn, Jump, When};
-use super::error::{Checked, Mistake};
+use super::error::{Checked, KeyError};
 use super::faults::disk_fate;
 use super::key::{ALIASES, Key};
 use super::nodes::Nodes;
@@ -49,7 +49,7 @@ pub(super) fn check(key: &Key<'_>, schema: &Schema) -> Checked {
              a list of tables has two brackets: [[fault]], [[net.between]]",
         ),
         (Value::String(word), "string") if !words.is_empty() && !words.contains(&&**word) => {
-            Err(Mistake::unknown(key.path(), "word", word, &words))
+            Err(KeyError::unknown(key.path(), "word", word, &words))
         }
         (Value::String(_), "string") | (Value::Boolean(_), "boolean") => Ok(()),
         (Value::Integer(number), "integer") => {
@@ -106,7 +106,7 @@ fn check_table(key: &Key<'_>, table: &toml::Table, schema: &Schema) -> Checked {
         let Some(known) = known else {
             let names = schema["properties"].as_object().into_iter().flat_map(|it| it.keys());
             let names = Vec::from_iter(names.map(String::as_str));
-            return Err(Mistake::unknown(key.get(name).path(), "key", name, &names));
+            return Err(KeyError::unknown(key.get(name).path(), "key", name, &names));
         };
         check(&key.get(name), known)?;
     }

@@ -4,8 +4,8 @@ use super::*;
 use crate::testing::{failing_plan, outcome_of, violation};
 use crate::trace::Recorder;
 
-fn order(seeds: Range<u64>) -> Order {
-    Order {
+fn settings(seeds: Range<u64>) -> Settings {
+    Settings {
         scenarios: 1,
         seeds,
         jobs: Some(3),
@@ -20,9 +20,9 @@ fn plan(item: Item) -> Plan {
     Plan { seed: item.seed, name: format!("s{}", item.scenario), ..failing_plan() }
 }
 
-fn swarm(order: &Order, run: impl Fn(&Plan) -> Outcome + Sync) -> Swarm {
+fn swarm(settings: &Settings, run: impl Fn(&Plan) -> Outcome + Sync) -> Swarm {
     let execute = |plan: &Plan, _: Option<&mut dyn Recorder>| run(plan);
-    Swarm::run(order, &plan, &execute, &|_| ())
+    Swarm::run(settings, &plan, &execute, &|_| ())
 }
 
 fn passes(plan: &Plan) -> Outcome {
@@ -34,8 +34,8 @@ fn passes(plan: &Plan) -> Outcome {
 
 #[test]
 fn the_result_does_not_depend_on_the_number_of_threads() {
-    let one = swarm(&Order { jobs: Some(1), ..order(0..40) }, passes);
-    let many = swarm(&Order { jobs: Some(4), ..order(0..40) }, passes);
+    let one = swarm(&Settings { jobs: Some(1), ..settings(0..40) }, passes);
+    let many = swarm(&Settings { jobs: Some(4), ..settings(0..40) }, passes);
     assert_eq!((one.population.runs, one.wanted, one.stopped), (40, 40, Stopped::Done));
     assert_eq!(one.population.digest, many.population.digest);
     assert_eq!(one.population.coverage, many.population.coverage);
@@ -51,7 +51,7 @@ fn the_result_does_not_depend_on_the_number_of_threads() {
 #[test]
 fn every_seed_is_run_with_every_scenario() {
     let seen = Mutex::new(std::collections::BTreeSet::new());
-    let all = swarm(&Order { scenarios: 2, ..order(10..15) }, |plan| {
+    let all = swarm(&Settings { scenarios: 2, ..settings(10..15) }, |plan| {
         seen.lock().unwrap().insert((plan.name.clone(), plan.seed));
         passes(plan)
     });
@@ -71,13 +71,13 @@ fn the_failure_that_is_reported_is_the_one_with_the_lowest_seed() {
         }
         outcome
     };
-    let first = swarm(&Order { jobs: Some(4), ..order(0..1_000) }, fails);
+    let first = swarm(&Settings { jobs: Some(4), ..settings(0..1_000) }, fails);
     assert_eq!(first.stopped, Stopped::Failed);
     assert_eq!(first.failures.len(), 1);
     assert_eq!(first.failures[0].item, Item { scenario: 0, seed: 11 });
     assert_eq!(first.population.runs, 12, "what comes after it is not counted");
 
-    let all = swarm(&Order { keep_going: true, ..order(0..1_000) }, fails);
+    let all = swarm(&Settings { keep_going: true, ..settings(0..1_000) }, fails);
     assert_eq!((all.failed, all.failures.len()), (989, FAILURES_MAX));
     assert_eq!(all.stopped, Stopped::Done);
 }
@@ -92,22 +92,22 @@ fn a_run_that_differs_when_repeated_is_found() {
         }
         outcome
     };
-    let twice = swarm(&Order { twice: 1.0, ..order(0..10) }, moody);
+    let twice = swarm(&Settings { twice: 1.0, ..settings(0..10) }, moody);
     assert_eq!(twice.mismatches.len(), 1);
     assert_eq!(twice.mismatches[0].0.item.seed, 5);
     assert_eq!(twice.stopped, Stopped::Failed);
     assert_eq!(twice.repeated, 6);
 
-    let some = swarm(&Order { twice: 0.2, ..order(0..1_000) }, passes);
+    let some = swarm(&Settings { twice: 0.2, ..settings(0..1_000) }, passes);
     assert!((150..250).contains(&some.repeated), "{}", some.repeated);
 }
 
 #[test]
 fn it_ends_when_time_is_over_or_nothing_new_is_reached() {
-    let none = swarm(&Order { budget: Some(Duration::ZERO), ..order(0..10) }, passes);
+    let none = swarm(&Settings { budget: Some(Duration::ZERO), ..settings(0..10) }, passes);
     assert_eq!((none.population.runs, none.stopped), (0, Stopped::Budget));
 
-    let stable = swarm(&Order { until_coverage_stable: Some(20), ..order(0..1_000) }, passes);
+    let stable = swarm(&Settings { until_coverage_stable: Some(20), ..settings(0..1_000) }, passes);
     assert_eq!(stable.stopped, Stopped::Stable);
     assert_eq!(stable.population.runs, 8 + 20);
 }

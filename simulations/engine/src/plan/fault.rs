@@ -172,7 +172,7 @@ pub enum Severity {
 }
 
 /// Faults that share a colour and an entry in the legend of a picture.
-#[allow(missing_docs, reason = "`words` describes each")]
+#[allow(missing_docs, reason = "`names` describes each")]
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Class {
     Partition,
@@ -186,7 +186,7 @@ pub enum Class {
 
 impl Class {
     /// The name in CSS and JSON, and the name in the legend.
-    pub const fn words(self) -> (&'static str, &'static str) {
+    pub const fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Partition => ("cut", "partition"),
             Self::Link => ("link", "bad links"),
