@@ -198,10 +198,10 @@ fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Markup {
         section {
             h2 { "What happened" }
             ol id="story" {
-                @for milestone in story::milestones(recording, plan, outcome) {
-                    li class=(milestone.class) {
-                        button type="button" data-t=(milestone.t / 1_000_000) { (time(milestone.t)) }
-                        span { (milestone.text) }
+                @for it in story::milestones(recording, plan, outcome) {
+                    li class=(it.class) {
+                        button type="button" data-t=(it.t / 1_000_000) { (time(it.t)) }
+                        span { (it.text) }
                     }
                 }
             }

@@ -95,8 +95,8 @@ pub(super) fn expand(context: &Context, table: &Key<'_>, index: u32) -> Checked<
     // Flapping and staged faults end with the healing.
     let limit = context.limit.filter(|_| table.has("flap") || table.get(name).has("staged"));
     let mut faults = Vec::new();
-    for (at, repetition) in begins(context, table).into_iter().zip(0..) {
-        let table = table.repetition(repetition);
+    for (at, number) in begins(context, table).into_iter().zip(0..) {
+        let table = table.repetition(number);
         let action = table.get(name);
         let lasts = table.get("for").draw();
         let repetition = Repetition { context, table, action, at, lasts };
@@ -286,7 +286,7 @@ fn tombstone(Repetition { context, action, at, .. }: &Repetition<'_>) -> Checked
     Ok(vec![(*at, None, fault)])
 }
 
-/// BlockedLinks off nodes one by one, and reconnects them in another order before `for` ends.
+/// Cuts off nodes one by one, and reconnects them in another order before `for` ends.
 fn swizzle(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
     let of = &repetition.action;
     let node_set = &repetition.context.node_set;

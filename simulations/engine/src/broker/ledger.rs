@@ -1,7 +1,7 @@
 //! What brokers owe to consumers, and checks of the rules M1 to M7.
 //!
-//! Each message has one [`ChannelEntry`] for each channel. After a crash the ledger does not guess: a copy
-//! is then no longer exact, or no longer owed.
+//! Each message has one [`ChannelEntry`] for each channel. After a crash the ledger does not guess:
+//! an entry is then no longer exact, or no longer owed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -198,8 +198,8 @@ impl ReplicaLedger {
         }
     }
 
-    /// Notes the messages that a policy has dropped from a channel. `left`: the messages that
-    /// remain. `chapters`: those that the node delivers, with the first record that it lacks of each.
+    /// Notes the messages that a policy has dropped from a channel. `left` has the messages that
+    /// remain. `chapters` has those that the node delivers, each with the first record it lacks.
     pub(crate) fn dropped(
         &mut self,
         channel: u32,

@@ -59,13 +59,7 @@ impl World<'_> {
         }
         let Some(process) = &b.hosts[index].process else { return Ok(()) };
         if let Some(chapter) = chapter {
-            // A node counts a delay on its monotonic clock, which may run a little fast.
-            let delay = (deliver_at - now.wall).max(0) / 10 * 9;
-            let due = if delay > 0 {
-                (now.wall + delay, self.now + delay.unsigned_abs())
-            } else {
-                (0, 0)
-            };
+            let due = deferral(now.wall, self.now, deliver_at);
             let place = (home, &chapter, at.end.seq - stored.len() as u64);
             let mut channels = process.channels(topic);
             if b.reused_ids.contains(&chapter.writer) {
@@ -147,4 +141,11 @@ impl World<'_> {
             });
         });
     }
+}
+
+/// The earliest end of a deferral until `deliver_at`: by the wall clock, and in ns of the run.
+fn deferral(wall: i64, run: u64, deliver_at: i64) -> (i64, u64) {
+    // A node counts a delay on its monotonic clock, which may run a little fast.
+    let delay = (deliver_at - wall).max(0) / 10 * 9;
+    if delay > 0 { (wall + delay, run + delay.unsigned_abs()) } else { (0, 0) }
 }
