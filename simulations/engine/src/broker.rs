@@ -9,7 +9,8 @@
 //! | `ledger` | what brokers owe, and the rules M1 to M7 |
 //! | `policies` | policies of their queues, and the rules Q1 to Q4 |
 //! | `order` | keys and ids of messages; the ledger checks the rules Q5 to Q8 |
-//! | `copies`, `streams` | with `replicas`: the rules R1 to R11, and the streams between brokers |
+//! | `place` | a topic at a node, and a subscription to one of its channels |
+//! | `replication`, `streams` | with `replicas`: the rules R1 to R11, and the brokers' streams |
 //! | `publishers` | with `replicas`: publishers that wait for their answers |
 //!
 //! [`World`](crate::World) moves messages between them in `world/broker.rs`.
@@ -18,6 +19,7 @@ pub(crate) mod clients;
 pub(crate) mod ledger;
 pub(crate) mod names;
 pub(crate) mod order;
+mod place;
 pub(crate) mod policies;
 pub(crate) mod process;
 pub(crate) mod publishers;
@@ -41,6 +43,7 @@ use crate::plan::{BrokerPlan, DiskFate, Fault, Plan};
 use crate::rng::Domain;
 use clients::{Clients, Consumer};
 use ledger::Ledger;
+pub(crate) use place::{Home, Subscription};
 use process::replication::ReplicationOptions;
 use process::{Options, Process};
 use publishers::Publishers;

@@ -116,6 +116,24 @@ impl Oracle {
     }
 }
 
+/// A rule of `simulations/rules.md`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rule {
+    id: &'static str,
+    name: &'static str,
+}
+
+impl Rule {
+    pub(crate) const fn new(id: &'static str, name: &'static str) -> Self {
+        Self { id, name }
+    }
+
+    /// The violation of this rule at `node`.
+    pub(crate) fn broken(self, node: usize, what: String) -> Violation {
+        violation(self.id, self.name, node, what)
+    }
+}
+
 /// A broken rule. The world fills in the time and the event.
 pub(crate) fn violation(rule: &str, name: &str, node: usize, what: String) -> Violation {
     Violation {

@@ -10,19 +10,42 @@ use grapevine_broker::Now;
 use grapevine_protocol::Moment;
 use rustc_hash::FxHashMap;
 
+use self::rules::broken_by;
 use super::process::{Answer, Delivered};
-use crate::oracle::violation;
+use super::{Home, Subscription};
+use crate::oracle::Rule;
 use crate::outcome::Violation;
 
 mod faults;
 mod order;
 mod policies;
 mod replicated;
+mod rules;
 mod settle;
 
 pub(crate) use faults::Survival;
 pub(crate) use replicated::Deliveries;
 pub(crate) use settle::Left;
+
+/// The end of a deferred publish, on both clocks of its node. The default is no deferral.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Deferral {
+    /// Wall time in ns, or 0.
+    pub(crate) deliver_at: i64,
+    pub(crate) due: Option<Moment>,
+}
+
+/// A consumer's answer, as its broker has handled it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Answered {
+    /// The number of the message.
+    pub(crate) number: u64,
+    pub(crate) answer: Answer,
+    /// Whether the broker accepted the answer from this consumer.
+    pub(crate) is_taken: bool,
+    pub(crate) now: Now,
+    pub(crate) msg_timeout: Duration,
+}
 
 /// The state of a message in one channel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -100,9 +123,9 @@ pub(super) struct TopicLedger {
 /// What all brokers owe.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    pub(super) topics: BTreeMap<(usize, u32), TopicLedger>,
+    pub(super) topics: BTreeMap<Home, TopicLedger>,
     /// The node and topic of each message.
-    pub(super) homes: FxHashMap<u64, (usize, u32)>,
+    pub(super) homes: FxHashMap<u64, Home>,
     /// The message that has an id at a node. Only for look-ups.
     pub(super) ids: FxHashMap<(usize, u64), u64>,
     /// When each message was stored. Only the rules of policies use it.
@@ -120,7 +143,7 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Notes that a node's broker created a topic.
     pub(crate) fn topic_made(&mut self, node: usize, topic: u32) {
-        let ledger = self.topics.entry((node, topic)).or_default();
+        let ledger = self.topics.entry(Home { node, topic }).or_default();
         // The topic had messages, so a crash removed it and it was created again.
         ledger.is_uncertain |= !ledger.messages.is_empty();
     }
@@ -128,7 +151,7 @@ impl Ledger {
     /// Notes that a node's broker created a channel. The first channel gets the topic's messages.
     pub(crate) fn channel_made(&mut self, node: usize, topic: u32, channel: u32, at: u64) {
         self.channels_since.entry((topic, channel)).or_insert(at);
-        let ledger = self.topics.entry((node, topic)).or_default();
+        let ledger = self.topics.entry(Home { node, topic }).or_default();
         ledger.channels.insert(channel);
         for number in std::mem::take(&mut ledger.unassigned) {
             if let Some(message) = ledger.messages.get_mut(&number) {
@@ -139,16 +162,16 @@ impl Ledger {
         }
     }
 
-    /// Notes a stored batch. `deliver_at` and `due`: end of its deferral on both clocks.
+    /// Notes a stored batch.
     pub(crate) fn stored(
         &mut self,
-        node: usize,
-        topic: u32,
+        home: Home,
         numbers: &[u64],
-        (deliver_at, due): (i64, Option<Moment>),
+        deferral: Deferral,
         is_written: bool,
     ) {
-        let ledger = self.topics.entry((node, topic)).or_default();
+        let Deferral { deliver_at, due } = deferral;
+        let ledger = self.topics.entry(home).or_default();
         for &number in numbers {
             let entries =
                 ledger.channels.iter().map(|&channel| (channel, ChannelEntry::new(0, due)));
@@ -159,7 +182,7 @@ impl Ledger {
             if ledger.channels.is_empty() {
                 ledger.unassigned.push(number);
             }
-            self.homes.insert(number, (node, topic));
+            self.homes.insert(number, home);
         }
     }
 
@@ -178,28 +201,29 @@ impl Ledger {
     /// Checks that a consumer may receive a message, and notes it.
     pub(crate) fn delivered(
         &mut self,
-        (node, topic, channel, conn): (usize, u32, u32, u64),
+        subscription: Subscription,
         message: Delivered,
         now: Now,
         msg_timeout: Duration,
     ) -> Result<(), Violation> {
         let Delivered { id, attempts, number } = message;
-        let broken =
-            |rule, name, what: &str| broken_by((node, topic, channel), number, (rule, name), what);
+        let Subscription { node, channel, conn, .. } = subscription;
+        let home = subscription.home();
+        let broken = |rule, what: &str| broken_by(rule, home, channel, number, what);
         match self.homes.get(&number) {
             // From a copied disk, or from a refused publish that was found after a crash.
-            Some(home) if *home != (node, topic) => return Ok(()),
-            None if self.topics.get(&(node, topic)).is_some_and(|ledger| ledger.is_uncertain) => {
+            Some(other) if *other != home => return Ok(()),
+            None if self.topics.get(&home).is_some_and(|ledger| ledger.is_uncertain) => {
                 return Ok(());
             }
-            None => return broken("M2", "one-place", "was-never-stored"),
+            None => return broken(rules::ONE_PLACE, "was-never-stored"),
             Some(_) => {}
         }
         let other = *self.ids.entry((node, id)).or_insert(number);
         if other != number {
-            return broken("M2", "one-place", &format!("id={id:016x} other={other}"));
+            return broken(rules::ONE_PLACE, &format!("id={id:016x} other={other}"));
         }
-        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return Ok(()) };
+        let Some(ledger) = self.topics.get_mut(&home) else { return Ok(()) };
         let is_uncertain = ledger.is_uncertain;
         ledger.delivered_at.insert(channel, now.mono);
         let Some(message) = ledger.messages.get_mut(&number) else { return Ok(()) };
@@ -207,7 +231,7 @@ impl Ledger {
         let is_acknowledged = message.is_acknowledged;
         let Some(entry) = message.entries.get_mut(&channel) else {
             if !is_uncertain {
-                return broken("M2", "one-place", "is-from-before-the-channel");
+                return broken(rules::ONE_PLACE, "is-from-before-the-channel");
             }
             message
                 .entries
@@ -215,8 +239,8 @@ impl Ledger {
             ledger.open.insert(number);
             return Ok(());
         };
-        if let Some((rule, name, what)) = entry.refusal(attempts, now.mono) {
-            return broken(rule, name, &what);
+        if let Some((rule, what)) = entry.refusal(attempts, now.mono) {
+            return broken(rule, &what);
         }
         self.redelivered += u64::from(entry.is_delivered);
         // A message that was finished before a crash is not owed, even if it comes again: its file
@@ -230,27 +254,25 @@ impl Ledger {
         Ok(())
     }
 
-    /// Notes a consumer's answer. `is_taken`: the broker accepted it from this consumer.
+    /// Checks and notes a consumer's answer.
     pub(crate) fn answered(
         &mut self,
-        whose @ (node, topic, channel, _): (usize, u32, u32, u64),
-        number: u64,
-        answer: Answer,
-        is_taken: bool,
-        time: (Now, Duration),
+        subscription: Subscription,
+        answered: Answered,
     ) -> Result<(), Violation> {
-        if self.homes.get(&number) != Some(&(node, topic)) {
+        let home = subscription.home();
+        if self.homes.get(&answered.number) != Some(&home) {
             return Ok(());
         }
-        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return Ok(()) };
-        let entry = ledger.messages.get_mut(&number).and_then(|all| all.entries.get_mut(&channel));
-        let Some(entry) = entry else { return Ok(()) };
-        entry.answered(whose, number, (answer, is_taken), time)
+        let message = self.message(answered.number);
+        let entry = message.and_then(|message| message.entries.get_mut(&subscription.channel));
+        entry.map_or(Ok(()), |entry| entry.answered(subscription, answered))
     }
 
     /// Notes the end of a connection. Its messages in flight wait again.
-    pub(crate) fn hung_up(&mut self, (node, topic, channel, conn): (usize, u32, u32, u64)) {
-        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return };
+    pub(crate) fn hung_up(&mut self, subscription: Subscription) {
+        let Subscription { channel, conn, .. } = subscription;
+        let Some(ledger) = self.topics.get_mut(&subscription.home()) else { return };
         for number in &ledger.open {
             let Some(message) = ledger.messages.get_mut(number) else { continue };
             if let Some(entry) = message.entries.get_mut(&channel) {
@@ -261,7 +283,7 @@ impl Ledger {
 
     /// Notes that a checkpoint covers the whole topic.
     pub(crate) fn saved(&mut self, node: usize, topic: u32, now: Now) {
-        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return };
+        let Some(ledger) = self.topics.get_mut(&Home { node, topic }) else { return };
         ledger.is_saved = true;
         ledger.saved_channels.clone_from(&ledger.channels);
         let messages = &mut ledger.messages;
@@ -278,7 +300,7 @@ impl Ledger {
 
     /// Notes that all written messages of a topic are on the device.
     pub(crate) fn synced(&mut self, node: usize, topic: u32) {
-        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return };
+        let Some(ledger) = self.topics.get_mut(&Home { node, topic }) else { return };
         for message in ledger.messages.values_mut() {
             message.is_synced |= message.is_written;
         }
@@ -286,7 +308,7 @@ impl Ledger {
 
     /// Notes that all messages of a topic were written.
     pub(crate) fn written(&mut self, node: usize, topic: u32) {
-        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return };
+        let Some(ledger) = self.topics.get_mut(&Home { node, topic }) else { return };
         for message in ledger.messages.values_mut() {
             message.is_written = true;
         }
@@ -299,11 +321,11 @@ impl Ledger {
         topic: u32,
         known: &BTreeSet<u32>,
     ) -> Result<(), Violation> {
-        let has = self.topics.get(&(node, topic)).map(|ledger| &ledger.channels);
+        let has = self.topics.get(&Home { node, topic }).map(|ledger| &ledger.channels);
         let missing = known.iter().find(|channel| !has.is_some_and(|has| has.contains(channel)));
         missing.map_or(Ok(()), |channel| {
             let what = format!("topic=m{topic:03} channel=c{channel} known-and-not-made");
-            Err(violation("M6", "every-channel", node, what))
+            Err(rules::EVERY_CHANNEL.broken(node, what))
         })
     }
 
@@ -318,17 +340,6 @@ impl Ledger {
         let is_within = move |since: u64| from < since && since < until;
         range.filter(move |(_, since)| is_within(**since)).map(|((_, channel), _)| *channel)
     }
-}
-
-/// The violation of a rule by message `number` in a channel at a node.
-fn broken_by(
-    (node, topic, channel): (usize, u32, u32),
-    number: u64,
-    (rule, name): (&str, &str),
-    what: &str,
-) -> Result<(), Violation> {
-    let what = format!("topic=m{topic:03} channel=c{channel} message={number} {what}");
-    Err(violation(rule, name, node, what))
 }
 
 impl ChannelEntry {
@@ -362,17 +373,17 @@ impl ChannelEntry {
     /// Checks and notes a consumer's answer.
     fn answered(
         &mut self,
-        (node, topic, channel, conn): (usize, u32, u32, u64),
-        number: u64,
-        (answer, is_taken): (Answer, bool),
-        (now, msg_timeout): (Now, Duration),
+        subscription: Subscription,
+        answered: Answered,
     ) -> Result<(), Violation> {
+        let Subscription { channel, conn, .. } = subscription;
+        let Answered { number, answer, is_taken, now, msg_timeout } = answered;
         let EntryState::InFlight { conn: consumer, deadline } = self.state else { return Ok(()) };
         let is_wrong =
             if is_taken { consumer != conn } else { consumer == conn && deadline > now.mono };
         if is_wrong {
             let what = format!("answer-taken={is_taken}");
-            return broken_by((node, topic, channel), number, ("M2", "one-place"), &what);
+            return broken_by(rules::ONE_PLACE, subscription.home(), channel, number, &what);
         }
         if !is_taken {
             return Ok(());
@@ -394,19 +405,19 @@ impl ChannelEntry {
     }
 
     /// The rule that a delivery at this moment breaks, if any.
-    fn refusal(&self, attempts: u16, now: Moment) -> Option<(&'static str, &'static str, String)> {
+    fn refusal(&self, attempts: u16, now: Moment) -> Option<(Rule, String)> {
         match self.state {
             EntryState::Finished if self.is_exact => {
-                return Some(("M7", "finished-once", format!("finished attempts={attempts}")));
+                return Some((rules::FINISHED_ONCE, format!("finished attempts={attempts}")));
             }
             EntryState::InFlight { deadline, .. } if deadline > now && self.is_exact => {
                 let left = deadline.since(now);
                 let what = format!("in-flight-for={}ms", left.as_millis());
-                return Some(("M2", "one-place", what));
+                return Some((rules::ONE_PLACE, what));
             }
             EntryState::Waiting(Some(due)) if due > now => {
                 let early = due.since(now);
-                return Some(("M5", "not-early", format!("early={}ms", early.as_millis())));
+                return Some((rules::NOT_EARLY, format!("early={}ms", early.as_millis())));
             }
             EntryState::Finished | EntryState::InFlight { .. } | EntryState::Waiting(_) => {}
         }
@@ -414,7 +425,7 @@ impl ChannelEntry {
         let is_right = (least.saturating_add(1)..=most.saturating_add(1)).contains(&attempts);
         (!is_right).then(|| {
             let what = format!("attempts={attempts} before={least}..{most}");
-            ("M3", "attempts", what)
+            (rules::ATTEMPTS, what)
         })
     }
 

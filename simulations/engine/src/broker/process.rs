@@ -409,7 +409,9 @@ impl Process {
     /// Applies FIN, REQ or TOUCH. An error changes nothing.
     pub(crate) fn answer(
         &mut self,
-        (topic, channel, conn): (u32, u32, u64),
+        topic: u32,
+        channel: u32,
+        conn: u64,
         id: u64,
         answer: Answer,
         now: Now,

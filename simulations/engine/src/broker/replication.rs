@@ -12,20 +12,27 @@ use grapevine_replication::{Chapter, Report, Role};
 
 pub(crate) use self::records::{Readable, Records, places_in, readable, readable_in, records};
 use super::ledger::Deliveries;
-use super::names;
 use super::store::Store;
 use super::streams::FinishedRanges;
+use super::{Home, names};
 use crate::oracle::violation;
 use crate::outcome::Violation;
 
 type Result<T = ()> = std::result::Result<T, Violation>;
 
+/// A moment by a node's wall clock and by the time of the run, both in ns.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timestamp {
+    pub(crate) wall: i64,
+    pub(crate) run: u64,
+}
+
 #[derive(Debug)]
 struct Message {
     /// Chapter and record of its publication, then those of each move.
     places: Vec<(Chapter, u64)>,
-    /// End of a deferred publish: by the wall clock, and in ns of the run.
-    due: (i64, u64),
+    /// The end of a deferred publish.
+    due: Option<Timestamp>,
     /// Number of nodes that had the message when it was acknowledged; 0 if it was not.
     promised: usize,
     /// Number of copies that faults have destroyed.
@@ -33,7 +40,7 @@ struct Message {
     /// Whether a fault has destroyed the last readable one.
     was_unreadable: bool,
     /// The node that got the message from its publisher, and the topic.
-    home: (usize, u32),
+    home: Home,
     /// Whether an operator has deleted that topic there since.
     outlived_its_topic: bool,
     /// Channels that must get the message; empty if the topic had none.
@@ -70,8 +77,7 @@ pub(crate) struct Delivery<'a> {
     pub(crate) told: &'a dyn Fn(&Chapter) -> Option<FinishedRanges>,
     /// Whether nothing has gone wrong in this run so far.
     pub(crate) is_calm: bool,
-    /// The node's wall clock, and the time of the run in ns.
-    pub(crate) now: (i64, u64),
+    pub(crate) now: Timestamp,
 }
 
 impl ReplicaLedger {
@@ -80,9 +86,11 @@ impl ReplicaLedger {
     pub(crate) fn stored(
         &mut self,
         numbers: &[u64],
-        (home, chapter, first): ((usize, u32), &Chapter, u64),
+        home: Home,
+        chapter: &Chapter,
+        first: u64,
         channels: &[u32],
-        due: (i64, u64),
+        due: Option<Timestamp>,
     ) {
         for (seq, &number) in (first..).zip(numbers) {
             let message = Message {
@@ -164,8 +172,12 @@ impl ReplicaLedger {
         let Delivery { node, channel, number, told, is_calm, now } = delivery;
         // Messages of refused publishes may be delivered too.
         let Some(message) = self.messages.get_mut(&number) else { return Ok(()) };
-        if message.got.insert(channel) && now.0 < message.due.0 && now.1 < message.due.1 {
-            let what = format!("message={number} early={}ms", (message.due.0 - now.0) / 1_000_000);
+        if message.got.insert(channel)
+            && let Some(due) = message.due
+            && now.wall < due.wall
+            && now.run < due.run
+        {
+            let what = format!("message={number} early={}ms", (due.wall - now.wall) / 1_000_000);
             return Err(violation("M5", "not-early", node, what));
         }
         if !message.finished.contains(&channel) {

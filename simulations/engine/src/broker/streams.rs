@@ -73,7 +73,8 @@ impl Streams {
     /// the number of the stream, and when the frame arrives.
     pub(crate) fn send(
         &mut self,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         frame: SentFrame,
         now: u64,
         delay: u64,

@@ -6,13 +6,14 @@ use std::time::Duration;
 use grapevine_broker::{ChannelStats, Now};
 use grapevine_protocol::Moment;
 
-use super::ledger::{Ledger, Left, Survival};
-use super::names;
+use super::ledger::{Answered, Deferral, Ledger, Left, Survival};
 use super::process::{Answer, Delivered};
+use super::{Home, Subscription, names};
 use crate::outcome::Violation;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-const WHOSE: (usize, u32, u32, u64) = (0, 1, 0, 7);
+const HOME: Home = Home { node: 0, topic: 1 };
+const SUBSCRIPTION: Subscription = Subscription { node: 0, topic: 1, channel: 0, conn: 7 };
 
 fn at(ms: u64) -> Now {
     let ns = ms * 1_000_000;
@@ -21,25 +22,26 @@ fn at(ms: u64) -> Now {
 
 /// Node 0 has topic 1 with a saved channel 0. Message 5 is in it and acknowledged.
 fn ledger() -> Ledger {
-    ledger_with((0, None), true)
+    ledger_with(Deferral::default(), true)
 }
 
-fn ledger_with(deferral: (i64, Option<Moment>), is_written: bool) -> Ledger {
+fn ledger_with(deferral: Deferral, is_written: bool) -> Ledger {
     let mut ledger = Ledger::default();
     ledger.topic_made(0, 1);
     ledger.channel_made(0, 1, 0, 0);
     ledger.saved(0, 1, at(0));
-    ledger.stored(0, 1, &[5], deferral, is_written);
+    ledger.stored(HOME, &[5], deferral, is_written);
     ledger.acknowledged(5);
     ledger
 }
 
 fn deliver(ledger: &mut Ledger, attempts: u16, now: Now) -> Result<(), Violation> {
-    ledger.delivered(WHOSE, Delivered { id: 50, attempts, number: 5 }, now, TIMEOUT)
+    ledger.delivered(SUBSCRIPTION, Delivered { id: 50, attempts, number: 5 }, now, TIMEOUT)
 }
 
 fn answer(ledger: &mut Ledger, answer: Answer, is_taken: bool, now: Now) -> Result<(), Violation> {
-    ledger.answered(WHOSE, 5, answer, is_taken, (now, TIMEOUT))
+    ledger
+        .answered(SUBSCRIPTION, Answered { number: 5, answer, is_taken, now, msg_timeout: TIMEOUT })
 }
 
 fn settle(ledger: &Ledger, left: &[u64], is_due: bool) -> Result<(), Violation> {
@@ -88,7 +90,7 @@ fn an_acknowledged_message_must_survive_what_its_durability_survives() {
         (true, true, Survival::Power, true),
         (true, true, Survival::Unknown, false),
     ] {
-        let mut ledger = ledger_with((0, None), is_written);
+        let mut ledger = ledger_with(Deferral::default(), is_written);
         if is_synced {
             ledger.synced(0, 1);
         }
@@ -120,12 +122,12 @@ fn a_message_is_in_one_place() {
     assert_breaks("M2", answer(&mut twice, Answer::Finish, false, at(2_020)));
     assert_breaks("M2", ledger().counted(0, 1, &stats(2)));
     let unknown = Delivered { id: 51, attempts: 1, number: 6 };
-    assert_breaks("M2", ledger().delivered(WHOSE, unknown, at(1), TIMEOUT));
+    assert_breaks("M2", ledger().delivered(SUBSCRIPTION, unknown, at(1), TIMEOUT));
     let mut one_id = ledger();
-    one_id.stored(0, 1, &[6], (0, None), true);
+    one_id.stored(HOME, &[6], Deferral::default(), true);
     deliver(&mut one_id, 1, at(10)).unwrap();
     let other = Delivered { id: 50, attempts: 1, number: 6 };
-    assert_breaks("M2", one_id.delivered(WHOSE, other, at(10), TIMEOUT));
+    assert_breaks("M2", one_id.delivered(SUBSCRIPTION, other, at(10), TIMEOUT));
 }
 
 #[test]
@@ -154,14 +156,14 @@ fn every_channel_gets_every_message_at_least_once() {
     settle(&got, &[5], true).unwrap();
     let mut later = Ledger::default();
     later.topic_made(0, 1);
-    later.stored(0, 1, &[5], (0, None), true);
+    later.stored(HOME, &[5], Deferral::default(), true);
     later.channel_made(0, 1, 0, 0);
     assert_breaks("M4", settle(&later, &[5], true));
 }
 
 #[test]
 fn a_deferred_message_is_not_early_also_after_a_kill() {
-    let deferral = || (at(3_000).wall, Some(at(3_000).mono));
+    let deferral = || Deferral { deliver_at: at(3_000).wall, due: Some(at(3_000).mono) };
     assert_breaks("M5", deliver(&mut ledger_with(deferral(), true), 1, at(2_999)));
     deliver(&mut ledger_with(deferral(), true), 1, at(3_000)).unwrap();
     let mut ledger = ledger_with(deferral(), true);

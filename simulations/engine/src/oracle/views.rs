@@ -201,7 +201,7 @@ impl Views {
     fn departs(&mut self, owner: usize, why: Departure, now: Moment) {
         let is_clear = self.conditions.is_clear() || why != Departure::Leave;
         let most = if is_clear { self.limits.leave } else { self.limits.leave_in_loss };
-        self.measurements.departs(owner, why, (most, is_clear), &self.table, now);
+        self.measurements.departs(owner, why, most, is_clear, &self.table, now);
     }
 
     /// Handles that a node leaves: from this moment it is no member.

@@ -13,10 +13,11 @@ use grapevine_storage::{Batch, Cursor, Marks};
 use super::queue::{Event, Task};
 use super::{World, nanos};
 use crate::broker::clients::Reply;
+use crate::broker::ledger::Deferral;
 use crate::broker::order::key_of;
 use crate::broker::policies::json_body;
 use crate::broker::process::WaitingRequest;
-use crate::broker::{Brokers, KNOWN_AFTER, PUBLISH, names};
+use crate::broker::{Brokers, Home, KNOWN_AFTER, PUBLISH, names};
 use crate::outcome::Violation;
 use crate::trace::What;
 
@@ -113,6 +114,38 @@ impl BrokerEvent {
             Self::Operation { number } => (82, number),
             Self::EndDrain => (83, 0),
         }
+    }
+}
+
+/// The messages of one publish.
+struct Messages {
+    batch: Batch,
+    /// The number of each message in the run.
+    numbers: Vec<u64>,
+    /// The dedup id of each message. This is empty without the policy `once`.
+    ids: Vec<u64>,
+}
+
+impl Messages {
+    fn new(b: &mut Brokers, home: Home, numbers: Vec<u64>, deliver_at: i64) -> Self {
+        let mut batch = Batch::new();
+        let ids = order::ids(b, home, &numbers);
+        let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
+        let topic_core =
+            b.hosts[home.node].process.as_ref().and_then(|process| process.topic(home.topic));
+        let marker = topic_core.and_then(|it| it.lock().marker()).filter(|_| b.has_json_bodies());
+        for (at, number) in numbers.iter().enumerate() {
+            if let Some(marker) = &marker {
+                let body = json_body(*number, ids[at], b.plan.body_bytes);
+                batch.push_marked(&body, deliver_at, marker.marks(&body, Named::default()));
+                continue;
+            }
+            body[..8].copy_from_slice(&number.to_le_bytes());
+            let id = ids.get(at).map(|id| u128::from(*id));
+            let marks = Marks { key: id.map(|_| key_of(*number)), id };
+            batch.push_marked(&body, if mutant!(IgnoresDeferral) { 0 } else { deliver_at }, marks);
+        }
+        Self { batch, numbers, ids }
     }
 }
 
@@ -253,48 +286,36 @@ impl World<'_> {
         let now = self.broker_now(index);
         let is_deferred = draw.chance(3, b.plan.deferred);
         let delay = b.plan.defer_max.mul_f64(draw.unit(4)).as_millis().max(1) as i64 * 1_000_000;
-        let (deliver_at, due) = match is_deferred {
-            true => (now.wall + delay, Some(Moment(now.mono.as_nanos() + delay as u64))),
-            false => (0, None),
+        let deferral = match is_deferred {
+            true => Deferral {
+                deliver_at: now.wall + delay,
+                due: Some(Moment(now.mono.as_nanos() + delay as u64)),
+            },
+            false => Deferral::default(),
         };
         let count = if draw.chance(5, BATCH_SHARE) { BATCH_MAX } else { 1 };
-        let numbers: Vec<u64> = (0..count).map(|at| number * BATCH_MAX + at).collect();
-        let mut batch = Batch::new();
-        let ids = order::ids(b, (index, topic), &numbers);
-        let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
-        let topic_core = b.hosts[index].process.as_ref().and_then(|process| process.topic(topic));
-        let marker = topic_core.and_then(|it| it.lock().marker()).filter(|_| b.has_json_bodies());
-        for (at, number) in numbers.iter().enumerate() {
-            if let Some(marker) = &marker {
-                let body = json_body(*number, ids[at], b.plan.body_bytes);
-                batch.push_marked(&body, deliver_at, marker.marks(&body, Named::default()));
-                continue;
-            }
-            body[..8].copy_from_slice(&number.to_le_bytes());
-            let id = ids.get(at).map(|id| u128::from(*id));
-            let marks = Marks { key: id.map(|_| key_of(*number)), id };
-            batch.push_marked(&body, if mutant!(IgnoresDeferral) { 0 } else { deliver_at }, marks);
-        }
+        let numbers = (0..count).map(|at| number * BATCH_MAX + at).collect();
+        let home = Home { node: index, topic };
+        let mut messages = Messages::new(b, home, numbers, deferral.deliver_at);
         b.counters.published += count;
         if b.is_replicated() {
-            self.publish_replicated(b, (index, topic), (&mut batch, &numbers, &ids), deliver_at)?;
+            self.publish_replicated(b, home, &mut messages, deferral.deliver_at)?;
             return self.check_dropped(b, index, topic);
         }
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
-        match process.publish(topic, &mut batch, now) {
+        match process.publish(topic, &mut messages.batch, now) {
             Err(error) => {
                 b.counters.refused += count;
-                self.record_broker(index, "refused", numbers[0]);
+                self.record_broker(index, "refused", messages.numbers[0]);
                 if let PublishError::Full(_) = error {
                     b.counters.overflowed += count;
-                    b.ledger.was_full(index, topic, count, &b.rules)?;
+                    b.ledger.was_full(home, count, &b.rules)?;
                 }
             }
             Ok(end) => {
-                let (numbers, repeats) =
-                    order::sort_out(b, (index, topic), (&batch, &numbers, &ids), now)?;
-                self.answer_repeats(b, (index, topic), repeats)?;
-                self.stored_at(b, (index, topic), (numbers, end), (deliver_at, due));
+                let (numbers, repeats) = order::sort_out(b, home, &messages, now)?;
+                self.answer_repeats(b, home, repeats)?;
+                self.stored_at(b, home, numbers, end, deferral);
             }
         }
         self.check_dropped(b, index, topic)?;
@@ -306,12 +327,14 @@ impl World<'_> {
     fn stored_at(
         &mut self,
         b: &mut Brokers,
-        (index, topic): (usize, u32),
-        (numbers, end): (Vec<u64>, Cursor),
-        due: (i64, Option<Moment>),
+        home: Home,
+        numbers: Vec<u64>,
+        end: Cursor,
+        deferral: Deferral,
     ) {
+        let Home { node: index, topic } = home;
         let Some(&first) = numbers.first() else { return };
-        b.ledger.stored(index, topic, &numbers, due, b.is_written());
+        b.ledger.stored(home, &numbers, deferral, b.is_written());
         b.ledger.stored_at(&numbers, self.broker_now(index));
         self.record_broker(index, "publish", first);
         if !b.is_fsync() || mutant!(AcksBeforeSync) {

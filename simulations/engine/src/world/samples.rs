@@ -1,6 +1,5 @@
 //! Samples the state of all nodes each quarter of a second, while a recorder is attached.
 
-use grapevine_gossip::catalogue::Replica;
 use grapevine_gossip::node_state::{Key, NodeState};
 use rustc_hash::FxHashMap;
 
@@ -26,7 +25,7 @@ impl World<'_> {
             let own = truth.get(&node.id).map_or(0, |(_, count)| *count);
             let mut phantom = 0;
             let mut missing = all - own;
-            for (owner, replica) in cluster.catalogue().replicas().filter(is_shown) {
+            for (owner, replica) in cluster.catalogue().replicas().filter(|(_, it)| it.is_shown()) {
                 let held = &replica.node_state;
                 let right = match truth.get(&owner) {
                     None => 0,
@@ -51,10 +50,6 @@ impl World<'_> {
             recorder.sample(&Sample { t: self.now, nodes, bytes, agreement });
         }
     }
-}
-
-fn is_shown<T>((_, replica): &(T, &Replica)) -> bool {
-    replica.is_shown()
 }
 
 /// Registrations of topics, each one pair of topic and producer.

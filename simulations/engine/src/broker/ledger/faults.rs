@@ -3,8 +3,9 @@
 use grapevine_broker::Now;
 use grapevine_protocol::Moment;
 
+use super::rules;
 use super::{ChannelEntry, EntryState, Ledger, TopicLedger};
-use crate::oracle::violation;
+use crate::broker::Home;
 use crate::outcome::Violation;
 
 /// Most by which a message may come early after a restart, which goes by the wall clock. Clocks
@@ -28,7 +29,7 @@ pub(crate) enum Survival {
 impl Ledger {
     /// Notes that a process ended, or that its disk changed while none ran.
     pub(crate) fn crashed(&mut self, node: usize, survival: Survival) {
-        let all = (node, 0)..=(node, u32::MAX);
+        let all = Home::all_at(node);
         let mut lost_allowed = 0;
         for (_, ledger) in self.topics.range_mut(all) {
             lost_allowed += ledger.crashed(survival);
@@ -49,13 +50,13 @@ impl Ledger {
         channels: &[u32],
         now: Now,
     ) -> Result<(), Violation> {
-        let ledger = self.topics.entry((node, topic)).or_default();
+        let ledger = self.topics.entry(Home { node, topic }).or_default();
         let is_missing = |channel: &&u32| !channels.contains(channel);
         if !ledger.is_uncertain
             && let Some(lost) = ledger.saved_channels.iter().find(is_missing)
         {
             let what = format!("topic=m{topic:03} channel=c{lost} is-gone");
-            return Err(violation("M1", "nothing-lost", node, what));
+            return Err(rules::NOTHING_LOST.broken(node, what));
         }
         ledger.is_uncertain |= ledger.channels.iter().any(|channel| !channels.contains(channel));
         ledger.channels = channels.iter().copied().collect();
@@ -76,14 +77,14 @@ impl Ledger {
 
     /// Checks that a process loaded all topics that were saved.
     pub(crate) fn all_loaded(&mut self, node: usize, topics: &[u32]) -> Result<(), Violation> {
-        let all = (node, 0)..=(node, u32::MAX);
-        for (&(_, topic), ledger) in self.topics.range_mut(all) {
+        let all = Home::all_at(node);
+        for (&Home { topic, .. }, ledger) in self.topics.range_mut(all) {
             if topics.contains(&topic) {
                 continue;
             }
             if ledger.is_saved && !ledger.is_uncertain {
                 let what = format!("topic=m{topic:03} is-gone");
-                return Err(violation("M1", "nothing-lost", node, what));
+                return Err(rules::NOTHING_LOST.broken(node, what));
             }
             let messages = std::mem::take(&mut ledger.messages);
             let is_uncertain = true;

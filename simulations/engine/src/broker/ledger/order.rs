@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_broker::Now;
 
+use super::rules::{IN_ORDER, ONE_AT_A_TIME, OTHERS_GO_ON, STORED_ONCE, broken};
 use super::{ChannelEntry, EntryState, Ledger, Message, Survival, TopicLedger};
+use crate::broker::Home;
 use crate::broker::order::{WINDOW, key_of};
-use crate::oracle::violation;
 use crate::outcome::Violation;
 
 type Result = std::result::Result<(), Violation>;
-
-/// A node and a topic.
-type Home = (usize, u32);
 
 /// A repeat takes its id from so many of the last publishes.
 const RECENT: usize = 40;
@@ -40,19 +38,13 @@ struct First {
 impl Ids {
     pub(super) fn crashed(&mut self, node: usize, survival: Survival) {
         if matches!(survival, Survival::Power | Survival::Unknown) {
-            let of_node = self.stored.iter_mut().filter(|(((at, _), _), _)| *at == node);
+            let of_node = self.stored.iter_mut().filter(|((home, _), _)| home.node == node);
             for first in of_node.flat_map(|(_, all)| all) {
                 first.may_be_forgotten = true;
             }
         }
         self.unknown.extend((survival == Survival::Unknown).then_some(node));
     }
-}
-
-fn broken(rule: &str, (node, topic): Home, what: &str) -> Result {
-    let names = [("Q5", "one-at-a-time"), ("Q6", "in-order"), ("Q7", "others-go-on")];
-    let name = names.iter().find(|(id, _)| *id == rule).map_or("stored-once", |(_, name)| name);
-    Err(violation(rule, name, node, format!("topic=m{topic:03} {what}")))
 }
 
 impl TopicLedger {
@@ -77,7 +69,7 @@ impl Ledger {
     /// Notes that a process has ended whose disk was full. It has removed finished messages to make
     /// room, also if it could not write their ids.
     pub(crate) fn may_forget_ids(&mut self, node: usize) {
-        let of_node = self.ids_once.stored.iter_mut().filter(|((home, _), _)| home.0 == node);
+        let of_node = self.ids_once.stored.iter_mut().filter(|((home, _), _)| home.node == node);
         for ((home, _), firsts) in of_node {
             for first in firsts {
                 let message = self.topics.get(home).and_then(|it| it.messages.get(&first.number));
@@ -99,12 +91,13 @@ impl Ledger {
         for (other, message, entry) in others {
             let what = || format!("channel=c{channel} message={number} other={other}");
             if matches!(entry.state, EntryState::InFlight { deadline, .. } if deadline > now.mono) {
-                return broken("Q5", home, &what());
+                return broken(ONE_AT_A_TIME, home, &what());
             }
-            let is_sure =
-                entry.is_owed && !message.may_be_gone && !self.ids_once.unknown.contains(&home.0);
+            let is_sure = entry.is_owed
+                && !message.may_be_gone
+                && !self.ids_once.unknown.contains(&home.node);
             if is_sure && message.deliver_at == 0 && self.place_of(other) < self.place_of(number) {
-                return broken("Q6", home, &what());
+                return broken(IN_ORDER, home, &what());
             }
         }
         Ok(())
@@ -126,7 +119,9 @@ impl Ledger {
             }
         }
         match waiting.into_iter().find(|number| !busy.contains(&key_of(*number))) {
-            Some(number) => broken("Q7", home, &format!("channel=c{channel} message={number}")),
+            Some(number) => {
+                broken(OTHERS_GO_ON, home, &format!("channel=c{channel} message={number}"))
+            }
             None => Ok(()),
         }
     }
@@ -145,7 +140,8 @@ impl Ledger {
     pub(crate) fn stored_once(
         &mut self,
         home: Home,
-        (number, id): (u64, u64),
+        number: u64,
+        id: u64,
         now: Now,
         has_jumps: bool,
     ) -> Result {
@@ -162,7 +158,7 @@ impl Ledger {
         let known = known.map(|first| first.number);
         firsts.push(First { number, wall: now.wall, may_be_forgotten: false });
         known.map_or(Ok(()), |first| {
-            broken("Q8", home, &format!("message={number} again-after={first}"))
+            broken(STORED_ONCE, home, &format!("message={number} again-after={first}"))
         })
     }
 
@@ -171,7 +167,8 @@ impl Ledger {
     pub(crate) fn repeated(
         &mut self,
         home: Home,
-        (number, id): (u64, u64),
+        number: u64,
+        id: u64,
         on_disk: impl Fn() -> BTreeSet<u64>,
     ) -> Result {
         self.ids_once.repeats.insert(number, (home, id));
@@ -181,11 +178,11 @@ impl Ledger {
                 || on_disk().contains(&first.number)
         };
         let firsts = self.ids_once.stored.get(&(home, id));
-        match self.ids_once.unknown.contains(&home.0)
+        match self.ids_once.unknown.contains(&home.node)
             || firsts.is_some_and(|all| all.iter().any(is_there))
         {
             true => Ok(()),
-            false => broken("Q8", home, &format!("repeat={number} id={id} has-no-message")),
+            false => broken(STORED_ONCE, home, &format!("repeat={number} id={id} has-no-message")),
         }
     }
 
@@ -203,9 +200,11 @@ impl Ledger {
             .and_then(|all| all.last())
             .filter(|it| is_unsynced(it.number))
         {
-            Some(first) => {
-                broken("Q8", home, &format!("repeat={number} before-the-sync-of={}", first.number))
-            }
+            Some(first) => broken(
+                STORED_ONCE,
+                home,
+                &format!("repeat={number} before-the-sync-of={}", first.number),
+            ),
             None => Ok(()),
         }
     }

@@ -4,23 +4,17 @@ use std::collections::BTreeSet;
 
 use grapevine_broker::{DeadLetter, Now, Overflow, Rules};
 
+use super::rules::{DEAD_LETTERS, LIMIT_HOLDS, ONLY_BY_POLICY, RETAINED, broken};
 use super::{ChannelEntry, EntryState, Ledger, Message, TopicLedger};
-use crate::broker::names;
 use crate::broker::policies::{Dropped, number};
 use crate::broker::process::Delivered;
-use crate::oracle::violation;
+use crate::broker::{Home, names};
 use crate::outcome::Violation;
 
 type Result = std::result::Result<(), Violation>;
 
 /// When a message was stored: its place among all, and the wall time of its node (ns).
 pub(super) type StoredAt = (u64, i64);
-
-fn broken(rule: &str, node: usize, topic: u32, what: &str) -> Result {
-    let names = [("Q1", "only-by-policy"), ("Q2", "bound-holds"), ("Q3", "retained")];
-    let name = names.iter().find(|(id, _)| *id == rule).map_or("dead-letters", |(_, name)| name);
-    Err(violation(rule, name, node, format!("topic=m{topic:03} {what}")))
-}
 
 impl Ledger {
     /// Notes when a batch was stored.
@@ -34,12 +28,12 @@ impl Ledger {
     /// Q1: notes which messages policies have dropped from a queue, and checks that they may.
     pub(crate) fn dropped(
         &mut self,
-        (node, topic): (usize, u32),
+        home: Home,
         dropped: &Dropped,
         rules: &Rules,
         now: Now,
     ) -> Result {
-        let Some(ledger) = self.topics.get_mut(&(node, topic)) else { return Ok(()) };
+        let Some(ledger) = self.topics.get_mut(&home) else { return Ok(()) };
         let stored = |number: &u64| self.stored.get(number).copied().unwrap_or_default();
         let gone = ledger.gone(dropped);
         let newest = ledger.messages.iter().filter(|(_, message)| match dropped.channel {
@@ -81,13 +75,13 @@ impl Ledger {
             sure += u64::from(is_sure);
             if is_sure && !is_uncertain && !why.is_empty() {
                 let what = format!("dropped message={number} {why} newer={newer}");
-                return broken("Q1", node, topic, &what);
+                return broken(ONLY_BY_POLICY, home, &what);
             }
         }
         let count = dropped.count;
         if !is_uncertain && (sure > count || (gone.len() as u64) < count) {
             let what = format!("counted={count} gone={} sure={sure}", gone.len());
-            return broken("Q1", node, topic, &what);
+            return broken(ONLY_BY_POLICY, home, &what);
         }
         Ok(())
     }
@@ -95,7 +89,8 @@ impl Ledger {
     /// Q2 and Q4: checks that a delivered message is not too old and has not failed too often.
     pub(crate) fn may_come(
         &self,
-        (node, topic, channel): (usize, u32, u32),
+        home: Home,
+        channel: u32,
         message: Delivered,
         rules: &Rules,
         now: Now,
@@ -103,10 +98,10 @@ impl Ledger {
         let Delivered { attempts, number, .. } = message;
         if rules.max_attempts.is_some_and(|max| attempts > max) {
             let what = format!("channel=c{channel} message={number} attempts={attempts}");
-            return broken("Q4", node, topic, &what);
+            return broken(DEAD_LETTERS, home, &what);
         }
         let Some(ttl) = rules.message_ttl.filter(|_| attempts == 1) else { return Ok(()) };
-        let ledger = self.topics.get(&(node, topic)).filter(|ledger| !ledger.is_uncertain);
+        let ledger = self.topics.get(&home).filter(|ledger| !ledger.is_uncertain);
         let known = ledger.and_then(|ledger| ledger.messages.get(&number));
         let is_new = known.is_some_and(|message| {
             let entry = message.entries.get(&channel);
@@ -119,27 +114,26 @@ impl Ledger {
             return Ok(());
         }
         let what = format!("channel=c{channel} message={number} age={}ms", age / 1_000_000);
-        broken("Q2", node, topic, &what)
+        broken(LIMIT_HOLDS, home, &what)
     }
 
     /// Q2: checks that no more messages wait in each channel than its policy allows.
-    pub(crate) fn is_within(&self, node: usize, topic: u32, rules: &Rules) -> Result {
+    pub(crate) fn is_within(&self, home: Home, rules: &Rules) -> Result {
         let Some(max) = rules.max_messages else { return Ok(()) };
-        let ledger = self.topics.get(&(node, topic)).filter(|ledger| !ledger.is_uncertain);
+        let ledger = self.topics.get(&home).filter(|ledger| !ledger.is_uncertain);
         for (channel, waiting) in ledger.into_iter().flat_map(|ledger| ledger.waiting(true)) {
             if waiting > max {
                 let what = format!("channel=c{channel} waiting={waiting} max={max}");
-                return broken("Q2", node, topic, &what);
+                return broken(LIMIT_HOLDS, home, &what);
             }
         }
         Ok(())
     }
 
     /// Q2: checks that a queue was full when a publish of `count` messages was refused.
-    pub(crate) fn was_full(&self, node: usize, topic: u32, count: u64, rules: &Rules) -> Result {
+    pub(crate) fn was_full(&self, home: Home, count: u64, rules: &Rules) -> Result {
         let Some(max) = rules.max_messages else { return Ok(()) };
-        let Some(ledger) = self.topics.get(&(node, topic)).filter(|ledger| !ledger.is_uncertain)
-        else {
+        let Some(ledger) = self.topics.get(&home).filter(|ledger| !ledger.is_uncertain) else {
             return Ok(());
         };
         let of_topic = ledger.unassigned.len() as u64;
@@ -147,26 +141,26 @@ impl Ledger {
         if most + count > max {
             return Ok(());
         }
-        broken("Q2", node, topic, &format!("refused={count} waiting={most} max={max}"))
+        broken(LIMIT_HOLDS, home, &format!("refused={count} waiting={most} max={max}"))
     }
 
     /// Q3: checks that messages are on the disk until their retention is over.
     pub(crate) fn are_retained(
         &self,
-        (node, topic): (usize, u32),
+        home: Home,
         found: &BTreeSet<u64>,
         rules: &Rules,
         now: Now,
     ) -> Result {
         let Some(retention) = rules.retention else { return Ok(()) };
-        let ledger = self.topics.get(&(node, topic)).filter(|ledger| !ledger.is_uncertain);
+        let ledger = self.topics.get(&home).filter(|ledger| !ledger.is_uncertain);
         for (number, message) in ledger.into_iter().flat_map(|ledger| &ledger.messages) {
             let Some((_, wall)) = self.stored.get(number) else { continue };
             let age = i128::from(now.wall) - i128::from(*wall);
             let is_stored = message.is_written && !message.may_be_gone;
             if is_stored && age < retention.as_nanos() as i128 && !found.contains(number) {
                 let what = format!("message={number} age={}ms is-gone", age / 1_000_000);
-                return broken("Q3", node, topic, &what);
+                return broken(RETAINED, home, &what);
             }
         }
         Ok(())
@@ -175,14 +169,14 @@ impl Ledger {
     /// Q4: checks that these messages have had all their deliveries, and that no consumer has them.
     pub(crate) fn are_dead(
         &self,
-        (node, topic): (usize, u32),
+        home: Home,
         dead_letters: &[DeadLetter],
         rules: &Rules,
         now: Now,
     ) -> Result {
         let max = rules.max_attempts.unwrap_or(u16::MAX);
         for letter in dead_letters {
-            let entry = self.entry((node, topic), letter);
+            let entry = self.entry(home, letter);
             let had = entry.filter(|entry| entry.is_exact).map_or(max, |entry| entry.attempts.1);
             let is_held = entry.is_some_and(|entry| match entry.state {
                 EntryState::InFlight { deadline, .. } => entry.is_exact && deadline > now.mono,
@@ -196,16 +190,16 @@ impl Ledger {
                     "channel={channel} message={number} attempts={attempts} had={had} \
                      in-flight={is_held}"
                 );
-                return broken("Q4", node, topic, &what);
+                return broken(DEAD_LETTERS, home, &what);
             }
         }
         Ok(())
     }
 
     /// Notes that channels have forgotten these letters, which are stored elsewhere.
-    pub(crate) fn buried(&mut self, whose: (usize, u32), dead_letters: &[DeadLetter]) {
+    pub(crate) fn buried(&mut self, home: Home, dead_letters: &[DeadLetter]) {
         for letter in dead_letters {
-            let Some(ledger) = self.topics.get_mut(&whose) else { return };
+            let Some(ledger) = self.topics.get_mut(&home) else { return };
             let message = number(&letter.body).and_then(|number| ledger.messages.get_mut(&number));
             let channel = names::channel_number(&letter.channel);
             let entries = message.map(|message| &mut message.entries);
@@ -216,8 +210,8 @@ impl Ledger {
         }
     }
 
-    fn entry(&self, whose: (usize, u32), letter: &DeadLetter) -> Option<&ChannelEntry> {
-        let message = self.topics.get(&whose)?.messages.get(&number(&letter.body)?)?;
+    fn entry(&self, home: Home, letter: &DeadLetter) -> Option<&ChannelEntry> {
+        let message = self.topics.get(&home)?.messages.get(&number(&letter.body)?)?;
         message.entries.get(&names::channel_number(&letter.channel)?)
     }
 }

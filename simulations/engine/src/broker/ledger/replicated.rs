@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use grapevine_broker::Now;
 
-use super::{ChannelEntry, broken_by};
-use crate::broker::process::{Answer, Delivered};
+use super::rules::broken_by;
+use super::{Answered, ChannelEntry};
+use crate::broker::Subscription;
+use crate::broker::process::Delivered;
 use crate::outcome::Violation;
 
 /// The messages that running processes have delivered, by node, message and channel.
@@ -20,30 +22,29 @@ impl Deliveries {
     /// Checks that a consumer may receive a message, and notes it.
     pub(crate) fn delivered(
         &mut self,
-        (node, topic, channel, conn): (usize, u32, u32, u64),
-        Delivered { attempts, number, .. }: Delivered,
-        (now, msg_timeout): (Now, Duration),
+        subscription: Subscription,
+        message: Delivered,
+        now: Now,
+        msg_timeout: Duration,
     ) -> Result<(), Violation> {
+        let Subscription { node, channel, conn, .. } = subscription;
+        let Delivered { attempts, number, .. } = message;
         let taken = ChannelEntry::taken(attempts, conn, now.mono + msg_timeout);
         let before = self.0.insert((node, number, channel), taken);
         match before.and_then(|entry| entry.refusal(attempts, now.mono)) {
-            Some((rule, name, what)) => {
-                broken_by((node, topic, channel), number, (rule, name), &what)
-            }
+            Some((rule, what)) => broken_by(rule, subscription.home(), channel, number, &what),
             None => Ok(()),
         }
     }
 
-    /// Notes a consumer's answer. `is_taken`: the broker accepted it from this consumer.
+    /// Checks and notes a consumer's answer.
     pub(crate) fn answered(
         &mut self,
-        whose @ (node, _, channel, _): (usize, u32, u32, u64),
-        number: u64,
-        answer: (Answer, bool),
-        time: (Now, Duration),
+        subscription: Subscription,
+        answered: Answered,
     ) -> Result<(), Violation> {
-        let entry = self.0.get_mut(&(node, number, channel));
-        entry.map_or(Ok(()), |entry| entry.answered(whose, number, answer, time))
+        let entry = self.0.get_mut(&(subscription.node, answered.number, subscription.channel));
+        entry.map_or(Ok(()), |entry| entry.answered(subscription, answered))
     }
 
     /// Notes the end of a connection. Its messages in flight wait again.

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use grapevine_broker::{ChannelStats, Now};
 
-use super::{ChannelEntry, EntryState, Ledger, broken_by};
-use crate::broker::names;
-use crate::oracle::violation;
+use super::rules::{self, broken_by};
+use super::{ChannelEntry, EntryState, Ledger};
+use crate::broker::{Home, names};
+
 use crate::outcome::Violation;
 
 /// Messages that a channel still had at the end of the run, and how often each.
@@ -35,7 +36,7 @@ impl Ledger {
         topic: u32,
         stats: &[ChannelStats],
     ) -> Result<(), Violation> {
-        let Some(ledger) = self.topics.get(&(node, topic)) else { return Ok(()) };
+        let Some(ledger) = self.topics.get(&Home { node, topic }) else { return Ok(()) };
         if ledger.is_uncertain {
             // After a log lost its end, a channel also counts gaps and lost deferred messages. The
             // check at the end of the run covers such topics.
@@ -60,10 +61,10 @@ impl Ledger {
                 )
             };
             if has < least {
-                return Err(violation("M1", "nothing-lost", node, what()));
+                return Err(rules::NOTHING_LOST.broken(node, what()));
             }
             if has > most {
-                return Err(violation("M2", "one-place", node, what()));
+                return Err(rules::ONE_PLACE.broken(node, what()));
             }
         }
         Ok(())
@@ -79,34 +80,35 @@ impl Ledger {
         left: &Left,
         is_due: bool,
     ) -> Result<(), Violation> {
-        let Some(ledger) = self.topics.get(&(node, topic)) else { return Ok(()) };
+        let Some(ledger) = self.topics.get(&Home { node, topic }) else { return Ok(()) };
         for (&number, message) in &ledger.messages {
             let times = left.0.get(&number).copied().unwrap_or(0);
             let Some(entry) = message.entries.get(&channel) else { continue };
-            let broken = |rule, what: &str| broken_by((node, topic, channel), number, rule, what);
+            let broken =
+                |rule, what: &str| broken_by(rule, Home { node, topic }, channel, number, what);
             if entry.must_be_there() && times == 0 {
-                return broken(("M1", "nothing-lost"), "is-gone");
+                return broken(rules::NOTHING_LOST, "is-gone");
             }
             if times > 1 && entry.is_exact {
-                return broken(("M2", "one-place"), &format!("times={times}"));
+                return broken(rules::ONE_PLACE, &format!("times={times}"));
             }
             if is_due && entry.is_owed && !entry.is_delivered {
-                return broken(("M4", "at-least-once"), "never-delivered");
+                return broken(rules::AT_LEAST_ONCE, "never-delivered");
             }
         }
         Ok(())
     }
 
     /// Whether a channel's consumers got messages in the last seconds.
-    pub(crate) fn is_busy(&self, (node, topic, channel): (usize, u32, u32), now: Now) -> bool {
-        let ledger = self.topics.get(&(node, topic));
+    pub(crate) fn is_busy(&self, home: Home, channel: u32, now: Now) -> bool {
+        let ledger = self.topics.get(&home);
         let last = ledger.and_then(|ledger| ledger.delivered_at.get(&channel));
         last.is_some_and(|&last| now.mono.since(last) < BUSY)
     }
 
     /// Channels of a topic at a node, in order.
     pub(crate) fn channels(&self, node: usize, topic: u32) -> Vec<u32> {
-        let ledger = self.topics.get(&(node, topic));
+        let ledger = self.topics.get(&Home { node, topic });
         ledger.into_iter().flat_map(|ledger| &ledger.channels).copied().collect()
     }
 }

@@ -11,14 +11,12 @@ use grapevine_replication::Chapter;
 use super::{Message, ReplicaLedger, Result};
 use crate::broker::order::{WINDOW, key_of};
 use crate::broker::process::Answer;
+use crate::broker::{Home, Subscription};
 use crate::oracle::violation;
 use crate::world::nanos;
 
 /// Longest time between two deliveries of a key that is making progress.
 const DELIVERY_GAP_MAX: Duration = Duration::from_secs(10);
-
-/// A node and a topic.
-type Home = (usize, u32);
 
 /// What the rules remember beside the messages.
 #[derive(Debug, Default)]
@@ -58,7 +56,7 @@ impl InFlight {
 
 impl KeyOrder {
     pub(super) fn stored(&mut self, number: u64, message: &Message) {
-        if message.due == (0, 0) {
+        if message.due.is_none() {
             self.key_queues.entry((message.home, key_of(number))).or_default().push(number);
         }
     }
@@ -85,11 +83,13 @@ impl ReplicaLedger {
     /// whether one that is in flight at another node counts.
     pub(crate) fn takes_key(
         &mut self,
-        (node, channel, conn): (usize, u32, u64),
+        subscription: Subscription,
         number: u64,
-        (now, timeout): (u64, Duration),
+        now: u64,
+        timeout: Duration,
         counts: impl Fn(usize) -> bool,
     ) -> Result {
+        let Subscription { node, channel, conn, .. } = subscription;
         let Some(message) = self.messages.get(&number).filter(|it| !it.outlived_its_topic) else {
             return Ok(());
         };
@@ -102,7 +102,8 @@ impl ReplicaLedger {
         let stays =
             |other: &InFlight| match self.messages.get(&other.number).map(|it| &it.places[..]) {
                 Some([(chapter, _)]) if message.places.len() == 1 => {
-                    *chapter == message.places[0].0 || [node, other.node].contains(&message.home.0)
+                    *chapter == message.places[0].0
+                        || [node, other.node].contains(&message.home.node)
                 }
                 _ => false,
             };
@@ -118,7 +119,7 @@ impl ReplicaLedger {
     }
 
     /// Notes an answer that a broker has accepted.
-    pub(crate) fn frees_key(&mut self, (node, channel): (usize, u32), number: u64, answer: Answer) {
+    pub(crate) fn frees_key(&mut self, node: usize, channel: u32, number: u64, answer: Answer) {
         let Some(message) = self.messages.get(&number) else { return };
         let key = (message.home, channel, key_of(number));
         let is_this = |flight: &InFlight| (flight.node, flight.number) == (node, number);
@@ -137,15 +138,16 @@ impl ReplicaLedger {
     /// whether the node must know of a record, given the node that wrote it.
     pub(crate) fn passes_none(
         &self,
-        (node, channel): (usize, u32),
+        node: usize,
+        channel: u32,
         number: u64,
         must_wait_for: impl Fn(&(Chapter, u64), usize) -> bool,
     ) -> Result {
         let message = self.messages.get(&number).filter(|it| !it.got.contains(&channel));
         let Some(message) = message.filter(|it| it.places.len() == 1) else { return Ok(()) };
-        let key = self.order.key_queues.get(&(message.home, key_of(number)));
-        let Some(key) = key.filter(|key| key.contains(&number)) else { return Ok(()) };
-        for earlier in key.iter().take_while(|it| **it != number) {
+        let queue = self.order.key_queues.get(&(message.home, key_of(number)));
+        let Some(queue) = queue.filter(|queue| queue.contains(&number)) else { return Ok(()) };
+        for earlier in queue.iter().take_while(|it| **it != number) {
             let Some(Message { places, lost: 0, channels, finished, .. }) =
                 self.messages.get(earlier)
             else {
@@ -155,7 +157,7 @@ impl ReplicaLedger {
                 && channels.contains(&channel)
                 && !finished.contains(&channel)
                 && place.0.writer == message.places[0].0.writer
-                && must_wait_for(place, message.home.0)
+                && must_wait_for(place, message.home.node)
             {
                 let (chapter, seq) = place;
                 let what = format!(
@@ -172,13 +174,14 @@ impl ReplicaLedger {
     /// `is_open`: whether the node delivers a record, and does not know it as finished.
     pub(crate) fn has_no_free_key(
         &self,
-        (node, channel): (usize, u32),
+        node: usize,
+        channel: u32,
         is_open: impl Fn(&(Chapter, u64)) -> bool,
     ) -> Result {
         let is_new = |it: &Message| !it.got.contains(&channel) && it.places.len() == 1;
         let is_here = |it: &Message| it.places.iter().any(&is_open);
         let waits = |it: &Message| {
-            is_new(it) && it.due == (0, 0) && it.channels.contains(&channel) && is_here(it)
+            is_new(it) && it.due.is_none() && it.channels.contains(&channel) && is_here(it)
         };
         let is_busy = |key: u32| {
             let mut of_key =
@@ -203,7 +206,8 @@ impl ReplicaLedger {
     pub(crate) fn stored_once(
         &mut self,
         home: Home,
-        (number, id): (u64, u64),
+        number: u64,
+        id: u64,
         wall: i64,
         has_jumps: bool,
     ) -> Result {
@@ -215,7 +219,7 @@ impl ReplicaLedger {
             Some(First { number: first, .. }) => Err(violation(
                 "Q8",
                 "stored-once",
-                home.0,
+                home.node,
                 format!("message={number} again-after={first}"),
             )),
             None => Ok(()),
@@ -231,7 +235,12 @@ impl ReplicaLedger {
         replicas_min: usize,
     ) -> Result {
         let Some(first) = self.order.firsts.get(&(home, id)) else {
-            return Err(violation("Q8", "stored-once", home.0, format!("id={id} has-no-message")));
+            return Err(violation(
+                "Q8",
+                "stored-once",
+                home.node,
+                format!("id={id} has-no-message"),
+            ));
         };
         if let Some(message) = self.messages.get_mut(&first.number).filter(|it| it.lost == 0) {
             message.promised = message.promised.max(replicas_min);
@@ -244,7 +253,7 @@ impl ReplicaLedger {
     pub(crate) fn topic_deleted(&mut self, home: Home) {
         self.order.key_queues.retain(|(of, _), _| *of != home);
         self.order.in_flight.retain(|(of, ..), _| *of != home);
-        self.may_forget_ids(home.0, Some(home.1));
+        self.may_forget_ids(home.node, Some(home.topic));
         for message in self.messages.values_mut().filter(|it| it.home == home) {
             message.outlived_its_topic = true;
         }
@@ -252,8 +261,9 @@ impl ReplicaLedger {
 
     /// Notes that a fault may have taken the ids of a node, or an operator those of one topic.
     pub(crate) fn may_forget_ids(&mut self, node: usize, topic: Option<u32>) {
-        for (((at, of), _), first) in &mut self.order.firsts {
-            first.may_be_forgotten |= *at == node && topic.is_none_or(|topic| topic == *of);
+        for ((home, _), first) in &mut self.order.firsts {
+            first.may_be_forgotten |=
+                home.node == node && topic.is_none_or(|topic| topic == home.topic);
         }
     }
 }

@@ -1,21 +1,19 @@
 //! The rules about node states. `simulations/rules.md` explains them.
 
+use crate::oracle::Rule;
 use crate::outcome::Violation;
 
-/// Id and name.
-type Rule = (&'static str, &'static str);
-
-pub(super) const AHEAD: Rule = ("S1", "ahead-of-owner");
-pub(super) const BACK: Rule = ("S2", "copy-went-back");
-pub(super) const FOREIGN: Rule = ("S3", "not-written");
-pub(super) const LOST: Rule = ("S4", "lost-key");
-pub(super) const OLDER: Rule = ("S5", "older-again");
-pub(super) const UNLIKE: Rule = ("S7", "unlike-owner");
-pub(super) const OUTSIDER: Rule = ("S8", "written-from-outside");
-pub(super) const EPOCH: Rule = ("S9", "epoch-used-twice");
-pub(super) const UNDEAD: Rule = ("V3", "resurrection");
-pub(super) const OWN_REGISTRATIONS: Rule = ("V4", "own-rows");
-pub(super) const TOO_MANY: Rule = ("B2", "too-many");
+pub(super) const AHEAD: Rule = Rule::new("S1", "ahead-of-owner");
+pub(super) const BACK: Rule = Rule::new("S2", "copy-went-back");
+pub(super) const FOREIGN: Rule = Rule::new("S3", "not-written");
+pub(super) const LOST: Rule = Rule::new("S4", "lost-key");
+pub(super) const OLDER: Rule = Rule::new("S5", "older-again");
+pub(super) const UNLIKE: Rule = Rule::new("S7", "unlike-owner");
+pub(super) const OUTSIDER: Rule = Rule::new("S8", "written-from-outside");
+pub(super) const EPOCH: Rule = Rule::new("S9", "epoch-used-twice");
+pub(super) const UNDEAD: Rule = Rule::new("V3", "resurrection");
+pub(super) const OWN_REGISTRATIONS: Rule = Rule::new("V4", "own-rows");
+pub(super) const TOO_MANY: Rule = Rule::new("B2", "too-many");
 
 /// A broken rule, before time and place are known.
 #[derive(Debug)]
@@ -31,6 +29,6 @@ impl Broken {
 
     /// The violation of this rule at `node`.
     pub(super) fn at(self, node: usize) -> Violation {
-        super::super::violation(self.rule.0, self.rule.1, node, self.what)
+        self.rule.broken(node, self.what)
     }
 }

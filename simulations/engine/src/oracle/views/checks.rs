@@ -320,11 +320,12 @@ impl Views {
                 };
                 let since = since.max(listed);
                 let Some(age) = overdue(since, limits.content) else { return Ok(()) };
-                let clusters = (nodes[at].cluster, nodes.get(owner.node).and_then(|it| it.cluster));
-                let (is_phantom, key) = different_key(owner, clusters);
+                let own = nodes.get(owner.node).and_then(|it| it.cluster);
+                let (is_phantom, key) = different_key(owner, nodes[at].cluster, own);
                 let what = format!("owner={} key={key} since={age:.1?} ver={}", who(), cell.ver);
-                let rule = if is_phantom { ("V1", "phantom") } else { ("V2", "lost-producer") };
-                Err(violation(rule.0, rule.1, at, what))
+                let (rule, name) =
+                    if is_phantom { ("V1", "phantom") } else { ("V2", "lost-producer") };
+                Err(violation(rule, name, at, what))
             }
             Standing::Member | Standing::Gone | Standing::Any => Ok(()),
         }
@@ -379,8 +380,7 @@ impl Views {
 }
 
 /// A key in which a copy differs from its owner's node state. `true`: only the copy has it.
-fn different_key(owner: &Owner, clusters: (Option<&Cluster>, Option<&Cluster>)) -> (bool, String) {
-    let (viewer, own) = clusters;
+fn different_key(owner: &Owner, viewer: Option<&Cluster>, own: Option<&Cluster>) -> (bool, String) {
     let held = viewer.and_then(|cluster| cluster.catalogue().replica(owner.id));
     let own = own.map(|cluster| cluster.catalogue().own());
     let held = held.filter(|replica| replica.is_shown()).map(|replica| &replica.node_state);

@@ -105,7 +105,8 @@ impl Measurements {
         &mut self,
         owner: usize,
         why: Departure,
-        (most, is_clear): (Duration, bool),
+        most: Duration,
+        is_clear: bool,
         table: &Table,
         now: Moment,
     ) {

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::{BrokerEvent, Result, unreadable};
 use crate::broker::clients::{Conn, Link, Reply};
+use crate::broker::ledger::Answered;
 use crate::broker::process::{Answer, Delivered, WaitingRequest};
-use crate::broker::{ANSWER, Brokers, POLL, PULL, names};
+use crate::broker::{ANSWER, Brokers, POLL, PULL, Subscription, names};
 use crate::world::{STANDSTILL, World};
 
 /// Longest time between two polls of `/lookup`. Real clients take a minute, but runs are short.
@@ -152,15 +153,21 @@ impl World<'_> {
         for message in got {
             b.counters.delivered += 1;
             self.record_broker(index, "deliver", message.number);
-            let whose = (index, topic, channel, conn);
+            let subscription = Subscription { node: index, topic, channel, conn };
             if b.is_replicated() {
-                self.check_replicated_delivery(b, whose, message)?;
+                self.check_replicated_delivery(b, subscription, message)?;
             } else {
                 if b.rules.in_order.is_some() {
-                    b.ledger.is_next_of_key((index, topic), channel, message.number, now)?;
+                    b.ledger.is_next_of_key(subscription.home(), channel, message.number, now)?;
                 }
-                b.ledger.may_come((index, topic, channel), message, &b.rules_at(index), now)?;
-                b.ledger.delivered(whose, message, now, b.plan.msg_timeout)?;
+                b.ledger.may_come(
+                    subscription.home(),
+                    channel,
+                    message,
+                    &b.rules_at(index),
+                    now,
+                )?;
+                b.ledger.delivered(subscription, message, now, b.plan.msg_timeout)?;
             }
             self.work_on(b, index, conn, channel, message);
         }
@@ -223,7 +230,7 @@ impl World<'_> {
         };
         let now = self.broker_now(index);
         let Some(process) = &mut b.hosts[index].process else { return Ok(()) };
-        let is_taken = process.answer((topic, channel, conn), id, answer, now).is_ok();
+        let is_taken = process.answer(topic, channel, conn, id, answer, now).is_ok();
         let op = match answer {
             _ if !is_taken => {
                 b.counters.late_answers += 1;
@@ -242,12 +249,12 @@ impl World<'_> {
         };
         self.record_broker(index, op, number);
         if is_taken {
-            b.replica_ledger.frees_key((index, channel), number, answer);
+            b.replica_ledger.frees_key(index, channel, number, answer);
         }
-        let whose = (index, topic, channel, conn);
-        let time = (now, b.plan.msg_timeout);
-        b.ledger.answered(whose, number, answer, is_taken, time)?;
-        b.replica_ledger.deliveries.answered(whose, number, (answer, is_taken), time)?;
+        let subscription = Subscription { node: index, topic, channel, conn };
+        let answered = Answered { number, answer, is_taken, now, msg_timeout: b.plan.msg_timeout };
+        b.ledger.answered(subscription, answered)?;
+        b.replica_ledger.deliveries.answered(subscription, answered)?;
         self.settle_broker(b, index);
         self.pull_soon(b, index, conn);
         Ok(())

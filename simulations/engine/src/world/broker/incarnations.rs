@@ -13,7 +13,7 @@ use crate::broker::clients::Conn;
 use crate::broker::ledger::{Left, Survival};
 use crate::broker::process::{Answer, NoLog, Process};
 use crate::broker::replication::{places_in, readable};
-use crate::broker::{Brokers, FREE_SPACE, POWER, names};
+use crate::broker::{Brokers, FREE_SPACE, Home, POWER, Subscription, names};
 use crate::oracle::violation;
 use crate::plan::{DiskFate, DiskTrouble};
 use crate::rng::Domain;
@@ -180,7 +180,8 @@ impl World<'_> {
             if let Some(process) = &mut b.hosts[index].process {
                 process.unsubscribe(state.topic, state.channel, conn);
             }
-            b.ledger.hung_up((index, state.topic, state.channel, conn));
+            let Conn { topic, channel, .. } = state;
+            b.ledger.hung_up(Subscription { node: index, topic, channel, conn });
             b.replica_ledger.hung_up(index, conn);
             self.connect_after(Duration::from_millis(500), state.consumer, index);
         }
@@ -296,7 +297,7 @@ impl World<'_> {
                         let left = drain(process, topic, channel, later);
                         let left = left.map_err(|error| unreadable(index, topic, &error))?;
                         // Consumers that got many messages again may still be busy with them.
-                        let is_busy = b.ledger.is_busy((index, topic, channel), now);
+                        let is_busy = b.ledger.is_busy(Home { node: index, topic }, channel, now);
                         // One key after the other, a few messages may take long too.
                         let is_long = left.is_long() || b.rules.in_order.is_some();
                         let is_due = is_due && !(is_busy && is_long);
@@ -328,8 +329,7 @@ fn drain(process: &mut Process, topic: u32, channel: u32, now: Now) -> std::io::
         }
         for message in got {
             *left.0.entry(message.number).or_default() += 1;
-            let whose = (topic, channel, conn);
-            process.answer(whose, message.id, Answer::Finish, now).ok();
+            process.answer(topic, channel, conn, message.id, Answer::Finish, now).ok();
         }
     }
 }

@@ -9,7 +9,7 @@ use grapevine_replication::{Leaving, Role, Subject};
 use super::{BrokerEvent, Result};
 use crate::broker::ledger::Survival;
 use crate::broker::process::{Machine, NoLog};
-use crate::broker::{Brokers, OPERATION, names};
+use crate::broker::{Brokers, Home, OPERATION, names};
 use crate::world::World;
 
 /// Longest drain that an operator ends again, in seconds.
@@ -129,7 +129,7 @@ impl World<'_> {
         host.store.remove_dir(topic);
         host.publishers.retain(|publish| publish.topic != topic);
         b.replica_ledger.deleted(index, &chapters, |_| true);
-        b.replica_ledger.topic_deleted((index, topic));
+        b.replica_ledger.topic_deleted(Home { node: index, topic });
         b.ledger.crashed(index, Survival::Unknown);
     }
 }

@@ -1,16 +1,12 @@
 //! Publishers that repeat themselves, and the checks of the policy `order`.
 
 use grapevine_broker::Now;
-use grapevine_storage::Batch;
 
-use super::Result;
+use super::{Messages, Result};
 use crate::broker::order::REPEAT_SHARE;
 use crate::broker::policies::on_disk;
-use crate::broker::{Brokers, REPEAT, names};
+use crate::broker::{Brokers, Home, REPEAT, names};
 use crate::world::World;
-
-/// A node and a topic.
-type Home = (usize, u32);
 
 /// The ids for these messages; none without the policy.
 pub(super) fn ids(b: &mut Brokers, home: Home, numbers: &[u64]) -> Vec<u64> {
@@ -26,21 +22,22 @@ pub(super) fn ids(b: &mut Brokers, home: Home, numbers: &[u64]) -> Vec<u64> {
 pub(super) fn sort_out(
     b: &mut Brokers,
     home: Home,
-    (batch, numbers, ids): (&Batch, &[u64], &[u64]),
+    messages: &Messages,
     now: Now,
 ) -> Result<(Vec<u64>, Vec<u64>)> {
+    let Messages { batch, numbers, ids } = messages;
     let mut stored = numbers.to_vec();
     let mut repeats = Vec::new();
-    let host = &b.hosts[home.0];
+    let host = &b.hosts[home.node];
     for (at, (&number, &id)) in numbers.iter().zip(ids).enumerate() {
         if !batch.repeats().contains(&at) {
-            b.ledger.stored_once(home, (number, id), now, host.has_jumps)?;
+            b.ledger.stored_once(home, number, id, now, host.has_jumps)?;
             continue;
         }
         // The ledger does not have the messages of this batch yet.
         if !ids[..at].contains(&id) {
-            b.ledger.repeated(home, (number, id), || {
-                on_disk(&host.store, home.1).unwrap_or_default()
+            b.ledger.repeated(home, number, id, || {
+                on_disk(&host.store, home.topic).unwrap_or_default()
             })?;
         }
         stored.retain(|it| *it != number);
@@ -55,9 +52,10 @@ impl World<'_> {
     pub(super) fn answer_repeats(
         &mut self,
         b: &mut Brokers,
-        (index, topic): Home,
+        home: Home,
         repeats: Vec<u64>,
     ) -> Result {
+        let Home { node: index, topic } = home;
         let is_fsync = b.is_fsync();
         let Some(process) = b.hosts[index].process.as_mut().filter(|_| !repeats.is_empty()) else {
             return Ok(());
@@ -96,9 +94,10 @@ impl World<'_> {
                 if !has_credit || is_pull_scheduled || gauge.reads_no_further || stats.is_paused {
                     continue;
                 }
+                let home = Home { node: index, topic };
                 match b.is_replicated() {
-                    true => self.has_no_free_key(b, process, (index, topic, channel))?,
-                    false => b.ledger.has_no_free_key((index, topic), channel)?,
+                    true => self.has_no_free_key(b, process, home, channel)?,
+                    false => b.ledger.has_no_free_key(home, channel)?,
                 }
             }
         }

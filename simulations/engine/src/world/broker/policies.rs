@@ -4,7 +4,7 @@ use grapevine_broker::{Now, Rules};
 
 use super::{Result, unreadable};
 use crate::broker::policies::{number, on_disk};
-use crate::broker::{Brokers, names};
+use crate::broker::{Brokers, Home, names};
 use crate::world::World;
 
 impl World<'_> {
@@ -15,6 +15,7 @@ impl World<'_> {
         let all = process.dropped(topic, now).map_err(|error| unreadable(index, topic, &error))?;
         let primary_chapters = (process.replication.is_some() && !all.is_empty())
             .then(|| process.primary_chapters(topic));
+        let home = Home { node: index, topic };
         for dropped in all {
             b.counters.dropped += dropped.count;
             match (&primary_chapters, dropped.channel) {
@@ -22,7 +23,7 @@ impl World<'_> {
                     b.replica_ledger.dropped(channel, &dropped.left, primary_chapters)
                 }
                 (Some(_), None) => {}
-                (None, _) => b.ledger.dropped((index, topic), &dropped, &b.rules, now)?,
+                (None, _) => b.ledger.dropped(home, &dropped, &b.rules, now)?,
             }
         }
         Ok(())
@@ -33,7 +34,8 @@ impl World<'_> {
         if b.rules == Rules::default() {
             return Ok(());
         }
-        b.ledger.is_within(index, topic, &b.rules)?;
+        let home = Home { node: index, topic };
+        b.ledger.is_within(home, &b.rules)?;
         let now = self.broker_now(index);
         let rules = b.rules_at(index);
         let host = &mut b.hosts[index];
@@ -41,19 +43,20 @@ impl World<'_> {
         if rules.retention.is_some() {
             let found = on_disk(&host.store, topic);
             let found = found.map_err(|error| unreadable(index, topic, &error))?;
-            b.ledger.are_retained((index, topic), &found, &rules, now)?;
+            b.ledger.are_retained(home, &found, &rules, now)?;
         }
         if b.rules.max_attempts.is_some() {
-            let letters = process.bury(topic).map_err(|error| unreadable(index, topic, &error))?;
-            b.counters.dead_letters += letters.0.len() as u64;
-            b.ledger.buried((index, topic), &letters.0);
-            for letter in &letters.0 {
+            let (buried, next) =
+                process.bury(topic).map_err(|error| unreadable(index, topic, &error))?;
+            b.counters.dead_letters += buried.len() as u64;
+            b.ledger.buried(home, &buried);
+            for letter in &buried {
                 let channel = names::channel_number(&letter.channel);
                 if let Some((number, channel)) = number(&letter.body).zip(channel) {
                     b.replica_ledger.finished(number, channel);
                 }
             }
-            b.ledger.are_dead((index, topic), &letters.1, &b.rules, now)?;
+            b.ledger.are_dead(home, &next, &b.rules, now)?;
         }
         Ok(())
     }

@@ -4,26 +4,28 @@ use std::time::Duration;
 
 use grapevine_executor::{Executor, Host as _, Originals};
 use grapevine_replication::Leaving;
-use grapevine_storage::Batch;
 
-use super::Result;
+use super::{Messages, Result};
 use crate::broker::process::NoLog;
 use crate::broker::publishers::Publish;
-use crate::broker::{Brokers, names};
+use crate::broker::replication::Timestamp;
+use crate::broker::{Brokers, Home, names};
 use crate::world::{World, nanos};
 
 /// Longest wait of a publisher; see `src/node/replication/awaited.rs`.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 impl World<'_> {
-    /// Stores a batch in a chapter. The publishers then wait for copies. `ids`: those of `once`.
+    /// Stores a batch in a chapter. The publishers then wait for copies.
     pub(super) fn publish_replicated(
         &mut self,
         b: &mut Brokers,
-        home @ (index, topic): (usize, u32),
-        (batch, numbers, ids): (&mut Batch, &[u64], &[u64]),
+        home: Home,
+        messages: &mut Messages,
         deliver_at: i64,
     ) -> Result {
+        let Home { node: index, topic } = home;
+        let Messages { batch, numbers, ids } = messages;
         let now = self.broker_now(index);
         let is_refused = b.hosts[index].leaving != Leaving::No;
         let published = self.on_topic(b, index, topic, |machine, topic| {
@@ -51,7 +53,8 @@ impl World<'_> {
             if let Some(&id) = ids.get(place) {
                 b.replica_ledger.stored_once(
                     home,
-                    (number, id),
+                    number,
+                    id,
                     now.wall,
                     b.hosts[index].has_jumps,
                 )?;
@@ -60,12 +63,12 @@ impl World<'_> {
         let Some(process) = &b.hosts[index].process else { return Ok(()) };
         if let Some(chapter) = chapter {
             let due = deferral(now.wall, self.now, deliver_at);
-            let place = (home, &chapter, at.end.seq - stored.len() as u64);
+            let first = at.end.seq - stored.len() as u64;
             let mut channels = process.channels(topic);
             if b.reused_ids.contains(&chapter.writer) {
                 channels.retain(|&channel| !b.replica_ledger.is_deleted_in(&chapter, channel));
             }
-            b.replica_ledger.stored(&stored, place, &channels, due);
+            b.replica_ledger.stored(&stored, home, &chapter, first, &channels, due);
             self.record_broker(index, "publish", numbers[0]);
         }
         b.counters.repeats += repeats.len() as u64;
@@ -115,12 +118,9 @@ impl World<'_> {
             // An operator may lower the replication factor to 2 later.
             let replicas = if b.plan.operations > 0.0 { 2 } else { b.plan.replicas };
             b.replica_ledger.acknowledged(&publish.stored, replica_count, replicas);
+            let home = Home { node: index, topic: publish.topic };
             for id in publish.repeats {
-                b.replica_ledger.repeat_acknowledged(
-                    (index, publish.topic),
-                    id,
-                    min.min(replicas),
-                )?;
+                b.replica_ledger.repeat_acknowledged(home, id, min.min(replicas))?;
             }
         }
         Ok(())
@@ -143,9 +143,9 @@ impl World<'_> {
     }
 }
 
-/// The earliest end of a deferral until `deliver_at`: by the wall clock, and in ns of the run.
-fn deferral(wall: i64, run: u64, deliver_at: i64) -> (i64, u64) {
+/// The earliest end of a deferral until `deliver_at`, if that is still to come.
+fn deferral(wall: i64, run: u64, deliver_at: i64) -> Option<Timestamp> {
     // A node counts a delay on its monotonic clock, which may run a little fast.
     let delay = (deliver_at - wall).max(0) / 10 * 9;
-    if delay > 0 { (wall + delay, run + delay.unsigned_abs()) } else { (0, 0) }
+    (delay > 0).then(|| Timestamp { wall: wall + delay, run: run + delay.unsigned_abs() })
 }

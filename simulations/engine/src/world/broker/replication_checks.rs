@@ -7,8 +7,8 @@ use grapevine_replication::{Chapter, Leaving, Output};
 
 use super::Result;
 use crate::broker::process::{Delivered, Process};
-use crate::broker::replication::{self, Delivery};
-use crate::broker::{Brokers, names};
+use crate::broker::replication::{self, Delivery, Timestamp};
+use crate::broker::{Brokers, Home, Subscription, names};
 use crate::oracle::violation;
 use crate::world::{World, nanos};
 
@@ -21,18 +21,24 @@ impl World<'_> {
     pub(super) fn check_replicated_delivery(
         &self,
         b: &mut Brokers,
-        whose @ (index, _, channel, _): (usize, u32, u32, u64),
+        subscription: Subscription,
         message: Delivered,
     ) -> Result {
+        let Subscription { node: index, channel, .. } = subscription;
         let now = self.broker_now(index);
         let is_calm = self.quiet_since == 0 && b.plan.operations == 0.0;
         if is_calm || !b.replica_ledger.was_compacted(message.number) {
-            b.replica_ledger.deliveries.delivered(whose, message, (now, b.plan.msg_timeout))?;
+            b.replica_ledger.deliveries.delivered(
+                subscription,
+                message,
+                now,
+                b.plan.msg_timeout,
+            )?;
         } else {
             b.replica_ledger.deliveries.forget(index, |number| number == message.number);
         }
         if b.rules.in_order.is_some() {
-            self.is_next_of_key(b, whose, message.number)?;
+            self.is_next_of_key(b, subscription, message.number)?;
         }
         if b.rules.max_attempts.is_some_and(|max| message.attempts > max) {
             let what = format!(
@@ -55,30 +61,21 @@ impl World<'_> {
             number: message.number,
             told: &told,
             is_calm,
-            now: (now.wall, self.now),
+            now: Timestamp { wall: now.wall, run: self.now },
         })
     }
 
     /// Q5 and Q6: checks that it is the turn of a message.
-    fn is_next_of_key(
-        &self,
-        b: &mut Brokers,
-        (index, topic, channel, conn): (usize, u32, u32, u64),
-        number: u64,
-    ) -> Result {
+    fn is_next_of_key(&self, b: &mut Brokers, subscription: Subscription, number: u64) -> Result {
+        let Subscription { node: index, topic, channel, .. } = subscription;
         // A node that stops waits only a moment for its consumers.
         let stays = |node: usize| b.hosts[node].leaving != Leaving::Stops;
         let counts = |other: usize| b.is_planned && stays(other) && stays(index);
-        b.replica_ledger.takes_key(
-            (index, channel, conn),
-            number,
-            (self.now, b.plan.msg_timeout),
-            counts,
-        )?;
+        b.replica_ledger.takes_key(subscription, number, self.now, b.plan.msg_timeout, counts)?;
         let host = &b.hosts[index];
         let Some(process) = &host.process else { return Ok(()) };
         let primary_chapters = process.primary_chapters(topic);
-        b.replica_ledger.passes_none((index, channel), number, |(chapter, seq), writer| {
+        b.replica_ledger.passes_none(index, channel, number, |(chapter, seq), writer| {
             // Until the two histories of a restored writer are told apart, what is finished in one
             // counts for the other.
             if b.reused_ids.contains(&chapter.writer) {
@@ -105,8 +102,10 @@ impl World<'_> {
         &self,
         b: &Brokers,
         process: &Process,
-        (index, topic, channel): (usize, u32, u32),
+        home: Home,
+        channel: u32,
     ) -> Result {
+        let Home { node: index, topic } = home;
         let host = &b.hosts[index];
         let reports =
             process.replicator().map(|replicator| replicator.report()).unwrap_or_default();
@@ -123,7 +122,7 @@ impl World<'_> {
         let primary_chapters = process.primary_chapters(topic);
         let name = names::channel(channel);
         let Some(replicator) = process.replicator() else { return Ok(()) };
-        b.replica_ledger.has_no_free_key((index, channel), |(chapter, seq)| {
+        b.replica_ledger.has_no_free_key(index, channel, |(chapter, seq)| {
             let finished = replicator.finished(chapter).and_then(|all| all.get(&name));
             primary_chapters.get(chapter).is_some_and(|end| seq < end)
                 && finished.is_some_and(|it| !it.contains(*seq))

@@ -86,7 +86,7 @@ impl World<'_> {
         });
         let delay = self.network.stream_delay(from, to);
         let frame = SentFrame { bytes, known };
-        let Some((number, at)) = b.streams.send((from, to), frame, self.now, delay) else { return };
+        let Some((number, at)) = b.streams.send(from, to, frame, self.now, delay) else { return };
         let event = BrokerEvent::Frame { from: from as u32, number };
         self.broker_later(Duration::from_nanos(at - self.now), to, event);
     }
