@@ -12,7 +12,8 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 
 
 /// A whole page. `class` selects its styles, and `scripts` follow its body.
 pub(crate) fn page(
-    (title, description): (&str, &str),
+    title: &str,
+    description: &str,
     class: &str,
     body: &Markup,
     scripts: &Markup,

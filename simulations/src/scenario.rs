@@ -59,7 +59,7 @@ impl Scenario {
         let name = said("name").unwrap_or_else(|| name.to_owned());
         let description = said("description").unwrap_or_default();
         if file.get(plan_file::KEY).is_some() {
-            let plan = plan_file::read(&file).map_err(|message| (String::new(), message))?;
+            let plan = plan_file::read(&file).map_err(|message| KeyError::new("", message))?;
             return Ok(Self { name, description, file, exact: Some(Box::new(plan)) });
         }
         let scenario = Self { name, description, file, exact: None };
@@ -102,8 +102,7 @@ impl Scenario {
         for (path, value) in values {
             let flag = format!("--set {path}");
             let changed = change(&mut file, path, value);
-            changed
-                .map_err(|message| KeyError::from((String::new(), message)).locate(None, &flag))?;
+            changed.map_err(|message| KeyError::new("", message).locate(None, &flag))?;
             flags.push(flag);
         }
         Self::new(file, &self.name).map_err(|error| error.locate(None, &flags.join(" ")))

@@ -181,7 +181,11 @@ impl Search<'_> {
             |plan| plan.broker = None,
             |plan| plan.regions.clear(),
         ];
-        let all = self.accepts_with(|plan| USUAL.iter().for_each(|usual| usual(plan)));
+        let all = self.accepts_with(|plan| {
+            for usual in USUAL {
+                usual(plan);
+            }
+        });
         if !all {
             for usual in USUAL {
                 self.accepts_with(usual);

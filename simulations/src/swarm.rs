@@ -139,7 +139,7 @@ impl Swarm {
                 let outcome = execute(&plan, None);
                 let second = is_repeated(item.seed, settings.twice).then(|| execute(&plan, None));
                 let mut gathering = gathering();
-                gathering.take(index, (Run { item, plan, outcome }, second), settings);
+                gathering.take(index, Run { item, plan, outcome }, second, settings);
                 gathering.swarm.took = started.elapsed();
                 progress(&gathering.swarm);
             }
@@ -196,8 +196,8 @@ impl Gathering {
     }
 
     /// Takes a run, with its second result if it was repeated.
-    fn take(&mut self, index: u64, run: (Run, Option<Outcome>), settings: &Settings) {
-        self.out_of_order.insert(index, run);
+    fn take(&mut self, index: u64, run: Run, second: Option<Outcome>, settings: &Settings) {
+        self.out_of_order.insert(index, (run, second));
         while let Some((run, second)) = self.out_of_order.remove(&self.next) {
             self.next += 1;
             // Later runs are not counted, since their number depends on the threads.

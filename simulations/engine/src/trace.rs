@@ -3,6 +3,7 @@
 //! The world reports events to a [`Recorder`] while it runs. Runs without one are faster. To get
 //! the trace of a failure, run its plan again with a recorder.
 
+use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -67,22 +68,14 @@ pub enum What {
     /// The node's timers fired.
     Timer,
     /// The node changed its view of another node.
-    Member {
-        about: u32,
-        /// `up`, `down`, `left`, `renewed`.
-        to: &'static str,
-    },
+    Member { about: u32, to: MemberChange },
     /// The node wrote its own state.
     Write { key: String, live: bool, ver: u64 },
     /// The node updated its replica of another node's state.
     Apply { owner: u32, epoch: u64, ver: u64 },
     /// The state of the node's process changes.
     #[serde(rename = "life")]
-    Process {
-        /// `up`, `crashed`, `left`, `paused`, `resumed`.
-        to: &'static str,
-        epoch: u64,
-    },
+    Process { to: ProcessChange, epoch: u64 },
     /// A fault of the plan begins or ends.
     Fault { index: u32, begins: bool },
     /// The healing.
@@ -92,6 +85,59 @@ pub enum What {
     /// A broker's event: `publish`, `refused`, `deliver`, `finish`, `requeue`, `touch` or `late`.
     /// `late` is an answer to a message that had timed out.
     Broker { op: &'static str, message: u64 },
+}
+
+/// What a node has learned of a member.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberChange {
+    /// The member is alive.
+    Up,
+    /// The member is declared dead.
+    Down,
+    /// The member has said goodbye.
+    Left,
+    /// The member is alive, and has renewed its identity.
+    Renewed,
+}
+
+impl fmt::Display for MemberChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Up => "up",
+            Self::Down => "down",
+            Self::Left => "left",
+            Self::Renewed => "renewed",
+        })
+    }
+}
+
+/// What has happened to a node's process.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProcessChange {
+    /// It has started.
+    Up,
+    /// It was killed, or has lost power.
+    Crashed,
+    /// It has ended after its goodbye.
+    Left,
+    /// It stands still.
+    Paused,
+    /// It runs again after a pause.
+    Resumed,
+}
+
+impl fmt::Display for ProcessChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Up => "up",
+            Self::Crashed => "crashed",
+            Self::Left => "left",
+            Self::Paused => "paused",
+            Self::Resumed => "resumed",
+        })
+    }
 }
 
 /// The state of the cluster at one moment.

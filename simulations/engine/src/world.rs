@@ -62,6 +62,15 @@ const WAKES_AT_ONCE_MAX: u32 = 10_000;
 /// Time after which an event of a paused broker is retried.
 const STANDSTILL: Duration = Duration::from_millis(50);
 
+/// The last wake of any node, by which an endless loop is noticed.
+#[derive(Clone, Copy, Default)]
+struct LastWake {
+    at: u64,
+    node: usize,
+    /// How often the node was woken before at the same instant.
+    repeats: u32,
+}
+
 /// A run in progress.
 pub struct World<'r> {
     plan: Plan,
@@ -74,8 +83,9 @@ pub struct World<'r> {
     oracle: Oracle,
     recorder: Option<&'r mut dyn Recorder>,
     stats: Stats,
-    /// Bytes sent in the current second.
-    second: (u64, u64),
+    /// The second of the run in which bytes are being counted, and their number so far.
+    second: u64,
+    second_bytes: u64,
     messages: u64,
     hash: u64,
     checkpoints: Vec<u64>,
@@ -87,8 +97,7 @@ pub struct World<'r> {
     brokers: Option<Box<Brokers>>,
     /// Since when no fault is active (ns). `u64::MAX`: some fault is.
     quiet_since: u64,
-    /// The last instant with a wake, the node, and how often it was woken then.
-    wakes: (u64, u32, u32),
+    last_wake: LastWake,
     /// Whether a timer caused the outputs that are carried out.
     is_waking: bool,
     progress: Rc<Cell<Progress>>,
@@ -107,7 +116,8 @@ impl<'r> World<'r> {
             oracle: Oracle::new(plan),
             recorder: None,
             stats: Stats::default(),
-            second: (0, 0),
+            second: 0,
+            second_bytes: 0,
             messages: 0,
             hash: plan.seed,
             checkpoints: Vec::new(),
@@ -117,7 +127,7 @@ impl<'r> World<'r> {
             workload: Domain::new(plan.seed, "workload"),
             brokers: Brokers::new(plan),
             quiet_since: 0,
-            wakes: (0, 0, 0),
+            last_wake: LastWake::default(),
             is_waking: false,
             progress: Rc::default(),
             plan: plan.clone(),
@@ -325,12 +335,10 @@ impl<'r> World<'r> {
     }
 
     fn wake_now(&mut self, index: usize) -> Result<(), Violation> {
-        let at_once = if (self.wakes.0, self.wakes.1) == (self.now, index as u32) {
-            self.wakes.2 + 1
-        } else {
-            0
-        };
-        self.wakes = (self.now, index as u32, at_once);
+        let last = self.last_wake;
+        let is_again = last.at == self.now && last.node == index;
+        let at_once = if is_again { last.repeats + 1 } else { 0 };
+        self.last_wake = LastWake { at: self.now, node: index, repeats: at_once };
         if at_once > WAKES_AT_ONCE_MAX {
             let what = format!("wakes={at_once}");
             return Err(violation("V8", "no-storm", index, what));

@@ -58,13 +58,14 @@ pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
     if wanted(Item::Five) {
         let source = Source::open(FIVE.0, &[FIVE.1.to_owned()])?;
         let what = "runs/s: 5 nodes, 60 s, a partition";
-        let target = (Item::Five, what, Some(150.0));
-        measurements.push(rate(target, args.time, jobs, &|seed| source.plan(seed)));
+        measurements
+            .push(rate(Item::Five, what, Some(150.0), args.time, jobs, &|seed| source.plan(seed)));
     }
     if wanted(Item::Chaos) {
         let source = Source::open(CHAOS, &[])?;
-        let target = (Item::Chaos, "runs/s: 5 nodes, 60 s, all fault classes", None);
-        measurements.push(rate(target, args.time, jobs, &|seed| source.plan(seed)));
+        let what = "runs/s: 5 nodes, 60 s, all fault classes";
+        measurements
+            .push(rate(Item::Chaos, what, None, args.time, jobs, &|seed| source.plan(seed)));
     }
     if wanted(Item::Hundred) {
         let partition = partition(100, "20s");
@@ -72,7 +73,7 @@ pub(super) fn run(args: &BenchArgs, answer: &mut Answer) -> Ending {
             ("runs/s: 100 nodes, 60 s, a partition", Some(4.0), 0.0),
             ("runs/s: the same, and 3 changes/s", None, CHURN),
         ] {
-            measurements.push(rate((Item::Hundred, what, target), args.time, jobs, &|seed| {
+            measurements.push(rate(Item::Hundred, what, target, args.time, jobs, &|seed| {
                 let mut plan = Plan { end: Duration::from_secs(60), ..partition(seed) };
                 plan.workload = Workload { initial: 1, churn, ..plan.workload };
                 plan
@@ -125,7 +126,9 @@ fn json_of(measurement: &Measurement) -> Value {
 
 /// Measures runs per second.
 fn rate(
-    (item, what, target): (Item, &'static str, Option<f64>),
+    item: Item,
+    what: &'static str,
+    target: Option<f64>,
     budget: Duration,
     jobs: usize,
     plan: &(dyn Fn(u64) -> Plan + Sync),

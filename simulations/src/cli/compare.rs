@@ -16,10 +16,29 @@ const BEFORE_LINES: usize = 5;
 /// Events shown from the first that differs.
 const AFTER_LINES: usize = 3;
 
+/// One of two runs that are compared.
+#[derive(Clone, Copy)]
+pub(super) struct Compared<'a> {
+    /// What the text calls the run.
+    pub(super) name: &'a str,
+    pub(super) plan: &'a Plan,
+    /// See [`Outcome::track`](crate::outcome::Outcome::track).
+    pub(super) track: &'a [u64],
+}
+
+/// Describes where two runs begin to differ. Returns `None` if they are equal.
+pub(super) fn difference(
+    left: Compared<'_>,
+    right: Compared<'_>,
+    execute: &Execute<'_>,
+) -> Option<String> {
+    Divergence::find(left, right, execute).map(|divergence| divergence.text(left, right))
+}
+
 /// The place where two runs begin to differ.
-pub(super) struct Divergence {
+struct Divergence {
     /// Number of the first checkpoint at which they differ.
-    pub(super) checkpoint: usize,
+    checkpoint: usize,
     /// Events of both runs near that place.
     left: Vec<Record>,
     right: Vec<Record>,
@@ -28,17 +47,12 @@ pub(super) struct Divergence {
 }
 
 impl Divergence {
-    /// Compares two runs, each a plan and its [track](crate::outcome::Outcome::track). `None`: the
-    /// runs are equal.
-    pub(super) fn find(
-        left: (&Plan, &[u64]),
-        right: (&Plan, &[u64]),
-        execute: &Execute<'_>,
-    ) -> Option<Self> {
-        if left.1 == right.1 {
+    /// Compares two runs. Returns `None` if they are equal.
+    fn find(left: Compared<'_>, right: Compared<'_>, execute: &Execute<'_>) -> Option<Self> {
+        if left.track == right.track {
             return None;
         }
-        let same = left.1.iter().zip(right.1);
+        let same = left.track.iter().zip(right.track);
         let checkpoint = same.take_while(|(left, right)| left == right).count();
         let start = checkpoint as u64 * CHECKPOINT_EVENTS;
         // One more event on each side, to be safe at the limits of the checkpoint.
@@ -49,20 +63,20 @@ impl Divergence {
             execute(plan, Some(&mut keep));
             near
         };
-        let left = again(left.0);
-        let right = again(right.0);
+        let left = again(left.plan);
+        let right = again(right.plan);
         let at = left.iter().zip(&right).take_while(|(left, right)| left == right).count();
         Some(Self { checkpoint, left, right, at })
     }
 
     /// The number of the first different event. `None`: the repeated runs did not differ.
-    pub(super) fn event(&self) -> Option<u64> {
+    fn event(&self) -> Option<u64> {
         let first = self.left.get(self.at).or_else(|| self.right.get(self.at))?;
         Some(first.i)
     }
 
     /// The events of both runs, as text.
-    pub(super) fn text(&self, left: (&str, &Plan), right: (&str, &Plan)) -> String {
+    fn text(&self, left: Compared<'_>, right: Compared<'_>) -> String {
         let start = self.checkpoint as u64 * CHECKPOINT_EVENTS;
         let mut text =
             format!("They are equal up to checkpoint {}, event {start}", self.checkpoint);
@@ -77,10 +91,9 @@ impl Divergence {
         text.push_str(&format!(", and differ first in event {event}:\n"));
         let before = self.at.saturating_sub(BEFORE_LINES);
         for record in self.left.get(before..self.at).unwrap_or_default() {
-            text.push_str(&format!("   {}", window::line(record, left.1)));
+            text.push_str(&format!("   {}", window::line(record, left.plan)));
         }
-        for (name, records, plan) in [(left.0, &self.left, left.1), (right.0, &self.right, right.1)]
-        {
+        for (Compared { name, plan, .. }, records) in [(left, &self.left), (right, &self.right)] {
             text.push_str(&format!("{name}:\n"));
             let end = (self.at + AFTER_LINES).min(records.len());
             let shown = records.get(self.at..end).unwrap_or_default();
@@ -121,16 +134,15 @@ mod tests {
     fn the_first_event_that_differs_is_found() {
         let left = failing_plan();
         let right = Plan { seed: 7, ..failing_plan() };
-        let a = execute(&left, None);
-        let b = execute(&right, None);
-        let a = a.track();
-        let b = b.track();
-        let divergence =
-            Divergence::find((&left, &a), (&right, &b), &execute).expect("they differ");
+        let left_track = execute(&left, None).track();
+        let right_track = execute(&right, None).track();
+        let a = Compared { name: "A", plan: &left, track: &left_track };
+        let b = Compared { name: "B", plan: &right, track: &right_track };
+        let divergence = Divergence::find(a, b, &execute).expect("they differ");
         assert_eq!((divergence.checkpoint, divergence.event()), (1, Some(2_000)));
-        let text = divergence.text(("A", &left), ("B", &right));
+        let text = divergence.text(a, b);
         assert_eq!(text.lines().count(), 1 + 5 + 2 * 4, "{text}");
-        assert!(Divergence::find((&left, &a), (&left, &a), &execute).is_none());
+        assert!(Divergence::find(a, a, &execute).is_none());
     }
 
     #[test]
@@ -139,10 +151,10 @@ mod tests {
         let a = execute(&plan, None);
         let mut b = a.clone();
         b.checkpoints[1] ^= 8;
-        let a = a.track();
-        let b = b.track();
-        let divergence = Divergence::find((&plan, &a), (&plan, &b), &execute).expect("they differ");
+        let a = Compared { name: "A", plan: &plan, track: &a.track() };
+        let b = Compared { name: "B", plan: &plan, track: &b.track() };
+        let divergence = Divergence::find(a, b, &execute).expect("they differ");
         assert_eq!(divergence.event(), None);
-        assert!(divergence.text(("A", &plan), ("B", &plan)).contains("not in the plan"));
+        assert!(divergence.text(a, b).contains("not in the plan"));
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::answer::{self, Answer};
-use super::compare::Divergence;
+use super::compare::{Compared, difference};
 use super::{Ending, Verdict, source};
 use crate::case::{COMMIT, Case, Exactness, is_one_program};
 use crate::execute::execute;
@@ -95,10 +95,11 @@ fn verdict(left: &Side, right: &Side) -> Verdict {
 
 /// Text about the first difference; `None` if the runs are equal.
 fn comparison(left: &Side, right: &Side) -> Option<String> {
-    let a = left.case.track();
-    let b = right.case.track();
-    let divergence = Divergence::find((&left.case.plan, &a), (&right.case.plan, &b), &execute)?;
-    Some(divergence.text((&left.name, &left.case.plan), (&right.name, &right.case.plan)))
+    difference(
+        Compared { name: &left.name, plan: &left.case.plan, track: &left.case.track() },
+        Compared { name: &right.name, plan: &right.case.plan, track: &right.case.track() },
+        &execute,
+    )
 }
 
 #[cfg(test)]

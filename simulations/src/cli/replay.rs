@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::answer::Answer;
 use super::args::{ReplayArgs, Stop};
-use super::compare::Divergence;
+use super::compare::{Compared, difference};
 use super::run::Recorders;
 use super::source::{self, Source};
 use super::trace_file::TraceFile;
@@ -121,9 +121,7 @@ fn compare(case: &Case, outcome: &Outcome, answer: &mut Answer) -> Verdict {
 /// Shows where the replay differs from its case. A case has no events, so the plan is executed
 /// twice more. The difference may not occur again.
 fn divergence(case: &Case, outcome: &Outcome) -> String {
-    let before = case.track();
-    let now = outcome.track();
-    let found = Divergence::find((&case.plan, &before), (&case.plan, &now), &execute);
-    let names = (("first rerun", &case.plan), ("second rerun", &case.plan));
-    found.map(|divergence| divergence.text(names.0, names.1)).unwrap_or_default()
+    let first = Compared { name: "first rerun", plan: &case.plan, track: &case.track() };
+    let second = Compared { name: "second rerun", plan: &case.plan, track: &outcome.track() };
+    difference(first, second, &execute).unwrap_or_default()
 }

@@ -44,7 +44,7 @@ fn beside_targets(args: &ReportArgs, answer: &mut Answer) -> Ending {
     }
     let verdict = if report.missed() > 0 || !report.broken.is_empty() {
         Verdict::Violation
-    } else if report.unknown() > 0 || report.runs.0 < report.runs.1 {
+    } else if report.unknown() > 0 || report.runs < report.wanted {
         Verdict::Undecided
     } else {
         Verdict::Pass
@@ -108,7 +108,7 @@ fn sentence(report: &Report, verdict: Verdict) -> String {
     let what = format!(
         "{metrics} results from {} runs, {:.1} node-days simulated in {}, with all rules checked. \
          Each cell shows the result, then its target.\n",
-        text::count(report.runs.0),
+        text::count(report.runs),
         report.node_days,
         text::time(report.took)
     );
@@ -117,8 +117,8 @@ fn sentence(report: &Report, verdict: Verdict) -> String {
         Verdict::Undecided => format!(
             "UNDECIDED No target was missed, but only {} of {} runs were done, and {} results have \
              no measurements.",
-            report.runs.0,
-            report.runs.1,
+            report.runs,
+            report.wanted,
             report.unknown()
         ),
         Verdict::Violation | Verdict::Usage | Verdict::Nondeterminism => {
@@ -144,8 +144,8 @@ fn json_of(report: &Report) -> Value {
         })
     });
     json!({
-        "runs": report.runs.0,
-        "wanted": report.runs.1,
+        "runs": report.runs,
+        "wanted": report.wanted,
         "node_days": report.node_days,
         "took_s": report.took.as_secs_f64(),
         "lines": lines.collect::<Vec<_>>(),

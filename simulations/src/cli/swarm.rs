@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::answer::{self, Answer};
 use super::args::SwarmArgs;
-use super::compare::Divergence;
+use super::compare::{Compared, difference};
 use super::failure::Report;
 use super::source::Source;
 use super::summary;
@@ -215,10 +215,10 @@ fn show(run: &Run, second: &Outcome, source: &Source, answer: &mut Answer) {
         "DIFFERS {} seed {:#x}: hash {:016x} and {:016x}\n",
         source.name, run.item.seed, first.hash, second.hash
     ));
-    let first = first.track();
-    let second = second.track();
-    match Divergence::find((plan, &first), (plan, &second), &execute) {
-        Some(divergence) => answer.say(&divergence.text(("first run", plan), ("second run", plan))),
+    let first = Compared { name: "first run", plan, track: &first.track() };
+    let second = Compared { name: "second run", plan, track: &second.track() };
+    match difference(first, second, &execute) {
+        Some(text) => answer.say(&text),
         None => answer.say("The events are equal, but the metrics differ.\n"),
     }
 }

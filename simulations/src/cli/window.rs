@@ -21,7 +21,8 @@ pub(super) struct Window {
     stop: Stop,
     node: Option<u32>,
     /// Number of lines before and after the moment.
-    lines: (usize, usize),
+    lines_before: usize,
+    lines_after: usize,
     before: VecDeque<Record>,
     after: Vec<Record>,
 }
@@ -29,14 +30,14 @@ pub(super) struct Window {
 impl Window {
     /// Keeps `lines` events around `stop`, most of them before it.
     pub(super) fn around(stop: Stop, node: Option<u32>, lines: usize) -> Self {
-        let after = if stop == Stop::Invariant { 0 } else { lines / AFTER_SHARE };
-        let lines = (lines - after, after);
-        Self { stop, node, lines, before: VecDeque::new(), after: Vec::new() }
+        let lines_after = if stop == Stop::Invariant { 0 } else { lines / AFTER_SHARE };
+        let lines_before = lines - lines_after;
+        Self { stop, node, lines_before, lines_after, before: VecDeque::new(), after: Vec::new() }
     }
 
     /// Keeps the last `lines` events before `until`.
     pub(super) fn until(until: Duration, node: Option<u32>, lines: usize) -> Self {
-        Self { lines: (lines, 0), ..Self::around(Stop::Time(until), node, lines) }
+        Self { lines_before: lines, lines_after: 0, ..Self::around(Stop::Time(until), node, lines) }
     }
 
     /// The events as text, one a line.
@@ -68,13 +69,13 @@ impl Recorder for Window {
             return;
         }
         if !self.is_before(record) {
-            if self.after.len() < self.lines.1 {
+            if self.after.len() < self.lines_after {
                 self.after.push(record.clone());
             }
             return;
         }
         self.before.push_back(record.clone());
-        if self.before.len() > self.lines.0 {
+        if self.before.len() > self.lines_before {
             self.before.pop_front();
         }
     }

@@ -76,7 +76,7 @@ pub(super) fn sentence(text: &str) -> String {
 /// Describes a fault in the present tense: `node 3 is killed and stays away`.
 pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
     match &timed.fault {
-        Fault::Partition(partition) => self::partition(partition, plan.nodes, "can"),
+        Fault::Partition(partition) => self::partition(partition, plan.nodes, Tense::Present),
         Fault::Link { from, to, link } => bad_link(from, to, link),
         Fault::Crash { node, restart, disk, moves } => {
             let then = restart.map(|after| format!("starts again {} later", text::time(after)));
@@ -113,9 +113,19 @@ pub(super) fn fault(timed: &TimedFault, plan: &Plan) -> String {
     }
 }
 
-/// Describes which nodes cannot reach each other. `can` is "can", or "could" for the past.
-pub(super) fn partition(partition: &Partition, count: usize, can: &str) -> String {
-    let cannot = if can == "can" { "cannot" } else { "could not" };
+/// Whether a sentence tells what happens or what happened.
+#[derive(Clone, Copy)]
+pub(super) enum Tense {
+    Present,
+    Past,
+}
+
+/// Describes which nodes cannot reach each other.
+pub(super) fn partition(partition: &Partition, count: usize, tense: Tense) -> String {
+    let (can, cannot) = match tense {
+        Tense::Present => ("can", "cannot"),
+        Tense::Past => ("could", "could not"),
+    };
     let sides = super::partitions::sides(partition, count);
     match partition {
         Partition::Split(_) if sides.len() == 2 => two_sides(&sides[0], &sides[1], cannot),

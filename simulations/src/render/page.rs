@@ -87,7 +87,7 @@ pub fn page(recording: &Recording, plan: &Plan, outcome: &Outcome) -> String {
         script { (PreEscaped(script)) }
     };
     let title = format!("{} \u{b7} seed {}", plan.name, seed(plan));
-    crate::page::page((&title, &headline), "page", &body, &scripts)
+    crate::page::page(&title, &headline, "page", &body, &scripts)
 }
 
 fn seed(plan: &Plan) -> String {

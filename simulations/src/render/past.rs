@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::outcome::Outcome;
 use crate::plan::{Class, Fault, Partition, Plan};
-use crate::render::describe::{self, sentence, the_nodes, time};
+use crate::render::describe::{self, Tense, sentence, the_nodes, time};
 use crate::render::recording::Recording;
 use crate::render::story::{Cause, noticed_after};
 
@@ -221,5 +221,5 @@ pub(super) fn begin(plan: &Plan, cause: &Cause) -> String {
 }
 
 fn partition_text(partition: &Partition, plan: &Plan) -> String {
-    describe::partition(partition, plan.nodes, "could")
+    describe::partition(partition, plan.nodes, Tense::Past)
 }

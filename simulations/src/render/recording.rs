@@ -14,7 +14,7 @@ use crate::render::heat::Heat;
 use crate::render::partitions;
 use crate::render::traffic::{Traffic, push_recent};
 use crate::render::views::Views;
-use crate::trace::{Record, Recorder, Sample, What};
+use crate::trace::{MemberChange, ProcessChange, Record, Recorder, Sample, What};
 
 /// Records a run for [`html`](super::html) and [`svg`](super::svg()).
 ///
@@ -27,8 +27,8 @@ pub struct Recording {
     pub(super) views: Views,
     pub(super) traffic: Traffic,
     pub(super) heat: Heat,
-    /// For each node: time, new state (`up`, `crashed`, ...) and epoch of each change.
-    pub(super) process_changes: Vec<Vec<(u64, &'static str, u64)>>,
+    /// For each node: time, new state and epoch of each change.
+    pub(super) process_changes: Vec<Vec<(u64, ProcessChange, u64)>>,
     /// For each fault of the plan: its real start and end.
     pub(super) spans: Vec<Span>,
     /// For each partition that began: when each side noticed it.
@@ -117,7 +117,7 @@ impl Recording {
             (Fault::Crash { node, .. } | Fault::Leave { node, .. }, None) => self.process_changes
                 [*node]
                 .iter()
-                .find(|(t, to, _)| *t > from && *to == "up")
+                .find(|(t, to, _)| *t > from && *to == ProcessChange::Up)
                 .map_or(self.end, |(t, _, _)| *t),
             (Fault::Start { .. } | Fault::Burst { .. } | Fault::Tombstone { .. }, None) => from,
             (Fault::Clock { rate, .. }, None) if (*rate - 1.0).abs() < f64::EPSILON => from,
@@ -177,9 +177,9 @@ impl Recording {
         self.noticed.push(notice);
     }
 
-    fn member(&mut self, t: u64, node: usize, about: usize, to: &str) {
+    fn member(&mut self, t: u64, node: usize, about: usize, to: MemberChange) {
         let was = self.views.lists(node, about);
-        self.mistaken += u64::from(to == "down" && was && self.views.runs(about));
+        self.mistaken += u64::from(to == MemberChange::Down && was && self.views.runs(about));
         self.views.member(t, node, about, to);
         let is = self.views.lists(node, about);
         if was == is {
@@ -200,7 +200,7 @@ impl Recording {
         }
     }
 
-    fn process(&mut self, t: u64, node: usize, to: &'static str, epoch: u64) {
+    fn process(&mut self, t: u64, node: usize, to: ProcessChange, epoch: u64) {
         self.process_changes[node].push((t, to, epoch));
         self.views.process(t, node, to);
         for notice in self.noticed.iter_mut() {
@@ -218,9 +218,9 @@ impl Recorder for Recording {
         let node = record.n.map(|node| node as usize).filter(|node| *node < self.nodes);
         match (&record.what, node) {
             (What::Member { about, to }, Some(node)) if (*about as usize) < self.nodes => {
-                self.member(record.t, node, *about as usize, to);
+                self.member(record.t, node, *about as usize, *to);
             }
-            (What::Process { to, epoch }, Some(node)) => self.process(record.t, node, to, *epoch),
+            (What::Process { to, epoch }, Some(node)) => self.process(record.t, node, *to, *epoch),
             (What::Fault { index, begins }, _) => self.fault(record.t, *index as usize, *begins),
             (What::Heal, _) => {
                 self.healed = Some(record.t);

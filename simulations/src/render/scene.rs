@@ -16,6 +16,7 @@ use crate::render::recording::Recording;
 use crate::render::story::{self, Milestone};
 use crate::render::traffic::{Fate, Traffic};
 use crate::render::views::ViewState;
+use crate::trace::{MemberChange, ProcessChange};
 
 /// Number of views with their own colour. More colours would be hard to tell apart.
 const VIEWS_SHOWN: usize = 5;
@@ -184,7 +185,7 @@ impl Scene {
                 .map(|process| {
                     process
                         .iter()
-                        .flat_map(|(t, to, epoch)| [ms(*t), process_code(to), *epoch])
+                        .flat_map(|(t, to, epoch)| [ms(*t), process_code(*to), *epoch])
                         .collect()
                 })
                 .collect(),
@@ -221,13 +222,23 @@ impl Scene {
     }
 }
 
-const fn process_code(to: &str) -> u64 {
-    match to.as_bytes() {
-        b"up" => 1,
-        b"left" => 2,
-        b"paused" => 3,
-        b"resumed" => 4,
-        _ => 0,
+/// The number by which the page's scripts know a change of a process.
+const fn process_code(to: ProcessChange) -> u64 {
+    match to {
+        ProcessChange::Crashed => 0,
+        ProcessChange::Up => 1,
+        ProcessChange::Left => 2,
+        ProcessChange::Paused => 3,
+        ProcessChange::Resumed => 4,
+    }
+}
+
+/// The number by which they know a change of a member.
+const fn member_code(to: MemberChange) -> u8 {
+    match to {
+        MemberChange::Down => 0,
+        MemberChange::Up | MemberChange::Renewed => 1,
+        MemberChange::Left => 2,
     }
 }
 
@@ -358,7 +369,7 @@ fn changes(recording: &Recording) -> Option<Changes> {
         t: steps(all.iter().map(|change| ms(change.t))),
         node: all.iter().map(|change| change.node).collect(),
         about: all.iter().map(|change| change.about).collect(),
-        to: all.iter().map(|change| change.to).collect(),
+        to: all.iter().map(|change| member_code(change.to)).collect(),
         cut_short: recording.views.is_cut_short,
     })
 }

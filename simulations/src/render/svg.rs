@@ -106,7 +106,7 @@ impl Time {
     }
 
     /// A bar between two times.
-    fn bar(&self, class: &str, (from, to): (f64, f64), y: f64, height: f64) -> Markup {
+    fn bar(&self, class: &str, from: f64, to: f64, y: f64, height: f64) -> Markup {
         let x = self.x(from);
         let width = (self.x(to) - self.x(from)).max(1.0);
         html! {
@@ -119,8 +119,10 @@ impl Time {
     fn faults(&self, scene: &Scene) -> Part {
         let markup = html! {
             @for fault in &scene.faults {
-                @let (from, to, y) = (fault.a as f64, fault.b as f64, fault.row as f64 * FAULT);
-                (self.bar(&format!("f {}", fault.c), (from, to), y, 16.0))
+                @let from = fault.a as f64;
+                @let to = fault.b as f64;
+                @let y = fault.row as f64 * FAULT;
+                (self.bar(&format!("f {}", fault.c), from, to, y, 16.0))
                 @let name = match fault.times {
                     1 => fault.label.clone(),
                     times => format!("{} \u{d7} {times}", fault.label),
@@ -153,13 +155,16 @@ impl Time {
         let below = pitch * order.len() as f64 + 14.0;
         let markup = html! {
             @for fault in &scene.faults {
-                @let span = (fault.a as f64, fault.b as f64);
+                @let from = fault.a as f64;
+                @let to = fault.b as f64;
                 @for (row, node) in order.iter().enumerate() {
                     @if fault.nodes.is_empty() || fault.nodes.contains(node) {
-                        (self.bar(&format!("band {}", fault.c), span, pitch * row as f64, pitch))
+                        @let top = pitch * row as f64;
+                        (self.bar(&format!("band {}", fault.c), from, to, top, pitch))
                     }
                     @if fault.gaps.get(row).is_some_and(|gap| *gap > 0) {
-                        (self.bar("x", span, middle(row) + bar / 2.0 + 1.0, pitch - bar - 2.0))
+                        @let top = middle(row) + bar / 2.0 + 1.0;
+                        (self.bar("x", from, to, top, pitch - bar - 2.0))
                     }
                 }
             }
@@ -180,7 +185,7 @@ impl Time {
         let until = |at: usize| states.get(at + 1).map_or(self.end, |(next, _)| *next);
         html! {
             @for (at, &(from, code)) in states.iter().enumerate().filter(|(_, it)| it.1 >= 0) {
-                (self.bar(&format!("k{code}"), (from, until(at)), y, height))
+                (self.bar(&format!("k{code}"), from, until(at), y, height))
                 @let view = usize::try_from(code - 3).ok().and_then(|view| scene.views.get(view));
                 @if let Some(view) = view {
                     @let text = format!("lists {}", view.text);
@@ -243,7 +248,7 @@ impl Time {
             @for same in columns.chunk_by(|one, next| one.1 == next.1).filter(|it| it[0].1 > 0) {
                 @let from = same[0].0 as f64 * width;
                 @let to = (from + same.len() as f64 * width).min(self.end);
-                (self.bar(&format!("{class} o{}", same[0].1), (from, to), y, height))
+                (self.bar(&format!("{class} o{}", same[0].1), from, to, y, height))
             }
         }
     }

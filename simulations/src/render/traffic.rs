@@ -229,7 +229,11 @@ impl Traffic {
         let to = end(message.to);
         while (message.sent / self.slice) as usize >= SLICES_MAX {
             for rows in [&mut self.arrived, &mut self.lost] {
-                halve(rows, |one, two| one.iter_mut().zip(two).for_each(|(sum, it)| *sum += it));
+                halve(rows, |one, two| {
+                    for (sum, count) in one.iter_mut().zip(two) {
+                        *sum += count;
+                    }
+                });
             }
             self.slice *= 2;
         }

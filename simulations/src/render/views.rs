@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::Plan;
 use crate::rng::Draw;
+use crate::trace::{MemberChange, ProcessChange};
 
 /// Views that last less than this, in ns, are drawn as "changing". A starting node passes through
 /// one view per member.
@@ -53,8 +54,8 @@ pub(super) struct Change {
     pub node: u32,
     /// The member that was added or removed.
     pub about: u32,
-    /// 1 up, 0 down, 2 left.
-    pub to: u8,
+    /// What the node has learned of it.
+    pub to: MemberChange,
 }
 
 /// The moment when all other nodes had noticed that a node started or ended.
@@ -131,39 +132,32 @@ impl Views {
     }
 
     /// Updates a node's view of another.
-    pub(super) fn member(&mut self, t: u64, node: usize, about: usize, to: &str) {
-        let code = match to {
-            // Renewed: the same node with a new identity.
-            "up" | "renewed" => 1,
-            "left" => 2,
-            "down" => 0,
-            _ => return,
-        };
+    pub(super) fn member(&mut self, t: u64, node: usize, about: usize, to: MemberChange) {
         if node == about || self.truth[node] == Process::Down {
             return;
         }
-        self.set_listed(node, about, code == 1);
-        self.keep(Change { t, node: node as u32, about: about as u32, to: code });
+        self.set_listed(node, about, matches!(to, MemberChange::Up | MemberChange::Renewed));
+        self.keep(Change { t, node: node as u32, about: about as u32, to });
         self.compare(t, node);
         self.judge(t, about);
         self.note_agreement(t);
     }
 
     /// Updates the state of a node's process.
-    pub(super) fn process(&mut self, t: u64, node: usize, to: &str) {
+    pub(super) fn process(&mut self, t: u64, node: usize, to: ProcessChange) {
         self.truth[node] = match to {
             _ if self.strangers.contains(&node) => Process::Either,
-            "up" | "resumed" => Process::Up,
-            "paused" => Process::Either,
-            _ => Process::Down,
+            ProcessChange::Up | ProcessChange::Resumed => Process::Up,
+            ProcessChange::Paused => Process::Either,
+            ProcessChange::Crashed | ProcessChange::Left => Process::Down,
         };
-        if !["resumed", "paused"].contains(&to) {
+        if !matches!(to, ProcessChange::Resumed | ProcessChange::Paused) {
             let is_there = self.truth[node] != Process::Down;
             for about in 0..self.nodes {
                 self.set_listed(node, about, about == node && is_there);
             }
             let at = node as u32;
-            let to = u8::from(to == "up");
+            let to = if to == ProcessChange::Up { MemberChange::Up } else { MemberChange::Down };
             self.keep(Change { t, node: at, about: at, to });
         }
         self.open[node] = true;

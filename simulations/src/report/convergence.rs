@@ -134,8 +134,10 @@ pub struct Report {
     pub lines: Vec<(Line, Vec<Cell>)>,
     /// Runs that broke a rule.
     pub broken: Vec<Run>,
-    /// Number of finished and of requested runs.
-    pub runs: (u64, u64),
+    /// Number of finished runs.
+    pub runs: u64,
+    /// Number of requested runs.
+    pub wanted: u64,
     /// Simulated time times number of nodes, in days.
     pub node_days: f64,
     /// Wall time.
@@ -149,7 +151,8 @@ impl Report {
         let mut report = Self {
             lines: settings.lines().map(|line| (line, Vec::new())).collect(),
             broken: Vec::new(),
-            runs: (0, 0),
+            runs: 0,
+            wanted: 0,
             node_days: 0.0,
             took: Duration::ZERO,
         };
@@ -174,8 +177,8 @@ impl Report {
             cells.push(Cell::of(line, nodes, &swarm.population, node_days));
         }
         self.node_days += node_days;
-        self.runs.0 += swarm.population.runs;
-        self.runs.1 += swarm.wanted;
+        self.runs += swarm.population.runs;
+        self.wanted += swarm.wanted;
         self.broken.extend(swarm.failures);
     }
 

@@ -30,7 +30,7 @@ pub fn convergence(report: &Report) -> String {
     let body = html! {
         p {
             "Simulated clusters on a quiet LAN (0.1 ms and an exponential 0.3 ms more each way), "
-            (format!("{:.1}", report.node_days)) " node-days in " (report.runs.0) " runs. "
+            (format!("{:.1}", report.node_days)) " node-days in " (report.runs) " runs. "
             "Each time is measured until the last node has the update. "
             "Traffic includes IP, UDP and encryption overhead. Each node has 10 topics, or one "
             "in clusters of more than 300 nodes."
@@ -226,7 +226,7 @@ fn path(dots: &[(f64, f64)]) -> String {
 }
 
 fn page(title: &str, body: &Markup) -> String {
-    crate::page::page((title, title), "page report", &html! { h1 { (title) } (body) }, &html! {})
+    crate::page::page(title, title, "page report", &html! { h1 { (title) } (body) }, &html! {})
 }
 
 #[cfg(test)]

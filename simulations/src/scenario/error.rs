@@ -31,7 +31,10 @@ impl fmt::Display for ScenarioError {
         } else {
             write!(f, "{file}:{line}:{column}: {message}")?;
         }
-        notes.iter().try_for_each(|note| write!(f, "\n  {note}"))
+        for note in notes {
+            write!(f, "\n  {note}")?;
+        }
+        Ok(())
     }
 }
 
@@ -48,22 +51,37 @@ pub(super) struct KeyError {
 pub(super) type Checked<T = ()> = Result<T, KeyError>;
 
 impl From<Problem> for KeyError {
-    fn from((path, message): Problem) -> Self {
-        Self { path, message, is_in_name: false }
+    fn from(problem: Problem) -> Self {
+        let (path, message) = problem;
+        Self::new(&path, message)
     }
 }
 
 /// Minimum similarity of a suggested name (Jaro-Winkler, 0 to 1).
 const NEAR: f64 = 0.75;
 
+/// Lists the accepted names, after a suggestion if one of them is close to `name`.
+fn hints(name: &str, accepted: &[&str]) -> String {
+    let nearest = crate::text::nearest(name, accepted, NEAR);
+    let hint = nearest.map_or(String::new(), |it| format!("did you mean \"{it}\"?\n"));
+    format!("{hint}accepted here: {}", accepted.join(", "))
+}
+
 impl KeyError {
-    /// A `key` or a `word` that is not among the accepted ones.
-    pub(super) fn unknown(path: &str, what: &str, name: &str, accepted: &[&str]) -> Self {
-        let nearest = crate::text::nearest(name, accepted, NEAR);
-        let hint = nearest.map_or(String::new(), |it| format!("did you mean \"{it}\"?\n"));
-        let message =
-            format!("unknown {what} {name:?}\n{hint}accepted here: {}", accepted.join(", "));
-        Self { path: path.to_owned(), message, is_in_name: what == "key" }
+    /// An error in the value at `path`. An empty path stands for the whole file.
+    pub(super) fn new(path: &str, message: String) -> Self {
+        Self { path: path.to_owned(), message, is_in_name: false }
+    }
+
+    /// A key that is not among the accepted ones.
+    pub(super) fn unknown_key(path: &str, name: &str, accepted: &[&str]) -> Self {
+        let message = format!("unknown key {name:?}\n{}", hints(name, accepted));
+        Self { path: path.to_owned(), message, is_in_name: true }
+    }
+
+    /// A value that is not among the accepted words.
+    pub(super) fn unknown_word(path: &str, word: &str, accepted: &[&str]) -> Self {
+        Self::new(path, format!("unknown word {word:?}\n{}", hints(word, accepted)))
     }
 
     /// The error, with its place in `text`. Without a text, it has no place.
@@ -133,7 +151,7 @@ mod tests {
 
     #[test]
     fn an_unknown_key_comes_with_the_nearest_and_all_accepted_ones() {
-        let unknown = |name| KeyError::unknown("", "key", name, &["at", "for", "partition"]);
+        let unknown = |name| KeyError::unknown_key("", name, &["at", "for", "partition"]);
         let ScenarioError { message, notes, .. } = unknown("parttion").locate(None, "");
         assert_eq!(message, "unknown key \"parttion\"");
         assert_eq!(notes, ["did you mean \"partition\"?", "accepted here: at, for, partition"]);

@@ -34,32 +34,37 @@ enum Make {
     Itself(fn(&Repetition<'_>) -> Checked<Vec<Piece>>),
 }
 
-const LASTS: bool = true;
-const AT_ONCE: bool = false;
+/// Whether an action takes `for`.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Length {
+    Lasts,
+    AtOnce,
+}
 
-/// Each action that a `[[fault]]` may have: its key, whether it takes `for`, and its faults.
-const ACTIONS: [(&str, bool, Make); 19] = {
+/// Each action that a `[[fault]]` may have: its key, its length, and its faults.
+const ACTIONS: [(&str, Length, Make); 19] = {
+    use Length::{AtOnce, Lasts};
     use Make::{AtNode, Itself, Where};
     [
-        ("partition", LASTS, Itself(partition::pieces)),
-        ("swizzle", LASTS, Itself(swizzle)),
-        ("link", LASTS, Where(link)),
-        ("clock", LASTS, AtNode(clock)),
-        ("pause", LASTS, AtNode(|_, node| Ok(Fault::Pause { node }))),
-        ("crash", AT_ONCE, AtNode(|of, node| crash(of, node, of.get("restart").draw()))),
-        ("restart", AT_ONCE, AtNode(|of, node| crash(of, node, Some(of.or("down", 100 * MS))))),
-        ("leave", AT_ONCE, AtNode(leave)),
-        ("start", AT_ONCE, AtNode(|_, node| Ok(Fault::Start { node }))),
-        ("new_address", AT_ONCE, AtNode(|_, node| Ok(Fault::NewAddress { node }))),
-        ("snapshot", AT_ONCE, AtNode(|of, node| Ok(Fault::Snapshot { node, age: of.of("age") }))),
-        ("rolling_restart", AT_ONCE, Where(rolling_restart)),
-        ("disk", LASTS, AtNode(disk)),
-        ("slow_cpu", LASTS, AtNode(slow_cpu)),
-        ("wire", LASTS, AtNode(|of, node| Ok(wire(of, node)))),
-        ("upgrade", LASTS, Itself(upgrade)),
-        ("junk", LASTS, AtNode(junk)),
-        ("burst", AT_ONCE, AtNode(burst)),
-        ("tombstone", AT_ONCE, Itself(tombstone)),
+        ("partition", Lasts, Itself(partition::pieces)),
+        ("swizzle", Lasts, Itself(swizzle)),
+        ("link", Lasts, Where(link)),
+        ("clock", Lasts, AtNode(clock)),
+        ("pause", Lasts, AtNode(|_, node| Ok(Fault::Pause { node }))),
+        ("crash", AtOnce, AtNode(|of, node| crash(of, node, of.get("restart").draw()))),
+        ("restart", AtOnce, AtNode(|of, node| crash(of, node, Some(of.or("down", 100 * MS))))),
+        ("leave", AtOnce, AtNode(leave)),
+        ("start", AtOnce, AtNode(|_, node| Ok(Fault::Start { node }))),
+        ("new_address", AtOnce, AtNode(|_, node| Ok(Fault::NewAddress { node }))),
+        ("snapshot", AtOnce, AtNode(|of, node| Ok(Fault::Snapshot { node, age: of.of("age") }))),
+        ("rolling_restart", AtOnce, Where(rolling_restart)),
+        ("disk", Lasts, AtNode(disk)),
+        ("slow_cpu", Lasts, AtNode(slow_cpu)),
+        ("wire", Lasts, AtNode(|of, node| Ok(wire(of, node)))),
+        ("upgrade", Lasts, Itself(upgrade)),
+        ("junk", Lasts, AtNode(junk)),
+        ("burst", AtOnce, AtNode(burst)),
+        ("tombstone", AtOnce, Itself(tombstone)),
     ]
 };
 
@@ -76,7 +81,7 @@ pub(super) struct Repetition<'a> {
 /// Makes all faults of a table, which is number `index` in the file.
 pub(super) fn expand(context: &Context, table: &Key<'_>, index: u32) -> Checked<Vec<TimedFault>> {
     let mut actions = ACTIONS.into_iter().filter(|(name, ..)| table.has(name));
-    let Some((name, lasts, make)) = actions.next() else {
+    let Some((name, length, make)) = actions.next() else {
         return table.refuse("no fault is named: add partition, crash, pause, ...");
     };
     if let Some((second, ..)) = actions.next() {
@@ -84,7 +89,7 @@ pub(super) fn expand(context: &Context, table: &Key<'_>, index: u32) -> Checked<
             format!("{name} and {second} are two faults: give each its own [[fault]] table");
         return table.get(second).refuse(message);
     }
-    check_times(table, name, lasts)?;
+    check_times(table, name, length)?;
     let label = match table.get("label").string() {
         Some(label) => label.to_owned(),
         None if name == "partition" && table.has("flap") => "flapping".to_owned(),
@@ -109,18 +114,20 @@ pub(super) fn expand(context: &Context, table: &Key<'_>, index: u32) -> Checked<
     Ok(faults)
 }
 
-fn check_times(table: &Key<'_>, action: &str, may_last: bool) -> Checked {
+fn check_times(table: &Key<'_>, action: &str, length: Length) -> Checked {
     let [at, every, until, lasts, flap] =
         ["at", "every", "until", "for", "flap"].map(|name| table.get(name));
     let has_time = at.is_there() || every.is_there();
     table.require(has_time, "the fault has no time: add at = \"20s\", or every = \"10s\"")?;
-    [&lasts, &every, &flap.get("period")].into_iter().try_for_each(Key::must_last)?;
+    for time in [&lasts, &every, &flap.get("period")] {
+        time.must_last()?;
+    }
     let at_once = match action {
         "crash" => "a crash happens at once: set crash.restart for the time it is down",
         "leave" => "a leave happens at once: set leave.restart for the time it is gone",
         _ => "it happens at once and has no \"for\"",
     };
-    lasts.only_if(may_last, at_once)?;
+    lasts.only_if(length == Length::Lasts, at_once)?;
     flap.get("duty").must_be_share()?;
     flap.only_if(lasts.is_there(), "add \"for\": how long the fault flaps")?;
     until.only_if(every.is_there(), "\"until\" needs \"every\"")?;
@@ -292,7 +299,7 @@ fn swizzle(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
     let node_set = &repetition.context.node_set;
     let ids = repetition.action.ids();
     of.get("nodes")
-        .must_be_in((1, node_set.least), format!("from 1 to {} nodes", node_set.least))?;
+        .must_be_in(1..=node_set.least, format!("from 1 to {} nodes", node_set.least))?;
     let all =
         node_set.some(of.count("nodes", node_set.nodes.div_ceil(2)), "fault.swizzle.who", ids);
     let there = node_set.rng.shuffled(&all, "fault.swizzle.cut", ids);
@@ -311,7 +318,7 @@ fn swizzle(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
 
 fn rolling_restart(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
     let of = &repetition.action;
-    of.get("batch").must_be_in((1, usize::MAX), "at least one node at a time".to_owned())?;
+    of.get("batch").must_be_in(1..=usize::MAX, "at least one node at a time".to_owned())?;
     let batch = of.count("batch", 1);
     let gap = of.or("gap", 5 * SECOND);
     let restart = Some(of.or("down", SECOND));

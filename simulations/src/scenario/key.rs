@@ -1,5 +1,6 @@
 //! Reads one key of a scenario file, and draws its value if that is open.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use toml::Value;
@@ -161,7 +162,7 @@ impl<'a> Key<'a> {
 
     /// A mistake at this key. Further lines of `message` are hints.
     pub(super) fn refuse<T>(&self, message: impl Into<String>) -> Checked<T> {
-        Err(KeyError::from((self.path.clone(), message.into())))
+        Err(KeyError::new(&self.path, message.into()))
     }
 
     pub(super) fn require(&self, holds: bool, message: impl Into<String>) -> Checked {
@@ -187,9 +188,10 @@ impl<'a> Key<'a> {
     }
 
     /// Refuses a number of things that may be outside of `allowed`.
-    pub(super) fn must_be_in(&self, allowed: (usize, usize), message: String) -> Checked {
-        let is_in =
-            |(least, most): (u64, u64)| least >= allowed.0 as u64 && most <= allowed.1 as u64;
+    pub(super) fn must_be_in(&self, allowed: RangeInclusive<usize>, message: String) -> Checked {
+        let is_in = |(least, most): (u64, u64)| {
+            least >= *allowed.start() as u64 && most <= *allowed.end() as u64
+        };
         self.require(self.range().is_none_or(is_in), message)
     }
 }

@@ -70,8 +70,8 @@ impl NodeSet {
     /// Reads `[cluster]`.
     pub(super) fn of(cluster: &Key<'_>, rng: PlanRng) -> Checked<Self> {
         let count = cluster.get("nodes");
-        count.must_be_in((1, usize::MAX), "a cluster has at least one node".to_owned())?;
-        count.must_be_in((1, NODES_MAX), format!("at most {NODES_MAX} nodes"))?;
+        count.must_be_in(1..=usize::MAX, "a cluster has at least one node".to_owned())?;
+        count.must_be_in(1..=NODES_MAX, format!("at most {NODES_MAX} nodes"))?;
         let least = count.range().map_or(NODES, |(least, _): (u64, _)| least as usize);
         let nodes = cluster.count("nodes", NODES);
         let mut node_set = Self { nodes, least, regions: BTreeMap::new(), rng };

@@ -142,7 +142,7 @@ fn groups(key: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
         1 => "two groups need at least 2 nodes".to_owned(),
         most => format!("from 2 to {most} groups"),
     };
-    key.must_be_in((2, node_set.least), message)?;
+    key.must_be_in(2..=node_set.least, message)?;
     let all = node_set.rng.shuffled(&node_set.all(), key.place(), key.ids());
     let count = key.clone().drawn_as("fault.partition.groups.count").draw().unwrap_or(2_u64);
     // Each group takes an equal share of the remaining nodes.
@@ -164,7 +164,7 @@ fn few_and_rest(key: &Key<'_>, way: Option<&str>, node_set: &NodeSet) -> Checked
             0 => "a minority needs a cluster of at least 2 nodes".to_owned(),
             most => format!("from 1 to {most} nodes"),
         };
-        key.must_be_in((1, node_set.least - 1), message)?;
+        key.must_be_in(1..=node_set.least - 1, message)?;
         let count = key.draw().unwrap_or(1_u64) as usize;
         vec![node_set.some(count, "fault.partition.who", key.ids())]
     } else {

@@ -43,13 +43,18 @@ pub(super) fn check(key: &Key<'_>, schema: &Schema) -> Checked {
                 false => key.refuse(format!("two values belong here, not {}", all.len())),
             }
         }
-        (Value::Array(_), "array") => key.items().try_for_each(|it| check(&it, &schema["items"])),
+        (Value::Array(_), "array") => {
+            for item in key.items() {
+                check(&item, &schema["items"])?;
+            }
+            Ok(())
+        }
         (Value::Table(_), "array") => key.refuse(
             "expected a list of tables, not one table\n\
              a list of tables has two brackets: [[fault]], [[net.between]]",
         ),
         (Value::String(word), "string") if !words.is_empty() && !words.contains(&&**word) => {
-            Err(KeyError::unknown(key.path(), "word", word, &words))
+            Err(KeyError::unknown_word(key.path(), word, &words))
         }
         (Value::String(_), "string") | (Value::Boolean(_), "boolean") => Ok(()),
         (Value::Integer(number), "integer") => {
@@ -106,7 +111,7 @@ fn check_table(key: &Key<'_>, table: &toml::Table, schema: &Schema) -> Checked {
         let Some(known) = known else {
             let names = schema["properties"].as_object().into_iter().flat_map(|it| it.keys());
             let names = Vec::from_iter(names.map(String::as_str));
-            return Err(KeyError::unknown(key.get(name).path(), "key", name, &names));
+            return Err(KeyError::unknown_key(key.get(name).path(), name, &names));
         };
         check(&key.get(name), known)?;
     }

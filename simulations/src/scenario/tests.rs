@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::plan::{Fault, Partition};
+use crate::trace::{ProcessChange, What};
 
 const SMALL: &str = "schema = 1\n[[fault]]\nat = \"1s\"\nfor = \"2s\"\npartition = \"halves\"\n";
 
@@ -448,8 +449,7 @@ fn a_process_that_is_killed_while_it_stands_still_is_followed_by_one_that_runs()
 /// The seconds at which processes of a node started.
 fn ups(plan: &Plan, node: u32) -> Vec<u64> {
     let ups = records(plan).into_iter().filter(|record| {
-        record.n == Some(node)
-            && matches!(record.what, crate::trace::What::Process { to: "up", .. })
+        record.n == Some(node) && matches!(record.what, What::Process { to: ProcessChange::Up, .. })
     });
     ups.map(|record| Duration::from_nanos(record.t).as_secs()).collect()
 }

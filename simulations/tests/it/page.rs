@@ -28,7 +28,7 @@ fn show(name: &str, page: &str) {
 
 #[test]
 fn a_split_brain_is_told_in_plain_words() {
-    let feed = split_brain(5, 3, 60, (20, 50));
+    let feed = split_brain(5, 3, 60, 20..50);
     let mut recording = Recording::new(&feed.plan);
     let outcome = feed.play(&mut recording);
     assert_eq!(
@@ -47,7 +47,7 @@ fn a_split_brain_is_told_in_plain_words() {
 
 #[test]
 fn a_broken_rule_is_shown_with_what_led_to_it() {
-    let mut feed = split_brain(5, 3, 22, (20, 50));
+    let mut feed = split_brain(5, 3, 22, 20..50);
     feed.violation = Some(Violation {
         rule: "S4".into(),
         name: "lost-key".into(),
@@ -65,7 +65,7 @@ fn a_broken_rule_is_shown_with_what_led_to_it() {
 
 #[test]
 fn the_page_loads_nothing_and_forbids_itself_to() {
-    let page = page(&split_brain(5, 3, 60, (20, 50)));
+    let page = page(&split_brain(5, 3, 60, 20..50));
     let without_names = page.replace("http://www.w3.org/2000/svg", "");
     for outside in ["http:", "https:", "src=", "@import", "url(h", "<link", "import("] {
         assert!(!without_names.contains(outside), "{outside}");
@@ -75,7 +75,7 @@ fn the_page_loads_nothing_and_forbids_itself_to() {
 
 #[test]
 fn names_are_text_whatever_is_in_them() {
-    let mut feed = split_brain(3, 1, 10, (2, 5));
+    let mut feed = split_brain(3, 1, 10, 2..5);
     feed.plan.name = "</script><script>alert(1)</script>\"&".into();
     feed.plan.faults[0].label = "<img src=x onerror=alert(2)>".into();
     let page = page(&feed);
@@ -86,13 +86,13 @@ fn names_are_text_whatever_is_in_them() {
 
 #[test]
 fn the_same_run_gives_the_same_bytes() {
-    let feed = split_brain(9, 4, 30, (5, 20));
+    let feed = split_brain(9, 4, 30, 5..20);
     assert_eq!(page(&feed), page(&feed));
 }
 
 #[test]
 fn a_hundred_nodes_for_ten_minutes_fit_into_two_megabytes() {
-    let mut feed = split_brain(100, 50, 600, (120, 300));
+    let mut feed = split_brain(100, 50, 600, 120..300);
     feed.rate = 9;
     let page = page(&feed);
     show("hundred.html", &page);
@@ -101,7 +101,7 @@ fn a_hundred_nodes_for_ten_minutes_fit_into_two_megabytes() {
 
 /// The page of a thousand nodes, which takes seconds to make.
 static THOUSAND: LazyLock<String> = LazyLock::new(|| {
-    let mut feed = split_brain(1_000, 500, 60, (10, 40));
+    let mut feed = split_brain(1_000, 500, 60, 10..40);
     feed.rate = 4;
     page(&feed)
 });
@@ -115,7 +115,7 @@ fn a_thousand_nodes_fit_as_well() {
 
 #[test]
 fn the_data_of_the_page_are_json() {
-    let page = page(&split_brain(5, 3, 60, (20, 50)));
+    let page = page(&split_brain(5, 3, 60, 20..50));
     let (_, data) = page.split_once("id=\"run\">").expect("the data");
     let (data, _) = data.split_once("</script>").expect("their end");
     let data: serde_json::Value = serde_json::from_str(data).expect("JSON");
@@ -149,7 +149,7 @@ fn every_scenario_that_comes_with_the_program_has_a_page() {
 
 #[test]
 fn the_picture_alone_is_an_svg_in_which_names_are_text() {
-    let mut feed = split_brain(5, 3, 60, (20, 50));
+    let mut feed = split_brain(5, 3, 60, 20..50);
     feed.plan.faults[0].label = "a<b & c".into();
     let mut recording = Recording::new(&feed.plan);
     let outcome = feed.play(&mut recording);
@@ -165,7 +165,7 @@ fn the_picture_alone_is_an_svg_in_which_names_are_text() {
 
 #[test]
 fn other_programs_get_every_message_that_arrived() {
-    let feed = split_brain(3, 1, 5, (2, 4));
+    let feed = split_brain(3, 1, 5, 2..4);
     let mut trace = Trace::default();
     feed.play(&mut trace);
     let arrived = |kind: &str| -> usize {
@@ -204,7 +204,7 @@ fn with_hands(page: &str, script: &str) -> String {
 
 #[test]
 fn a_browser_draws_the_run_and_has_nothing_to_complain_about() {
-    let page = page(&split_brain(5, 3, 60, (20, 50)));
+    let page = page(&split_brain(5, 3, 60, 20..50));
     let Some(opened) = browser::open(&page) else { return };
     assert_eq!(opened.complaints, Vec::<String>::new());
     for part in [
@@ -223,7 +223,7 @@ fn a_browser_draws_the_run_and_has_nothing_to_complain_about() {
 
 #[test]
 fn single_messages_are_arrows_when_a_reader_zooms_in() {
-    let page = page(&split_brain(5, 3, 60, (20, 50)));
+    let page = page(&split_brain(5, 3, 60, 20..50));
     let page = with_hands(&page, "document.getElementById('near').click();");
     let Some(opened) = browser::open(&page) else { return };
     assert_eq!(opened.complaints, Vec::<String>::new());
@@ -232,7 +232,7 @@ fn single_messages_are_arrows_when_a_reader_zooms_in() {
 
 #[test]
 fn large_clusters_and_broken_runs_open_without_complaint() {
-    let mut broken = split_brain(5, 3, 22, (20, 50));
+    let mut broken = split_brain(5, 3, 22, 20..50);
     broken.violation = Some(Violation {
         rule: "S4".into(),
         name: "lost-key".into(),

@@ -59,8 +59,8 @@ impl Recorder for Watch<'_> {
         match &record.what {
             What::Send { msg, .. } => self.seen.count("send", msg),
             What::Drop { reason, .. } => self.seen.count("drop", reason),
-            What::Member { to, .. } => self.seen.count("member", to),
-            What::Process { to, .. } => self.seen.count("life", to),
+            What::Member { to, .. } => self.seen.count("member", &to.to_string()),
+            What::Process { to, .. } => self.seen.count("life", &to.to_string()),
             What::Write { live, .. } => {
                 self.seen.count("write", if *live { "new" } else { "gone" })
             }

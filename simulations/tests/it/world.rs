@@ -8,7 +8,7 @@ use grapevine_simulations::outcome::Outcome;
 use grapevine_simulations::plan::{
     BrokerPlan, DiskFate, DiskTrouble, Expect, Fault, Link, Partition, Plan, TimedFault, Workload,
 };
-use grapevine_simulations::trace::{Record, Trace, What};
+use grapevine_simulations::trace::{MemberChange, ProcessChange, Record, Trace, What};
 
 fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -123,7 +123,7 @@ fn starts(records: &[Record], node: u32) -> Vec<(u64, u64)> {
     let starts = records.iter().filter(|record| record.n == Some(node));
     starts
         .filter_map(|record| match record.what {
-            What::Process { to: "up", epoch } => Some((record.t, epoch)),
+            What::Process { to: ProcessChange::Up, epoch } => Some((record.t, epoch)),
             _ => None,
         })
         .collect()
@@ -160,7 +160,8 @@ fn a_node_without_its_disk_or_at_a_new_address_is_taken_in_again() {
 fn a_node_that_leaves_for_good_is_not_started_again() {
     let (_, records) = with_fault(None, Fault::Leave { node: 3, restart: None });
     assert_eq!(starts(&records, 3).len(), 1);
-    let left = |record: &&Record| matches!(record.what, What::Process { to: "left", .. });
+    let left =
+        |record: &&Record| matches!(record.what, What::Process { to: ProcessChange::Left, .. });
     let left = records.iter().find(left).expect("it left");
     assert!(left.t < 5_500_000_000, "{}", left.t);
 }
@@ -217,8 +218,9 @@ fn a_node_that_speaks_another_version_is_alone_until_it_is_put_back() {
     let (outcome, records) = with_fault(Some(10), Fault::Wire { node: 0, version: 9 });
     assert!(outcome.stats.counters["dropped_wire_version"] > 0);
     let downs = records.iter().filter(|record| record.n == Some(0));
-    let downs =
-        downs.filter(|record| matches!(record.what, What::Member { to: "down", .. })).count();
+    let downs = downs
+        .filter(|record| matches!(record.what, What::Member { to: MemberChange::Down, .. }))
+        .count();
     assert_eq!(downs, 3);
 }
 
@@ -301,7 +303,8 @@ fn a_healthy_core_agrees_while_the_rest_stays_broken() {
     plan.faults.push(fault(7, None, crash(0, DiskFate::Keep)));
     let (outcome, records) = traced(&plan);
     assert!(outcome.stats.members_agreed.is_some());
-    let resumed = |record: &Record| matches!(record.what, What::Process { to: "resumed", .. });
+    let resumed =
+        |record: &Record| matches!(record.what, What::Process { to: ProcessChange::Resumed, .. });
     assert!(!records.iter().any(resumed));
 }
 

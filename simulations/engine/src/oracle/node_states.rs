@@ -159,10 +159,10 @@ impl NodeStates {
         let result = result.and_then(|()| {
             incarnation.dropped.clear();
             let me = incarnation.id;
-            let mut others = touched.iter().filter(|touched| touched.owner != me);
-            others.try_for_each(|touched| {
-                self.examine_remote_state(&mut incarnation, catalogue, left, touched)
-            })
+            for touched in touched.iter().filter(|touched| touched.owner != me) {
+                self.examine_remote_state(&mut incarnation, catalogue, left, touched)?;
+            }
+            Ok(())
         });
         self.incarnations[node] = Some(incarnation);
         result.map_err(|broken| broken.at(node))

@@ -4,7 +4,7 @@ use grapevine_gossip::cluster::Input;
 
 use super::hooks::Cause;
 use super::node::{Arrival, BALANCER, Node};
-use super::{World, summary};
+use super::{World, kind, summary};
 use crate::outcome::Violation;
 
 impl World<'_> {
@@ -17,28 +17,32 @@ impl World<'_> {
                 let from = packet.source;
                 let bytes = &packet.bytes;
                 self.oracle.views.received(index, from, bytes.len());
-                (Input::Datagram { from, bytes }, Cause::Datagram, 0, summary(bytes))
+                (Input::Datagram { from, bytes }, Cause::Datagram, kind::DATAGRAM, summary(bytes))
             }
             Arrival::Accepted(conn, from) => {
-                (Input::Accepted(conn, from), Cause::Stream, 32, conn.0)
+                (Input::Accepted(conn, from), Cause::Stream, kind::ACCEPTED, conn.0)
             }
-            Arrival::Connected(conn) => (Input::Connected(conn), Cause::Stream, 33, conn.0),
+            Arrival::Connected(conn) => {
+                (Input::Connected(conn), Cause::Stream, kind::CONNECTED, conn.0)
+            }
             Arrival::Frame { conn, ref bytes, .. } => {
-                (Input::Frame(conn, bytes), Cause::Frame, 34, summary(bytes) ^ conn.0)
+                (Input::Frame(conn, bytes), Cause::Frame, kind::FRAME, summary(bytes) ^ conn.0)
             }
             Arrival::Closed { conn, is_refused } => {
                 let payload = conn.0 ^ u64::from(is_refused);
-                (Input::Closed { conn, is_refused }, Cause::Stream, 35, payload)
+                (Input::Closed { conn, is_refused }, Cause::Stream, kind::CLOSED, payload)
             }
             Arrival::Resolved(seed) => {
                 let node = self.plan.seeds.get(seed).and_then(|&at| self.nodes.get(at));
                 let addr =
                     if self.plan.has_balancer { Some(BALANCER) } else { node.map(Node::addr) };
                 let addrs = addr.into_iter().collect();
-                (Input::Resolved { seed, addrs }, Cause::Resolved, 36, seed as u64)
+                (Input::Resolved { seed, addrs }, Cause::Resolved, kind::RESOLVED, seed as u64)
             }
-            Arrival::Moved(addr) => (Input::Moved(addr), Cause::Resolved, 38, 0),
-            Arrival::Persisted(epoch) => (Input::Persisted(epoch), Cause::Persisted, 37, epoch),
+            Arrival::Moved(addr) => (Input::Moved(addr), Cause::Resolved, kind::MOVED, 0),
+            Arrival::Persisted(epoch) => {
+                (Input::Persisted(epoch), Cause::Persisted, kind::PERSISTED, epoch)
+            }
         };
         let node = &mut self.nodes[index];
         let Some(cluster) = node.cluster.as_mut() else { return Ok(()) };

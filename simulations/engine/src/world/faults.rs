@@ -10,7 +10,7 @@ use super::{Cause, World, kind, nanos};
 use crate::outcome::Violation;
 use crate::plan::{Fault, Plan};
 use crate::rng::Domain;
-use crate::trace::What;
+use crate::trace::{ProcessChange, What};
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::encode;
 use grapevine_gossip::config::ADDRESS_CHECK_PERIOD;
@@ -52,7 +52,7 @@ impl World<'_> {
             }
             Fault::Pause { node } => {
                 self.nodes[node].pauses += 1;
-                self.record_process(node, "paused");
+                self.record_process(node, ProcessChange::Paused);
             }
             Fault::NewAddress { node } => {
                 self.nodes[node].moves = self.nodes[node].moves.wrapping_add(1);
@@ -102,7 +102,7 @@ impl World<'_> {
             Fault::Partition(_) | Fault::Link { .. } => self.update_network(),
             Fault::Pause { node } => {
                 self.nodes[node].pauses = self.nodes[node].pauses.saturating_sub(1);
-                self.record_process(node, "resumed");
+                self.record_process(node, ProcessChange::Resumed);
                 self.go_on(node)?;
                 return self.arm(node);
             }

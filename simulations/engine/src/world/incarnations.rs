@@ -15,7 +15,7 @@ use crate::disk::{self, Write};
 use crate::outcome::Violation;
 use crate::plan::{DiskFate, Knobs, Plan};
 use crate::rng::Domain;
-use crate::trace::What;
+use crate::trace::{ProcessChange, What};
 
 /// Name of the simulated cluster. `OTHER_CLUSTER` is the name that strangers use.
 pub(super) const CLUSTER: &str = "simulated";
@@ -92,7 +92,7 @@ impl World<'_> {
             cluster.restore_names(time, StoredNames::parse(&node.disk.files().names));
         }
         self.link(kind::BOOTED, index, id.0 ^ epoch);
-        self.record_process(index, "up");
+        self.record_process(index, ProcessChange::Up);
         self.record(Some(index), What::Persist { epoch });
         self.make_initial(index);
         self.describe_node(index);
@@ -169,8 +169,8 @@ impl World<'_> {
         self.end_streams(index, is_powered_off, how);
         self.oracle.ended(index, now, how);
         let to = match how {
-            End::Crashed => "crashed",
-            End::Left => "left",
+            End::Crashed => ProcessChange::Crashed,
+            End::Left => ProcessChange::Left,
         };
         self.record_process(index, to);
     }

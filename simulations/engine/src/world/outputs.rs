@@ -159,20 +159,21 @@ impl World<'_> {
         }
         self.nodes[from].bytes += bytes;
         let second = self.now / 1_000_000_000;
-        if second != self.second.0 {
+        if second != self.second {
             self.fill_seconds();
         }
-        self.second.1 += bytes;
+        self.second_bytes += bytes;
     }
 
     /// Stores the average of every second that is over.
     pub(super) fn fill_seconds(&mut self) {
         let now = self.now / 1_000_000_000;
         let nodes = self.nodes.len().max(1) as u64;
-        while self.second.0 < now {
-            let average = u32::try_from(self.second.1 / nodes).unwrap_or(u32::MAX);
+        while self.second < now {
+            let average = u32::try_from(self.second_bytes / nodes).unwrap_or(u32::MAX);
             self.stats.bytes_by_second.push(average);
-            self.second = (self.second.0 + 1, 0);
+            self.second += 1;
+            self.second_bytes = 0;
         }
     }
 

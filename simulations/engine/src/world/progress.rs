@@ -9,9 +9,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::World;
 use crate::outcome::CHECKPOINT_EVENTS;
 
-/// Numbers of kinds of events in the hash chain. Inputs of cores have 0 and those from 32, brokers
-/// those from 64.
+/// The number of each kind of event in the hash chain. The events of brokers have those from 64.
 pub(super) mod kind {
+    pub(in crate::world) const DATAGRAM: u8 = 0;
     pub(in crate::world) const WAKE: u8 = 1;
     pub(in crate::world) const START: u8 = 6;
     pub(in crate::world) const BOOTED: u8 = 7;
@@ -20,6 +20,13 @@ pub(super) mod kind {
     pub(in crate::world) const JUNK: u8 = 11;
     pub(in crate::world) const LOCAL: u8 = 12;
     pub(in crate::world) const HEAL: u8 = 15;
+    pub(in crate::world) const ACCEPTED: u8 = 32;
+    pub(in crate::world) const CONNECTED: u8 = 33;
+    pub(in crate::world) const FRAME: u8 = 34;
+    pub(in crate::world) const CLOSED: u8 = 35;
+    pub(in crate::world) const RESOLVED: u8 = 36;
+    pub(in crate::world) const PERSISTED: u8 = 37;
+    pub(in crate::world) const MOVED: u8 = 38;
 }
 
 /// Where a run is.

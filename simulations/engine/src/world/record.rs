@@ -11,7 +11,7 @@ use super::node::{Arrival, Node};
 use super::outputs::OUTSIDE;
 use super::{World, key_name};
 use crate::oracle::Oracle;
-use crate::trace::{Record, What};
+use crate::trace::{MemberChange, ProcessChange, Record, What};
 
 /// Epochs and versions of a node that the recorder got last.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ impl World<'_> {
     }
 
     /// Records that the state of a node's process changes.
-    pub(super) fn record_process(&mut self, index: usize, to: &'static str) {
+    pub(super) fn record_process(&mut self, index: usize, to: ProcessChange) {
         self.record(Some(index), What::Process { to, epoch: self.nodes[index].epoch });
     }
 
@@ -107,14 +107,14 @@ impl World<'_> {
     pub(super) fn record_event(&mut self, index: usize, event: &ClusterEvent) {
         let active = self.nodes[index].cluster.as_ref().map(|it| it.membership().active());
         let (about, to) = match event {
-            ClusterEvent::MemberUp(id) if id.renew > 0 => (id.node, "renewed"),
-            ClusterEvent::MemberUp(id) => (id.node, "up"),
-            ClusterEvent::MemberDown(id) => (id.node, "down"),
+            ClusterEvent::MemberUp(id) if id.renew > 0 => (id.node, MemberChange::Renewed),
+            ClusterEvent::MemberUp(id) => (id.node, MemberChange::Up),
+            ClusterEvent::MemberDown(id) => (id.node, MemberChange::Down),
             // A goodbye from an earlier life says nothing about a member that is back.
             ClusterEvent::MemberLeft(node) if active.is_some_and(|it| it.contains_key(node)) => {
                 return;
             }
-            ClusterEvent::MemberLeft(node) => (*node, "left"),
+            ClusterEvent::MemberLeft(node) => (*node, MemberChange::Left),
             _ => return,
         };
         let about = number_of(&self.oracle, about);

@@ -28,6 +28,10 @@ const STALL_NS_MAX: u64 = 10_000_000_000;
 /// it for the first four attempts, and for neighbour discovery.
 const CONNECT_RETRY_NS: u64 = 1_000_000_000;
 
+/// The sides of a stream, which are indices into its ends and directions.
+const OPENER: u8 = 0;
+const ACCEPTOR: u8 = 1;
+
 /// An item on its way through a stream.
 #[derive(Debug)]
 enum Item {
@@ -63,7 +67,7 @@ struct Direction {
     stalled_since: Option<u64>,
 }
 
-/// A stream: side 0 opened it.
+/// A stream between two ends.
 #[derive(Debug)]
 struct Pipe {
     ends: [PipeEnd; 2],
@@ -105,14 +109,14 @@ impl World<'_> {
             is_open: true,
         };
         let pipe = self.open_pipe(opener, to);
-        self.nodes[from].conns.insert(conn, (pipe, 0));
+        self.nodes[from].conns.insert(conn, (pipe, OPENER));
         match to {
             Some(to) => {
                 let delay = self.network.stream_delay(from, to);
-                self.push(pipe, 1, delay, Item::Connect);
+                self.push(pipe, ACCEPTOR, delay, Item::Connect);
             }
             // No node has that address.
-            None => self.push(pipe, 0, CONNECT_NS_MAX, Item::Closed { is_refused: false }),
+            None => self.push(pipe, OPENER, CONNECT_NS_MAX, Item::Closed { is_refused: false }),
         }
     }
 
@@ -135,13 +139,13 @@ impl World<'_> {
         };
         let pipe = self.open_pipe(outside, Some(to));
         let delay = 200_000;
-        self.push(pipe, 1, delay, Item::Connect);
+        self.push(pipe, ACCEPTOR, delay, Item::Connect);
         for frame in frames {
             let tag = self.tag(OUTSIDE);
-            self.push(pipe, 1, delay, Item::Frame(frame, tag));
+            self.push(pipe, ACCEPTOR, delay, Item::Frame(frame, tag));
         }
         if closes {
-            self.push(pipe, 1, delay, Item::Closed { is_refused: false });
+            self.push(pipe, ACCEPTOR, delay, Item::Closed { is_refused: false });
         }
     }
 
@@ -232,7 +236,10 @@ impl World<'_> {
     /// Breaks the streams of a node whose address is gone.
     pub(super) fn break_streams(&mut self, node: usize) -> Result<(), Violation> {
         let pipes = Vec::from_iter(self.nodes[node].conns.values().map(|&(number, _)| number));
-        pipes.into_iter().try_for_each(|number| self.give_up(number))
+        for number in pipes {
+            self.give_up(number)?;
+        }
+        Ok(())
     }
 
     /// Drops frames that were written and have not arrived.
@@ -339,18 +346,18 @@ impl World<'_> {
             } else {
                 (self.network.stream_delay(to, from as usize), true)
             };
-            self.push(number, 0, delay, Item::Closed { is_refused });
+            self.push(number, OPENER, delay, Item::Closed { is_refused });
             return Ok(());
         }
         let conn = ConnId(ConnId::ACCEPTED + node.accepted);
         node.accepted += 1;
-        node.conns.insert(conn, (number, 1));
+        node.conns.insert(conn, (number, ACCEPTOR));
         pipe.ends[1] =
             PipeEnd { node: to as u32, incarnation: node.incarnation, conn, is_open: true };
         // The kernel answers even if the process is paused.
         if from != OUTSIDE {
             let delay = self.network.stream_delay(to, from as usize);
-            self.push(number, 0, delay, Item::Connected);
+            self.push(number, OPENER, delay, Item::Connected);
         }
         let source = self.nodes.get(from as usize).map_or(translated(usize::MAX), Node::addr);
         self.give(to, Arrival::Accepted(conn, source))

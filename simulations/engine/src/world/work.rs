@@ -37,6 +37,13 @@ mod field {
     pub(super) const HANGUP: u64 = 8;
 }
 
+/// A kind of work. Its number is the first id in the key of its random choices.
+#[derive(Clone, Copy)]
+enum Work {
+    Churn = 0,
+    Lookup = 1,
+}
+
 /// A node's registrar, with the oracle, which must hear of all that is written there.
 pub(super) struct AuditedRegistrar<'a, 'r> {
     pub(super) own: &'a mut Registrar<'r>,
@@ -80,14 +87,14 @@ impl World<'_> {
         self.lookup_later(0);
     }
 
-    fn work_draw(&self, kind: u64, number: u32) -> Draw {
-        self.workload.draw(&[kind, u64::from(number)])
+    fn work_draw(&self, work: Work, number: u32) -> Draw {
+        self.workload.draw(&[work as u64, u64::from(number)])
     }
 
     fn churn_later(&mut self, number: u32) {
         let rate = self.plan.workload.churn;
         if rate > 0.0 && self.plan.topics > 0 {
-            let pause = self.work_draw(0, number).exponential(field::PAUSE, 1.0 / rate);
+            let pause = self.work_draw(Work::Churn, number).exponential(field::PAUSE, 1.0 / rate);
             self.after(super::pause(pause), Event::Churn { number });
         }
     }
@@ -95,7 +102,7 @@ impl World<'_> {
     fn lookup_later(&mut self, number: u32) {
         let rate = self.plan.workload.lookups;
         if rate > 0.0 && self.plan.topics > 0 {
-            let pause = self.work_draw(1, number).exponential(field::PAUSE, 1.0 / rate);
+            let pause = self.work_draw(Work::Lookup, number).exponential(field::PAUSE, 1.0 / rate);
             self.after(super::pause(pause), Event::Lookup { number });
         }
     }
@@ -106,7 +113,7 @@ impl World<'_> {
             return Ok(());
         }
         self.churn_later(number + 1);
-        let draw = self.work_draw(0, number);
+        let draw = self.work_draw(Work::Churn, number);
         let index = draw.pick(field::NODE, self.nodes.len());
         if !self.nodes[index].is_up() {
             return Ok(());
@@ -140,7 +147,9 @@ impl World<'_> {
             had.change(now, name, is_created);
         }
         self.local(index, |registrar| {
-            steps.iter().for_each(|&step| registrar.change(producer, name, step))
+            for &is_created in steps {
+                registrar.change(producer, name, is_created);
+            }
         })
     }
 
@@ -299,7 +308,7 @@ impl World<'_> {
     /// A client asks one node for the producers of a topic.
     pub(super) fn lookup(&mut self, number: u32) -> Result<(), Violation> {
         self.lookup_later(number + 1);
-        let draw = self.work_draw(1, number);
+        let draw = self.work_draw(Work::Lookup, number);
         let index = draw.pick(field::NODE, self.nodes.len());
         let node = &self.nodes[index];
         let Some(cluster) = node.cluster.as_ref().filter(|_| node.is_up()) else { return Ok(()) };

@@ -1,11 +1,14 @@
-//! An artificial run, to test the page without a simulated world. A cluster is cut in two, both
-//! sides notice, the cut heals, and all agree. Rates are those of real runs.
+//! An artificial run, to test the page without a simulated world. A cluster is partitioned, both
+//! sides notice, the partition heals, and all agree. Rates are those of real runs.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use grapevine_simulations::outcome::{Outcome, Stats, Violation};
 use grapevine_simulations::plan::{Fault, Partition, Plan, TimedFault};
-use grapevine_simulations::trace::{NodeSample, Record, Recorder, SAMPLE_PERIOD, Sample, What};
+use grapevine_simulations::trace::{
+    MemberChange, NodeSample, ProcessChange, Record, Recorder, SAMPLE_PERIOD, Sample, What,
+};
 
 const MS: u64 = 1_000_000;
 
@@ -14,7 +17,8 @@ const MS: u64 = 1_000_000;
 pub(crate) struct Feed {
     pub plan: Plan,
     pub side: usize,
-    pub cut: (u64, u64),
+    /// When the partition lasts, in ns.
+    pub partition: Range<u64>,
     pub violation: Option<Violation>,
     /// Messages per node and second.
     pub rate: u64,
@@ -26,27 +30,27 @@ struct Stage<'a> {
     event: u64,
     message: u64,
     rng: u64,
-    believes: Vec<bool>,
+    lists: Vec<bool>,
     bytes: u64,
 }
 
-pub(crate) fn split_brain(nodes: usize, side: usize, seconds: u64, cut: (u64, u64)) -> Feed {
-    let lasts = Duration::from_secs(cut.1 - cut.0);
+pub(crate) fn split_brain(nodes: usize, side: usize, seconds: u64, partition: Range<u64>) -> Feed {
+    let lasts = Duration::from_secs(partition.end - partition.start);
     let plan = Plan {
         name: "split-brain".into(),
         faults: vec![TimedFault {
-            at: Duration::from_secs(cut.0),
+            at: Duration::from_secs(partition.start),
             lasts: Some(lasts),
             fault: Fault::Partition(Partition::Split(vec![(0..side).collect()])),
             group: 0,
             label: "split".into(),
         }],
-        heal_at: Some(Duration::from_secs(cut.1)),
+        heal_at: Some(Duration::from_secs(partition.end)),
         end: Duration::from_secs(seconds),
         ..Plan::calm(nodes, 0x2a)
     };
-    let cut = (cut.0 * 1_000 * MS, cut.1 * 1_000 * MS);
-    Feed { plan, side, cut, violation: None, rate: 12 }
+    let partition = partition.start * 1_000 * MS..partition.end * 1_000 * MS;
+    Feed { plan, side, partition, violation: None, rate: 12 }
 }
 
 impl Feed {
@@ -59,7 +63,7 @@ impl Feed {
             event: 0,
             message: 0,
             rng: 1,
-            believes: vec![false; nodes * nodes],
+            lists: vec![false; nodes * nodes],
             bytes: 0,
         };
         stage.run();
@@ -82,16 +86,16 @@ impl Stage<'_> {
         let plan = &self.feed.plan;
         let end = plan.end.as_nanos() as u64;
         let nodes = plan.nodes;
-        let (cut, healed) = self.feed.cut;
+        let Range { start: begins, end: healed } = self.feed.partition;
         for node in 0..nodes {
-            self.tell(0, Some(node), What::Process { to: "up", epoch: 1 });
-            self.believes[node * nodes + node] = true;
+            self.tell(0, Some(node), What::Process { to: ProcessChange::Up, epoch: 1 });
+            self.lists[node * nodes + node] = true;
         }
         let step = 50 * MS;
         let mut next_sample = 0;
         for t in (0..end).step_by(step as usize) {
-            if t == cut || t == healed {
-                self.tell(t, None, What::Fault { index: 0, begins: t == cut });
+            if t == begins || t == healed {
+                self.tell(t, None, What::Fault { index: 0, begins: t == begins });
             }
             if t == healed {
                 self.tell(t, None, What::Heal);
@@ -116,8 +120,8 @@ impl Stage<'_> {
     }
 
     fn apart(&self, t: u64, one: usize, other: usize) -> bool {
-        let (cut, healed) = self.feed.cut;
-        t >= cut && t < healed && (one < self.feed.side) != (other < self.feed.side)
+        let Range { start: begins, end: healed } = self.feed.partition;
+        t >= begins && t < healed && (one < self.feed.side) != (other < self.feed.side)
     }
 
     fn tell(&mut self, t: u64, node: Option<usize>, what: What) {
@@ -135,9 +139,9 @@ impl Stage<'_> {
 
     fn change_minds(&mut self, t: u64) {
         let nodes = self.feed.plan.nodes;
-        let (cut, healed) = self.feed.cut;
+        let Range { start: begins, end: healed } = self.feed.partition;
         // Views change only just after these times, and a look at all pairs of nodes takes long.
-        let changes = [100 * MS, cut + 4_700 * MS, healed + 750 * MS];
+        let changes = [100 * MS, begins + 4_700 * MS, healed + 750 * MS];
         if !changes.iter().any(|&from| (from..from + 600 * MS).contains(&t)) {
             return;
         }
@@ -145,15 +149,15 @@ impl Stage<'_> {
             for about in (0..nodes).filter(|about| *about != node) {
                 let at = node * nodes + about;
                 let lag = ((node * 7 + about * 3) % 11) as u64 * 45 * MS;
-                let crosses = self.apart(cut, node, about);
+                let crosses = self.apart(begins, node, about);
                 let should = if t < 100 * MS + lag {
-                    self.believes[at]
+                    self.lists[at]
                 } else {
-                    !(crosses && t >= cut + 4_700 * MS + lag && t < healed + 750 * MS + lag)
+                    !(crosses && t >= begins + 4_700 * MS + lag && t < healed + 750 * MS + lag)
                 };
-                if self.believes[at] != should {
-                    self.believes[at] = should;
-                    let to = if should { "up" } else { "down" };
+                if self.lists[at] != should {
+                    self.lists[at] = should;
+                    let to = if should { MemberChange::Up } else { MemberChange::Down };
                     self.tell(t, Some(node), What::Member { about: about as u32, to });
                 }
             }
@@ -164,8 +168,7 @@ impl Stage<'_> {
         let nodes = self.feed.plan.nodes as u64;
         let from = self.draw(nodes) as usize;
         let to = (from + 1 + self.draw(nodes - 1) as usize) % nodes as usize;
-        if self.apart(t, from, to) && !self.believes[from * nodes as usize + to] && self.draw(6) > 0
-        {
+        if self.apart(t, from, to) && !self.lists[from * nodes as usize + to] && self.draw(6) > 0 {
             return;
         }
         let id = self.message;
@@ -185,14 +188,14 @@ impl Stage<'_> {
 
     fn sample(&mut self, t: u64) {
         let nodes = self.feed.plan.nodes;
-        let (cut, healed) = self.feed.cut;
+        let Range { start: begins, end: healed } = self.feed.partition;
         let mut right = 0;
         let states = (0..nodes)
             .map(|node| {
-                let sees = |about: &usize| self.believes[node * nodes + about];
+                let sees = |about: &usize| self.lists[node * nodes + about];
                 let members = (0..nodes).filter(sees).count();
                 right += members;
-                let age = (t.clamp(cut, healed) - cut) / (1_000 * MS);
+                let age = (t.clamp(begins, healed) - begins) / (1_000 * MS);
                 let gone = if t > healed + 1_200 * MS { 0 } else { age };
                 NodeSample {
                     runs: true,

@@ -118,8 +118,10 @@ impl Registrations {
 
     /// Compares every key that changed since the last call.
     pub(super) fn check_changed(&mut self, own: &NodeState, now: Moment) -> Result<(), Broken> {
-        let changed = std::mem::take(&mut self.changed);
-        changed.iter().try_for_each(|key| self.check(key, own, now))
+        for key in std::mem::take(&mut self.changed) {
+            self.check(&key, own, now)?;
+        }
+        Ok(())
     }
 
     /// Compares one key.

@@ -247,7 +247,10 @@ impl Table {
         }
         self.members += usize::from(standing == Standing::Member);
         self.members -= usize::from(was == Standing::Member);
-        self.update(index, |owner| (owner.standing, owner.since) = (standing, now));
+        self.update(index, |owner| {
+            owner.standing = standing;
+            owner.since = now;
+        });
     }
 
     /// Changes an owner, and counts the views of it again.

@@ -15,6 +15,32 @@ use crate::world::World;
 /// Longest drain that an operator ends again, in seconds.
 const DRAIN_SECONDS_MAX: f64 = 8.0;
 
+/// What an operator asks of a node.
+#[derive(Clone, Copy)]
+enum Request {
+    PauseChannel { is_paused: bool },
+    PauseTopic { is_paused: bool },
+    DeleteChannel,
+    DeleteTopic,
+    SetReplicationFactor,
+    ForgetNode,
+    Drain,
+}
+
+/// Each entry is equally likely. A change of this list gives every seed another run.
+const REQUESTS: [Request; 10] = [
+    Request::PauseChannel { is_paused: true },
+    Request::PauseTopic { is_paused: true },
+    Request::PauseChannel { is_paused: false },
+    Request::PauseTopic { is_paused: false },
+    Request::DeleteChannel,
+    Request::DeleteTopic,
+    Request::SetReplicationFactor,
+    Request::ForgetNode,
+    Request::Drain,
+    Request::Drain,
+];
+
 impl World<'_> {
     /// Sends one request to a node.
     pub(super) fn operate(&mut self, b: &mut Brokers, number: u32) -> Result {
@@ -32,26 +58,28 @@ impl World<'_> {
         if !is_there || !self.nodes[index].is_up() || host.leaving != Leaving::No {
             return Ok(());
         }
-        match draw.pick(4, 10) {
-            kind @ 0..=3 => {
-                let channel = (kind % 2 == 0).then(|| names::channel(channel));
-                let is_paused = kind < 2;
+        match REQUESTS[draw.pick(4, REQUESTS.len())] {
+            Request::PauseChannel { is_paused } => {
+                let channel = Some(names::channel(channel));
                 self.on_machine(b, index, |machine| set_paused(machine, topic, channel, is_paused));
             }
-            4 => self.delete_channel(b, index, topic, channel),
-            5 => self.delete_topic(b, index, topic),
-            6 => {
+            Request::PauseTopic { is_paused } => {
+                self.on_machine(b, index, |machine| set_paused(machine, topic, None, is_paused));
+            }
+            Request::DeleteChannel => self.delete_channel(b, index, topic, channel),
+            Request::DeleteTopic => self.delete_topic(b, index, topic),
+            Request::SetReplicationFactor => {
                 let replicas = [0, 2, 3][draw.pick(5, 3)].min(self.nodes.len() as u8);
                 self.on_machine(b, index, |it| {
                     Executor::new(it).set_factor(&names::topic(topic), replicas)
                 });
             }
-            7 => {
+            Request::ForgetNode => {
                 if let Some(&node) = b.dead_ids.get(draw.pick(5, b.dead_ids.len().max(1))) {
                     self.on_machine(b, index, |machine| Executor::new(machine).forget_node(node));
                 }
             }
-            _ => {
+            Request::Drain => {
                 let lasts = Duration::from_secs_f64(draw.unit(5) * DRAIN_SECONDS_MAX);
                 self.broker_later(lasts, index, BrokerEvent::EndDrain);
                 self.set_draining(b, index, true)?;

@@ -51,13 +51,8 @@ impl World<'_> {
             }
             stored.push(number);
             if let Some(&id) = ids.get(place) {
-                b.replica_ledger.stored_once(
-                    home,
-                    number,
-                    id,
-                    now.wall,
-                    b.hosts[index].has_jumps,
-                )?;
+                let has_jumps = b.hosts[index].has_jumps;
+                b.replica_ledger.stored_once(home, number, id, now.wall, has_jumps)?;
             }
         }
         let Some(process) = &b.hosts[index].process else { return Ok(()) };

@@ -193,7 +193,10 @@ impl World<'_> {
     /// The jobs of a batch run side by side, so any may end first. The last ones do here, because
     /// the order of their chapters would hide mistakes.
     fn do_jobs(&mut self, b: &mut Brokers, index: usize, jobs: Vec<Vec<Output>>) -> Result {
-        jobs.into_iter().rev().try_for_each(|job| self.do_job(b, index, job))
+        for job in jobs.into_iter().rev() {
+            self.do_job(b, index, job)?;
+        }
+        Ok(())
     }
 
     fn do_job(&mut self, b: &mut Brokers, index: usize, mut job: Vec<Output>) -> Result {
