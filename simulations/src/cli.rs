@@ -48,8 +48,9 @@ pub(crate) type Ending = Result<Verdict, String>;
 
 /// Runs `simulate` with these arguments, without the program's name. Exit codes: 0 all rules held,
 /// 1 a rule was broken, 2 bad command line or file, 3 nondeterminism, 4 undecided.
-pub fn main(args: impl IntoIterator<Item = String>) -> ExitCode {
-    let parsed = SimulateArgs::command().try_get_matches_from(args).and_then(|matches| {
+pub fn main(arguments: impl IntoIterator<Item = String>) -> ExitCode {
+    let command = args::with_grouped_help(SimulateArgs::command());
+    let parsed = command.try_get_matches_from(arguments).and_then(|matches| {
         let is_json = matches.subcommand().is_some_and(|(_, flags)| flags.get_flag("json"));
         Ok((SimulateArgs::from_arg_matches(&matches)?.command, is_json))
     });

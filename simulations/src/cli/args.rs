@@ -35,6 +35,33 @@ pub struct SimulateArgs {
     pub command: Command,
 }
 
+/// The commands that serve Grapevine's developers. Users need only the others.
+const FOR_DEVELOPERS: [&str; 5] = ["diff", "mutants", "report", "bench", "selftest"];
+
+/// Lists the developers' commands under a heading of their own in the help.
+///
+/// clap has only one heading for all commands, so it renders each group apart and the template
+/// joins them. No command is hidden in the result, so hints after a typing error know them all.
+pub(super) fn with_grouped_help(command: clap::Command) -> clap::Command {
+    let list = |for_developers: bool| {
+        let hide_others = |inner: clap::Command| {
+            let is_for_developers = FOR_DEVELOPERS.contains(&inner.get_name());
+            inner.hide(is_for_developers != for_developers)
+        };
+        let group = command.clone().mut_subcommands(hide_others);
+        group.disable_help_subcommand(for_developers).help_template("{subcommands}").render_help()
+    };
+    let template = format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n\
+         Commands:\n{}\n\
+         Commands for Grapevine's developers:\n{}\n\
+         Options:\n{{options}}{{after-help}}",
+        list(false),
+        list(true)
+    );
+    command.help_template(template)
+}
+
 /// Each command has the flag `--json`.
 fn with_json(command: clap::Command) -> clap::Command {
     let flag = clap::Arg::new("json").long("json").action(clap::ArgAction::SetTrue);
@@ -399,5 +426,19 @@ mod tests {
     fn the_command_line_is_consistent() {
         use clap::CommandFactory as _;
         SimulateArgs::command().debug_assert();
+    }
+
+    #[test]
+    fn the_help_lists_each_command_once_and_those_of_developers_apart() {
+        let command = <SimulateArgs as clap::CommandFactory>::command();
+        let help = with_grouped_help(command.clone()).render_long_help().to_string();
+        let (users, developers) = help.split_once("Grapevine's developers:").expect("a heading");
+        for name in command.get_subcommands().map(clap::Command::get_name).chain(["help"]) {
+            let line = format!("\n  {name} ");
+            let is_for_developers = FOR_DEVELOPERS.contains(&name);
+            assert_eq!(users.contains(&line), !is_for_developers, "{name}: {help}");
+            assert_eq!(developers.contains(&line), is_for_developers, "{name}: {help}");
+        }
+        assert!(developers.contains("--help") && developers.contains("Exit codes"), "{help}");
     }
 }
