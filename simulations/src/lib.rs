@@ -4,6 +4,9 @@
 //!
 //! A scenario and a seed make a [`plan::Plan`]. `grapevine-engine` runs it. This package has all
 //! that is around a run: scenario files, searches, cases, pages and the command line.
+//!
+//! A new metric is one entry in `src/metric.rs`, and the text of a rule is in `rules.md`.
+//! `engine/src/plan/fault.rs` says how to add a kind of fault.
 
 pub mod case;
 // Code outside of runs may read the clock, to limit a search or to measure its time.

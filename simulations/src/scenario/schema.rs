@@ -1,6 +1,25 @@
 //! Compares a file with `scenarios/schema.json`, the one list of keys and their types.
 //!
 //! Editors use the same file. The code that makes a plan relies on this check for all types.
+//!
+//! # Why the schema is not derived
+//!
+//! `schemars` derives a schema from serde types, but a scenario is never read into such types. It
+//! stays a TOML tree, for three reasons: the path of a key names its random choice (see [`Key`]),
+//! `--set` changes any key by its path, and `[report]` names a key by its path. So the types would
+//! exist only for the schema: about 35 structs with over 200 fields, and a comment for each
+//! description. That is the same list in another syntax, with one more dependency. The types
+//! that `parse` checks, such as a time that may be a range, would still need schemas by hand.
+//!
+//! Reading files into those types instead would make errors worse:
+//!
+//! - Many values have several forms, such as a word or a table. For an untagged enum serde says
+//!   only that no variant matches, while `check_forms` reports the error of the intended form.
+//! - Three tables share the keys of a link, and serde does not support `flatten` together with
+//!   `deny_unknown_fields`. Either those keys are written three times, or misspelt ones pass.
+//! - Hints come from the schema: the nearest key, and an example of the expected table.
+//!
+//! A test checks that the program names every key that the schema has.
 
 use std::sync::LazyLock;
 use std::time::Duration;

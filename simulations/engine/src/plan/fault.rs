@@ -1,4 +1,15 @@
-//! The kinds of faults. ARCHITECTURE.md says how to add one.
+//! The kinds of faults.
+//!
+//! To add one:
+//!
+//! | step | where, below `simulations/` |
+//! |---|---|
+//! | a variant of [`Fault`], and its line in the table `kinds!` | this file |
+//! | its effect | `engine/src/world/faults.rs` |
+//! | its keys, and its line in `ACTIONS` | `scenarios/schema.json`, `src/scenario/faults.rs` |
+//! | its sentence on a page | `src/render/describe.rs` |
+//!
+//! The schema decides which keys and values a scenario file may have.
 
 use std::time::Duration;
 
