@@ -1,7 +1,7 @@
 //! Searches for planted bugs, to measure how well the simulator finds real ones.
 //!
 //! A bug counts as found only if the *same* seed passes without the bug. Seeds are tried from 0 on,
-//! so figures can be compared between commits.
+//! so metrics can be compared between commits.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -58,7 +58,7 @@ pub struct Found {
     pub name: String,
     /// The first seed that finds the bug. With [`Self::is_of_many`]: the number of compared seeds.
     pub seed: u64,
-    /// Found only by comparing the figures of many runs (rules P1 to P4).
+    /// Found only by comparing the metrics of many runs (rules P1 to P4).
     pub is_of_many: bool,
     /// Seconds of the search, including the run without the bug.
     pub took_s: f64,
@@ -121,7 +121,7 @@ struct Searcher<'a> {
     deadline: Option<Instant>,
     /// Whether each seed passes without a bug.
     clean: Mutex<BTreeMap<u64, bool>>,
-    /// Figures of the first [`Search::population`] seeds without a bug. Computed when first needed.
+    /// Metrics of the first [`Search::population`] seeds without a bug. Computed when first needed.
     metrics: OnceLock<Option<BTreeMap<String, f64>>>,
 }
 
@@ -187,7 +187,7 @@ impl Searcher<'_> {
         differs.then(|| (TWICE_RULE.to_owned(), "repeatable".to_owned()))
     }
 
-    /// Compares the figures of all runs so far with those of the same seeds without the bug.
+    /// Compares the metrics of all runs so far with those of the same seeds without the bug.
     fn slower(&self, population: &Population, seeds: u64, started: Instant) -> Option<Found> {
         let metrics = self.metrics.get_or_init(|| {
             let mut clean = Population::default();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_that_only_delays_is_found_by_the_figures_of_many_runs() {
+    fn a_bug_that_only_delays_is_found_by_the_metrics_of_many_runs() {
         let slow = |mutant: Option<Mutant>, plan: &Plan| {
             let mut outcome = outcome_of(plan, 100);
             let seconds = if mutant == Some(Mutant::BroadcastsOnlyOnce) { 3 } else { 1 };

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_that_is_kept_breaks_nothing() {
+    fn a_promise_that_is_met_breaks_nothing() {
         let all = promises(&plan(), &outcome());
         assert_eq!(all.len(), 3);
         assert!(all.iter().all(|promise| promise.is_met == Some(true)), "{all:?}");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn each_promise_that_is_not_kept_is_a_rule_of_its_own() {
+    fn each_promise_that_is_not_met_is_a_rule_of_its_own() {
         let mut never = outcome();
         never.stats.members_agreed = None;
         assert_eq!(broken(&plan(), &never).unwrap().to_string(), {
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_for_which_nothing_was_measured_is_neither_kept_nor_broken() {
+    fn a_promise_for_which_nothing_was_measured_is_neither_met_nor_broken() {
         let mut plan = plan();
         plan.expect.phantom_max = Some(Duration::from_secs(7));
         let mut whole = outcome();

@@ -164,12 +164,12 @@ impl Metric {
         }
     }
 
-    /// Whether the figure is a time.
+    /// Whether the metric is a time.
     pub fn is_time(&self) -> bool {
         matches!((self.measure.amount)(0.0), Amount::Ms(_))
     }
 
-    /// The figure over these runs: ms, bytes per node and second, or a number per run.
+    /// The metric over these runs: ms, bytes per node and second, or a number per run.
     pub fn unscaled(&self, of: &Population) -> Option<f64> {
         match self.share {
             _ if of.runs == 0 => None,

@@ -1,4 +1,4 @@
-//! Reports: figures compared with the protocol's promises, or along an axis.
+//! Reports: metrics compared with the protocol's promises, or along an axis.
 
 pub mod convergence;
 pub mod experiment;

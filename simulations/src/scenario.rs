@@ -122,7 +122,7 @@ impl Scenario {
         self.file.as_table().map(ToString::to_string).unwrap_or_default()
     }
 
-    /// Settings of `simulate report`: the key for the x axis, and the figures.
+    /// Settings of `simulate report`: the key for the x axis, and the metrics.
     pub fn report(&self) -> Option<(&str, Vec<Metric>)> {
         let report = self.root().get("report");
         let y = report.get("y");

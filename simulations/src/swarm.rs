@@ -94,7 +94,7 @@ const FAILURES_MAX: usize = 100;
 /// Results of all runs.
 #[derive(Clone, Debug, Default)]
 pub struct Swarm {
-    /// Figures over all runs, in the order of seeds.
+    /// Metrics over all runs, in the order of seeds.
     pub population: Population,
     /// Number of requested runs.
     pub wanted: u64,

@@ -51,7 +51,7 @@ use replication::ReplicaLedger;
 use store::Store;
 use streams::Streams;
 
-/// Figures of a run.
+/// What the brokers of a run have done, in numbers.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Counters {
     pub(crate) published: u64,
@@ -96,7 +96,7 @@ pub(crate) struct Host {
     /// Until then (ns of the run), messages of a chapter that has changed hands may block keys.
     pub(crate) keys_busy_until: u64,
     pub(crate) publishers: Publishers,
-    /// Work on copies that waits for the disk. All later outputs wait behind it.
+    /// Work on replicas that waits for the disk. All later outputs wait behind it.
     pub(crate) io_batch: Vec<Vec<grapevine_replication::Output>>,
     /// The finished messages in answers that wait behind other outputs.
     pub(crate) answers: BTreeMap<Chapter, streams::FinishedRanges>,
@@ -114,7 +114,7 @@ pub(crate) struct Brokers {
     pub(crate) hosts: Vec<Host>,
     pub(crate) clients: Clients,
     pub(crate) ledger: Ledger,
-    /// The messages of runs with copies. `ledger` has those of all other runs.
+    /// The messages of runs with replicas. `ledger` has those of all other runs.
     pub(crate) replica_ledger: ReplicaLedger,
     pub(crate) streams: Streams,
     pub(crate) counters: Counters,
@@ -170,7 +170,7 @@ impl Brokers {
         }))
     }
 
-    /// Whether messages have copies on other nodes.
+    /// Whether messages have replicas on other nodes.
     pub(crate) const fn is_replicated(&self) -> bool {
         self.plan.replicas > 1
     }
@@ -240,7 +240,7 @@ impl Brokers {
         }
     }
 
-    /// Figures by name.
+    /// The counters by name.
     pub(crate) fn counters(&self) -> BTreeMap<String, u64> {
         let counters = serde_json::to_value(self.counters).and_then(serde_json::from_value);
         let mut counters: BTreeMap<String, u64> = counters.unwrap_or_default();
@@ -277,7 +277,7 @@ fn clients(topics: u32, plan: &BrokerPlan, rng: Domain) -> Clients {
     clients
 }
 
-/// The kinds of random choices. Each is the first word of a key.
+/// The kinds of random choices. Each is the first id of a key.
 pub(crate) const RDY: u64 = 0;
 pub(crate) const PUBLISH: u64 = 1;
 pub(crate) const POLL: u64 = 2;

@@ -1,5 +1,5 @@
-//! The network between the nodes: which links are cut, how good the others are, and which datagrams
-//! arrive.
+//! The network between the nodes: which links are blocked, how good the others are, and which
+//! datagrams arrive.
 
 mod blocked_links;
 mod delay;

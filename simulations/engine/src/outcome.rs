@@ -44,14 +44,14 @@ impl std::fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// Figures of a run until its end. After a panic only the number of events is known.
+/// Metrics of a run until its end. After a panic only the number of events is known.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Stats {
     /// Events handled.
     pub events: u64,
     /// Datagrams sent.
     pub datagrams: u64,
-    /// Bytes of datagrams. Each counts 28 B for IP and UDP, and 16 B for a seal.
+    /// Bytes of datagrams. Each counts 28 B for IP and UDP, and 16 B for encryption.
     pub datagram_bytes: u64,
     /// Bytes of frames on streams.
     pub stream_bytes: u64,
@@ -69,7 +69,8 @@ pub struct Stats {
     pub staleness_ms: Vec<f32>,
     /// Time in ms until a new process knew everything. Only starts without an active fault count.
     pub joined_ms: Vec<f32>,
-    /// Time in ms until no view listed a lost node, with the reason: crash, leave, pause or cut.
+    /// Time in ms until no view listed a lost node, with the reason: crash, leave, pause or cut (a
+    /// partition).
     pub gone_ms: Vec<(String, f32)>,
     /// Number of times that a node took a new identity.
     pub renewals: u64,
@@ -83,7 +84,7 @@ pub struct Stats {
     /// Counters of the cores, summed over all nodes.
     pub counters: BTreeMap<String, u64>,
     /// Broker messages: published, acknowledged, delivered, finished, delivered again
-    /// (`redelivered`). `lost_allowed`: copies for a channel that a fault was allowed to lose.
+    /// (`redelivered`). `lost_allowed`: messages of a channel that a fault was allowed to lose.
     pub messages: BTreeMap<String, u64>,
 }
 
@@ -94,7 +95,7 @@ pub struct Outcome {
     pub hash: u64,
     /// The hash after each [`CHECKPOINT_EVENTS`] events.
     pub checkpoints: Vec<u64>,
-    /// Figures.
+    /// Metrics.
     pub stats: Stats,
     /// The first broken rule. The run ends there.
     pub violation: Option<Violation>,

@@ -40,7 +40,7 @@ pub struct Plan {
     /// Nodes that run with `-gossip-profile=wan`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wan_nodes: Vec<usize>,
-    /// When the nodes begin to change their key. `None`: gossip is not sealed.
+    /// When the nodes begin to change their key. `None`: gossip is not encrypted.
     #[serde(default)]
     pub change_key: Option<Duration>,
     /// Names of regions with their nodes, for display and links.
@@ -57,8 +57,8 @@ pub struct Plan {
     pub workload: Workload,
     /// Faults, ordered by start time.
     pub faults: Vec<TimedFault>,
-    /// When cuts, links, pauses, clock rates and disks are repaired. Dead nodes start again unless
-    /// they left for good. `None`: no repair, only safety is checked.
+    /// When partitions, links, pauses, clock rates and disks are repaired. Dead nodes start again
+    /// unless they left for good. `None`: no repair, only safety is checked.
     pub heal_at: Option<Duration>,
     /// Liveness mode: only these nodes are repaired at `heal_at`, and they must agree. All others
     /// keep their faults.
@@ -100,7 +100,7 @@ impl Plan {
         }
     }
 
-    /// Whether messages have copies on other nodes.
+    /// Whether messages have replicas on other nodes.
     pub(crate) fn is_replicated(&self) -> bool {
         self.broker.as_ref().is_some_and(|broker| broker.replicas > 1)
     }
@@ -185,7 +185,7 @@ pub struct BrokerPlan {
     /// `--replicas`: number of nodes that have each message.
     #[serde(default = "one")]
     pub replicas: usize,
-    /// `--min-replicas`: the fewest copies with which a message is acknowledged.
+    /// `--min-replicas`: the fewest replicas with which a message is acknowledged.
     #[serde(default = "one")]
     pub min_replicas: usize,
     /// `--takeover-after`.
@@ -194,7 +194,7 @@ pub struct BrokerPlan {
     /// `--drain-on-stop`: longest time in which a leaving node gives its messages to others.
     #[serde(default)]
     pub drain_on_stop: Duration,
-    /// Time that the disk takes for each batch of work on copies.
+    /// Time that the disk takes for each batch of work on replicas.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     pub disk_delay: Duration,
     /// `--repair-after`.
@@ -243,7 +243,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Default for plans that older builds saved without copies.
+/// Default for plans that older builds saved without replicas.
 const fn one() -> usize {
     1
 }

@@ -13,7 +13,7 @@ use crate::plan::{Plan, Workload};
 use crate::report::experiment::partition;
 use crate::swarm::{Settings, Swarm, threads};
 
-/// Five nodes for 60 s. A partition cuts off two of them for 20 s.
+/// Five nodes for 60 s. A partition isolates two of them for 20 s.
 const FIVE: (&str, &str) = ("partition-5", "fault.0.for=20s");
 
 /// Changes per second in the whole cluster, as in `partition-5`.

@@ -1,4 +1,4 @@
-//! `simulate report`: measures the protocol's promises, or figures that depend on a key.
+//! `simulate report`: measures the protocol's promises, or metrics that depend on a key.
 
 use comfy_table::Table;
 use serde_json::{Value, json};
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_figure_stands_beside_its_target_and_says_if_it_is_missed() {
+    fn a_metric_stands_beside_its_target_and_says_if_it_is_missed() {
         let cell = |value: f64, is_met| Cell {
             nodes: 10,
             value: Some(value),

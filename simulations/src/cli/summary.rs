@@ -1,4 +1,4 @@
-//! Figures of runs, as tables and as JSON.
+//! Metrics of runs, as tables and as JSON.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::text;
 /// Width of tables in columns. It fits common terminals.
 const WIDTH: u16 = 96;
 
-/// Cell text for a figure without a measurement.
+/// Cell text for a metric without a measurement.
 const NOTHING: &str = "-";
 
 /// The quantiles of many runs: p50, p95, p99 and the maximum.
@@ -41,7 +41,7 @@ pub(super) fn table() -> Table {
     table
 }
 
-/// A row of a table: its name, and right-aligned figures.
+/// A row of a table: its name, and right-aligned metrics.
 pub(super) fn row(name: &str, metrics: impl IntoIterator<Item = impl ToString>) -> Vec<Cell> {
     let metrics = metrics.into_iter().map(|it| Cell::new(it).set_alignment(CellAlignment::Right));
     [Cell::new(name)].into_iter().chain(metrics).collect()
@@ -210,7 +210,7 @@ pub(super) fn of_swarm(swarm: &Swarm) -> Table {
     table
 }
 
-/// Figures of many runs that are not distributions.
+/// Metrics of many runs that are not distributions.
 pub(super) fn lines_of_swarm(swarm: &Swarm) -> String {
     let population = &swarm.population;
     let wall = swarm.took.as_secs_f64().max(1e-9);

@@ -81,7 +81,7 @@ pub(super) struct FaultBand {
     pub b: u64,
     /// Affected nodes; empty: all.
     pub nodes: Vec<usize>,
-    /// For each gap between lanes: 0 open, 1 cut, 2 cut downwards, 3 cut upwards.
+    /// For each gap between lanes: 0 open, 1 blocked, 2 blocked downwards, 3 blocked upwards.
     pub gaps: Vec<u8>,
     /// For each node: the nodes that its messages do not reach.
     pub blocked: Vec<String>,

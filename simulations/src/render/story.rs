@@ -1,4 +1,4 @@
-//! Describes a run in sentences: a headline, figures, and chapters.
+//! Describes a run in sentences: a headline, metrics, and milestones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::render::describe::{self, sentence, time};
 use crate::render::past;
 use crate::render::recording::{Notice, Recording};
 
-/// Maximum number of chapters. Minor ones are removed first.
+/// Maximum number of milestones. Minor ones are removed first.
 const MILESTONES_MAX: usize = 20;
 
 /// An important moment of the run.
@@ -23,7 +23,7 @@ pub(super) struct Milestone {
     pub class: &'static str,
     /// Description.
     pub text: String,
-    /// Whether this chapter is removed first.
+    /// Whether this milestone is removed first.
     #[serde(skip)]
     pub is_minor: bool,
 }
@@ -175,7 +175,7 @@ fn main_cause(causes: &[Cause]) -> &Cause {
         .unwrap_or(&causes[0])
 }
 
-/// Figures of the run: label, value, explanation.
+/// Metrics of the run: label, value, explanation.
 pub(super) fn metrics(
     recording: &Recording,
     plan: &Plan,
@@ -250,7 +250,7 @@ pub(super) fn noticed_after(recording: &Recording, notice: &Notice) -> Option<u6
     Some(slowest - from).filter(|after| *after > 0)
 }
 
-/// Chapters of the run, ordered by time.
+/// Milestones of the run, ordered by time.
 pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) -> Vec<Milestone> {
     let mut milestones = Vec::new();
     let mut add = |t: u64, class: &'static str, text: String, is_minor: bool| {
@@ -320,7 +320,7 @@ pub(super) fn milestones(recording: &Recording, plan: &Plan, outcome: &Outcome) 
     milestones
 }
 
-/// Adds a chapter for each side of a partition that noticed it.
+/// Adds a milestone for each side of a partition that noticed it.
 fn notices(recording: &Recording, add: &mut impl FnMut(u64, &'static str, String, bool)) {
     for notice in recording.noticed.iter().filter(|notice| !notice.is_spoiled) {
         let Some(from) = recording.spans[notice.fault].from else { continue };
@@ -337,8 +337,8 @@ fn notices(recording: &Recording, add: &mut impl FnMut(u64, &'static str, String
     }
 }
 
-/// Adds a chapter when all nodes know that a node started or ended. Before `begun`, nodes only find
-/// each other, which needs no chapter.
+/// Adds a milestone when all nodes know that a node started or ended. Before `begun`, nodes only
+/// find each other, which needs no milestone.
 fn verdicts(
     recording: &Recording,
     plan: &Plan,

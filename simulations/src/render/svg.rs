@@ -1,4 +1,4 @@
-//! Draws a run as one picture for reports: faults, lives and the heat map.
+//! Draws a run as one picture for reports: faults, processes and the heat map.
 
 use maud::{Markup, PreEscaped, html};
 

@@ -1,7 +1,7 @@
 //! Tracks which members each node lists during a run.
 //!
-//! Each set of members has a number, its print. A node is right if its print is that of the running
-//! nodes. Nodes with equal prints list the same members and get the same colour.
+//! Each set of members has a number, its fingerprint. A node is right if its fingerprint is that of
+//! the running nodes. Nodes with equal fingerprints list the same members and get the same colour.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ pub(super) enum ViewState {
     Right,
     /// The view changes several times in a short time.
     Changing,
-    /// The view is wrong. The number is its print.
+    /// The view is wrong. The number is its fingerprint.
     Other(u64),
 }
 
@@ -86,7 +86,7 @@ pub(super) struct Views {
     wrong: BTreeSet<usize>,
     /// For each node: time and result of each change of its view.
     pub states: Vec<Vec<(u64, ViewState)>>,
-    /// Members of views that lasted, by print.
+    /// Members of views that lasted, by fingerprint.
     pub members: BTreeMap<u64, Vec<usize>>,
     /// Changes of all views, ordered by time.
     pub changes: Vec<Change>,

@@ -1,4 +1,4 @@
-//! A table of the protocol's promises and the measured figures.
+//! A table of the protocol's promises and the measured metrics.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,15 +26,15 @@ pub struct Line {
     pub what: &'static str,
     /// The experiment that measures this line.
     pub experiment: Experiment,
-    /// The measured figure, as in `[report]` of a scenario.
+    /// The measured metric, as in `[report]` of a scenario.
     metric: &'static str,
-    /// Unit of the figure.
+    /// Unit of the metric.
     pub unit: Unit,
     /// Upper limit for each of [`SIZES`].
     pub targets: [f64; 3],
 }
 
-/// Unit of a figure.
+/// Unit of a metric.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unit {
@@ -46,7 +46,7 @@ pub enum Unit {
     PerNodeDay,
 }
 
-/// Declares the table: name for `--only`, description, experiment, figure, unit, and targets for
+/// Declares the table: name for `--only`, description, experiment, metric, unit, and targets for
 /// [`SIZES`].
 macro_rules! lines {
     ($(
@@ -110,12 +110,12 @@ pub struct Settings {
     pub jobs: Option<usize>,
 }
 
-/// One figure for one cluster size.
+/// One metric for one cluster size.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Cell {
     /// Size of the cluster.
     pub nodes: usize,
-    /// The measured figure; `None`: nothing was measured.
+    /// The measured metric; `None`: nothing was measured.
     pub value: Option<f64>,
     /// Upper limit; `None`: no target.
     pub target: Option<f64>,
@@ -182,12 +182,12 @@ impl Report {
         self.broken.extend(swarm.failures);
     }
 
-    /// Number of figures that miss their targets.
+    /// Number of metrics that miss their targets.
     pub fn missed(&self) -> usize {
         self.cells().filter(|cell| cell.is_met == Some(false)).count()
     }
 
-    /// Number of figures without a measurement.
+    /// Number of metrics without a measurement.
     pub fn unknown(&self) -> usize {
         self.cells().filter(|cell| cell.value.is_none()).count()
     }
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn every_figure_of_the_table_is_measured_and_plausible() {
+    fn every_metric_of_the_table_is_measured_and_plausible() {
         let report = Report::make(&settings(&[]), &|| ());
         assert_eq!(report.lines.len(), LINES.len());
         assert!(report.broken.is_empty(), "{:?}", report.broken[0].outcome.violation);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_above_its_target_is_missed() {
+    fn a_metric_above_its_target_is_missed() {
         let line = LINES.iter().find(|line| line.name == "kill").unwrap();
         let of = |ms: f32| {
             let mut population = Population::default();

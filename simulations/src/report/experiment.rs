@@ -1,4 +1,4 @@
-//! The scenarios that measure each figure.
+//! The scenarios that measure each metric.
 
 use crate::plan::Plan;
 use crate::scenario::Scenario;
@@ -83,7 +83,7 @@ impl Experiment {
     }
 }
 
-/// Makes plans that cut a cluster into halves and heal it, for measurements of the simulator.
+/// Makes plans that partition a cluster into halves and heal it, for measurements of the simulator.
 /// Topics change on both sides, and the run goes on for 30 s after the healing.
 pub fn partition(nodes: usize, lasts: &str) -> impl Fn(u64) -> Plan {
     let scenario = HEAL.scenario(nodes).set("fault.0.for", lasts).expect("a span of time");

@@ -88,7 +88,7 @@ fn cell_markup(cell: &Cell, unit: Unit) -> Markup {
     }
 }
 
-/// Formats a figure with its unit.
+/// Formats a metric with its unit.
 pub fn amount(value: f64, unit: Unit) -> String {
     match unit {
         Unit::Seconds if value < 0.0995 => format!("{:.0} ms", value * 1e3),
@@ -126,7 +126,7 @@ fn strip(spread: [f64; 5], target: Option<f64>) -> Markup {
     }
 }
 
-/// A sweep as charts, one for each kind of figure, and a table.
+/// A sweep as charts, one for each kind of metric, and a table.
 pub fn sweep(sweep: &Sweep) -> String {
     let kinds = [("seconds", true), ("bytes, or a number per run", false)];
     let failed: u64 = sweep.points.iter().map(|point| point.failed).sum();
@@ -163,7 +163,7 @@ pub fn sweep(sweep: &Sweep) -> String {
     page(&format!("{} along {}", sweep.scenario, sweep.x), &body)
 }
 
-/// Formats a figure of a sweep with its unit.
+/// Formats a metric of a sweep with its unit.
 pub fn metric_text(metric: &Metric, value: Option<f64>) -> String {
     match value {
         None => "-".to_owned(),
@@ -236,7 +236,7 @@ mod tests {
     use crate::scenario::Scenario;
 
     #[test]
-    fn the_page_of_a_report_shows_each_figure_beside_its_target_and_loads_nothing() {
+    fn the_page_of_a_report_shows_each_metric_beside_its_target_and_loads_nothing() {
         let only = vec!["kill".to_owned(), "idle".to_owned()];
         let settings =
             Settings { nodes: vec![5], only, runs: Some(1), budget: None, jobs: Some(1) };
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_written_with_their_units() {
+    fn metrics_are_written_with_their_units() {
         assert_eq!(amount(0.0042, Unit::Seconds), "4 ms");
         assert_eq!(amount(1.234, Unit::Seconds), "1.23 s");
         assert_eq!(amount(1_234.0, Unit::Bytes), "1.23 KB/s");

@@ -1,4 +1,4 @@
-//! Measures figures of many runs for each value of one key.
+//! Measures metrics of many runs for each value of one key.
 
 use std::time::{Duration, Instant};
 
@@ -11,14 +11,14 @@ use crate::scenario::axis::number_of;
 use crate::swarm::{Settings, Swarm};
 use crate::text;
 
-/// Figures for one value of the key.
+/// Metrics for one value of the key.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Point {
     /// The value, as in the scenario.
     pub value: String,
     /// The value as a number; times in seconds.
     pub number: Option<f64>,
-    /// The figures, in the order of [`Sweep::y`]. `None`: nothing was measured.
+    /// The metrics, in the order of [`Sweep::y`]. `None`: nothing was measured.
     #[serde(rename = "figures")]
     pub metrics: Vec<Option<f64>>,
     /// Runs.
@@ -29,14 +29,14 @@ pub struct Point {
     pub failure: Option<(u64, String)>,
 }
 
-/// Figures for all values of a key.
+/// Metrics for all values of a key.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sweep {
     /// Name of the scenario.
     pub scenario: String,
     /// The key that changes.
     pub x: String,
-    /// The measured figures.
+    /// The measured metrics.
     pub y: Vec<Metric>,
     /// Results for each value.
     pub points: Vec<Point>,
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_that_does_not_exist_is_refused_with_those_that_do() {
+    fn a_metric_that_does_not_exist_is_refused_with_those_that_do() {
         assert!(Metric::parse("converge.p99").unwrap().is_time());
         assert!(!Metric::parse("bytes").unwrap().is_time());
         let refused = Metric::parse("convergence.p99").unwrap_err();

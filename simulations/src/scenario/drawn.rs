@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_and_choices_are_drawn_within_their_bounds_and_reach_them() {
+    fn ranges_and_choices_are_drawn_within_their_limits_and_reach_them() {
         let rng = |seed| PlanRng { seed, end: None };
         let nodes = open::<u64>("3..9").unwrap();
         let all = Vec::from_iter((0..500).map(|seed| nodes.draw(rng(seed), "cluster.nodes", &[])));

@@ -38,7 +38,7 @@ impl fmt::Display for ScenarioError {
     }
 }
 
-/// A mistake at a key such as `fault.2.crash.node`.
+/// An error at a key such as `fault.2.crash.node`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct KeyError {
     path: String,

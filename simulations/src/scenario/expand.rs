@@ -1,6 +1,6 @@
 //! Makes a plan from a scenario and a seed: draws open values and expands shorthands.
 //!
-//! A mistake never depends on the seed. So a file that makes one plan makes all of them.
+//! An error never depends on the seed. So a file that makes one plan makes all of them.
 
 use std::time::Duration;
 

@@ -293,7 +293,7 @@ fn tombstone(Repetition { context, action, at, .. }: &Repetition<'_>) -> Checked
     Ok(vec![(*at, None, fault)])
 }
 
-/// Cuts off nodes one by one, and reconnects them in another order before `for` ends.
+/// Isolates nodes one by one, and reconnects them in another order before `for` ends.
 fn swizzle(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
     let of = &repetition.action;
     let node_set = &repetition.context.node_set;

@@ -160,7 +160,7 @@ impl<'a> Key<'a> {
         self.rng.index(count, &self.place, &self.ids)
     }
 
-    /// A mistake at this key. Further lines of `message` are hints.
+    /// An error at this key. Further lines of `message` are hints.
     pub(super) fn refuse<T>(&self, message: impl Into<String>) -> Checked<T> {
         Err(KeyError::new(&self.path, message.into()))
     }

@@ -163,7 +163,7 @@ impl NodeSet {
         Partition::Bridge { bridge, side: self.some_of(&self.others(&[bridge]), count, at, ids) }
     }
 
-    /// Cuts each link with probability `p`, independently.
+    /// Blocks each link with probability `p`, independently.
     pub(super) fn cut_links(&self, p: f64, place: &str, ids: &[u64]) -> Partition {
         let pairs = (0..self.nodes).flat_map(|a| (a + 1..self.nodes).map(move |b| (a, b)));
         let is_cut = |&(a, b): &(usize, usize)| {

@@ -40,7 +40,7 @@ pub(super) fn label<'a>(key: &Key<'a>) -> &'a str {
     }
 }
 
-/// The faults of one turn.
+/// The faults of one repetition.
 pub(super) fn pieces(repetition: &Repetition<'_>) -> Checked<Vec<Piece>> {
     let key = &repetition.action;
     let node_set = &repetition.context.node_set;

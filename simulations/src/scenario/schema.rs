@@ -110,7 +110,7 @@ fn parse(name: &str, value: &Value) -> Option<Result<(), String>> {
     })
 }
 
-/// Checks a value that may have several forms. The form of its own kind names the mistake.
+/// Checks a value that may have several forms. The form of its own kind names the error.
 fn check_forms(key: &Key<'_>, value: &Value, forms: &[Schema]) -> Checked {
     if forms.iter().any(|form| check(key, form).is_ok()) {
         return Ok(());

@@ -188,7 +188,7 @@ fn seen(plan: &Plan) -> Vec<(Duration, bool)> {
 }
 
 #[test]
-fn what_would_begin_after_everything_is_mended_is_refused() {
+fn what_would_begin_after_the_healing_is_refused() {
     for (wrong, what) in [
         (
             "[[fault]]\nat = \"10s\"\nrolling_restart = { gap = \"3s\" }\n[run]\nheal = \"15s\"",
@@ -245,7 +245,7 @@ fn what_comes_and_goes_is_over_with_the_rest_and_no_piece_is_counted_that_never_
 }
 
 #[test]
-fn a_run_that_ends_before_everything_is_mended_is_refused() {
+fn a_run_that_ends_before_the_healing_is_refused() {
     let cut = "[[fault]]\nat = \"10s\"\nfor = \"60s\"\npartition = \"halves\"\n";
     for (wrong, what) in [
         (format!("{cut}[run]\nend = \"20s\""), "20s is not after all faults heal, at 70s"),

@@ -1,4 +1,4 @@
-//! Compares figures of many runs with a baseline, to find changes that no single run shows.
+//! Compares metrics of many runs with a baseline, to find changes that no single run shows.
 //!
 //! Convergence may become three times slower and still keep every limit in each run. The comparison
 //! shows it.
@@ -15,7 +15,7 @@ use crate::rules;
 /// Maximum increase over the baseline, as a share.
 pub const WORSE_MAX: f64 = 0.2;
 
-/// What is compared: the rule, the key in the file, the figure, and the largest difference that is
+/// What is compared: the rule, the key in the file, the metric, and the largest difference that is
 /// always ignored.
 const WATCHED: [(&str, &str, &str, f64); 9] = [
     ("P1", "members_agreed_p50_ms", "members.p50", 100.0),
@@ -29,7 +29,7 @@ const WATCHED: [(&str, &str, &str, f64); 9] = [
     ("P4", "renewals_per_run", "renewals", 0.05),
 ];
 
-/// Figures of an earlier swarm.
+/// Metrics of an earlier swarm.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Baseline {
@@ -39,19 +39,19 @@ pub struct Baseline {
     pub seeds: (u64, u64),
     /// Commit of the program that ran the swarm.
     pub commit: String,
-    /// Figures by name. Those without measurements are missing.
+    /// Metrics by name. Those without measurements are missing.
     #[serde(rename = "figures")]
     pub metrics: BTreeMap<String, f64>,
 }
 
-/// A figure and its baseline.
+/// A metric and its baseline.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Comparison {
     /// Id of the rule.
     pub rule: &'static str,
     /// Its name.
     pub name: &'static str,
-    /// The figure.
+    /// The metric.
     #[serde(rename = "figure")]
     pub metric: &'static str,
     /// Value in the baseline.
@@ -72,7 +72,7 @@ impl std::fmt::Display for Comparison {
     }
 }
 
-/// The figures to compare, by name.
+/// The metrics to compare, by name.
 pub fn metrics(population: &Population) -> BTreeMap<String, f64> {
     let value = |metric| Metric::parse(metric).ok()?.unscaled(population);
     WATCHED
@@ -81,7 +81,7 @@ pub fn metrics(population: &Population) -> BTreeMap<String, f64> {
         .collect()
 }
 
-/// Compares figures with a baseline. Figures that either side lacks are skipped.
+/// Compares metrics with a baseline. Metrics that either side lacks are skipped.
 pub fn compare(before: &BTreeMap<String, f64>, now: &BTreeMap<String, f64>) -> Vec<Comparison> {
     let one = |(rule, metric, _, noise)| {
         let &before = before.get(metric)?;
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn each_figure_that_got_much_worse_breaks_its_rule() {
+    fn each_metric_that_got_much_worse_breaks_its_rule() {
         let before = population(2_000, 1_000, 2);
         assert!(broken(&before, &before).is_empty());
         assert!(broken(&before, &population(2_300, 1_150, 2)).is_empty(), "less than 20 %");

@@ -1,4 +1,4 @@
-//! Figures over many runs.
+//! Metrics over many runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +15,7 @@ const DIGITS: u8 = 3;
 /// Runs per step of [`Population::new_points`].
 const NEW_POINTS_STEP: u64 = 100;
 
-/// Figures of many runs. Runs must be added in the order of seeds.
+/// Metrics of many runs. Runs must be added in the order of seeds.
 #[derive(Clone, Debug, Default)]
 pub struct Population {
     /// Number of runs.

@@ -45,7 +45,7 @@ fn a_run_with_brokers_is_the_same_run_twice_also_when_it_is_recorded() {
     }
 }
 
-/// Runs a built-in scenario with these seeds. Returns the sum of each figure of messages.
+/// Runs a built-in scenario with these seeds. Returns the sum of each metric of messages.
 fn run_all(scenario: &str, seeds: std::ops::Range<u64>) -> std::collections::BTreeMap<String, u64> {
     let scenario = builtin::find(scenario).expect("it is built in");
     let mut sums = std::collections::BTreeMap::new();
@@ -76,7 +76,7 @@ fn keys_keep_their_order_and_repeats_are_stored_once() {
 }
 
 #[test]
-fn what_policies_take_from_messages_with_copies_is_finished_everywhere() {
+fn what_policies_take_from_messages_with_replicas_is_finished_everywhere() {
     let scenario = builtin::find("copies").expect("it is built in");
     for (seed, policy) in (0..20).zip(POLICIES.iter().cycle()) {
         let mut plan = scenario.plan(seed);
@@ -99,7 +99,7 @@ fn no_key_stands_still_when_its_messages_are_taken_over() {
 }
 
 #[test]
-fn copies_keep_their_rules_in_100_runs_with_all_kinds_of_trouble() {
+fn replicas_keep_their_rules_in_100_runs_with_all_kinds_of_trouble() {
     let sums = run_all("copies", 0..100);
     for name in ["acknowledged", "finished", "degraded", "redelivered"] {
         assert!(sums[name] > 100, "{sums:?}");
@@ -108,7 +108,7 @@ fn copies_keep_their_rules_in_100_runs_with_all_kinds_of_trouble() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn planted_bugs_of_copies_are_found() {
+fn planted_bugs_of_replicas_are_found() {
     use grapevine_gossip::mutant::{Mutant, plant};
 
     let scenario = builtin::find("copies").expect("it is built in");
@@ -151,13 +151,13 @@ fn each_planted_bug_breaks_its_rule() {
 
 /// In this run a restarted node keeps a finished part for replays, and gets more records.
 #[test]
-fn a_finished_part_that_grows_again_brings_nothing_that_is_finished() {
+fn a_finished_chapter_that_grows_again_brings_nothing_that_is_finished() {
     let scenario = builtin::find("copies").expect("it is built in");
     assert_eq!(execute(&scenario.plan(0x905), None).violation, None);
 }
 
 #[test]
-fn copies_keep_their_rules_on_slow_disks() {
+fn replicas_keep_their_rules_on_slow_disks() {
     let scenario = builtin::find("copies").expect("it is built in");
     let scenario = scenario.set("broker.disk_delay", "1ms..30ms").expect("a key");
     for seed in 0..30 {
@@ -167,7 +167,7 @@ fn copies_keep_their_rules_on_slow_disks() {
 
 /// One after the other, the disk would have more than twice the work that it can do.
 #[test]
-fn the_copies_of_many_topics_do_not_wait_for_each_other() {
+fn the_replicas_of_many_topics_do_not_wait_for_each_other() {
     let degraded = |delay: &str| {
         let text = format!(
             "schema = 1\ncluster.nodes = 3\ntopics.count = 50\n\
@@ -181,7 +181,10 @@ fn the_copies_of_many_topics_do_not_wait_for_each_other() {
         metrics["degraded"] * 100 / metrics["acknowledged"]
     };
     let [quick, slow, hanging] = ["0s", "20ms", "2s"].map(degraded);
-    assert!(slow <= quick + 5 && hanging > 50, "per cent with one copy: {quick} {slow} {hanging}");
+    assert!(
+        slow <= quick + 5 && hanging > 50,
+        "per cent with one replica: {quick} {slow} {hanging}"
+    );
 }
 
 /// So many topics and so few messages that most topics are on one node when it goes.

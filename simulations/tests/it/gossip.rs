@@ -1,4 +1,4 @@
-//! Simulated clusters with faults: no node believes false data, and all agree afterwards.
+//! Simulated clusters with faults: no node accepts false data, and all agree afterwards.
 
 #![allow(
     clippy::disallowed_types,
@@ -89,7 +89,7 @@ fn two_halves_agree_soon_after_a_long_partition() {
 }
 
 #[test]
-fn a_node_cut_off_alone_comes_back() {
+fn an_isolated_node_comes_back() {
     for seed in 0..20 {
         let mut plan = calm(3, 40, seed);
         let leave = Fault::Leave { node: 2, restart: Some(secs(36)) };

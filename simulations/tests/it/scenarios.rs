@@ -17,7 +17,7 @@ struct Seen {
     counters: BTreeMap<String, u64>,
     /// Faults that began, by class.
     faults: BTreeMap<&'static str, u64>,
-    /// Figures of brokers, by name.
+    /// Metrics of brokers, by name.
     messages: BTreeMap<String, u64>,
     /// Whether some links translate addresses.
     is_translated: bool,
@@ -38,7 +38,7 @@ impl Seen {
         self.counters.get(counter).copied().unwrap_or(0)
     }
 
-    /// A figure of all brokers together, such as `acknowledged`.
+    /// A metric of all brokers together, such as `acknowledged`.
     fn said(&self, metric: &str) -> u64 {
         self.messages.get(metric).copied().unwrap_or(0)
     }
@@ -139,7 +139,7 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (14, "the goodbye is lost", |s| s.had("life left") == 1 && s.had("drop cut") > 0),
     (15, "many are killed", |s| s.had("life crashed") >= 3),
     (16, "hundreds of deletions", |s| s.had("write gone") >= 100 && s.had("drop cut") > 0),
-    (17, "deletions, and a cut", |s| s.had("write gone") >= 100 && s.had("drop cut") > 0),
+    (17, "deletions, and a partition", |s| s.had("write gone") >= 100 && s.had("drop cut") > 0),
     (18, "11,000 writes, and as many deletions", |s| s.had("write gone") >= 11_000),
     (19, "what an owner has is on its way and it is killed", |s| {
         s.began("start") == 1 && s.had("send deltas") > 0 && s.had("life crashed") == 1
@@ -159,7 +159,7 @@ const PROOFS: &[(u32, &str, Proof)] = &[
     (30, "a life of all kinds", |s| {
         s.had("life crashed") > 0 && s.had("life paused") > 0 && s.had("drop cut") > 0
     }),
-    (31, "servers die, and messages have copies", |s| {
+    (31, "primaries die, and messages have replicas", |s| {
         s.had("life crashed") >= 3 && s.said("acknowledged") > 1_000 && s.said("degraded") > 0
     }),
     (32, "both sides publish", |s| s.had("drop cut") > 0 && s.said("acknowledged") > 500),

@@ -89,7 +89,7 @@ fn removing_a_fault_leaves_the_randomness_of_other_links_as_it_was() {
 }
 
 #[test]
-fn two_halves_know_each_other_again_soon_after_the_cut_is_mended() {
+fn two_halves_know_each_other_again_soon_after_the_partition_heals() {
     for seed in 0..10 {
         let mut plan = calm(6, seed);
         plan.faults.push(fault(5, None, halves(6)));
@@ -331,7 +331,7 @@ fn what_happens_once_in_ages_happens_in_no_run_and_the_run_goes_on() {
 }
 
 #[test]
-fn keys_change_under_load_and_during_a_cut_and_nothing_is_lost() {
+fn keys_change_under_load_and_during_a_partition_and_nothing_is_lost() {
     let broker = BrokerPlan {
         disk_delay: Duration::ZERO,
         durability: "kernel".to_owned(),
@@ -367,6 +367,6 @@ fn keys_change_under_load_and_during_a_cut_and_nothing_is_lost() {
         assert!(!outcome.stats.counters.contains_key("dropped_unknown_key"), "seed {seed}");
         plan.faults.push(fault(6, Some(13), halves(5)));
         let (outcome, _) = traced(&plan);
-        assert_eq!(outcome.violation, None, "seed {seed}, with a cut");
+        assert_eq!(outcome.violation, None, "seed {seed}, with a partition");
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct Conn {
     pub(crate) consumer: u32,
     pub(crate) topic: u32,
     pub(crate) channel: u32,
-    /// Whether a turn of the connection is on the queue.
+    /// Whether a pull of the connection is on the queue.
     pub(crate) is_pull_scheduled: bool,
 }
 

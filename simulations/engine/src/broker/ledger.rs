@@ -58,7 +58,7 @@ pub(super) enum EntryState {
     Finished,
 }
 
-/// State of a copy in the last checkpoint that was written.
+/// State of an entry in the last checkpoint that was written.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Saved {
     pub(super) attempts: u16,
@@ -73,9 +73,9 @@ pub(super) struct ChannelEntry {
     pub(super) state: EntryState,
     /// Fewest and most deliveries so far.
     pub(super) attempts: (u16, u16),
-    /// The copy must still be there.
+    /// The message must still be there.
     pub(super) is_owed: bool,
-    /// The state is certain, because no crash has blurred it.
+    /// The state is certain, because no crash has made it doubtful.
     pub(super) is_exact: bool,
     /// A consumer received the message.
     pub(super) is_delivered: bool,
@@ -96,7 +96,7 @@ pub(super) struct Message {
     pub(super) is_synced: bool,
     /// A crash may have lost the message, and was allowed to.
     pub(super) may_be_gone: bool,
-    /// Any channel has delivered it. Its copies forget that when lost power takes their channels.
+    /// Any channel has delivered it. Its entries forget that when lost power takes their channels.
     pub(super) was_delivered: bool,
     pub(super) entries: BTreeMap<u32, ChannelEntry>,
 }
@@ -134,7 +134,7 @@ pub(crate) struct Ledger {
     ids_once: order::Ids,
     /// When a channel was first created at any node (ns of the run).
     pub(super) channels_since: BTreeMap<(u32, u32), u64>,
-    /// Acknowledged copies that faults were allowed to lose.
+    /// Acknowledged entries that faults were allowed to lose.
     pub(crate) lost_allowed: u64,
     /// Deliveries after the first.
     pub(crate) redelivered: u64,
@@ -343,7 +343,7 @@ impl Ledger {
 }
 
 impl ChannelEntry {
-    /// A copy of a message that was just stored.
+    /// The entry of a message that was just stored.
     fn new(deliver_at: i64, due: Option<Moment>) -> Self {
         Self {
             state: EntryState::Waiting(due),
@@ -357,7 +357,7 @@ impl ChannelEntry {
         }
     }
 
-    /// A copy that a consumer just received.
+    /// The entry of a message that a consumer just received.
     const fn taken(attempts: u16, conn: u64, deadline: Moment) -> Self {
         Self {
             state: EntryState::InFlight { conn, deadline },

@@ -18,7 +18,7 @@ use super::store::Store;
 /// The policies among which `any` chooses.
 pub const NAMES: [&str; 5] = ["reject", "drop_oldest", "message_ttl", "retention", "max_attempts"];
 
-/// The rules of all queues under the policy with this name. Bounds are low and times short, so that
+/// The rules of all queues under the policy with this name. Limits are low and times short, so that
 /// short runs reach them.
 pub(crate) fn rules(policy: &str) -> Rules {
     let none = Rules::default();
@@ -57,7 +57,7 @@ pub(crate) fn policies(rules: Rules, has_json_bodies: bool) -> Arc<Policies> {
     }]))
 }
 
-/// Messages that policies have dropped from one queue since the last look.
+/// Messages that policies have dropped from one queue since the last check.
 #[derive(Debug)]
 pub(crate) struct Dropped {
     /// The channel; `None` for a topic without channels.

@@ -56,7 +56,7 @@ pub(crate) struct Options {
     pub(crate) id_bits: u16,
     /// The policies of all queues.
     pub(crate) policies: Arc<Policies>,
-    /// `None`: messages have no copies on other nodes.
+    /// `None`: messages have no replicas on other nodes.
     pub(crate) replication: Option<ReplicationOptions>,
 }
 
@@ -140,7 +140,7 @@ pub(crate) struct Process {
     pub(crate) created: Vec<(u32, Option<u32>)>,
     /// Chapters that have got the records of others. The ledger does not know them yet.
     pub(crate) salvaged: Vec<Chapter>,
-    /// `None` if messages have no copies.
+    /// `None` if messages have no replicas.
     pub(crate) replication: Option<Rc<Replication>>,
 }
 
@@ -153,7 +153,7 @@ impl std::fmt::Debug for Process {
 impl Process {
     fn file_options(&self) -> FileOptions {
         let mode = match self.options.mode {
-            // With copies nothing stays in memory, so a crash takes only what the disk loses. The
+            // With replicas nothing stays in memory, so a crash takes only what the disk loses. The
             // rules can count that.
             _ if self.options.replication.is_some() => Mode::WriteThrough,
             // A planted bug: published messages stay in the process's memory for a while.

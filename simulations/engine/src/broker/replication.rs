@@ -1,7 +1,7 @@
-//! The messages of brokers with copies, and checks of the rules R1 to R11.
+//! The messages of brokers with replicas, and checks of the rules R1 to R11.
 //!
-//! The rules M1 to M7 check each broker alone. With copies, any node may deliver a message, so
-//! these rules check all brokers together. A message that was moved has several places.
+//! The rules M1 to M7 check each broker alone. With replicas, any node may deliver a message, so
+//! these rules check all brokers together. A message that was compacted has several places.
 
 mod order;
 mod records;
@@ -29,13 +29,13 @@ pub(crate) struct Timestamp {
 
 #[derive(Debug)]
 struct Message {
-    /// Chapter and record of its publication, then those of each move.
+    /// Chapter and record of its publication, then those of each compaction.
     places: Vec<(Chapter, u64)>,
     /// The end of a deferred publish.
     due: Option<Timestamp>,
     /// Number of nodes that had the message when it was acknowledged; 0 if it was not.
     promised: usize,
-    /// Number of copies that faults have destroyed.
+    /// Number of replicas that faults have destroyed.
     lost: usize,
     /// Whether a fault has destroyed the last readable one.
     was_unreadable: bool,
@@ -49,22 +49,22 @@ struct Message {
     finished: BTreeSet<u32>,
 }
 
-/// The messages of all brokers with copies.
+/// The messages of all brokers with replicas.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaLedger {
     messages: BTreeMap<u64, Message>,
-    /// Finished messages that a new server learned from answers, by node and chapter.
+    /// Finished messages that a new primary learned from answers, by node and chapter.
     known: BTreeMap<(usize, Chapter), FinishedRanges>,
     /// What each process has delivered.
     pub(crate) deliveries: Deliveries,
     order: order::KeyOrder,
     /// The channels that operators have deleted, with the chapters that each deletion covers.
     deletions: BTreeSet<(Chapter, u32)>,
-    /// Messages acknowledged with fewer copies than wanted.
+    /// Messages acknowledged with fewer replicas than wanted.
     pub(crate) degraded: u64,
     /// Messages delivered again after a FIN.
     pub(crate) redelivered: u64,
-    /// Messages lost with all their copies.
+    /// Messages lost with all their replicas.
     pub(crate) lost_allowed: u64,
 }
 
@@ -110,7 +110,7 @@ impl ReplicaLedger {
         }
     }
 
-    /// Notes the records of a side part as new places of their messages.
+    /// Notes the records of a compacted log as new places of their messages.
     pub(crate) fn compacted(&mut self, places: Vec<((Chapter, u64), u64)>) {
         for (place, number) in places {
             if let Some(message) = self.messages.get_mut(&number)
@@ -126,7 +126,7 @@ impl ReplicaLedger {
         self.messages.get(&number).is_none_or(|message| message.places.len() > 1)
     }
 
-    /// Notes that a node begins or ceases to deliver a chapter.
+    /// Notes that a node becomes the primary of a chapter, or stops being it.
     pub(crate) fn primary_changed(&mut self, node: usize, chapter: &Chapter, is_planned: bool) {
         let is_there = |message: &Message| message.places.iter().any(|(of, _)| of == chapter);
         self.deliveries.forget(node, |number| self.messages.get(&number).is_none_or(is_there));
@@ -147,7 +147,7 @@ impl ReplicaLedger {
         }
     }
 
-    /// Notes the finished messages in an answer to a node that claims a chapter.
+    /// Notes the finished messages in an answer to a node that asks for a new term of a chapter.
     pub(crate) fn answered(&mut self, node: usize, chapter: Chapter, done: FinishedRanges) {
         let known = self.known.entry((node, chapter)).or_default();
         for (channel, ranges) in done {
@@ -160,7 +160,8 @@ impl ReplicaLedger {
         self.known.remove(&(node, chapter.clone()));
     }
 
-    /// Forgets the answers to a process that ended. The next process asks again before it serves.
+    /// Forgets the answers to a process that ended. The next process asks again before it becomes a
+    /// primary.
     pub(crate) fn ended(&mut self, node: usize) {
         self.known.retain(|(of, _), _| *of != node);
         self.deliveries.forget(node, |_| true);
@@ -256,7 +257,8 @@ impl ReplicaLedger {
         self.deletions.contains(&(chapter.clone(), channel))
     }
 
-    /// Counts the copies that a disk had before a fault and lacks afterwards. `stores`: all disks.
+    /// Counts the replicas that a disk had before a fault and lacks afterwards. `stores`: all
+    /// disks.
     pub(crate) fn disk_changed(&mut self, before: &Readable, after: &Readable, stores: &[&Store]) {
         let mut anywhere: BTreeMap<Chapter, Readable> = BTreeMap::new();
         for (_, number) in before.difference(after) {
@@ -267,7 +269,7 @@ impl ReplicaLedger {
                 let all = anywhere.entry(chapter.clone()).or_insert_with(|| read().collect());
                 all.contains(&(chapter.clone(), *number))
             };
-            // A message that was moved is finished in some of its places, so each one counts.
+            // A message that was compacted is finished in some of its places, so each one counts.
             let is_gone = !message.places.iter().all(|(chapter, _)| is_readable_in(chapter));
             if is_gone && !std::mem::replace(&mut message.was_unreadable, true) {
                 let is_owed =
@@ -334,7 +336,7 @@ pub(crate) fn is_one_message_each<'a>(
     Ok(())
 }
 
-/// Checks R6 and R8 once everything is mended. `reports`: those of all nodes. `ids`: the present
+/// Checks R6 and R8 once all faults have healed. `reports`: those of all nodes. `ids`: the present
 /// nodes. `is_late`: whether nodes have had time to forget finished chapters.
 pub(crate) fn are_in_order(
     reports: &[(usize, Vec<Report>)],

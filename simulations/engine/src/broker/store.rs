@@ -26,7 +26,7 @@ const BLOCK_BYTES: usize = 512;
 pub(crate) struct TopicDir {
     /// Its log and its journal.
     pub(crate) main: MemoryDisk,
-    /// Its side log.
+    /// Its compacted log.
     pub(crate) compacted: MemoryDisk,
 }
 

@@ -1,4 +1,5 @@
-//! Streams for copies between brokers. Each pair of nodes has one, which keeps the order of frames.
+//! Replication streams between brokers. Each pair of nodes has one, which keeps the order of
+//! frames.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,14 +25,14 @@ pub(crate) struct Direction {
     frames: VecDeque<SentFrame>,
     /// When the last frame arrives.
     last: u64,
-    /// Since when a cut delays the first frame.
+    /// Since when a partition delays the first frame.
     pub(crate) stalled_since: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Stream {
     number: u32,
-    /// The ways to the node with the lower index, and to the other.
+    /// The directions to the node with the lower index, and to the other.
     directions: [Direction; 2],
 }
 
@@ -86,7 +87,7 @@ impl Streams {
         Some((stream.number, direction.last))
     }
 
-    /// The way from `from` to `to`, if stream `number` is still there.
+    /// The direction from `from` to `to`, if stream `number` is still there.
     pub(crate) fn direction(
         &mut self,
         from: usize,

@@ -1,8 +1,8 @@
-//! Which links are cut.
+//! Which links are blocked.
 
 use crate::plan::Partition;
 
-/// For each pair of nodes: whether the link from the first to the second is cut.
+/// For each pair of nodes: whether the link from the first to the second is blocked.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BlockedLinks {
     nodes: usize,
@@ -15,19 +15,19 @@ impl BlockedLinks {
         Self { nodes, is_blocked: vec![false; nodes * nodes] }
     }
 
-    /// The links that a partition cuts in a cluster of `nodes`.
+    /// The links that a partition blocks in a cluster of `nodes`.
     pub fn of(partition: &Partition, nodes: usize) -> Self {
         let mut blocked = Self::new(nodes);
         blocked.add(partition);
         blocked
     }
 
-    /// Whether the link from one node to the other is cut.
+    /// Whether the link from one node to the other is blocked.
     pub fn contains(&self, from: usize, to: usize) -> bool {
         self.is_blocked[from * self.nodes + to]
     }
 
-    /// Cuts the links of `partition`.
+    /// Blocks the links of `partition`.
     pub(super) fn add(&mut self, partition: &Partition) {
         let nodes = self.nodes;
         let sides = partition.sides(self.nodes);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn each_partition_cuts_what_its_name_says() {
+    fn each_partition_blocks_what_its_name_says() {
         let split = blocked_pairs(3, &Partition::Split(vec![vec![0]]));
         assert_eq!(split, [(0, 1), (0, 2), (1, 0), (2, 0)]);
         let oneway = Partition::Oneway { from: vec![0], to: vec![0, 2] };
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn mended_links_are_mended_in_any_partition() {
+    fn healed_links_are_open_in_any_partition() {
         let mut blocked = BlockedLinks::of(&Partition::Split(vec![(0..35).collect()]), 70);
         assert!(blocked.contains(0, 69) && blocked.contains(69, 0));
         blocked.heal(&[0, 69]);

@@ -1,4 +1,4 @@
-//! Checks what owners write to their node states, and what copies hold.
+//! Checks what owners write to their node states, and what remote states hold.
 
 mod incarnation;
 mod limits;
@@ -27,9 +27,10 @@ use owner_logs::{LogId, Owner, OwnerLogs};
 use remote_states::RemoteUpdate;
 use rules::{AHEAD, Broken, EPOCH, OUTSIDER, UNDEAD};
 
-/// Every node state as its owner wrote it, and the state of each node's copies.
+/// Every node state as its owner wrote it, and the state of each node's remote states.
 ///
-/// Of a copy, only epoch and version are kept. The owner's log says what the copy must hold.
+/// Of a remote state, only epoch and version are kept. The owner's log says what the remote state
+/// must hold.
 #[derive(Debug)]
 pub(crate) struct NodeStates {
     truth: OwnerLogs,
@@ -204,7 +205,7 @@ impl NodeStates {
         incarnation.registrations.check_changed(own, now)
     }
 
-    /// Checks the node's copy of another's node state.
+    /// Checks the node's remote state of another node.
     fn examine_remote_state(
         &mut self,
         incarnation: &mut Incarnation,

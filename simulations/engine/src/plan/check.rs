@@ -26,7 +26,7 @@ const CHANNELS_MAX: usize = 10_000;
 const BURST_MAX: usize = 1_000_000;
 /// Maximum number of stock nsqds at one node, and of consumers of a channel.
 const CLIENTS_MAX: usize = 1_000;
-/// Maximum number of copies of a message.
+/// Maximum number of replicas of a message.
 const REPLICAS_MAX: usize = 10;
 /// nsqd's `--max-msg-size`.
 const BODY_BYTES_MAX: usize = 1_048_576;

@@ -231,7 +231,7 @@ pub enum Partition {
     Chain,
     /// All nodes reach only the hub.
     Star { hub: usize },
-    /// These links are cut, in both directions.
+    /// These links are blocked, in both directions.
     Links(Vec<(usize, usize)>),
 }
 

@@ -34,8 +34,9 @@ mod stops;
 mod streams;
 
 /// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
-/// After lost power nothing else keeps new ids apart from those in parts that still rest. Without
-/// copies the clock stays earlier, so that runs depend on the saved mark of the ids.
+/// After lost power nothing else keeps new ids apart from those in chapters that the topic still
+/// waits for. Without replicas the clock stays earlier, so that runs depend on the saved high
+/// watermark of the ids.
 const WALL_SHIFT_NS: i64 = 100_000_000 * 1_000_000_000;
 
 /// Most messages in one publish.
@@ -69,13 +70,14 @@ pub(super) enum BrokerEvent {
     Heard,
     /// `--init-grace` is over.
     Grace,
-    /// The regular work for copies on other nodes.
+    /// The regular work for replication.
     ReplicationTick { number: u32 },
     /// The next frame of stream `number` arrives.
     Frame { from: u32, number: u32 },
     /// The stream to another node has ended.
     Lost { of: u32 },
-    /// A node that stops looks whether its handover is over. That began at `since` (ms of the run).
+    /// A node that stops checks whether its handover is over. That began at `since` (ms of the
+    /// run).
     Leaves { since: u32 },
     /// The drain of a node that stops is over.
     Drained,
@@ -85,7 +87,7 @@ pub(super) enum BrokerEvent {
     Operation { number: u32 },
     /// An operator ends a drain.
     EndDrain,
-    /// The disk has done a batch of work on copies.
+    /// The disk has done a batch of work on replicas.
     IoBatchEnded,
 }
 
@@ -442,7 +444,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// After a broker call: gives woken connections a turn, and schedules the next deadline.
+    /// After a broker call: lets woken connections pull, and schedules the next deadline.
     fn settle_broker(&mut self, b: &mut Brokers, index: usize) {
         let Some(process) = &mut b.hosts[index].process else { return };
         let woken = process.take_woken();

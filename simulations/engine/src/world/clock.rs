@@ -11,8 +11,8 @@ const WALL_NS: i64 = 1_700_000_000_000_000_000;
 /// Most that a wall clock is off. Only times that people read depend on it.
 pub(super) const WALL_OFF_MS_MAX: f64 = 3_600_000.0;
 
-/// The same for runs with copies. There a deferred message follows the clock of the node that
-/// serves it.
+/// The same for runs with replicas. There a deferred message follows the clock of the node that is
+/// its primary.
 pub(super) const WALL_OFF_REPLICATED_MS_MAX: f64 = 100.0;
 
 /// Most that a quartz clock drifts.

@@ -180,7 +180,7 @@ impl World<'_> {
         }
     }
 
-    /// A node leaves the cluster and ends. With copies, the node first hands its messages over.
+    /// A node leaves the cluster and ends. With replicas, the node first hands its messages over.
     pub(super) fn leave(&mut self, index: usize, for_good: bool) -> Result<(), Violation> {
         let now = self.now;
         let node = &mut self.nodes[index];
@@ -274,7 +274,7 @@ impl World<'_> {
         self.after(super::pause(pause), next);
         let len = (draw.unit(1) * JUNK_BYTES_MAX as f64) as usize;
         let mut bytes: Vec<u8> = (0..len).map(|at| draw.bits(100 + at as u64) as u8).collect();
-        // Some are sealed with the cluster's name, so that they pass the first checks.
+        // Some have an envelope with the cluster's name, so that they pass the first checks.
         if draw.chance(2, 0.5) {
             let sender = Sender { node: NodeId(draw.bits(5)), epoch: draw.bits(6), counter: 0 };
             if draw.chance(6, 0.5) {

@@ -228,7 +228,7 @@ pub(crate) fn slowest_timings(plan: &Plan) -> Timings {
     timings(&plan.knobs, if plan.wan_nodes.is_empty() { Profile::Lan } else { Profile::Wan })
 }
 
-/// The protocol's periods and bounds at a node with this profile, in a run with these knobs.
+/// The protocol's periods and limits at a node with this profile, in a run with these knobs.
 fn timings(knobs: &Knobs, profile: Profile) -> Timings {
     let usual = profile.timings();
     Timings {

@@ -47,7 +47,7 @@ impl Inbox {
         self.datagrams.is_empty() && self.others.is_empty()
     }
 
-    /// Adds `arrival`. Returns a datagram for which there is no room.
+    /// Adds `arrival`. Returns a datagram that the socket buffer cannot take.
     pub(super) fn add(&mut self, arrival: Arrival) -> Option<Rc<Packet>> {
         match arrival {
             Arrival::Datagram(packet) if self.datagrams.len() >= SOCKET_DATAGRAMS_MAX => {

@@ -16,11 +16,11 @@ use crate::oracle::violation;
 use crate::outcome::Violation;
 use crate::trace::What;
 
-/// Bytes of a datagram beyond its payload: IP and UDP headers, and 16 bytes of a seal. The seal's
+/// Bytes of a datagram beyond its payload: IP and UDP headers, and 16 bytes for encryption. The
 /// nonce is already part of the envelope's header.
 const DATAGRAM_OVERHEAD: usize = 28 + 16;
 
-/// Bytes of a frame beyond its payload: its length, and a seal.
+/// Bytes of a frame beyond its payload: its length, and 16 bytes for encryption.
 const FRAME_OVERHEAD: usize = 4 + 16;
 
 /// Time that a name server needs for an answer.
@@ -88,7 +88,8 @@ impl World<'_> {
         let cluster = self.nodes[from].cluster.as_ref();
         self.oracle.sent(from, to, &revealed, false, cluster, now)?;
         self.stats.datagrams += 1;
-        // Without its own seal: the overhead has room for one, whether there is a key or not.
+        // The size is that without encryption, which the overhead includes whether there is a key
+        // or not.
         let len = revealed.len();
         self.count_bytes(from, len + DATAGRAM_OVERHEAD, false);
         let tag = self.tag(from as u32);
@@ -116,7 +117,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Handles a datagram that reaches its machine, unless the link was cut meanwhile.
+    /// Handles a datagram that reaches its machine, unless the link was blocked meanwhile.
     pub(super) fn datagram_arrives(
         &mut self,
         to: usize,

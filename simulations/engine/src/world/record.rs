@@ -18,7 +18,7 @@ use crate::trace::{MemberChange, ProcessChange, Record, What};
 pub(super) struct Recorded {
     /// Of its own state.
     own: (u64, u64),
-    /// Of its copies, by owner. They end with the process.
+    /// Of its remote states, by owner. They end with the process.
     pub(super) remote_states: FxHashMap<NodeId, (u64, u64)>,
 }
 
@@ -110,7 +110,7 @@ impl World<'_> {
             ClusterEvent::MemberUp(id) if id.renew > 0 => (id.node, MemberChange::Renewed),
             ClusterEvent::MemberUp(id) => (id.node, MemberChange::Up),
             ClusterEvent::MemberDown(id) => (id.node, MemberChange::Down),
-            // A goodbye from an earlier life says nothing about a member that is back.
+            // A goodbye from an earlier incarnation says nothing about a member that is back.
             ClusterEvent::MemberLeft(node) if active.is_some_and(|it| it.contains_key(node)) => {
                 return;
             }
@@ -151,7 +151,7 @@ impl World<'_> {
         }
     }
 
-    /// Fills in the figures that are known only at the end of the run.
+    /// Fills in the metrics that are known only at the end of the run.
     pub(super) fn close_stats(&mut self) {
         if let Some(brokers) = &self.brokers {
             self.stats.messages = brokers.counters();

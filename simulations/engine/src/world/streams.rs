@@ -1,7 +1,7 @@
 //! Streams between nodes. They keep the order of frames as long as the link works.
 //!
-//! Each direction is a queue, and only its head has an event. A cut delays the head until the cut
-//! ends or the stream times out, as with TCP.
+//! Each direction is a queue, and only its head has an event. A partition delays the head until it
+//! heals or the stream times out, as with TCP.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ struct Direction {
     left: u64,
     /// Whether the head has an event on the queue.
     is_armed: bool,
-    /// Since when a cut delays the head.
+    /// Since when a partition delays the head.
     stalled_since: Option<u64>,
 }
 
@@ -263,7 +263,7 @@ impl World<'_> {
             && !self.network.connects(from.node as usize, to.node as usize);
         let direction = &mut pipe.directions[usize::from(side)];
         direction.is_armed = false;
-        // A close passes a cut. It may be a timeout of the receiver's own kernel.
+        // A close passes a partition. It may be a timeout of the receiver's own kernel.
         let is_local =
             matches!(direction.items.front(), Some((_, Item::Closed { .. }))) && !from.is_open;
         if is_partitioned && !is_local {

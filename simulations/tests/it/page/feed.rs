@@ -140,7 +140,7 @@ impl Stage<'_> {
     fn change_minds(&mut self, t: u64) {
         let nodes = self.feed.plan.nodes;
         let Range { start: begins, end: healed } = self.feed.partition;
-        // Views change only just after these times, and a look at all pairs of nodes takes long.
+        // Views change only just after these times, and a check of all pairs of nodes takes long.
         let changes = [100 * MS, begins + 4_700 * MS, healed + 750 * MS];
         if !changes.iter().any(|&from| (from..from + 600 * MS).contains(&t)) {
             return;

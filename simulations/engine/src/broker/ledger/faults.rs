@@ -37,7 +37,7 @@ impl Ledger {
         self.lost_allowed += lost_allowed;
         self.ids_once.crashed(node, survival);
         if survival != Survival::Written {
-            // The marks that keep ids apart may be lost as well.
+            // The high watermarks of the ids may be lost as well.
             self.ids.retain(|(at, _), _| *at != node);
         }
     }
@@ -98,7 +98,7 @@ impl Ledger {
 }
 
 impl TopicLedger {
-    /// Applies a crash. Returns the number of acknowledged copies that may be lost.
+    /// Applies a crash. Returns the number of acknowledged entries that may be lost.
     fn crashed(&mut self, survival: Survival) -> u64 {
         let is_sure = matches!(survival, Survival::Written | Survival::Synced);
         let mut lost_allowed = 0;
@@ -140,7 +140,7 @@ impl TopicLedger {
 }
 
 impl ChannelEntry {
-    /// Whether the last checkpoint has the copy as finished.
+    /// Whether the last checkpoint has the message as finished.
     fn is_done(&self) -> bool {
         self.saved.is_some_and(|saved| saved.is_finished)
     }

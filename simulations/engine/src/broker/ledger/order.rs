@@ -66,8 +66,8 @@ impl Ledger {
         self.stored.get(&number).map(|(place, _)| *place)
     }
 
-    /// Notes that a process has ended whose disk was full. It has removed finished messages to make
-    /// room, also if it could not write their ids.
+    /// Notes that a process has ended whose disk was full. It has removed finished messages to free
+    /// disk space, also if it could not write their ids.
     pub(crate) fn may_forget_ids(&mut self, node: usize) {
         let of_node = self.ids_once.stored.iter_mut().filter(|((home, _), _)| home.node == node);
         for ((home, _), firsts) in of_node {
@@ -78,7 +78,7 @@ impl Ledger {
         }
     }
 
-    /// Q5 and Q6: checks that it is the turn of a message, before its delivery is noted.
+    /// Q5 and Q6: checks that a message is the next of its key, before its delivery is noted.
     pub(crate) fn is_next_of_key(&self, home: Home, channel: u32, number: u64, now: Now) -> Result {
         let Some(ledger) =
             self.topics.get(&home).filter(|_| self.homes.get(&number) == Some(&home))
@@ -103,7 +103,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Q7: checks that a channel has no message with a free key. A consumer with room waits there.
+    /// Q7: checks that a channel has no message with a free key. A consumer with credit waits
+    /// there.
     pub(crate) fn has_no_free_key(&self, home: Home, channel: u32) -> Result {
         let Some(ledger) = self.topics.get(&home).filter(|it| !it.is_uncertain) else {
             return Ok(());

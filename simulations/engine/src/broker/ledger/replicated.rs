@@ -1,7 +1,7 @@
-//! The rules M2, M3, M5 and M7 for messages with copies.
+//! The rules M2, M3, M5 and M7 for messages with replicas.
 //!
 //! Any node may deliver such a message. So these rules hold for one process, from the moment at
-//! which it gets the message's part until it gives that part up. R2 stands for M1 and M4.
+//! which it gets the message's chapter until it gives that chapter up. R2 stands for M1 and M4.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,7 +54,7 @@ impl Deliveries {
         }
     }
 
-    /// Forgets the messages that `is_meant` selects, because a node gets or loses their part.
+    /// Forgets the messages that `is_meant` selects, because a node gets or loses their chapter.
     pub(crate) fn forget(&mut self, node: usize, is_meant: impl Fn(u64) -> bool) {
         self.0.retain(|&(of, number, _), _| of != node || !is_meant(number));
     }

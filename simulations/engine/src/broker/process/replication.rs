@@ -17,7 +17,7 @@ use crate::broker::names;
 /// `--replicas` and the flags beside it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicationOptions {
-    /// Copies of each message, and the fewest with which a publish is acknowledged.
+    /// Replicas of each message, and the fewest with which a publish is acknowledged.
     pub(crate) wanted: Wanted,
     pub(crate) config: Config,
 }
@@ -51,7 +51,7 @@ impl Replication {
 }
 
 impl Process {
-    /// Gives the process a replicator, if messages have copies.
+    /// Gives the process a replicator, if messages have replicas.
     pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64) {
         self.replication = self.options.replication.map(|ReplicationOptions { wanted, config }| {
             let replicator = RefCell::new(Replicator::new(me, epoch, config));
@@ -63,13 +63,13 @@ impl Process {
         self.replication.as_deref().map(Replication::replicator)
     }
 
-    /// What a topic does with a chapter, if that is one of its parts.
+    /// What a topic does with a chapter, if that is one of its logs.
     pub(crate) fn role_of(&self, chapter: &Chapter) -> Option<Role> {
         let topic = self.topic(names::topic_number(&chapter.topic)?)?;
         topic.lock().part(chapter.name()).map(|(_, role)| role)
     }
 
-    /// The parts with copies that a topic delivers, and the number of records in each.
+    /// The chapters of a topic whose primary is this node, and the number of records in each.
     pub(crate) fn primary_chapters(&self, topic: u32) -> BTreeMap<Chapter, u64> {
         let Some(core) = self.topic(topic).map(|topic| topic.lock()) else {
             return BTreeMap::new();

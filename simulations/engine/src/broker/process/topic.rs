@@ -63,7 +63,7 @@ impl HostedTopic for SimulatedTopic {
     }
 }
 
-/// What the publishers of a chapter wait on. The world looks at it after each event.
+/// What the publishers of a chapter wait on. The world polls it after each event.
 #[derive(Debug, Default)]
 pub(crate) struct Polled(Mutex<Acknowledged>);
 

@@ -62,7 +62,7 @@ impl KeyOrder {
     }
 
     /// Whether a channel is still delivering messages that are older than `number`. One slow key
-    /// holds up all others once its line has reached the limit.
+    /// holds up all others once its key queue has reached the limit.
     pub(super) fn is_behind(&self, home: Home, channel: u32, number: u64, now: u64) -> bool {
         let mut keys = self.last_deliveries.range((home, channel, 0)..=(home, channel, u32::MAX));
         keys.any(|(_, &(older, at))| older < number && now - at < nanos(DELIVERY_GAP_MAX))
@@ -97,8 +97,8 @@ impl ReplicaLedger {
         let key = (message.home, channel, key_of(number));
         self.order.last_deliveries.insert(key, (number, now));
         let before = self.order.in_flight.insert(key, flight);
-        // A move gives a message another writer. And chapters of one writer that have no replica
-        // in common go to different nodes when it leaves.
+        // A compaction gives a message another writer. And chapters of one writer that have no
+        // replica in common go to different nodes when it leaves.
         let stays =
             |other: &InFlight| match self.messages.get(&other.number).map(|it| &it.places[..]) {
                 Some([(chapter, _)]) if message.places.len() == 1 => {
@@ -170,8 +170,8 @@ impl ReplicaLedger {
         Ok(())
     }
 
-    /// Q7: checks that a channel has no message with a free key. A consumer with room waits there.
-    /// `is_open`: whether the node delivers a record, and does not know it as finished.
+    /// Q7: checks that a channel has no message with a free key. A consumer with credit waits
+    /// there. `is_open`: whether the node delivers a record, and does not know it as finished.
     pub(crate) fn has_no_free_key(
         &self,
         node: usize,

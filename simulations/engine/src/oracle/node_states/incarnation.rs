@@ -30,7 +30,7 @@ pub(super) struct Incarnation {
     pub(super) held: FxHashMap<Owner, HeldNodeState>,
     /// Owners that left, and their epochs.
     pub(super) left: FxHashMap<Owner, u64>,
-    /// Copies that the last event dropped, and their epochs.
+    /// Remote states that the last event dropped, and their epochs.
     pub(super) dropped: Vec<(Owner, u64)>,
     /// A rule that the start of the process broke. The next event reports it.
     pub(super) broken: Option<Broken>,
@@ -67,7 +67,7 @@ pub(super) fn take_writes(
             format!("key={} ver={} is={is}", name(&touch.key), entry.ver)
         };
         let may_write = match cause {
-            // Any news of another member may make a node inherit or release a name.
+            // Any update about another member may make a node inherit or release a name.
             _ if touch.key.producer == ProducerId::NAMES => true,
             Cause::Start | Cause::Local => true,
             Cause::Wake => match &entry.value {

@@ -8,7 +8,7 @@ use grapevine_gossip::node_state::NODE_STATE_KEYS_MAX;
 
 use super::rules::{Broken, TOO_MANY};
 
-/// Compares what a node holds with every bound. `owners`: how many there ever were.
+/// Compares what a node holds with every limit. `owners`: how many there ever were.
 pub(super) fn check(sizes: &Sizes, owners: usize) -> Result<(), Broken> {
     let limits = [
         ("owners", sizes.owners, owners.min(MEMBERS_MAX + 1)),

@@ -1,4 +1,4 @@
-//! What owners wrote: one log for each life of each owner.
+//! What owners wrote: one log for each incarnation of each owner.
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::node_state::{Entry, Key, ProducerId, Value};
@@ -28,7 +28,7 @@ pub(super) struct Log {
     /// The epoch.
     pub(super) epoch: u64,
     /// More than one process wrote in this epoch, after a fault that no node can guard against.
-    /// Copies of this log are not judged.
+    /// Remote states of this log are not judged.
     pub(super) is_contested: bool,
     /// Hash of the owner's live keys after the last write.
     pub(super) live_hash: u64,

@@ -1,8 +1,8 @@
-//! Checks a copy after an event, from what the event did to it.
+//! Checks a remote state after an event, from what the event did to it.
 //!
 //! Only touched keys and passed versions are checked, since all others stay right. Only a later
-//! write can replace a write that the copy has passed. The later write is checked when the copy
-//! passes it.
+//! write can replace a write that the remote state has passed. The later write is checked when the
+//! remote state passes it.
 
 use grapevine_gossip::audit::Touch;
 use grapevine_gossip::node_state::NodeState;
@@ -13,28 +13,28 @@ use super::rules::{AHEAD, BACK, Broken, FOREIGN, LOST, OLDER, UNDEAD, UNLIKE};
 /// What a node held of an owner at the last check.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HeldNodeState {
-    /// The log that the copy follows. Stays when the copy is dropped.
+    /// The log that the remote state follows. Stays when the remote state is dropped.
     log: Option<LogId>,
-    /// Whether the node has the copy.
+    /// Whether the node has the remote state.
     is_held: bool,
     ver: u64,
 }
 
 impl HeldNodeState {
-    /// Marks the copy as dropped. Returns its epoch, if there was a copy.
+    /// Marks the remote state as dropped. Returns its epoch, if there was a remote state.
     pub(super) fn drop_it(&mut self, truth: &OwnerLogs) -> Option<u64> {
         let log = self.log.filter(|_| self.is_held)?;
         self.is_held = false;
         Some(truth.log(log).epoch)
     }
 
-    /// Version of the copy, if it follows `log`.
+    /// Version of the remote state, if it follows `log`.
     fn ver_of(&self, log: LogId) -> Option<u64> {
         (self.is_held && self.log == Some(log)).then_some(self.ver)
     }
 }
 
-/// A copy after an event.
+/// A remote state after an event.
 pub(super) struct RemoteUpdate<'a> {
     pub(super) owner: Owner,
     pub(super) node_state: &'a NodeState,
@@ -45,7 +45,7 @@ pub(super) struct RemoteUpdate<'a> {
 }
 
 impl RemoteUpdate<'_> {
-    /// Compares the copy with its last state and with the owner's log.
+    /// Compares the remote state with its last state and with the owner's log.
     pub(super) fn check(&self, truth: &OwnerLogs, held: &mut HeldNodeState) -> Result<(), Broken> {
         let NodeState { epoch, ver, .. } = *self.node_state;
         if (epoch, ver) == (0, 0) {
@@ -76,7 +76,7 @@ impl RemoteUpdate<'_> {
         Ok(())
     }
 
-    /// Checks that the epoch does not go back. A disk fault excuses that for a new copy.
+    /// Checks that the epoch does not go back. A disk fault excuses that for a new remote state.
     fn check_epoch(&self, truth: &OwnerLogs, held: &HeldNodeState) -> Result<(), Broken> {
         let Some(log) = held.log.map(|log| truth.log(log)) else { return Ok(()) };
         let excused = self.may_reuse_epoch && !held.is_held;
@@ -87,7 +87,7 @@ impl RemoteUpdate<'_> {
         Err(Broken::new(&OLDER, format!("owner={} epoch={epoch} held={}", log.node, log.epoch)))
     }
 
-    /// Checks that a copy at the owner's version has the owner's live keys.
+    /// Checks that a remote state at the owner's version has the owner's live keys.
     fn check_like_owner(&self, log: &Log) -> Result<(), Broken> {
         let ver = self.node_state.ver;
         let hash = self.node_state.live_hash();
@@ -139,8 +139,8 @@ impl RemoteUpdate<'_> {
             let last = if entry.ver <= before { log.last_at(write, before) } else { 0 };
             // A deletion that was forgotten may come again, since no answer shows it.
             if last > entry.ver || (last == entry.ver && entry.value.is_some()) {
-                // The copy has this write, or a later one of the key. So the node took old data for
-                // new, or has emptied the copy.
+                // The remote state has this write, or a later one of the key. So the node took old
+                // data for new, or has emptied the remote state.
                 let is_dead = log.write(last).is_some_and(|last| last.value.is_none());
                 let rule = if is_dead && last > entry.ver { &UNDEAD } else { &OLDER };
                 return Err(Broken::new(rule, format!("{} held={last}", describe())));
@@ -192,7 +192,7 @@ impl RemoteUpdate<'_> {
         Ok(())
     }
 
-    /// Whether the copy may lack the last write of a key.
+    /// Whether the remote state may lack the last write of a key.
     fn may_lack(&self, ver: u64, write: &Write) -> bool {
         write.value.is_none() && ver <= self.node_state.floor
     }

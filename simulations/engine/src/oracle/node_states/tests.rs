@@ -31,7 +31,7 @@ fn catalogue(id: NodeId, epoch: u64) -> Catalogue {
     catalogue
 }
 
-/// Node 0 writes, node 1 holds a copy.
+/// Node 0 writes, node 1 holds a remote state.
 struct Stage {
     node_states: NodeStates,
     owner: Catalogue,
@@ -99,7 +99,7 @@ impl Stage {
         self.holder_handled()
     }
 
-    /// Gives the holder another catalogue, as a bug might.
+    /// Gives the other node another catalogue, as a bug might.
     fn swap_holder(&mut self) {
         self.holder = catalogue(HOLDER, 1);
     }
@@ -124,7 +124,7 @@ fn assert_broken(result: Result<(), Violation>, rule: &str, what: &str) {
 }
 
 #[test]
-fn a_copy_that_follows_its_owner_breaks_nothing() {
+fn a_remote_state_that_follows_its_owner_breaks_nothing() {
     let mut stage = Stage::new().written(&["a", "b"]);
     assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
     // "a" is written again before the next delta is made, so that delta lacks nothing.
@@ -138,7 +138,7 @@ fn a_copy_that_follows_its_owner_breaks_nothing() {
 }
 
 #[test]
-fn s1_a_copy_of_what_was_never_written_is_noticed() {
+fn s1_a_remote_state_of_what_was_never_written_is_noticed() {
     let mut stage = Stage::new().written(&["a"]);
     assert_broken(stage.tell(0, 2, &[(1, "a")]), "S1", "owner=0 ver=2 written=1");
     let mut stage = Stage::new().written(&["a"]);
@@ -147,7 +147,7 @@ fn s1_a_copy_of_what_was_never_written_is_noticed() {
 }
 
 #[test]
-fn s2_a_copy_that_goes_back_is_noticed_unless_it_was_dropped() {
+fn s2_a_remote_state_that_goes_back_is_noticed_unless_it_was_dropped() {
     let mut stage = Stage::new().written(&["a", "b"]);
     assert_eq!(stage.tell(0, 2, &[(1, "a"), (2, "b")]), Ok(()));
     stage.holder.forget(OWNER);
@@ -172,7 +172,7 @@ fn s3_an_entry_that_the_owner_did_not_write_is_noticed() {
 fn s3_keys_of_an_earlier_epoch_are_noticed() {
     let mut stage = Stage::new().written(&["a"]);
     stage.holder.apply_delta(OWNER, &delta(EPOCH, 0, 1, &[(1, "a")]));
-    // A holder that keeps old keys has keys that were not put in this epoch.
+    // A node that keeps old keys has keys that were not put in this epoch.
     let untouched = [Touched { owner: OWNER, touches: vec![] }];
     assert_broken(stage.holder_told(&untouched), "S3", "owner=0 keys=1 written=0");
 }
@@ -290,7 +290,7 @@ fn s9_an_epoch_that_was_used_before_is_noticed_unless_the_disk_was_put_back() {
 }
 
 #[test]
-fn s9_nothing_can_be_said_of_copies_of_an_epoch_that_two_processes_used() {
+fn s9_nothing_can_be_said_of_remote_states_of_an_epoch_that_two_processes_used() {
     let mut plan = failing_plan();
     let disk = DiskFate::CloneOf(0);
     plan.faults[0].fault = Fault::Crash { node: 2, restart: None, disk, moves: false };
@@ -314,7 +314,7 @@ fn s9_an_epoch_that_is_not_on_the_disk_is_not_shown() {
     assert_eq!(stage.node_states.sent(0, &packet(EPOCH + 5)), Ok(()));
     stage.owner.set_own_epoch(EPOCH + 5);
     assert_eq!(stage.owner_handled(Cause::Persisted), Ok(()));
-    // Versions continue, and copies of the new epoch have the earlier writes.
+    // Versions continue, and remote states of the new epoch have the earlier writes.
     stage = stage.written(&["b"]);
     stage.holder.apply_delta(OWNER, &delta(EPOCH + 5, 0, 2, &[(1, "a"), (2, "b")]));
     assert_eq!(stage.holder_handled(), Ok(()));
@@ -416,7 +416,7 @@ fn v4_a_foreign_producer_that_hangs_up_leaves_its_names() {
 }
 
 #[test]
-fn b2_whatever_exceeds_its_bound_is_noticed() {
+fn b2_whatever_exceeds_its_limit_is_noticed() {
     let sizes =
         Sizes { owners: 3, broadcasts: 3, outbound: Sizes::STREAMS_MAX, ..Sizes::default() };
     assert!(limits::check(&sizes, 3).is_ok());

@@ -15,7 +15,7 @@ use crate::outcome::{Stats, Violation};
 use crate::plan::{Fault, Knobs};
 use crate::world::NodeView;
 
-/// Seconds after an agreement that are not idle yet, because the last news still spreads.
+/// Seconds after an agreement that are not idle yet, because the last update still spreads.
 const IDLE_AFTER_S: usize = 3;
 
 /// Fewer idle seconds than this are too few for an average.
@@ -379,7 +379,8 @@ impl Views {
     }
 }
 
-/// A key in which a copy differs from its owner's node state. `true`: only the copy has it.
+/// A key in which a remote state differs from its owner's node state. `true`: only the remote state
+/// has it.
 fn different_key(owner: &Owner, viewer: Option<&Cluster>, own: Option<&Cluster>) -> (bool, String) {
     let held = viewer.and_then(|cluster| cluster.catalogue().replica(owner.id));
     let own = own.map(|cluster| cluster.catalogue().own());

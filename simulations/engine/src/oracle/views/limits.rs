@@ -1,8 +1,9 @@
 //! Time limits of the rules.
 //!
 //! The limits are for the worst of thousands of runs, since chaos has long tails. A slow node waits
-//! nine times as long, and a suspicion starts only after a round of probes. A node that was cut off
-//! renews its identity. Scenarios and populations check the tighter times of the convergence table.
+//! nine times as long, and a suspicion starts only after a round of probes. A node that was
+//! partitioned renews its identity. Scenarios and populations check the tighter times of the
+//! convergence table.
 
 use std::time::Duration;
 
@@ -43,8 +44,8 @@ impl TimeLimits {
         Self::stretched(plan, stretch(plan, std::iter::empty()))
     }
 
-    /// The limits between two nodes while faults touch only others. News may then have no way but
-    /// the direct one, and each node takes its members in turn.
+    /// The limits between two nodes while faults touch only others. Updates may then have only the
+    /// direct path, and each node takes its members in turn.
     pub(super) fn beside_faults(plan: &Plan) -> Self {
         let links = plan.faults.iter().filter_map(|timed| match &timed.fault {
             Fault::Link { link, .. } => Some(link),
@@ -100,7 +101,8 @@ const BASE: Duration = Duration::from_secs(2);
 /// How long rules about retention wait after a stall, since ticks are a second apart.
 pub(super) const PAUSE_AFTER_STALL: Duration = Duration::from_secs(3);
 
-/// Time until all nodes know that a node hangs: a probe, the suspicion, and the spread of the news.
+/// Time until all nodes know that a node hangs: a probe, the suspicion, and the broadcast of its
+/// death.
 fn detection(timings: &Timings, nodes: usize) -> Duration {
     // Each node probes all others once in a round, in a new order each time. So it probes one
     // member at least every two rounds. Many nodes probe, so few periods are enough.
@@ -108,8 +110,8 @@ fn detection(timings: &Timings, nodes: usize) -> Duration {
     probes * timings.probe_period + timings.suspicion + 20 * timings.spread_period
 }
 
-/// Factor for rounds of digests in large clusters. Not all pairs of nodes compare soon, but news
-/// spreads from those that did.
+/// Factor for rounds of digests in large clusters. Not all pairs of nodes compare soon, but updates
+/// spread from those that did.
 fn rounds(nodes: usize) -> u32 {
     1 + nodes.max(1).ilog2() / 4
 }

@@ -24,7 +24,7 @@ pub(super) enum Departure {
     Leave,
     /// The node stands still.
     Pause,
-    /// The node is cut off.
+    /// A partition separates the node from the cluster.
     Partition,
 }
 
@@ -49,7 +49,7 @@ struct Departing {
     listed: usize,
     /// Time limit for an owner that said goodbye.
     most: Duration,
-    /// Whether the time counts among the figures: only if nothing else was wrong.
+    /// Whether the time counts among the metrics: only if nothing else was wrong.
     is_clear: bool,
 }
 
@@ -100,7 +100,7 @@ impl Measurements {
         self.departing.remove(&owner);
     }
 
-    /// Starts to measure how long an owner stays listed. In a cut, only other sides count.
+    /// Starts to measure how long an owner stays listed. In a partition, only other sides count.
     pub(super) fn departs(
         &mut self,
         owner: usize,

@@ -6,7 +6,7 @@ use super::links::Tolerance;
 use crate::network::BlockedLinks;
 use crate::plan::{Fault, Link, Plan, Severity};
 
-/// The way between two nodes, with both directions and both ends.
+/// The path between two nodes, with both directions and both ends.
 #[derive(Clone, Copy, Debug, Default)]
 struct Path {
     /// Active faults that touch it. A bad link of the plan is one that never ends.
@@ -15,7 +15,7 @@ struct Path {
     repaired_at: Moment,
 }
 
-/// The ways between all nodes. The way from a node to itself stands for the node alone.
+/// The paths between all nodes. The path from a node to itself stands for the node alone.
 #[derive(Debug)]
 pub(super) struct Paths {
     nodes: usize,

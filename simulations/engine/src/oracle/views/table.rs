@@ -10,8 +10,8 @@ use grapevine_gossip::node_state::NodeState;
 use grapevine_protocol::Moment;
 use rustc_hash::FxHashMap;
 
-/// Writes of an owner that are remembered with their times. Without the oldest, a copy seems less
-/// old than it is.
+/// Writes of an owner that are remembered with their times. Without the oldest, a remote state
+/// seems less old than it is.
 const WRITES_MAX: usize = 4096;
 
 /// Index that stands for no node.
@@ -20,9 +20,9 @@ pub(super) const NOBODY: usize = usize::MAX;
 /// What one node shows of one owner.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cell {
-    /// Hash of epoch, version and live keys. 0: the copy may not be shown.
+    /// Hash of epoch, version and live keys. 0: the remote state may not be shown.
     pub(super) shown: u64,
-    /// Version of the copy.
+    /// Version of the remote state.
     pub(super) ver: u64,
     /// Epoch in which this node lists the owner as a member.
     pub(super) epoch: Option<u64>,
@@ -50,7 +50,7 @@ pub(super) struct Owner {
     pub(super) id: NodeId,
     /// Node that runs with this id, or the last that did.
     pub(super) node: usize,
-    /// Epoch of its present life.
+    /// Epoch of its present incarnation.
     pub(super) epoch: u64,
     pub(super) standing: Standing,
     /// Since when `standing` and `epoch` have these values.
@@ -63,7 +63,7 @@ pub(super) struct Owner {
     writes: VecDeque<(u64, Moment)>,
     /// Epoch in which it last said goodbye.
     pub(super) left_epoch: Option<u64>,
-    /// When a node first knew that the present life has left.
+    /// When a node first knew that the present incarnation has left.
     pub(super) left_at: Option<Moment>,
     /// Two processes had the id at once.
     pub(super) has_twin: bool,
@@ -227,7 +227,7 @@ impl Table {
         self.core = Some(core.to_vec());
     }
 
-    /// Starts the life `epoch` of owner `index`.
+    /// Starts the incarnation `epoch` of owner `index`.
     pub(super) fn begin_incarnation(&mut self, index: usize, epoch: u64, now: Moment) {
         self.update(index, |owner| {
             owner.epoch = epoch;

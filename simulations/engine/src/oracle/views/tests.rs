@@ -150,13 +150,13 @@ fn rule(result: Result<(), Violation>) -> String {
     result.err().map_or_else(|| "none".to_owned(), |broken| broken.rule)
 }
 
-fn cut() -> Fault {
+fn partition() -> Fault {
     Fault::Partition(Partition::Split(vec![vec![0]]))
 }
 
 #[test]
 fn nodes_that_never_meet_after_the_healing_disagree() {
-    let mut stage = Stage::new(&plan(vec![cut()]));
+    let mut stage = Stage::new(&plan(vec![partition()]));
     stage.views.fault(0, true, at(1.5));
     assert_eq!(rule(stage.check_all(at(39.0))), "none", "while they are cut off they may");
     stage.views.fault(0, false, at(40.0));
@@ -218,9 +218,9 @@ fn a_change_is_stale_until_the_last_node_has_it() {
     stage.views.handled(1, &stage.clusters[1], &[], at(20.0), Cause::Local).unwrap();
     for (viewer, now) in [(0, 20.1), (2, 20.3)] {
         assert!(stage.views.measurements.staleness_ms.is_empty());
-        let copy = replica(stage.clusters[1].catalogue().own().clone());
+        let remote = replica(stage.clusters[1].catalogue().own().clone());
         let owner = stage.views.table.owner(id(1), at(now));
-        let step = stage.views.table.holds(viewer, owner, Some(&copy), at(now)).unwrap();
+        let step = stage.views.table.holds(viewer, owner, Some(&remote), at(now)).unwrap();
         stage.views.step(viewer, &step, at(now)).unwrap();
     }
     let [staleness] = stage.views.measurements.staleness_ms[..] else { panic!("one change") };
@@ -232,7 +232,7 @@ fn a_change_is_stale_until_the_last_node_has_it() {
 fn a_live_member_is_declared_dead_only_if_something_was_wrong() {
     let mut stage = Stage::agreed(&plan(vec![]));
     assert_eq!(rule(stage.down(0, 1, at(30.0))), "V5");
-    let mut stage = Stage::agreed(&plan(vec![cut()]));
+    let mut stage = Stage::agreed(&plan(vec![partition()]));
     stage.views.fault(0, true, at(10.0));
     assert_eq!(rule(stage.down(0, 1, at(16.0))), "none");
     let mut stage = Stage::agreed(&plan(vec![]));
@@ -351,7 +351,7 @@ fn those_who_leave_together_need_not_hear_of_each_other() {
 }
 
 #[test]
-fn who_has_left_does_not_come_back_in_the_same_life() {
+fn who_has_left_does_not_come_back_in_the_same_incarnation() {
     let mut stage = Stage::agreed(&plan(vec![]));
     stage.views.handled(2, &stage.clusters[2], &[], at(20.0), Cause::Leave).unwrap();
     stage.down(0, 2, at(20.1)).unwrap();
@@ -426,7 +426,7 @@ fn conditions_is_calm_while_links_are_as_on_a_lan() {
         (link(0.0, 0.0), true, true),
         (link(0.05, 0.1), true, false),
         (link(0.06, 0.0), false, false),
-        (cut(), false, false),
+        (partition(), false, false),
         (Fault::Leave { node: 0, restart: None }, true, true),
         (Fault::Clock { node: 0, wall_jump_ms: 5, rate: 1.0 }, true, true),
         (Fault::Clock { node: 0, wall_jump_ms: 0, rate: 3.0 }, false, false),

@@ -34,7 +34,7 @@ const DATAGRAMS_PER_ROUND_MAX: f64 = 12.0;
 const INPUTS_BASE_MAX: u32 = 4_000;
 
 /// Inputs added for each node of the cluster, since all may join through one seed at once. A stream
-/// takes a dozen inputs, and news as many.
+/// takes a dozen inputs, and so does an update.
 const INPUTS_PER_NODE_MAX: u32 = 50;
 
 /// What the oracle counts of one node.

@@ -123,7 +123,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Schedules a turn of a connection, unless one is scheduled.
+    /// Schedules a pull of a connection, unless one is scheduled.
     pub(super) fn pull_soon(&mut self, b: &mut Brokers, index: usize, conn: u64) {
         let Some(state) = b.clients.conns.get_mut(&(index, conn)) else { return };
         if std::mem::replace(&mut state.is_pull_scheduled, true) {

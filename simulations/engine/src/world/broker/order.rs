@@ -73,7 +73,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Q7: checks the channels of a node in which a consumer has room, and no turn to come.
+    /// Q7: checks the channels of a node in which a consumer has credit, and no pull is scheduled.
     pub(super) fn check_free_keys(&self, b: &Brokers, index: usize) -> Result {
         let is_checked = b.rules.in_order.is_some();
         let Some(process) = b.hosts[index].process.as_ref().filter(|_| is_checked) else {

@@ -16,7 +16,7 @@ use crate::world::{World, nanos};
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 impl World<'_> {
-    /// Stores a batch in a chapter. The publishers then wait for copies.
+    /// Stores a batch in a chapter. The publishers then wait for replicas.
     pub(super) fn publish_replicated(
         &mut self,
         b: &mut Brokers,

@@ -83,7 +83,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Does the regular work for the copies of one node.
+    /// Does the regular work for the replicas of one node.
     pub(super) fn replication_tick(
         &mut self,
         b: &mut Brokers,

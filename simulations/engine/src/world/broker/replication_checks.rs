@@ -1,4 +1,4 @@
-//! Checks of the rules for brokers with copies, as far as they must look into the brokers.
+//! Checks of the rules for brokers with replicas, as far as they need the state of the brokers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::world::{World, nanos};
 const FORGET: Duration = Duration::from_secs(110);
 
 impl World<'_> {
-    /// Checks a delivery from any part of a topic.
+    /// Checks a delivery from any chapter of a topic.
     pub(super) fn check_replicated_delivery(
         &self,
         b: &mut Brokers,
@@ -51,7 +51,8 @@ impl World<'_> {
         // work.
         let process =
             b.hosts[index].process.as_ref().filter(|_| b.hosts[index].io_batch.is_empty());
-        // A restored process ends the move that it had begun, whatever it hears of the old place.
+        // A restored process ends the compaction that it had begun, whatever it hears of the old
+        // place.
         let repeats_compaction = b.reused_ids.contains(&self.nodes[index].id)
             && b.replica_ledger.was_compacted(message.number);
         let told = |chapter: &Chapter| process.filter(|_| !repeats_compaction)?.finished(chapter);
@@ -65,7 +66,7 @@ impl World<'_> {
         })
     }
 
-    /// Q5 and Q6: checks that it is the turn of a message.
+    /// Q5 and Q6: checks that a message is the next of its key.
     fn is_next_of_key(&self, b: &mut Brokers, subscription: Subscription, number: u64) -> Result {
         let Subscription { node: index, topic, channel, .. } = subscription;
         // A node that stops waits only a moment for its consumers.
@@ -97,7 +98,7 @@ impl World<'_> {
         })
     }
 
-    /// Q7: checks a channel in which a consumer has room, and no pull is scheduled.
+    /// Q7: checks a channel in which a consumer has credit, and no pull is scheduled.
     pub(super) fn has_no_free_key(
         &self,
         b: &Brokers,
@@ -170,7 +171,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Checks the rules for all brokers with copies, at the end of the run.
+    /// Checks the rules for all brokers with replicas, at the end of the run.
     pub(super) fn finish_replication(&self, b: &Brokers) -> Result {
         let is_reused = |chapter: &Chapter| b.reused_ids.contains(&chapter.writer);
         replication::is_one_message_each(b.hosts.iter().map(|host| &host.store), is_reused)?;

@@ -10,7 +10,7 @@ use crate::broker::Brokers;
 use crate::oracle::violation;
 use crate::world::{World, nanos};
 
-/// Time between two looks at a handover; see `src/node/replication/driver.rs`.
+/// Time between two polls of a handover; see `src/node/replication/driver.rs`.
 const HANDOVER_POLL_PERIOD: Duration = Duration::from_millis(10);
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -86,7 +86,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// R9: a node that has drained serves nothing that others could, unless it waits for consumers.
+    /// R9: a node that has drained is the primary of nothing that another node could deliver,
+    /// unless it waits for consumers.
     fn is_drained(&self, b: &mut Brokers, index: usize) -> Result {
         let others = (0..self.nodes.len()).filter(|&other| {
             let is_there = self.nodes[other].is_up() && b.hosts[other].leaving == Leaving::No;

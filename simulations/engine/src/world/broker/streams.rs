@@ -1,4 +1,4 @@
-//! The streams for copies between brokers: they open, carry frames, stall and end.
+//! The replication streams between brokers: they open, carry frames, stall and end.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ impl World<'_> {
         self.broker_later(Duration::from_nanos(at - self.now), to, event);
     }
 
-    /// Delivers the next frame of a stream, unless a cut delays it.
+    /// Delivers the next frame of a stream, unless a partition delays it.
     pub(super) fn receive_frame(
         &mut self,
         b: &mut Brokers,
