@@ -75,7 +75,7 @@ pub(super) struct ChannelEntry {
     pub(super) attempts: (u16, u16),
     /// The message must still be there.
     pub(super) is_owed: bool,
-    /// The state is certain, because no crash has made it doubtful.
+    /// The state is certain, because no crash may have changed it.
     pub(super) is_exact: bool,
     /// A consumer received the message.
     pub(super) is_delivered: bool,

@@ -27,7 +27,7 @@ use owner_logs::{LogId, Owner, OwnerLogs};
 use remote_states::RemoteUpdate;
 use rules::{AHEAD, Broken, EPOCH, OUTSIDER, UNDEAD};
 
-/// Every node state as its owner wrote it, and the state of each node's remote states.
+/// Every node state as its owner wrote it, and how far each node's remote states have come.
 ///
 /// Of a remote state, only epoch and version are kept. The owner's log says what the remote state
 /// must hold.

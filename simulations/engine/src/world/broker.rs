@@ -3,19 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use grapevine_broker::{Named, Now, PublishError};
+use grapevine_broker::{Now, PublishError};
 use grapevine_executor::{Executor, Host as _};
 use grapevine_gossip::cluster::Cluster;
 use grapevine_gossip::{ProducerId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Batch, Cursor, Marks};
+use grapevine_storage::Cursor;
 
+use self::messages::Messages;
 use super::queue::{Event, Task};
 use super::{World, nanos};
 use crate::broker::clients::Reply;
 use crate::broker::ledger::Deferral;
-use crate::broker::order::key_of;
-use crate::broker::policies::json_body;
 use crate::broker::process::WaitingRequest;
 use crate::broker::{Brokers, Home, KNOWN_AFTER, PUBLISH, names};
 use crate::outcome::Violation;
@@ -24,6 +23,7 @@ use crate::trace::What;
 mod delivery;
 mod disks;
 mod incarnations;
+mod messages;
 mod operators;
 mod order;
 mod policies;
@@ -35,8 +35,8 @@ mod streams;
 
 /// Moves a broker's clock into the years in which message ids follow it, as they do at real nodes.
 /// After lost power nothing else keeps new ids apart from those in chapters that the topic still
-/// waits for. Without replicas the clock stays earlier, so that runs depend on the saved high
-/// watermark of the ids.
+/// waits for. Without replicas the clock stays earlier, so that runs depend on the saved
+/// highest id.
 const WALL_SHIFT_NS: i64 = 100_000_000 * 1_000_000_000;
 
 /// Most messages in one publish.
@@ -116,38 +116,6 @@ impl BrokerEvent {
             Self::Operation { number } => (82, number),
             Self::EndDrain => (83, 0),
         }
-    }
-}
-
-/// The messages of one publish.
-struct Messages {
-    batch: Batch,
-    /// The number of each message in the run.
-    numbers: Vec<u64>,
-    /// The dedup id of each message. This is empty without the policy `once`.
-    ids: Vec<u64>,
-}
-
-impl Messages {
-    fn new(b: &mut Brokers, home: Home, numbers: Vec<u64>, deliver_at: i64) -> Self {
-        let mut batch = Batch::new();
-        let ids = order::ids(b, home, &numbers);
-        let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
-        let topic_core =
-            b.hosts[home.node].process.as_ref().and_then(|process| process.topic(home.topic));
-        let marker = topic_core.and_then(|it| it.lock().marker()).filter(|_| b.has_json_bodies());
-        for (at, number) in numbers.iter().enumerate() {
-            if let Some(marker) = &marker {
-                let body = json_body(*number, ids[at], b.plan.body_bytes);
-                batch.push_marked(&body, deliver_at, marker.marks(&body, Named::default()));
-                continue;
-            }
-            body[..8].copy_from_slice(&number.to_le_bytes());
-            let id = ids.get(at).map(|id| u128::from(*id));
-            let marks = Marks { key: id.map(|_| key_of(*number)), id };
-            batch.push_marked(&body, if mutant!(IgnoresDeferral) { 0 } else { deliver_at }, marks);
-        }
-        Self { batch, numbers, ids }
     }
 }
 

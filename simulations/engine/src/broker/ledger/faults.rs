@@ -37,7 +37,7 @@ impl Ledger {
         self.lost_allowed += lost_allowed;
         self.ids_once.crashed(node, survival);
         if survival != Survival::Written {
-            // The high watermarks of the ids may be lost as well.
+            // The saved highest id may be lost as well.
             self.ids.retain(|(at, _), _| *at != node);
         }
     }

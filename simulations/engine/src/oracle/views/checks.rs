@@ -379,8 +379,8 @@ impl Views {
     }
 }
 
-/// A key in which a remote state differs from its owner's node state. `true`: only the remote state
-/// has it.
+/// A key in which a remote state differs from its owner's state, and whether only the former has
+/// it.
 fn different_key(owner: &Owner, viewer: Option<&Cluster>, own: Option<&Cluster>) -> (bool, String) {
     let held = viewer.and_then(|cluster| cluster.catalogue().replica(owner.id));
     let own = own.map(|cluster| cluster.catalogue().own());

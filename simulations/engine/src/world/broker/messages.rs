@@ -1,0 +1,42 @@
+//! Makes the messages of a publish: their bodies, ordering keys and dedup ids.
+
+use grapevine_broker::Named;
+use grapevine_gossip::mutant;
+use grapevine_storage::{Batch, Marks};
+
+use super::order;
+use crate::broker::order::key_of;
+use crate::broker::policies::json_body;
+use crate::broker::{Brokers, Home};
+
+/// The messages of one publish.
+pub(super) struct Messages {
+    pub(super) batch: Batch,
+    /// The number of each message in the run.
+    pub(super) numbers: Vec<u64>,
+    /// The dedup id of each message. This is empty without the policy `once`.
+    pub(super) ids: Vec<u64>,
+}
+
+impl Messages {
+    pub(super) fn new(b: &mut Brokers, home: Home, numbers: Vec<u64>, deliver_at: i64) -> Self {
+        let mut batch = Batch::new();
+        let ids = order::ids(b, home, &numbers);
+        let mut body = vec![b'x'; b.plan.body_bytes.max(8)];
+        let topic_core =
+            b.hosts[home.node].process.as_ref().and_then(|process| process.topic(home.topic));
+        let marker = topic_core.and_then(|it| it.lock().marker()).filter(|_| b.has_json_bodies());
+        for (at, number) in numbers.iter().enumerate() {
+            if let Some(marker) = &marker {
+                let body = json_body(*number, ids[at], b.plan.body_bytes);
+                batch.push_marked(&body, deliver_at, marker.marks(&body, Named::default()));
+                continue;
+            }
+            body[..8].copy_from_slice(&number.to_le_bytes());
+            let id = ids.get(at).map(|id| u128::from(*id));
+            let marks = Marks { key: id.map(|_| key_of(*number)), id };
+            batch.push_marked(&body, if mutant!(IgnoresDeferral) { 0 } else { deliver_at }, marks);
+        }
+        Self { batch, numbers, ids }
+    }
+}
