@@ -1,11 +1,22 @@
 //! Grapevine: NSQ without the lookup tier.
 //!
-//! The program is [`cli`]; the library exists so that tests and tools can use its parts.
+//! The program is [`cli`]. The library is internal: any release may change its items.
+//!
+//! Each module imports only from the rows below its own, and from the packages:
+//!
+//! | modules | hold |
+//! |---|---|
+//! | `cli` | the table of commands, and the commands that need it or a node |
+//! | `node`, `tools` | the servers; the clients. They do not know each other |
+//! | `import` | the import of a stock nsqd's data path |
+//! | `logging`, `process`, `startup` | the log, the limits of the process, the progress of a start |
+//! | `terminal` | stdout, stderr and exit codes |
 
-mod auth;
 pub mod cli;
-pub mod config;
-mod http_auth;
 pub mod import;
+mod logging;
 pub mod node;
+mod process;
+pub mod startup;
+mod terminal;
 mod tools;

@@ -3,7 +3,7 @@
 //!
 //! This package is internal to Grapevine: any release may change its items.
 //!
-//! This package asks no servers and accepts no connections. `src/tools/nsqadmin` does.
+//! This package asks no servers and accepts no connections. `grapevine-admin-server` does.
 
 pub mod health;
 pub mod nsqadmin;

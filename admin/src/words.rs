@@ -49,6 +49,11 @@ pub fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
+/// A text on one line.
+pub fn plain(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
 /// The name of a column in an address.
 pub(crate) fn column_key(head: &str) -> String {
     head.to_lowercase().replace(' ', "_")

@@ -1,31 +1,25 @@
 //! The command line: one program, subcommands, and links named like NSQ's tools.
 
+mod check;
 mod cluster;
-pub(crate) mod logging;
-pub(crate) mod manual;
+mod links;
+mod manual;
 mod parent;
 mod server;
-pub(crate) mod terminal;
-
-pub(crate) use server::{main as run_server, raise_file_limit};
+mod tool_table;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Command, CommandFactory as _};
+use grapevine_config::file::CONFIG_FILE_BYTES_MAX;
+use grapevine_config::{GatewayOptions, LookupdOptions, Options, go_flags, read_text};
 use grapevine_protocol::VERSION;
 use grapevine_simulations::cli::SimulateArgs;
 
-use crate::config::file::CONFIG_FILE_BYTES_MAX;
-use crate::config::{GatewayOptions, LookupdOptions, Options, go_flags, read_text};
-use crate::tools::{self, Tool};
-
-/// Exit code for a bad command line, as in Go's `flag` package.
-pub(crate) const EXIT_USAGE: u8 = 2;
-
-/// Exit code for a program that cannot start or fails.
-pub(crate) const EXIT_FAILURE: u8 = 1;
+use self::tool_table::Tool;
+use crate::terminal::{self, EXIT_USAGE};
 
 const HELP: &str = "`grapevine help` lists the commands\n";
 
@@ -119,14 +113,14 @@ fn unknown(command: &str) -> ExitCode {
     let names: Vec<String> = commands().map(|tool| tool.name.to_owned()).collect();
     let hint = match SYNONYMS.iter().find(|(word, _)| *word == command) {
         Some((_, name)) => format!("; did you mean {name}?"),
-        None => crate::config::did_you_mean(command, &names),
+        None => grapevine_config::did_you_mean(command, &names),
     };
     terminal::err(&format!("grapevine: there is no command {command:?}{hint}\n{HELP}"));
     ExitCode::from(EXIT_USAGE)
 }
 
 /// Checks the config file of a node or a file of policies, for `grapevine check FILE`.
-pub(crate) fn check_config_file(path: &str) -> ExitCode {
+fn check_config_file(path: &str) -> ExitCode {
     let text = read_text(Path::new(path), CONFIG_FILE_BYTES_MAX).unwrap_or_default();
     let has_policies = text.lines().any(|line| line.trim().starts_with("[[policy]]"));
     let flag = if has_policies { "policy-file" } else { "config" };
@@ -141,12 +135,12 @@ fn version(_: Vec<String>) -> ExitCode {
 
 /// All commands that can follow `grapevine`.
 fn commands() -> impl Iterator<Item = &'static Tool> {
-    linked().chain(COMMANDS).chain(tools::OWN).chain(ABOUT)
+    linked().chain(COMMANDS).chain(tool_table::OWN).chain(ABOUT)
 }
 
 /// Programs that a link of their name starts too.
-pub(crate) fn linked() -> impl Iterator<Item = &'static Tool> {
-    SERVERS.iter().chain(tools::OF_NSQ)
+fn linked() -> impl Iterator<Item = &'static Tool> {
+    SERVERS.iter().chain(tool_table::OF_NSQ)
 }
 
 fn usage() -> String {
@@ -162,7 +156,7 @@ Usage: grapevine <command> [flags]
             text.push_str(&format!("  {name:<12} {about}\n"));
         }
     };
-    list("\n", &mut COMMANDS.iter().chain(tools::OWN).chain(ABOUT));
+    list("\n", &mut COMMANDS.iter().chain(tool_table::OWN).chain(ABOUT));
     list("\nNSQ's programs; a link of the name does the same:\n", &mut linked());
     text.push_str("\nFirst steps: grapevine cluster --nodes 3 --demo\n");
     text
@@ -213,6 +207,7 @@ fn program_name(program: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::terminal::EXIT_FAILURE;
 
     fn run(words: &[&str]) -> ExitCode {
         main(words.iter().map(OsString::from))

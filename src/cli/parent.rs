@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use rustix::process::{Signal, getpid, kill_process};
 
-use super::terminal;
+use crate::terminal;
 
 /// Environment variable that makes a process stop when its standard input ends.
 const WATCH_VARIABLE: &str = "GRAPEVINE_ENDS_WITH_PARENT";

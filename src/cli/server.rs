@@ -1,17 +1,20 @@
-//! The servers: `grapevine nsqd`, `grapevine nsqlookupd` and `grapevine gateway`.
+//! The servers: `grapevine nsqd`, `nsqlookupd`, `gateway` and `nsqadmin`.
 
 use std::fmt::Display;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use grapevine_config::{
+    GatewayOptions, Invocation, LookupdOptions, Options, OptionsError, ServerOptions,
+};
 use grapevine_protocol::VERSION;
 use tracing::info;
 
-use super::{EXIT_FAILURE, EXIT_USAGE, logging, terminal};
-use crate::config::{
-    GatewayOptions, Invocation, LookupdOptions, Options, OptionsError, ServerOptions,
-};
+use crate::logging;
 use crate::node::{self, preflight};
+use crate::process::{raise_file_limit, refuse_huge_pages};
+use crate::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
+use crate::tools::command_line::stopped;
 
 /// Runs a node until SIGINT or SIGTERM; `args` are the flags.
 pub(super) fn nsqd(args: Vec<String>) -> ExitCode {
@@ -40,9 +43,16 @@ pub(super) fn gateway(args: Vec<String>) -> ExitCode {
     })
 }
 
+/// Serves the web admin until SIGINT or SIGTERM.
+pub(super) fn nsqadmin(args: Vec<String>) -> ExitCode {
+    main(args, grapevine_admin_server::check_files, |options| async {
+        grapevine_admin_server::serve(options, stopped()).await
+    })
+}
+
 /// Reads a server's flags and file, then runs the server until it ends. With `-check-config`,
 /// `check_files` runs instead of `serve`.
-pub(crate) fn main<T: ServerOptions, F, E>(
+fn main<T: ServerOptions, F, E>(
     args: Vec<String>,
     check_files: fn(&T) -> Result<(), String>,
     serve: impl FnOnce(T) -> F,
@@ -132,29 +142,4 @@ fn report_check(files: Result<(), String>, slips: &[String], warnings: &[&str]) 
         Ok(()) => terminal::err("The server would start, but probably not as you intend.\n"),
     }
     ExitCode::from(EXIT_FAILURE)
-}
-
-/// Keeps transparent huge pages away on hosts that give them to every process. The allocator is
-/// built not to ask for them.
-fn refuse_huge_pages() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!(%error, "cannot turn off transparent huge pages");
-    }
-}
-
-/// Raises the limit of open files to its maximum, as Go programs do: each client needs one.
-pub(crate) fn raise_file_limit() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    let mut raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    if cfg!(target_vendor = "apple") && limit.maximum.is_none() {
-        // macOS calls the maximum unlimited, but refuses that value or silently grants less. Its
-        // setrlimit(2) says to ask for OPEN_MAX. A higher limit that the user has set stays.
-        const OPEN_MAX: u64 = 10_240;
-        raised.current = limit.current.map(|current| current.max(OPEN_MAX));
-    }
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!(%error, "cannot raise the limit of open files");
-    }
 }

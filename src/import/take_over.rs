@@ -13,7 +13,7 @@ use super::error::ImportError;
 use super::files::{self, Found, OldFile, scan};
 use super::plan::{Plan, plan};
 use super::topic::{Imported, import_topic};
-use crate::node::Startup;
+use crate::startup::Startup;
 
 /// Settings of the node that the import needs.
 #[derive(Clone, Copy, Debug)]

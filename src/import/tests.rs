@@ -10,10 +10,11 @@ use super::nsqd_files::{QueueMessage, write_data, write_meta, write_metadata, wr
 use super::take_over::Import;
 use super::topic::ATTEMPTS_MAX;
 use super::{ImportError, ImportLimits, take_over};
-use crate::node::{Clock, Startup, Wake};
+use crate::startup::Startup;
 use grapevine_broker::{
-    ConsumerId, ConsumerSettings, IdSource, Locality, PullLimits, Settings, Topic, Wakes,
+    ConsumerId, ConsumerSettings, IdSource, Locality, PullLimits, Settings, Signal, Topic, Wakes,
 };
+use grapevine_clock::Clock;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     CacheBudget, DataPath, DirDisk, Journal, Log, LogOptions, Mode, SavedTopic,
@@ -59,13 +60,21 @@ fn load(data_path: &DataPath, name: &str) -> (Topic<DirDisk>, SavedTopic) {
     (topic, state)
 }
 
+/// The signal of a consumer that pulls without being woken.
+struct Quiet;
+
+impl Signal for Quiet {
+    fn wake(&self) {}
+    fn close(&self) {}
+}
+
 /// Resumes a topic and a channel. Returns all messages that the channel delivers.
 fn drain(topic: &mut Topic<DirDisk>, channel: &str) -> Delivered {
     let now = Clock::start().now();
     let mut wakes = Wakes::default();
     let consumer = ConsumerSettings {
         id: BY,
-        signal: Arc::new(Wake::default()),
+        signal: Arc::new(Quiet),
         msg_timeout: Duration::from_secs(60),
         sample_rate: 0,
         locality: Locality::Global,

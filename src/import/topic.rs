@@ -29,7 +29,7 @@ use super::kept_ids::KeptIds;
 use super::plan::{ChannelPlan, TopicPlan};
 use super::queue_file::QueueRecord;
 use super::take_over::ImportLimits;
-use crate::node::Startup;
+use crate::startup::Startup;
 
 /// Totals of an imported topic.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]

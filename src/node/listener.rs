@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use grapevine_clock::Clock;
+use grapevine_config::Address;
 use grapevine_net::sockets;
 use grapevine_net::task::Tasks;
 use grapevine_protocol::{ClientError, ClientSettings, frame};
@@ -14,7 +16,6 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
 use tracing::{debug, error, info};
 
-use super::clock::Clock;
 use super::gateway::Gateway;
 use super::registry::Registry;
 use super::tcp::client::Client;
@@ -22,7 +23,6 @@ use super::tcp::connection::Connection;
 use super::tcp::session::{Session, SessionOptions};
 use super::tcp::transport::Transport;
 use super::upkeep::handles::{Caller, Handles, Room};
-use crate::config::Address;
 
 /// First bytes from a V2 client.
 const MAGIC_V2: &[u8; 4] = b"  V2";

@@ -10,6 +10,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use grapevine_config::{Address, Given, Options, TlsRequired};
 use grapevine_gossip::agent::{DEFAULT_PORT, ask_for_port};
 use grapevine_net::sockets;
 use grapevine_net::task::Tasks;
@@ -20,7 +21,6 @@ use super::http::{self, gateway::Outside};
 use super::listener::Listener;
 use super::start::StartError;
 use super::tcp::session::SessionOptions;
-use crate::config::{Address, Given, Options, TlsRequired};
 
 /// The sockets for clients and tools.
 pub(super) struct Listeners {
@@ -218,7 +218,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::config::{Invocation, ServerOptions as _};
+    use grapevine_config::{Invocation, ServerOptions as _};
 
     /// Options as read from flags, of which only those in `given` count as given.
     fn options(values: &[(&str, &str)], given: &[&str]) -> Options {

@@ -4,7 +4,6 @@
 //! `gateway` reaches the other nodes for them, `replication` keeps replicas elsewhere, and `upkeep`
 //! does the regular work. All reach the topics through the [`Registry`].
 
-mod clock;
 mod gateway;
 pub(crate) mod http;
 mod listener;
@@ -16,14 +15,11 @@ mod replication;
 mod settings;
 pub(crate) mod stalls;
 mod start;
-mod startup;
 mod stop;
 mod tcp;
 mod topic;
 mod upkeep;
 
-pub(crate) use self::http::place;
-pub use clock::{Clock, wall_ns};
 pub use gateway::program::run_gateway;
 pub use listener::Listener;
 pub use lookup::cluster::ClusterLink;
@@ -32,8 +28,6 @@ pub use lookup::nsqlookupd::run_lookupd;
 pub use registry::{Registry, RegistryOptions};
 pub use replication::ReplicationOptions;
 pub use start::{Node, StartError, run};
-pub use startup::Startup;
-pub(crate) use tcp::auth::AuthFile;
 pub use tcp::client::{Client, Wake};
 pub use tcp::upgrade::{Layers, TlsFacts};
 pub use topic::{StoreError, Stored, Topic};

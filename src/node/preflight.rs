@@ -3,11 +3,13 @@
 //!
 //! Each function fails with one line that names the flag, the file and what is wrong.
 
+use grapevine_auth::AuthFile;
+use grapevine_config::{GatewayOptions, LookupdOptions, Options};
+
 use super::lookup::gossip::check_key_file;
-use super::tcp::auth::{AuthFile, Authenticator};
+use super::tcp::auth::Authenticator;
 use super::tcp::upgrade::Tls;
 use super::upkeep::policies::check_file;
-use crate::config::{GatewayOptions, LookupdOptions, Options};
 
 /// Checks the files of a node.
 pub(crate) fn node(options: &Options) -> Result<(), String> {

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use grapevine_broker::{ConsumerId, FileOptions, IdSource, PublishError, Settings, StoredTopic};
+use grapevine_clock::Clock;
+use grapevine_config::{Durability, ReplicasRule};
 use grapevine_net::task;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
@@ -17,10 +19,8 @@ use grapevine_storage::{
 use tokio::sync::{Notify, Semaphore};
 use tracing::info;
 
-use super::clock::Clock;
 use super::lookup::cluster::ClusterLink;
 use super::replication::{Replication, ReplicationOptions};
-use super::startup::Startup;
 use super::tcp::client::Client;
 use super::topic::{QuickSyncs, Topic, full};
 use super::upkeep::active::ActiveTopics;
@@ -32,7 +32,7 @@ use super::upkeep::health::{Health, Task};
 use super::upkeep::neighbours::Neighbours;
 use super::upkeep::policies::PolicyBook;
 use super::upkeep::timer_task::TimerTask;
-use crate::config::{Durability, ReplicasRule};
+use crate::startup::Startup;
 
 /// Options for the registry and its topics.
 #[derive(Clone, Debug)]

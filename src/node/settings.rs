@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_broker::{OrderLimits, Settings};
+use grapevine_config::{Options, TlsRequired};
 use grapevine_protocol::{Limits, ServerSettings};
 use grapevine_replication::Config;
 use rustls::ServerConfig;
@@ -12,7 +13,6 @@ use super::registry::RegistryOptions;
 use super::replication::ReplicationOptions;
 use super::tcp::auth::Authenticator;
 use super::tcp::session::SessionOptions;
-use crate::config::{Options, TlsRequired};
 use crate::import::ImportLimits;
 
 /// The name of the experiment in `--enable-experiment`.
@@ -60,7 +60,7 @@ pub(super) fn import_limits(options: &Options) -> ImportLimits {
     ImportLimits {
         message_bytes_max: options.max_msg_size,
         segment_bytes_max: options.max_bytes_per_file,
-        wall_ns: super::clock::wall_ns(),
+        wall_ns: grapevine_clock::wall_ns(),
     }
 }
 

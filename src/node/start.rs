@@ -3,7 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_admin_server::PATH_OF_NODE;
+use grapevine_auth::http_auth::HttpAuth;
 use grapevine_broker::IdSource;
+use grapevine_clock::Clock;
+use grapevine_config::Options;
 use grapevine_gossip::{Handle, Producer};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::VERSION;
@@ -12,7 +16,6 @@ use rustls::ServerConfig;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use super::clock::Clock;
 use super::gateway::Gateway;
 use super::http::gateway::Outside;
 use super::listener::{self, Listener, Port};
@@ -30,10 +33,7 @@ use super::upkeep::health::Task;
 use super::upkeep::policies::{self, PolicyFile};
 use super::upkeep::{alone, checkpointer, dead_letters, drain, neighbours, statsd};
 use super::{http, replication};
-use crate::config::Options;
-use crate::http_auth::HttpAuth;
 use crate::import::{self, ImportError, ImportLimits};
-use crate::tools::nsqadmin;
 
 /// Maximum time for clients' tasks to return their messages when the node stops.
 pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -164,7 +164,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let (stop, stopped) = watch::channel(false);
     let node = Arc::new(Node {
         registry: Arc::clone(&registry),
-        start_time: super::clock::wall_ns() / 1_000_000_000,
+        start_time: grapevine_clock::wall_ns() / 1_000_000_000,
         hostname,
         tcp_port,
         http_port,
@@ -203,7 +203,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
 /// Checks HTTP requests, if `-http-auth` is set.
 fn http_auth(options: &Options, auth: Option<&Authenticator>) -> Option<Arc<HttpAuth>> {
     let file = auth.filter(|_| options.http_auth)?.file()?;
-    Some(HttpAuth::new(file, Some(nsqadmin::PATH_OF_NODE)))
+    Some(HttpAuth::new(file, Some(PATH_OF_NODE)))
 }
 
 /// Waits until the node may stop. Returns the reason, and the deadline for the rest of the stop.

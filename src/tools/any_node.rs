@@ -3,19 +3,19 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
+use grapevine_admin_server::remote::secret::SecretFlag;
+use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped, joined};
+use grapevine_config::is_host_port;
 use grapevine_protocol::documents::{
     LookupDocument, Member, MembersDocument, NodesDocument, Producer,
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::command_line::positive;
-use super::secret::SecretFlag;
-use super::servers::{Servers, Unanswered, escaped, joined};
-use crate::config::is_host_port;
 
 /// Where to ask, and how to answer.
 #[derive(clap::Parser, Clone, Debug)]
-pub(super) struct AnyNode {
+pub(crate) struct AnyNode {
     /// HTTP address of any node, or of an nsqlookupd (may be given multiple times: the first that
     /// answers is asked)
     #[arg(long = "nsqd-http-address")]

@@ -7,6 +7,9 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use grapevine_admin::words::counted;
+use grapevine_admin_server::remote::patience::Patience;
+use grapevine_admin_server::remote::secret::SecretFlag;
+use grapevine_admin_server::remote::servers::{Servers, escaped};
 use grapevine_broker::DEAD_SUFFIX;
 use grapevine_client::{Lookup, Subscription};
 use grapevine_net::task::Tasks;
@@ -14,10 +17,6 @@ use grapevine_protocol::documents::{LookupDocument, Producer, TopicStats};
 use grapevine_protocol::is_ephemeral;
 use serde::Deserialize;
 use tracing::warn;
-
-use super::patience::Patience;
-use super::secret::SecretFlag;
-use super::servers::{Servers, escaped};
 
 /// Longest wait for a lookup, and then for the nodes. It delays the first message.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);

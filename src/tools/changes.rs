@@ -3,22 +3,24 @@
 use std::io::IsTerminal;
 
 use clap::Parser;
+use grapevine_admin_server::remote::patience::Patience;
+use grapevine_admin_server::remote::replay;
+use grapevine_admin_server::remote::step::Step;
+use grapevine_admin_server::remote::survey::STATS;
+use grapevine_clock::wall_ns;
+use grapevine_config::seek_target;
 use grapevine_protocol::documents::{LookupDocument, SeekDocument, StatsDocument};
 
 use super::any_node::in_one_line;
 use super::command_line::Started;
-use super::patience::Patience;
-use super::plan::{Consent, Deed, Step};
+use super::plan::{Consent, Deed};
 use super::queue::Queue;
-use super::replay;
-use super::survey::STATS;
-use crate::node::{place, wall_ns};
 
 const PLACES: &str = "oldest, newest, an age (90m, 2d), yesterday, a time (2026-01-15 08:00), or a \
                       message id";
 
 #[derive(Clone, Debug, Parser)]
-pub(super) struct SeekFlags {
+pub(crate) struct SeekFlags {
     #[command(flatten)]
     consent: Consent,
     /// drop unfinished messages before POSITION, which is oldest, newest (always drops), an age
@@ -30,12 +32,13 @@ pub(super) struct SeekFlags {
 fn channel_and_place(words: &[String]) -> Result<(Queue, &str), String> {
     let (to, names) = words.split_last().map_or(("", words), |(to, names)| (to, names));
     let queue = Queue::channel(names).map_err(|why| format!("{why}; then a position: {PLACES}"))?;
-    place(to, wall_ns()).ok_or_else(|| format!("{to:?} is not a position; write {PLACES}"))?;
+    seek_target(to, wall_ns())
+        .ok_or_else(|| format!("{to:?} is not a position; write {PLACES}"))?;
     Ok((queue, to))
 }
 
 /// Moves a channel. Exit code 1 if that fails on a node.
-pub(super) fn seek(SeekFlags { mut consent, drop }: SeekFlags, words: &[String]) -> Started {
+pub(crate) fn seek(SeekFlags { mut consent, drop }: SeekFlags, words: &[String]) -> Started {
     let (queue, place) = channel_and_place(words)?;
     // In a script, `newest` or `-drop` is the consent.
     consent.yes |= !std::io::stdin().is_terminal();
@@ -48,19 +51,19 @@ pub(super) fn seek(SeekFlags { mut consent, drop }: SeekFlags, words: &[String])
     }))
 }
 
-pub(super) fn pause(consent: Consent, words: &[String]) -> Started {
+pub(crate) fn pause(consent: Consent, words: &[String]) -> Started {
     change("pause", Deed::Keeping("paused"), consent, words)
 }
 
-pub(super) fn resume(consent: Consent, words: &[String]) -> Started {
+pub(crate) fn resume(consent: Consent, words: &[String]) -> Started {
     change("resume", Deed::Keeping("resumed"), consent, words)
 }
 
-pub(super) fn empty(consent: Consent, words: &[String]) -> Started {
+pub(crate) fn empty(consent: Consent, words: &[String]) -> Started {
     change("empty", Deed::Moving("emptied"), consent, words)
 }
 
-pub(super) fn delete(consent: Consent, words: &[String]) -> Started {
+pub(crate) fn delete(consent: Consent, words: &[String]) -> Started {
     change("delete", Deed::Moving("deleted"), consent, words)
 }
 

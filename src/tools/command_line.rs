@@ -7,21 +7,23 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
+use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_client::{Delivery, Options, Subscription};
+use grapevine_config::go_flags::{self, FlagError, Words};
+use grapevine_config::one_kind;
+use grapevine_config::values::{boolean, duration, integer};
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use jiff::Zoned;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::secret::SecretFlag;
-use crate::cli::{EXIT_FAILURE, EXIT_USAGE, logging, terminal};
-use crate::config::go_flags::{self, FlagError, Words};
-use crate::config::values::{boolean, duration, integer};
+use crate::logging;
+use crate::terminal::{self, EXIT_FAILURE, EXIT_USAGE};
 
 /// Exit code that a shell reports after SIGPIPE: 128 plus the signal's number.
 pub(super) const EXIT_PIPE: u8 = 141;
 
 /// The flags of one of NSQ's tools.
-pub(super) trait NsqTool: Parser {
+pub(crate) trait NsqTool: Parser {
     /// Checks all flags together, and `rest`, the words after them. Most tools of NSQ ignore
     /// `rest`.
     ///
@@ -42,7 +44,7 @@ pub(crate) type Started = Result<ExitCode, String>;
 pub(crate) struct NoFlags;
 
 /// The flags of one of NSQ's tools, `-version` among them.
-pub(super) fn command_of_nsq<T: CommandFactory>() -> Command {
+pub(crate) fn command_of_nsq<T: CommandFactory>() -> Command {
     let version = Arg::new("version").long("version").value_name("bool").action(ArgAction::Set);
     T::command().arg(version.help("print the version and exit"))
 }
@@ -53,7 +55,7 @@ pub(super) fn command_of_nsq<T: CommandFactory>() -> Command {
 ///
 /// The exit code, after a message was printed: 0 for `-h` and `-version`, 2 for a wrong flag or
 /// value, 1 for flags that do not fit together. A bad value wins over `-version`.
-pub(super) fn read<T: NsqTool>(args: Vec<String>) -> Result<T, ExitCode> {
+pub(crate) fn read<T: NsqTool>(args: Vec<String>) -> Result<T, ExitCode> {
     let command = command_of_nsq::<T>();
     let mistake = mistake(&command);
     let words = Words::split(&command, args).map_err(|error| mistake(&error.0))?;
@@ -80,7 +82,7 @@ pub(super) fn read<T: NsqTool>(args: Vec<String>) -> Result<T, ExitCode> {
 }
 
 /// Runs a tool that NSQ does not have: `main` gets its flags and its other words.
-pub(super) fn start<T: Parser>(
+pub(crate) fn start<T: Parser>(
     usage: &'static str,
     args: Vec<String>,
     main: fn(T, &[String]) -> Started,
@@ -259,15 +261,6 @@ pub(super) fn client_options(flag: &str, texts: &[String]) -> Result<Options, St
     Ok(options)
 }
 
-/// Checks that there are `nodes`, given by `flag`, or `lookups`, but not both.
-pub(super) fn one_kind(flag: &str, nodes: &[String], lookups: &[String]) -> Result<(), String> {
-    match (nodes.is_empty(), lookups.is_empty()) {
-        (true, true) => Err(format!("--{flag} or --lookupd-http-address required")),
-        (false, false) => Err(format!("use --{flag} or --lookupd-http-address not both")),
-        _ => Ok(()),
-    }
-}
-
 /// Reads a duration that must be positive. A negative one becomes 0, and the tool's own check
 /// refuses 0 with the official exit code.
 ///
@@ -300,7 +293,7 @@ pub(crate) fn ended(command: &str, result: Result<(), String>) -> ExitCode {
 }
 
 /// Runs the `work` of a command of Grapevine's own to its [end](ended).
-pub(super) fn run(command: &str, work: impl Future<Output = Result<(), String>>) -> ExitCode {
+pub(crate) fn run(command: &str, work: impl Future<Output = Result<(), String>>) -> ExitCode {
     block_on(async { ended(command, work.await) })
 }
 

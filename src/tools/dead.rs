@@ -4,21 +4,22 @@ use std::collections::BTreeSet;
 
 use clap::Parser;
 use grapevine_admin::words::{counted, listed};
+use grapevine_admin_server::remote::patience::{Patience, Replies};
+use grapevine_admin_server::remote::servers::{Unanswered, escaped, query_of};
+use grapevine_admin_server::remote::step::Step;
 use grapevine_protocol::documents::{LettersDocument, MessagesDocument, SeekDocument};
 
 use super::any_node::nodes_up;
 use super::command_line::Started;
-use super::patience::{Patience, Replies};
 use super::peek::{BODY_CHARS_MAX, OfNode, show, single_value, time};
-use super::plan::{Consent, Deed, Step, verb};
+use super::plan::{Consent, Deed, verb};
 use super::queue::Queue;
-use super::servers::{Unanswered, escaped, query_of};
 use super::table::table;
 
 #[derive(Clone, Debug, Parser)]
 // A node rewrites all letters to take some of them.
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("5m")))]
-pub(super) struct DeadFlags {
+pub(crate) struct DeadFlags {
     #[command(flatten)]
     consent: Consent,
     /// only the dead letter with this id, or with this original id (may be given multiple times)
@@ -33,7 +34,7 @@ pub(super) struct DeadFlags {
 }
 
 /// Runs the command. Exit code 1 if a node fails.
-pub(super) fn main(flags: DeadFlags, words: &[String]) -> Started {
+pub(crate) fn main(flags: DeadFlags, words: &[String]) -> Started {
     let DeadFlags { mut consent, ids, reason, contains } = flags;
     let (verb, names) = verb(words, &["list", "return", "drop", "make"])?;
     let queue = Queue::channel(names)?;

@@ -5,24 +5,25 @@ use std::time::Duration;
 use clap::Parser;
 use grapevine_admin::health::{Backlog, Health, Selection};
 use grapevine_admin::words::counted;
+use grapevine_admin_server::remote::patience::Patience;
+use grapevine_admin_server::remote::servers::Servers;
+use grapevine_admin_server::remote::step::Step;
+use grapevine_admin_server::remote::survey;
+use grapevine_config::did_you_mean;
 use grapevine_protocol::documents::{Member, MemberState, SeekDocument};
 use serde::Deserialize;
 
 use super::any_node::{Progress, nodes_up};
 use super::command_line::{Started, json_line, run};
-use super::patience::Patience;
-use super::plan::{Consent, Deed, Step, verb};
-use super::servers::Servers;
-use super::survey;
+use super::plan::{Consent, Deed, verb};
 use super::table::table;
-use crate::cli::terminal;
-use crate::config::did_you_mean;
+use crate::terminal;
 
 /// Time between two looks at a node that drains.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Parser)]
-pub(super) struct DrainFlags {
+pub(crate) struct DrainFlags {
     #[command(flatten)]
     consent: Consent,
     /// end the drain: the node accepts publishes again
@@ -72,7 +73,7 @@ fn find<'a>(members: &'a [Member], name: &str, is_down: bool) -> Result<&'a Memb
 }
 
 /// Lists the members, or forgets one. Exit code 1 if that fails.
-pub(super) fn members(mut consent: Consent, words: &[String]) -> Started {
+pub(crate) fn members(mut consent: Consent, words: &[String]) -> Started {
     let forgotten = match words {
         [] => None,
         _ => Some(one_node(verb(words, &["forget"])?.1)?),
@@ -148,7 +149,7 @@ struct Drain {
 }
 
 /// Begins or ends a drain. Exit code 1 if that fails.
-pub(super) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
+pub(crate) fn drain(mut flags: DrainFlags, words: &[String]) -> Started {
     if flags.undo && (flags.wait || flags.exit_when_empty) {
         return Err("-undo goes with neither -wait nor -exit-when-empty".to_owned());
     }

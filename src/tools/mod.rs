@@ -1,149 +1,32 @@
 //! NSQ's tools, and Grapevine's own. Each is `grapevine <name>`; NSQ's can also be links.
+//!
+//! The table of all commands is in `cli`.
 
-mod any_node;
+pub(crate) mod any_node;
 mod backlog_warning;
-mod bench;
-mod changes;
-mod check;
+pub(crate) mod bench;
+pub(crate) mod changes;
 pub(crate) mod command_line;
-mod create;
-mod dead;
+pub(crate) mod create;
+pub(crate) mod dead;
 mod forward;
-mod key;
-mod links;
-mod lookup;
-mod members;
-mod nsq_stat;
-mod nsq_tail;
-mod nsq_to_file;
-mod nsq_to_http;
-mod nsq_to_nsq;
-pub(crate) mod nsqadmin;
-mod patience;
-mod peek;
-mod plan;
-mod policy;
-mod policy_effects;
+pub(crate) mod key;
+pub(crate) mod lookup;
+pub(crate) mod members;
+pub(crate) mod nsq_stat;
+pub(crate) mod nsq_tail;
+pub(crate) mod nsq_to_file;
+pub(crate) mod nsq_to_http;
+pub(crate) mod nsq_to_nsq;
+pub(crate) mod peek;
+pub(crate) mod plan;
+pub(crate) mod policy;
 mod policy_matches;
 mod printer;
-mod publish;
+pub(crate) mod publish;
 mod queue;
-mod replay;
-mod secret;
-pub(crate) mod servers;
-mod status;
-mod subscribe;
-mod survey;
+pub(crate) mod status;
+pub(crate) mod subscribe;
 mod table;
-mod to_nsq;
-mod topics;
-
-use std::process::ExitCode;
-
-use clap::{Command, CommandFactory};
-
-use self::any_node::AnyNode;
-use self::command_line::{NoFlags, NsqTool, command_of_nsq, read, start};
-use self::plan::Consent;
-use crate::cli::manual;
-
-/// A command of this program.
-pub(crate) struct Tool {
-    /// The word after `grapevine`. For NSQ's programs it is also the name of a link.
-    pub(crate) name: &'static str,
-    /// The description in the usage text.
-    pub(crate) about: &'static str,
-    /// Its flags.
-    pub(crate) flags: fn() -> Command,
-    /// Runs the command with the words after its name.
-    pub(crate) main: fn(Vec<String>) -> ExitCode,
-}
-
-const fn of_nsq<T: NsqTool>(name: &'static str, about: &'static str) -> Tool {
-    let main = |args| read(args).map_or_else(|code| code, T::run);
-    Tool { name, about, flags: command_of_nsq::<T>, main }
-}
-
-/// The tools of NSQ.
-pub(crate) const OF_NSQ: &[Tool] = &[
-    of_nsq::<nsq_stat::StatFlags>("nsq_stat", "print the statistics of one channel over all nodes"),
-    of_nsq::<nsq_tail::TailFlags>("nsq_tail", "print messages as they arrive"),
-    of_nsq::<nsq_to_file::ToFileFlags>("nsq_to_file", "write messages to files"),
-    of_nsq::<nsq_to_http::ToHttpFlags>(
-        "nsq_to_http",
-        "send each message of a topic as an HTTP request",
-    ),
-    of_nsq::<nsq_to_nsq::CopyFlags>("nsq_to_nsq", "copy topics to other nodes"),
-    Tool {
-        name: "to_nsq",
-        about: "publish the lines of standard input",
-        flags: command_of_nsq::<to_nsq::ToNsqFlags>,
-        main: |args| start("to_nsq", args, to_nsq::main),
-    },
-    Tool {
-        name: "nsqadmin",
-        about: "serve the web admin for topics, channels and nodes",
-        flags: nsqadmin::NsqadminOptions::command,
-        main: nsqadmin::main,
-    },
-];
-
-/// A list of commands, each with its name, usage line, flags, function and description.
-macro_rules! tools {
-    ($($name:literal $usage:literal $flags:ty, $main:path, $about:literal;)*) => {
-        &[$(Tool {
-            name: $name,
-            about: $about,
-            flags: || <$flags>::command().name($usage),
-            main: |args| start::<$flags>($usage, args, $main),
-        }),*]
-    };
-}
-
-/// The tools that only Grapevine has.
-pub(crate) const OWN: &[Tool] = tools! {
-    "pub" "grapevine pub [flags] TOPIC [BODY]" publish::PubFlags, publish::main,
-        "publish one message";
-    "sub" "grapevine sub [flags] TOPIC[/CHANNEL]" subscribe::SubFlags, subscribe::main,
-        "consume a channel and print its messages, or watch a topic";
-    "topics" "grapevine topics [flags]" AnyNode, topics::main,
-        "list all topics and channels with their depth";
-    "create" "grapevine create [flags] TOPIC[/CHANNEL]" AnyNode, create::main,
-        "create a topic or channel";
-    "lookup" "grapevine lookup [flags] TOPIC" AnyNode, lookup::main,
-        "show which nodes have a topic";
-    "peek" "grapevine peek [flags] TOPIC[/CHANNEL]" peek::PeekFlags, peek::main,
-        "show messages of a topic or channel without consuming them";
-    "seek" "grapevine seek [flags] TOPIC/CHANNEL POSITION" changes::SeekFlags, changes::seek,
-        "move a channel's position, to replay messages or skip them";
-    "pause" "grapevine pause [flags] TOPIC[/CHANNEL]" Consent, changes::pause,
-        "pause the delivery of a topic or channel on all nodes";
-    "resume" "grapevine resume [flags] TOPIC[/CHANNEL]" Consent, changes::resume,
-        "resume a paused topic or channel on all nodes";
-    "empty" "grapevine empty [flags] TOPIC[/CHANNEL]" Consent, changes::empty,
-        "drop the messages of a topic or channel on all nodes, after confirmation";
-    "delete" "grapevine delete [flags] TOPIC[/CHANNEL]" Consent, changes::delete,
-        "delete a topic or channel on all nodes, after confirmation";
-    "dead" "grapevine dead list|return|drop|make [flags] TOPIC/CHANNEL" dead::DeadFlags, dead::main,
-        "list, retry or drop the dead letters of a channel (dead list, return, drop, make)";
-    "policy" "grapevine policy get|set FILE|edit|remove [flags]" Consent, policy::main,
-        "show or change limits, retention and retries (policy get, set, edit, remove)";
-    "status" "grapevine status" status::StatusFlags, status::main,
-        "report the cluster's problems, its nodes and its deepest channels";
-    "members" "grapevine members [forget NODE] [flags]" Consent, members::members,
-        "list all members, or forget one that will not return (members forget NODE)";
-    "drain" "grapevine drain [flags] NODE" members::DrainFlags, members::drain,
-        "make a node refuse publishes, so that consumers can empty it";
-    "check" "grapevine check [flags] DATA_PATH|CONFIG_FILE" check::CheckFlags, check::main,
-        "check or repair the data path of a stopped node, or validate a config file";
-    "bench" "grapevine bench" bench::BenchFlags, bench::main,
-        "benchmark any nsqd, or two side by side";
-    "key" "grapevine key new|status" key::KeyFlags, key::main,
-        "create a key that encrypts gossip, or show the keys in use (key new, key status)";
-    "links" "grapevine links DIRECTORY" NoFlags, links::main,
-        "create symbolic links named like NSQ's programs, in a directory of your PATH";
-    "man" "grapevine man DIRECTORY" NoFlags, manual::man,
-        "write the manual pages of all commands to a directory";
-    "completions" "grapevine completions bash|zsh|fish" NoFlags, manual::completions,
-        "print a completion script for bash, zsh or fish";
-};
+pub(crate) mod to_nsq;
+pub(crate) mod topics;

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use clap::Parser;
 use grapevine_admin::nsqadmin::{self, ChannelSums, HostStats};
+use grapevine_admin_server::remote::patience::Patience;
+use grapevine_admin_server::remote::secret::SecretFlag;
+use grapevine_admin_server::remote::servers::{Servers, escaped};
+use grapevine_clock::wall_ns;
+use grapevine_config::one_kind;
 use grapevine_protocol::documents::{LookupDocument, StatsDocument};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::command_line::{self, NsqTool, one_kind, positive};
-use super::patience::Patience;
-use super::secret::SecretFlag;
-use super::servers::{Servers, escaped};
-use crate::node::wall_ns;
+use super::command_line::{self, NsqTool, positive};
 
 /// The header is repeated after this many polls.
 const HEADER_EVERY: u64 = 25;
@@ -25,7 +26,7 @@ ingress  egress |   total     mem    disk inflt   def |     req     t-o         
 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "nsq_stat")]
-pub(super) struct StatFlags {
+pub(crate) struct StatFlags {
     /// NSQ topic
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,

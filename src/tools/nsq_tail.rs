@@ -4,18 +4,18 @@ use std::pin::pin;
 use std::process::ExitCode;
 
 use clap::Parser;
+use grapevine_config::values::integer;
 use grapevine_protocol::{ChannelName, TopicName};
 
 use super::backlog_warning::warn_of_backlogs;
 use super::command_line::{NsqTool, Sources, block_on, fail, stopped};
 use super::printer::{Format, Printing, temporary_channel};
-use crate::config::values::integer;
 
 /// Flags with the official names, defaults and descriptions.
 /// Source: apps/nsq_tail/nsq_tail.go (nsq v1.3.0).
 #[derive(Debug, Parser)]
 #[command(name = "nsq_tail")]
-pub(super) struct TailFlags {
+pub(crate) struct TailFlags {
     /// NSQ topic (may be given multiple times)
     #[arg(long = "topic")]
     topics: Vec<String>,

@@ -3,18 +3,18 @@
 use std::io::IsTerminal;
 
 use grapevine_admin::words::counted;
+use grapevine_admin_server::remote::servers::{Servers, Unanswered};
+use grapevine_admin_server::remote::step::Step;
+use grapevine_config::did_you_mean;
 use grapevine_protocol::documents::SeekDocument;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::json_line;
-use super::patience::Replies;
-use super::servers::{Servers, Unanswered};
-use crate::cli::terminal;
-use crate::config::did_you_mean;
+use crate::terminal;
 
 /// The flags of a command that changes something.
 #[derive(clap::Parser, Clone, Debug)]
-pub(super) struct Consent {
+pub(crate) struct Consent {
     #[command(flatten)]
     pub(super) node: AnyNode,
     /// only print what would happen, and change nothing
@@ -23,29 +23,6 @@ pub(super) struct Consent {
     /// do not ask for confirmation
     #[arg(long)]
     pub(super) yes: bool,
-}
-
-/// A change at one node, not yet made.
-pub(super) struct Step {
-    pub(super) node: String,
-    /// A POST to this path makes the change.
-    pub(super) path: String,
-    /// What the change would do, or why the node refuses it.
-    pub(super) preview: Result<SeekDocument, Unanswered>,
-}
-
-impl Step {
-    /// A step for each node, unless `count` finds nothing to change in its answer.
-    pub(super) fn at_each<T>(
-        replies: Replies<T>,
-        path: &str,
-        count: impl Fn(T) -> Option<SeekDocument>,
-    ) -> Vec<Self> {
-        let steps = replies.into_iter().filter_map(|(node, reply)| {
-            Some(Self { node, path: path.to_owned(), preview: reply.map(&count).transpose()? })
-        });
-        steps.collect()
-    }
 }
 
 /// The words for a change.

@@ -7,23 +7,22 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use grapevine_admin::words::{counted, listed};
+use grapevine_admin::words::{counted, listed, plain};
+use grapevine_admin_server::remote::patience::{Patience, split};
+use grapevine_admin_server::remote::policy_effects::{Depths, Effects, depths};
+use grapevine_admin_server::remote::servers::Servers;
+use grapevine_config::{
+    POLICY_BYTES_MAX, check_new_policies, check_readable_by, in_older_spelling, read_text,
+    reads_all_spellings,
+};
 use grapevine_protocol::documents::{Member, PolicyDocument};
 use http::Method;
 
 use super::any_node::{in_one_line, nodes_up};
 use super::command_line::{Started, json_line, no_more, run};
-use super::patience::{Patience, split};
 use super::plan::{Consent, verb};
-use super::policy_effects::{Depths, Effects, depths};
 use super::policy_matches::matches;
-use super::servers::Servers;
-use super::table::plain;
-use crate::cli::terminal;
-use crate::config::{
-    POLICY_BYTES_MAX, check_new_policies, check_readable_by, in_older_spelling, read_text,
-    reads_all_spellings,
-};
+use crate::terminal;
 
 const DOCUMENT: &str = "/config/policy?format=json";
 
@@ -39,7 +38,7 @@ struct Nodes {
 }
 
 /// Runs the command. Exit code 1 if it fails.
-pub(super) fn main(mut consent: Consent, words: &[String]) -> Started {
+pub(crate) fn main(mut consent: Consent, words: &[String]) -> Started {
     let (verb, file) = match verb(words, &["get", "set", "edit", "remove"])? {
         ("set", [file]) => ("set", if file == "-" { "/dev/stdin" } else { file }),
         ("set", _) => return Err("name one file with policies; - is stdin".to_owned()),

@@ -3,12 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_admin::words::listed;
+use grapevine_admin::words::{listed, plain};
+use grapevine_admin_server::remote::policy_effects::Depths;
 use grapevine_broker::Policy;
-
-use super::policy_effects::Depths;
-use super::table::plain;
-use crate::config::{did_you_mean, parse_policies};
+use grapevine_config::{did_you_mean, parse_policies};
 
 /// Most queues that one line names.
 const NAMED_MAX: usize = 5;

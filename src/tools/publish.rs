@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Parser;
 use grapevine_admin::words::counted;
+use grapevine_admin_server::remote::servers::{Servers, Unanswered, query_of};
+use grapevine_config::values::duration;
 use grapevine_protocol::go_duration;
 
 use super::any_node::{AnyNode, in_one_line};
 use super::command_line::{Started, json_line, run};
 use super::queue::Queue;
-use super::servers::{Servers, Unanswered, query_of};
-use crate::cli::terminal;
-use crate::config::values::duration;
+use crate::terminal;
 
 /// Longest message on stdin. Nodes have their own limit, `-max-msg-size`.
 const BODY_BYTES_MAX: u64 = 1 << 30;
@@ -22,7 +22,7 @@ const BODY_BYTES_MAX: u64 = 1 << 30;
 const REPEAT: &str = "repeat: not stored, since the topic has had a message with this id";
 
 #[derive(Clone, Debug, Parser)]
-pub(super) struct PubFlags {
+pub(crate) struct PubFlags {
     #[command(flatten)]
     node: AnyNode,
     /// delay before the message is delivered
@@ -37,7 +37,7 @@ pub(super) struct PubFlags {
 }
 
 /// Publishes the message. Exit code 1 if no node takes it.
-pub(super) fn main(
+pub(crate) fn main(
     PubFlags { node: mut any, defer, key, id }: PubFlags,
     words: &[String],
 ) -> Started {

@@ -3,15 +3,14 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use grapevine_admin::words::listed;
+use grapevine_admin::words::{listed, plain};
+use grapevine_admin_server::remote::servers::{escaped, query_of};
+use grapevine_config::did_you_mean;
 use grapevine_protocol::documents::{LookupDocument, TopicsDocument};
 use grapevine_protocol::{ChannelName, TopicName};
 
 use super::any_node::AnyNode;
 use super::command_line::run;
-use super::servers::{escaped, query_of};
-use super::table::plain;
-use crate::config::did_you_mean;
 
 /// Most channels that a hint lists.
 const LISTED_MAX: usize = 5;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use clap::Parser;
 use grapevine_client::Subscription;
+use grapevine_config::values::count;
+use grapevine_config::{Live, LogLevel};
 use grapevine_protocol::documents::NodesDocument;
 
 use super::any_node::{AnyNode, in_one_line};
@@ -14,9 +16,7 @@ use super::command_line::{
 };
 use super::printer::{Format, Printing, temporary_channel};
 use super::queue::Queue;
-use crate::cli::{logging, terminal};
-use crate::config::values::count;
-use crate::config::{Live, LogLevel};
+use crate::{logging, terminal};
 
 /// Most messages that are in flight, as in `nsq_tail`.
 const IN_FLIGHT_MAX: usize = 200;
@@ -25,7 +25,7 @@ const IN_FLIGHT_MAX: usize = 200;
 const LOOKUPS: usize = 3;
 
 #[derive(Clone, Debug, Parser)]
-pub(super) struct SubFlags {
+pub(crate) struct SubFlags {
     #[command(flatten)]
     node: AnyNode,
     /// exit after this many messages; 0: run until Ctrl-C
@@ -37,7 +37,7 @@ pub(super) struct SubFlags {
 }
 
 /// Prints and finishes messages, until a signal or the last one that was asked for.
-pub(super) fn main(flags: SubFlags, words: &[String]) -> Started {
+pub(crate) fn main(flags: SubFlags, words: &[String]) -> Started {
     let SubFlags { mut node, total, consumer_options } = flags;
     let queue = Queue::named(words)?;
     node.check()?;

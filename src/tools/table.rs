@@ -1,6 +1,7 @@
 //! Tables of text.
 
 pub(super) use grapevine_admin::words::count as grouped;
+use grapevine_admin::words::plain;
 
 /// Formats a table whose first row is the head. `right` says which columns are aligned to the
 /// right. Control characters become blanks, so that a server's text cannot break a line.
@@ -24,11 +25,6 @@ pub(super) fn table(rows: &[Vec<String>], right: impl Fn(usize) -> bool) -> Stri
         text.push('\n');
     }
     text
-}
-
-/// A text on one line.
-pub(super) fn plain(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 #[cfg(test)]

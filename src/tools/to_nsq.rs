@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use clap::Parser;
+use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_client::{ClientError, Producer};
+use grapevine_config::values::integer;
 use grapevine_net::task::Tasks;
 use grapevine_protocol::TopicName;
 use memchr::memchr;
 use tokio::sync::mpsc;
 
 use super::command_line::{self, Started, client_option, client_options, fail, log, user_agent};
-use super::secret::SecretFlag;
-use crate::config::values::integer;
 
 const NAME: &str = "to_nsq";
 /// Maximum size of a record. By default, a node takes 1 MiB.
@@ -30,7 +30,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(super) struct ToNsqFlags {
+pub(crate) struct ToNsqFlags {
     /// NSQ topic to publish to
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,
@@ -76,7 +76,7 @@ impl ToNsqFlags {
 }
 
 /// Runs `to_nsq`. Flags that do not fit together end it with 1, not with 2.
-pub(super) fn main(mut flags: ToNsqFlags, _: &[String]) -> Started {
+pub(crate) fn main(mut flags: ToNsqFlags, _: &[String]) -> Started {
     let (topic, nodes) = match flags.destination() {
         Ok(destination) => destination,
         Err(why) => return Ok(fail(&why)),

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use self::consumer::consume;
 use self::tally::{BATCH_LEN, Tally};
 use super::local_node::{ANSWER_MAX, LocalNode};
-use crate::cli::terminal;
+use crate::terminal;
 
 const TOPIC: &str = "demo";
 const CHANNEL: &str = "readers";

@@ -8,13 +8,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
+use grapevine_config::go_flags::{self, Words};
+use grapevine_config::values::{count, duration};
 use grapevine_protocol::documents::NodesDocument;
 use grapevine_replication::REPLICAS_MAX;
 
 use self::local_node::LocalNode;
-use super::{EXIT_FAILURE, terminal};
-use crate::config::go_flags::{self, Words};
-use crate::config::values::{count, duration};
+use crate::terminal::{self, EXIT_FAILURE};
 use crate::tools::command_line::{ended, mistake, stopped};
 
 /// Maximum of `-nodes`. More nodes on one machine show nothing new.
@@ -197,7 +197,7 @@ Ctrl-C stops the nodes and removes their files.
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::EXIT_USAGE;
+    use crate::terminal::EXIT_USAGE;
 
     fn read(line: &str) -> Result<ClusterFlags, ExitCode> {
         ClusterFlags::read(line.split_whitespace().map(ToOwned::to_owned))

@@ -5,7 +5,8 @@
 use std::process::ExitCode;
 
 use super::Subcommand;
-use crate::cli::{commands, linked, terminal};
+use crate::cli::{commands, linked};
+use crate::terminal;
 use crate::tools::command_line::{NoFlags, Started};
 
 const BASH: &str = include_str!("complete.bash");

@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use grapevine_config::file::key;
 use roff::{Inline, Roff, bold, italic, roman};
 
 use super::{Flag, Subcommand};
-use crate::cli::{commands, terminal};
-use crate::config::file::key;
-use crate::tools::Tool;
+use crate::cli::commands;
+use crate::cli::tool_table::Tool;
+use crate::terminal;
 use crate::tools::command_line::{NoFlags, Started, ended, one_folder};
 
 /// Writes the pages and replaces those of an earlier run.

@@ -9,9 +9,9 @@ pub(crate) use completions::main as completions;
 pub(crate) use man::main as man;
 
 use clap::{Arg, Command};
+use grapevine_config::go_flags::{default_anywhere, is_switch, kind};
 
-use crate::config::go_flags::{default_anywhere, is_switch, kind};
-use crate::tools::Tool;
+use crate::cli::tool_table::Tool;
 
 /// A flag as it is typed and explained.
 struct Flag {

@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use clap::{Arg, Command};
+use grapevine_config::file::key;
+use grapevine_config::go_flags::default_anywhere;
 
 use crate::cli::linked;
-use crate::config::file::key;
-use crate::config::go_flags::default_anywhere;
 
 /// If this variable is set, the test writes the page instead of comparing it.
 const WRITE: &str = "WRITE_DOCS";

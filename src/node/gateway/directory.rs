@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grapevine_client::{Found, Lookup, watch_lookup};
+use grapevine_config::Options;
 use grapevine_gossip::Producer;
 use grapevine_net::HttpClient;
 use grapevine_net::sockets::host_port;
@@ -17,7 +18,6 @@ use rand::seq::SliceRandom as _;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch};
 
-use crate::config::Options;
 use crate::node::registry::Registry;
 
 /// Stands for the gateway's own node in a list of addresses.

@@ -24,6 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_client::{ClientError, Dialer, OnBehalf, Terms, Wire};
+use grapevine_clock::Clock;
+use grapevine_config::{Options, TlsRequired};
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{HttpClient, Limits};
 use rustls::ClientConfig;
@@ -33,7 +35,6 @@ use tracing::{info, warn};
 use self::directory::{Directory, OWN};
 use self::figures::Figures;
 use self::http_consumer::HttpConsumers;
-use super::clock::Clock;
 use super::listener::{self, Listener, Port};
 use super::registry::Registry;
 use super::settings::session_options;
@@ -41,7 +42,6 @@ use super::tcp::client::Client;
 use super::tcp::session::SessionOptions;
 use super::tcp::transport::Transport;
 use super::upkeep::handles::{Caller, Handles, OpenHandle};
-use crate::config::{Options, TlsRequired};
 
 /// The longest wait of a take.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use grapevine_auth::http_auth::HttpAuth;
 use grapevine_client::Lookup;
+use grapevine_config::GatewayOptions;
 use grapevine_net::task::{self, Tasks};
 use grapevine_net::{HttpClient, Limits};
 use tokio::sync::watch;
@@ -10,8 +12,6 @@ use tracing::info;
 
 use super::Gateway;
 use super::directory::{Directory, POLL_INTERVAL};
-use crate::config::GatewayOptions;
-use crate::http_auth::HttpAuth;
 use crate::node::http::gateway::Outside;
 use crate::node::listeners::GatewayListeners;
 use crate::node::settings::session_options;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use grapevine_broker::{IdSource, Letter, dead_topic};
+use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
 use grapevine_protocol::documents::{LetterView, LettersDocument};
@@ -19,7 +20,7 @@ use super::replay::{contains, readable};
 use super::topics::CHANNEL_NOT_FOUND;
 use crate::node::lookup::api::topic_and_channel;
 use crate::node::upkeep::dead_letters;
-use crate::node::{Node, Topic, wall_ns};
+use crate::node::{Node, Topic};
 
 /// Bytes shown of each body, unless the request names one letter.
 const BODY_BYTES_MAX: usize = 1 << 10;

@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use grapevine_auth::http_auth::HttpAuth;
 use grapevine_http::{Api, ApiError, Outcome, Presence, Query, Routes, json, plain, read_body};
 use grapevine_net::HttpError;
 use grapevine_protocol::VERSION;
@@ -22,7 +23,6 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::message::{self, NODE_UNREACHABLE};
 use super::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
-use crate::http_auth::HttpAuth;
 use crate::node::Node;
 use crate::node::gateway::Gateway;
 use crate::node::gateway::relay::TRIES_MAX;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use grapevine_gossip::agent::Watch;
 use grapevine_gossip::{Producer, ProducerId};
+use grapevine_http::{LookupSource, TopicWatch};
 use grapevine_protocol::documents::{
     DebugProducer, LookupDocument, Member, MemberMove, MembersDocument, NodeProducer,
     Producer as ProducerDocument,
@@ -13,8 +14,6 @@ use grapevine_protocol::documents::{
 use grapevine_protocol::{ChannelName, TopicName};
 
 use crate::node::ClusterLink;
-use crate::node::lookup::api::LookupSource;
-use crate::node::lookup::watch::TopicWatch;
 
 /// Reads the gossip view, writes through the gossip handle; never waits for another node.
 impl LookupSource for ClusterLink {
@@ -93,13 +92,16 @@ impl LookupSource for ClusterLink {
     }
 
     fn watch(&self, topic: &str) -> Option<Box<dyn TopicWatch>> {
-        Some(Box::new(self.handle().watch(topic)?))
+        Some(Box::new(GossipWatch(self.handle().watch(topic)?)))
     }
 }
 
-impl TopicWatch for Watch {
+/// Waits for changes of a topic in the gossip view.
+struct GossipWatch(Watch);
+
+impl TopicWatch for GossipWatch {
     fn changed(&mut self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
-        Box::pin(Self::changed(self))
+        Box::pin(self.0.changed())
     }
 }
 

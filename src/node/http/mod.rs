@@ -26,6 +26,8 @@ mod topics;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grapevine_admin_server::{HostNode, PATH_OF_NODE};
+use grapevine_config::TlsRequired;
 use grapevine_http::{Api, CONNECTIONS_MAX, Remote, Routes, SingleValued, serve_connection};
 use rustls::ServerConfig;
 use tokio::sync::watch;
@@ -37,10 +39,6 @@ use super::start::Node;
 use super::tcp::transport::Transport;
 use super::tcp::upgrade;
 use super::upkeep::handles::{Caller, Handles};
-use crate::config::TlsRequired;
-use crate::tools::nsqadmin;
-
-pub(crate) use self::replay::place;
 
 /// Serves nsqd's API and the cluster view until `stop`, over `tls` if there is one. If TLS is
 /// required, each answer without it only names the HTTPS port.
@@ -94,14 +92,20 @@ fn lookup_api(server: LookupServer) -> Api {
 
 fn nsqd_api(node: Arc<Node>, is_tls: bool) -> Api {
     let cluster = Arc::new(node.registry.cluster().clone());
-    let pages = nsqadmin::of_node(cluster.clone(), &node);
+    let host = HostNode {
+        options: &node.options,
+        http_port: node.http_port,
+        http_auth: node.http_auth.as_ref(),
+        tls: node.gateway.tls(),
+    };
+    let pages = grapevine_admin_server::of_node(cluster.clone(), &host);
     let guard = node.http_auth.as_ref().map(|auth| auth.guard(is_tls));
     let startup = Arc::clone(&node.registry.startup);
     let view = super::lookup::api::view(cluster);
     let metrics = metrics::of_node(Arc::clone(&node));
     let own = nsqd_routes().with_state(Arc::clone(&node));
     let api = own.merge(message::api(node)).merge(view).merge(metrics).merge(pages);
-    api.with_home(nsqadmin::PATH_OF_NODE).behind(startup).guarded_by(guard)
+    api.with_home(PATH_OF_NODE).behind(startup).guarded_by(guard)
 }
 
 /// Grapevine's own routes, then nsqd's. Source: `newHTTPServer`, nsqd/http.go (nsq 3103474b).

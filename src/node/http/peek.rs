@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use grapevine_broker::{MessageState, PeekLimits, Seen};
+use grapevine_config::values::count;
 use grapevine_http::{ApiError, Outcome, Query, json};
 use grapevine_net::task;
 use grapevine_protocol::documents::{MessageView, MessagesDocument};
@@ -14,7 +15,6 @@ use tracing::error;
 
 use super::replay::{contains, readable};
 use super::topics::{CHANNEL_NOT_FOUND, topic_name, topic_of_channel};
-use crate::config::values::count;
 use crate::node::{Node, Topic};
 
 /// Messages shown of each state: default and maximum.

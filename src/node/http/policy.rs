@@ -5,13 +5,13 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
+use grapevine_config::{POLICY_BYTES_MAX, check_new_policies};
 use grapevine_http::{ApiError, BodyError, Outcome, Query, Remote, discard, json, read_body, text};
 use grapevine_net::task;
 use grapevine_protocol::documents::{ErrorDocument, PolicyDocument};
 use grapevine_protocol::text_of_file;
 use http::StatusCode;
 
-use crate::config::{POLICY_BYTES_MAX, check_new_policies};
 use crate::node::Node;
 
 /// `GET`: the text of the policies. `?format=json` adds their version and origin.

@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use grapevine_broker::{Named, PublishError};
+use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, BodyError, Query, content_length, discard, read_body, text};
 use grapevine_protocol::documents::REPEATS_HEADER;
 use grapevine_protocol::{parse_mpub, split_mpub_lines};
@@ -18,7 +19,7 @@ use http::{HeaderValue, header};
 
 use super::topics::topic_name;
 use crate::node::topic::push_marked;
-use crate::node::{Node, StoreError, Topic, wall_ns};
+use crate::node::{Node, StoreError, Topic};
 
 const MSG_TOO_BIG: ApiError = ApiError::too_large("MSG_TOO_BIG");
 pub(super) const BODY_TOO_BIG: ApiError = ApiError::too_large("BODY_TOO_BIG");

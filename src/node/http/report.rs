@@ -7,12 +7,13 @@ use axum::response::Response;
 use grapevine_admin::health::{Down, Health, Heard, Queue, Report, Selection};
 use grapevine_admin::nsqadmin::NodeRow;
 use grapevine_admin::words::Clock;
+use grapevine_clock::wall_ns;
+use grapevine_config::settings_of;
 use grapevine_http::{Query, json};
 use grapevine_protocol::documents::MemberState;
 
-use crate::config::settings_of;
+use crate::node::Node;
 use crate::node::registry::Registry;
-use crate::node::{Node, wall_ns};
 
 /// `GET /health/report`
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Response {

@@ -8,6 +8,7 @@ use axum::response::Response;
 use grapevine_broker::{
     ChannelStats as BrokerChannel, ConsumerId, ConsumerStats, TopicStats as BrokerTopic,
 };
+use grapevine_clock::wall_ns;
 use grapevine_http::{ApiError, Query, json, text};
 use grapevine_protocol::documents::{
     ChannelStats, ClientStats, E2eLatency, Percentile, PubCount, StatsDocument, StatsTextHead,
@@ -20,7 +21,7 @@ use jiff::tz::TimeZone;
 
 use super::figures::{latency_ns, memory};
 use super::status::WithDrain;
-use crate::node::{Client, Node, Topic, wall_ns};
+use crate::node::{Client, Node, Topic};
 
 /// `GET /stats`. Unknown names are no error; they match nothing.
 ///

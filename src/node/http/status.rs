@@ -12,7 +12,8 @@ use grapevine_protocol::documents::{InfoDocument, TroublesDocument};
 use http::StatusCode;
 use serde::Serialize;
 
-use crate::node::{Node, Startup};
+use crate::node::Node;
+use crate::startup::Startup;
 
 /// Maximum time that `/ping` waits for the end of the start, so that scripts find the topics
 /// loaded. Kubernetes probes time out after a second.

@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use axum::body::Body;
+use grapevine_auth::AuthFile;
+use grapevine_auth::http_auth::HttpAuth;
 use grapevine_broker::{ConsumerId, IdSource, Settings};
+use grapevine_clock::Clock;
+use grapevine_config::{Durability, Invocation, Options, ServerOptions as _};
 use grapevine_protocol::{ClientSettings, ServerSettings, TopicName};
 use grapevine_storage::DataPath;
 use http::Request;
@@ -18,11 +22,9 @@ mod repeats;
 mod replay;
 
 use super::*;
-use crate::config::{Durability, Invocation, Options, ServerOptions as _};
-use crate::http_auth::HttpAuth;
 use crate::node::gateway::Gateway;
 use crate::node::tcp::upgrade::Tls;
-use crate::node::{AuthFile, Client, Clock, ClusterLink, Registry, RegistryOptions, Task};
+use crate::node::{Client, ClusterLink, Registry, RegistryOptions, Task};
 
 /// A node in a folder of its own, and its API.
 struct Bench {
@@ -77,9 +79,9 @@ impl Bench {
         );
         let http_auth = options.http_auth.then(|| {
             let file = Arc::new(AuthFile::open(&options.auth_file).unwrap());
-            HttpAuth::new(file, Some(nsqadmin::PATH_OF_NODE))
+            HttpAuth::new(file, Some(PATH_OF_NODE))
         });
-        let options: Arc<crate::config::Options> = Arc::from(options);
+        let options: Arc<grapevine_config::Options> = Arc::from(options);
         let node = Arc::new(Node {
             gateway: Gateway::of_node(&options, &Tls::open(&options).unwrap().peer, &registry),
             registry,

@@ -7,15 +7,17 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use grapevine_clock::wall_ns;
+use grapevine_config::seek_target;
 use grapevine_http::{ApiError, Outcome, Query, empty};
 use grapevine_net::task;
 use grapevine_protocol::documents::DROPPED_HEADER;
 use grapevine_protocol::{ChannelName, TopicName};
 use tracing::info;
 
-use super::replay::{drops, place, refusal};
+use super::replay::{drops, refusal};
 use crate::node::lookup::api::topic_and_channel;
-use crate::node::{Node, Topic, wall_ns};
+use crate::node::{Node, Topic};
 
 const TOPIC_NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
 pub(super) const CHANNEL_NOT_FOUND: ApiError = ApiError::not_found("CHANNEL_NOT_FOUND");
@@ -65,7 +67,7 @@ pub(super) async fn create_channel(State(node): State<Arc<Node>>, query: Query) 
         topic.create_channel_for_client(&channel).await;
         return Ok(empty());
     };
-    let target = place(from, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_FROM"))?;
+    let target = seek_target(from, wall_ns()).ok_or(ApiError::bad_request("INVALID_ARG_FROM"))?;
     let to = (target, drops(&query)?);
     let created = task::blocking(move || topic.create_channel_at(&channel, to)).await;
     created.map_err(|_| ApiError::INTERNAL_ERROR)?.map_err(|error| refusal(&error))?;

@@ -4,55 +4,20 @@
 //! wild card, and there is no Go profiler under `/debug/pprof`. Three additions: answers carry an
 //! age, `/lookup` can wait for a change (see [`super::watch`]), and `/members` lists the cluster.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_http::{
-    Api, ApiError, Outcome, Presence, Query, Routes, SingleValued, empty, json, plain,
+    Api, ApiError, LookupSource, Outcome, Presence, Query, Routes, SingleValued, empty, json, plain,
 };
 use grapevine_protocol::documents::{
-    ChannelsDocument, DebugProducer, LookupDocument, MembersDocument, NodeProducer, NodesDocument,
-    TopicsDocument, VersionDocument,
+    ChannelsDocument, NodesDocument, TopicsDocument, VersionDocument,
 };
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
 use http::StatusCode;
 
-use super::watch::{TopicWatch, Wait, aged};
-
-/// The data that the lookup API shows and changes.
-///
-/// All lists are sorted. The next read of the same source shows a change.
-pub(crate) trait LookupSource: Send + Sync {
-    /// The answer to `/lookup`; `None` if the topic was never registered or created.
-    fn lookup(&self, topic: &str) -> Option<LookupDocument>;
-    /// Every topic.
-    fn topics(&self) -> Vec<String>;
-    /// The channels of a topic; empty if the topic is unknown.
-    fn channels(&self, topic: &str) -> Vec<String>;
-    /// Every live producer with its topics.
-    fn nodes(&self) -> Vec<NodeProducer>;
-    /// All members of the cluster, including those that are down.
-    fn members(&self) -> MembersDocument;
-    /// The registration table: keys `client::`, `topic:<t>:`, `channel:<t>:<c>`.
-    fn debug(&self) -> BTreeMap<String, Vec<DebugProducer>>;
-    /// Registers the name of a topic.
-    fn create_topic(&self, topic: &TopicName);
-    /// Registers the names of a topic and its channel.
-    fn create_channel(&self, topic: &TopicName, channel: &ChannelName);
-    /// Removes a topic, its channels and their registrations.
-    fn delete_topic(&self, topic: &str);
-    /// Removes a channel and its registrations. Returns false if the channel is unknown.
-    fn delete_channel(&self, topic: &TopicName, channel: &ChannelName) -> bool;
-    /// Hides a producer (`broadcast_address:http_port`) from a topic for a while.
-    fn tombstone(&self, topic: &str, node: &str);
-    /// Time since this data was last compared with another member's; `None`: never.
-    fn age(&self) -> Option<Duration>;
-    /// Waits for changes of [`lookup`](Self::lookup); `None` if there are too many watches.
-    fn watch(&self, topic: &str) -> Option<Box<dyn TopicWatch>>;
-}
+use super::watch::{Wait, aged};
 
 /// The state that the handlers share.
 type Source = State<Arc<dyn LookupSource>>;
@@ -172,18 +137,21 @@ pub(crate) fn topic_and_channel(query: &Query) -> Result<(TopicName, ChannelName
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeMap, BTreeSet};
     use std::pin::Pin;
     use std::sync::Mutex;
+    use std::time::Duration;
 
     use axum::body::Body;
-    use grapevine_protocol::documents::Producer;
+    use grapevine_protocol::documents::{
+        DebugProducer, LookupDocument, MembersDocument, NodeProducer, Producer,
+    };
     use http::Request;
     use http_body_util::BodyExt;
     use tokio::sync::watch;
 
     use super::*;
-    use grapevine_http::Remote;
+    use grapevine_http::{Remote, TopicWatch};
 
     /// Names only, and one producer that has them all. Each new channel wakes every watch.
     #[derive(Default)]

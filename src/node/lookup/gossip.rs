@@ -7,12 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_config::{Address, GossipOptions, Options};
 use grapevine_gossip::{Handle, Producer, agent};
 use grapevine_net::{sockets, task};
 use tracing::{info, warn};
 
 use self::keys::KeyFile;
-use crate::config::{Address, GossipOptions, Options};
 use crate::node::listeners::{Taken, make_way};
 use crate::node::start::StartError;
 

@@ -10,10 +10,11 @@ pub(super) mod watch;
 
 use std::sync::Arc;
 
+use grapevine_auth::http_auth::HttpAuth;
+
 use self::cluster::ClusterLink;
-use super::startup::Startup;
 use super::upkeep::handles::Handles;
-use crate::http_auth::HttpAuth;
+use crate::startup::Startup;
 
 /// Answers lookups and accepts registrations.
 #[derive(Clone)]

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_auth::AuthFile;
+use grapevine_auth::http_auth::HttpAuth;
+use grapevine_config::{Address, LookupdOptions};
 use grapevine_gossip::{Handle, Producer};
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::VERSION;
@@ -13,15 +16,12 @@ use tracing::{info, warn};
 use super::cluster::ClusterLink;
 use super::gossip::Membership;
 use super::{LookupServer, tcp};
-use crate::config::{Address, LookupdOptions};
-use crate::http_auth::HttpAuth;
 use crate::node::http;
 use crate::node::listener::Listener;
 use crate::node::listeners::Taken;
 use crate::node::start::{CLOSE_TIME_MAX, StartError, Stopping};
-use crate::node::startup::Startup;
-use crate::node::tcp::auth::AuthFile;
 use crate::node::upkeep::handles::Handles;
+use crate::startup::Startup;
 
 /// Maximum time that lookups wait for the seeds' data. Clients wait longer for their answers.
 const FIRST_SYNC_MAX: Duration = Duration::from_secs(1);

@@ -3,18 +3,15 @@
 //! The index is a hash of the answer, so all nodes give equal answers the same index. A client that
 //! switches to another node misses no change and gets no false one.
 
-use std::pin::Pin;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use grapevine_http::{ApiError, Outcome, Presence, Query, v1_json_text};
+use grapevine_http::{ApiError, LookupSource, Outcome, Presence, Query, v1_json_text};
 use grapevine_protocol::{go_json, parse_duration};
 use http::header::HeaderName;
 use http::{HeaderValue, StatusCode};
 use tokio::time::Instant;
-
-use super::api::LookupSource;
 
 /// Longest wait; longer ones are cut to it. Consul allows ten minutes. This limit is lower, because
 /// a client whose host died silently keeps its place until the end of the wait.
@@ -30,12 +27,6 @@ const AGE: HeaderName = HeaderName::from_static("x-nsq-gossip-age");
 const TOO_MANY: ApiError = ApiError::unavailable("TOO_MANY_WATCHES");
 
 const NOT_FOUND: ApiError = ApiError::not_found("TOPIC_NOT_FOUND");
-
-/// Waits for changes of a topic's answer since the watch was created.
-pub(crate) trait TopicWatch: Send {
-    /// Resolves when the answer may have changed since the last call. False: the node stops.
-    fn changed(&mut self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
-}
 
 /// The wait that a request asks for.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -14,6 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use grapevine_config::ReplicasRule;
 use grapevine_executor::{Executor, Replicas};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::documents::MemberState;
@@ -27,7 +28,6 @@ use tokio::sync::Notify;
 use self::streams::Streams;
 use super::registry::Registry;
 use super::topic::Topic;
-use crate::config::ReplicasRule;
 
 pub(crate) use self::awaited::Awaited;
 pub(crate) use self::driver::{hand_over, run, scrub};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
+use grapevine_auth::Permissions;
 use grapevine_broker::{ConsumerId, Signal};
 use grapevine_protocol::{ChannelName, ClientSettings, ClientState, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::upgrade::Layers;
-use crate::auth::Permissions;
 
 /// Wakes a connection's task from other tasks.
 #[derive(Debug, Default)]
@@ -77,7 +77,12 @@ impl Client {
     pub(crate) fn connected(remote_address: String, settings: ClientSettings) -> Arc<Self> {
         static LAST_ID: AtomicU64 = AtomicU64::new(0);
         let id = ConsumerId(LAST_ID.fetch_add(1, Ordering::Relaxed) + 1);
-        Arc::new(Self::new(id, remote_address, crate::node::wall_ns() / 1_000_000_000, settings))
+        Arc::new(Self::new(
+            id,
+            remote_address,
+            grapevine_clock::wall_ns() / 1_000_000_000,
+            settings,
+        ))
     }
 
     pub(crate) fn new(

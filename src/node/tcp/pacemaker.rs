@@ -6,6 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use grapevine_clock::Clock;
 use grapevine_net::task::Tasks;
 use grapevine_protocol::{Moment, frame};
 use tokio::io::AsyncWriteExt;
@@ -13,7 +14,6 @@ use tokio::sync::oneshot;
 use tokio::time::{timeout, timeout_at};
 
 use super::transport::Transport;
-use crate::node::clock::Clock;
 
 /// The part of a connection that its heartbeats need.
 pub(crate) struct Heartbeats<'a> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use grapevine_broker::Pulled;
+use grapevine_clock::Clock;
 use grapevine_protocol::{
     ClientError, ClientSettings, ClientState, Command, Decoded, Decoder, Gate, Identify, Limits,
     Moment, ServerSettings, Verb, frame, negotiate,
@@ -19,7 +20,6 @@ use self::publish::PendingPublish;
 use super::auth::Authenticator;
 use super::client::Client;
 use super::upgrade::{Layers, Upgrades};
-use crate::node::clock::Clock;
 use crate::node::gateway::legs::Legs;
 use crate::node::gateway::relay::Relay;
 use crate::node::listener::Port;
@@ -359,7 +359,7 @@ impl Session {
                 let delay_ns = i64::try_from(delay_ms * 1_000_000).unwrap_or(i64::MAX);
                 let deliver_at = match delay_ms {
                     0 => 0,
-                    _ => crate::node::clock::wall_ns().saturating_add(delay_ns),
+                    _ => grapevine_clock::wall_ns().saturating_add(delay_ns),
                 };
                 self.publish(Verb::Dpub, topic, body, deliver_at).await
             }

@@ -192,9 +192,10 @@ mod tests {
     use grapevine_storage::{Batch, DataPath};
 
     use super::*;
-    use crate::config::Durability;
     use crate::node::upkeep::checkpointer;
-    use crate::node::{Clock, ClusterLink, Registry, RegistryOptions, ReplicationOptions, Wake};
+    use crate::node::{ClusterLink, Registry, RegistryOptions, ReplicationOptions, Wake};
+    use grapevine_clock::Clock;
+    use grapevine_config::Durability;
 
     const BY: ConsumerId = ConsumerId(1);
 

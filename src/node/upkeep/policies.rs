@@ -9,17 +9,16 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use grapevine_broker::Policies;
+use grapevine_clock::wall_ns;
+use grapevine_config::{
+    FileStamp, POLICY_BYTES_MAX, check_new_policies, check_readable_by, in_older_spelling,
+    parse_policies, read_text, reads_all_spellings,
+};
 use grapevine_storage::DataPath;
 use tokio::sync::{Notify, OnceCell};
 use tracing::{error, info, warn};
 
-use crate::config::{
-    POLICY_BYTES_MAX, check_new_policies, check_readable_by, in_older_spelling, parse_policies,
-    read_text, reads_all_spellings,
-};
-use crate::node::clock::wall_ns;
 use crate::node::registry::Registry;
-use crate::node::tcp::auth::Stamp;
 
 mod share;
 
@@ -232,7 +231,7 @@ impl Registry {
 #[derive(Debug)]
 pub(crate) struct PolicyFile {
     path: PathBuf,
-    seen: Option<Stamp>,
+    seen: Option<FileStamp>,
     /// `None`: this node has never read a policy file.
     text: Option<String>,
     /// Whether the file has changed, but waits for older members to be upgraded.
@@ -249,7 +248,7 @@ impl PolicyFile {
     fn open(path: &str, registry: &Registry) -> Result<Self, String> {
         let path = PathBuf::from(path);
         // The stamp comes first, so that the next look finds any later change.
-        let seen = Stamp::of(&path).ok();
+        let seen = FileStamp::of(&path).ok();
         let last = registry.data_path().read_file(LAST_TEXT_FILE).ok().flatten();
         let text = last.and_then(|last| String::from_utf8(last).ok());
         let mut file = Self { path, seen, text, is_waiting: false };
@@ -305,7 +304,7 @@ impl PolicyFile {
 
     /// Applies the policies of a changed file. A wrong file changes nothing.
     fn look(&mut self, registry: &Registry) {
-        let now = Stamp::of(&self.path).ok();
+        let now = FileStamp::of(&self.path).ok();
         let has_changed = std::mem::replace(&mut self.seen, now) != now;
         if !std::mem::take(&mut self.is_waiting) && !has_changed {
             return;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use grapevine_clock::Clock;
 use grapevine_net::task;
 use grapevine_protocol::Moment;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::debug;
 
-use crate::node::clock::Clock;
 use crate::node::topic::Topic;
 
 /// Deadlines of all topics.

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum as _};
+use grapevine_admin_server::remote::secret::SecretFlag;
 use grapevine_client::Options;
+use grapevine_config::is_host_port;
+use grapevine_config::values::{count, duration, size};
 
 use super::workloads::Workload;
-use crate::config::is_host_port;
-use crate::config::values::{count, duration, size};
 use crate::tools::command_line::{client_option, client_options, user_agent};
-use crate::tools::secret::SecretFlag;
 
 /// Maximum size of a batch. Each connection keeps one in memory.
 const BATCH_BYTES_MAX: u64 = 64 << 20;
@@ -24,7 +24,7 @@ const TRY: &str = "To try it, with a node for this alone:
 /// What is measured, and how.
 #[derive(Clone, Debug, Parser)]
 #[command(after_help = TRY)]
-pub(in crate::tools) struct BenchFlags {
+pub(crate) struct BenchFlags {
     /// HTTP address of the server, any nsqd
     #[arg(long, value_name = "string", default_value = "127.0.0.1:4151")]
     pub(super) nsqd_http_address: String,

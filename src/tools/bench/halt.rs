@@ -4,7 +4,7 @@ use grapevine_net::task;
 use tokio::sync::watch;
 
 use super::Broken;
-use crate::cli::{EXIT_FAILURE, terminal};
+use crate::terminal::{self, EXIT_FAILURE};
 use crate::tools::command_line::stopped;
 
 /// Tells every load when the bench must stop.

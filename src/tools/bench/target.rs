@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use grapevine_admin_server::remote::servers::{Servers, Unanswered, escaped};
 use grapevine_client::{Connection, Options};
 use grapevine_protocol::documents::{InfoDocument, StatsDocument};
 use grapevine_protocol::{ChannelName, TopicName};
@@ -13,7 +14,6 @@ use tokio::net::lookup_host;
 use super::flags::BenchFlags;
 use super::process::{Process, Usage};
 use super::{Broken, Halt};
-use crate::tools::servers::{Servers, Unanswered, escaped};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
+use grapevine_config::LogLevel;
+use grapevine_config::values::{duration, integer, signed_size};
 use grapevine_protocol::{ChannelName, TopicName};
 use regex::Regex;
 
@@ -13,15 +15,13 @@ use super::datetime::DateTimeFormat;
 use super::folders;
 use super::names::{FileNames, NameFlags};
 use super::rotation::Rotation;
-use crate::config::LogLevel;
-use crate::config::values::{duration, integer, signed_size};
 use crate::tools::command_line::{NsqTool, Sources, fail, positive};
 
 /// Flags with the official names, defaults and descriptions.
 /// Source: apps/nsq_to_file/nsq_to_file.go (nsq v1.3.0).
 #[derive(Debug, Parser)]
 #[command(name = "nsq_to_file")]
-pub(in crate::tools) struct ToFileFlags {
+pub(crate) struct ToFileFlags {
     /// nsq topic (may be given multiple times)
     #[arg(long = "topic")]
     topics: Vec<String>,
@@ -158,7 +158,7 @@ impl ToFileFlags {
         if self.topic_pattern.is_empty() {
             return Ok(None);
         }
-        let pattern = crate::auth::pattern(&self.topic_pattern);
+        let pattern = grapevine_config::pattern(&self.topic_pattern);
         pattern.map(Some).map_err(|error| format!("--topic-pattern: {error}"))
     }
 

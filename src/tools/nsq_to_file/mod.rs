@@ -25,7 +25,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_admin_server::remote::servers::Servers;
 use grapevine_client::Consumer;
+use grapevine_config::Live;
 use grapevine_net::task::{self, Tasks};
 use grapevine_protocol::TopicName;
 use grapevine_protocol::documents::TopicsDocument;
@@ -35,13 +37,11 @@ use tokio::time::{interval, timeout};
 
 use self::archive::Archive;
 use self::flags::Settings;
-pub(super) use self::flags::ToFileFlags;
+pub(crate) use self::flags::ToFileFlags;
 use self::leftovers::mend_leftovers;
 use self::topic::{Orders, Topic};
 use super::command_line::{block_on, fail, stopped};
-use super::servers::Servers;
-use crate::cli::logging;
-use crate::config::Live;
+use crate::logging;
 
 /// Time at the end for nodes to stop sending, and for records to be synced. The consumer itself
 /// waits for 30 s.

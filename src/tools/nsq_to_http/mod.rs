@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Parser;
+use grapevine_config::values::{duration, integer};
 use grapevine_net::url::REDIRECTIONS_MAX;
 use grapevine_net::{HttpPool, Limits, tls};
 use grapevine_protocol::{ChannelName, TopicName, VERSION};
@@ -16,7 +17,6 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::command_line::{NsqTool, Sources, run_or_fail};
 use super::forward::{Blame, Failure, Forwarder, Mode, Outlet, run, status_every};
-use crate::config::values::{duration, integer};
 use request::{Endpoint, redirected, without_password};
 
 const NAME: &str = "nsq_to_http";
@@ -29,7 +29,7 @@ const AT_ONCE_MAX: i64 = 10_000;
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(super) struct ToHttpFlags {
+pub(crate) struct ToHttpFlags {
     /// nsq topic
     #[arg(long, value_name = "string", default_value = "")]
     topic: String,

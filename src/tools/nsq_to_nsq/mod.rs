@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Parser;
 use grapevine_client::{ClientError, Delivery, Producer};
+use grapevine_config::values::integer;
 use grapevine_protocol::{ChannelName, TopicName};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
@@ -17,7 +18,6 @@ use super::command_line::{
     NsqTool, Sources, client_option, client_options, log, run_or_fail, user_agent,
 };
 use super::forward::{Blame, Failure, Forwarder, Mode, Outlet, run, status_every};
-use crate::config::values::integer;
 use filter::{Filter, Verdict};
 
 const NAME: &str = "nsq_to_nsq";
@@ -29,7 +29,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Parser)]
 #[command(name = NAME)]
-pub(super) struct CopyFlags {
+pub(crate) struct CopyFlags {
     /// nsq topic (may be given multiple times)
     #[arg(long = "topic")]
     topics: Vec<String>,

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use grapevine_admin::health::{Health, Heard, Selection};
 use grapevine_admin::nsqadmin;
+use grapevine_admin_server::remote::patience::{Patience, side_by_side, split};
+use grapevine_admin_server::remote::servers::Servers;
+use grapevine_admin_server::remote::survey::{self, STATS};
 use grapevine_protocol::documents::{MembersDocument, NodesDocument};
 
 use super::cluster::{ClusterDocument, Disagreement, Figures, disagreements, document};
 use crate::tools::any_node::{AnyNode, Progress, in_one_line, reaching};
-use crate::tools::patience::{Patience, side_by_side, split};
-use crate::tools::servers::Servers;
-use crate::tools::survey::{self, STATS};
 
 /// Time for a change to reach every node.
 const NEWS_TIME: Duration = Duration::from_secs(1);

@@ -7,16 +7,16 @@ mod screen;
 use std::process::ExitCode;
 
 use clap::Parser;
+use grapevine_config::values::count;
 
 use super::any_node::{AnyNode, Progress};
 use super::command_line::{self, Started};
-use crate::cli::{EXIT_FAILURE, terminal};
-use crate::config::values::count;
+use crate::terminal::{self, EXIT_FAILURE};
 
 #[derive(Clone, Debug, Parser)]
 // A node that hangs is named within five seconds.
 #[command(mut_arg("http_client_request_timeout", |arg| arg.default_value("3s")))]
-pub(super) struct StatusFlags {
+pub(crate) struct StatusFlags {
     #[command(flatten)]
     node: AnyNode,
     /// number of channels shown, the deepest first; 0: all
@@ -25,7 +25,7 @@ pub(super) struct StatusFlags {
 }
 
 /// Shows the cluster. Exit code 1 if it cannot be seen, or something is wrong with it.
-pub(super) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
+pub(crate) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
     command_line::no_more(words)?;
     flags.node.check()?;
     Ok(command_line::block_on(async {
@@ -38,7 +38,7 @@ pub(super) fn main(mut flags: StatusFlags, words: &[String]) -> Started {
         }
         let text = match flags.node.json {
             true => command_line::json_line(&cluster),
-            false => screen::text(&cluster, crate::node::wall_ns() / 1_000_000_000),
+            false => screen::text(&cluster, grapevine_clock::wall_ns() / 1_000_000_000),
         };
         terminal::out(&text);
         match cluster.is_well {

@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use grapevine_admin::health::{Level, NodeState, Trouble};
-use grapevine_admin::words::counted;
+use grapevine_admin::words::{counted, plain};
 
 use super::cluster::{ChannelStatus, ClusterDocument, Mistake, NodeStatus};
-use crate::tools::table::{grouped, plain, table};
+use crate::tools::table::{grouped, table};
 
 /// Maximum number of nodes in the table. Those that need attention come first.
 const NODES_MAX: usize = 20;

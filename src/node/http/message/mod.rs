@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use bytes::Bytes;
+use grapevine_auth::http_auth::Visitor;
 use grapevine_http::{Api, ApiError, Query, Routes, SingleValued};
 use grapevine_net::{Answer, authorization};
 use grapevine_protocol::Verb;
 use http::StatusCode;
 use http::request::Parts;
 
-use crate::http_auth::Visitor;
 use crate::node::Node;
 use crate::node::gateway::ANSWER_TIME_MAX;
 use crate::node::lookup::watch::go_duration;

@@ -75,7 +75,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     );
     let help = "Log lines dropped because the reader of the log did not keep up.";
     page.metric("grapevine_log_dropped_lines_total", help)
-        .add(&[], crate::cli::logging::dropped_lines());
+        .add(&[], crate::logging::dropped_lines());
     let help = "Troubles that this node detects, as in grapevine status, by kind.";
     let mut samples = page.metric("grapevine_troubles", help);
     let mut counts = BTreeMap::new();

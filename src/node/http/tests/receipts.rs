@@ -1,9 +1,9 @@
 //! What a receipt answers, and what a touch gives.
 
+use grapevine_clock::wall_ns;
 use serde_json::Value;
 
 use super::*;
-use crate::node::wall_ns;
 
 const DONE: &str = r#"200 {"done":1,"refused":[]}"#;
 

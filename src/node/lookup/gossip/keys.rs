@@ -2,19 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
+use grapevine_config::{FileStamp, KEY_FILE_BYTES_MAX, parse_keys, read_text};
 use grapevine_gossip::Handle;
 use grapevine_gossip::envelope::Keyring;
 use tracing::{error, info};
 
-use crate::config::{KEY_FILE_BYTES_MAX, parse_keys, read_text};
-use crate::node::tcp::auth::Stamp;
 use crate::node::upkeep::each_second;
 
 /// The file, and its stamp at the last check.
 #[derive(Debug)]
 pub(super) struct KeyFile {
     path: PathBuf,
-    seen: Option<Stamp>,
+    seen: Option<FileStamp>,
 }
 
 impl KeyFile {
@@ -26,7 +25,7 @@ impl KeyFile {
     pub(super) fn open(path: &str) -> Result<(Self, Keyring), String> {
         let path = PathBuf::from(path);
         // Take the stamp first, so that the next check finds a change during the read.
-        let seen = Stamp::of(&path).ok();
+        let seen = FileStamp::of(&path).ok();
         let keys = read(&path).map_err(|error| format!("--gossip-key-file {path:?}: {error}"))?;
         Ok((Self { path, seen }, keys))
     }
@@ -38,7 +37,7 @@ impl KeyFile {
 
     /// Returns the keys if the file has changed. Logs an error if the file is not valid.
     fn look(&mut self) -> Option<Keyring> {
-        let stamp = Stamp::of(&self.path);
+        let stamp = FileStamp::of(&self.path);
         let now = stamp.as_ref().ok().copied();
         if std::mem::replace(&mut self.seen, now) == now {
             return None;
@@ -69,7 +68,7 @@ fn read(path: &Path) -> Result<Keyring, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::key_entry;
+    use grapevine_config::key_entry;
 
     #[test]
     fn a_change_is_taken_over_and_a_bad_file_changes_nothing() {

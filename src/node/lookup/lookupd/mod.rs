@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_config::Options;
 pub(crate) use grapevine_net::sockets::host_port;
 use grapevine_net::task::Tasks;
 use grapevine_net::{HttpClient, Limits};
@@ -20,7 +21,6 @@ use tracing::{info, warn};
 use self::peer::Peer;
 use self::standings::{Standing, Standings};
 pub(super) use self::wanted::Registrations;
-use crate::config::Options;
 use crate::node::tcp::upgrade::Tls;
 
 mod peer;

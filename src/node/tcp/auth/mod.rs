@@ -1,22 +1,18 @@
 //! Authenticates clients with the file of `-auth-file`, then with the servers of
 //! `-auth-http-address`.
 
-mod reload;
 mod servers;
 
 use std::sync::Arc;
 
+use grapevine_auth::{AuthFile, Permissions};
+use grapevine_clock::Clock;
+use grapevine_config::Options;
 use grapevine_protocol::Moment;
 use tracing::info;
 
 use self::servers::AuthServers;
 use super::upgrade::Tls;
-use crate::auth::Permissions;
-use crate::config::Options;
-use crate::node::clock::Clock;
-
-pub(crate) use self::reload::AuthFile;
-pub(in crate::node) use self::reload::Stamp;
 
 /// Data of a client that authenticates.
 #[derive(Clone, Default)]

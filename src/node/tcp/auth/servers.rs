@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use data_encoding::BASE64;
+use grapevine_auth::{BadGrant, Compiled, Permissions};
+use grapevine_config::Options;
 use grapevine_net::{Answer, HttpClient, HttpError, Limits};
 use grapevine_protocol::{AuthAnswer, go_json};
 use http::Uri;
@@ -16,8 +18,6 @@ use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
 use super::Question;
-use crate::auth::{BadGrant, Compiled, Permissions};
-use crate::config::Options;
 use crate::node::tcp::upgrade::Tls;
 
 /// Maximum number of queries at once; further ones wait. More would take file handles from clients
@@ -275,9 +275,11 @@ mod tests {
     #[test]
     fn only_200_with_a_time_to_live_and_usable_patterns_lets_anybody_in() {
         let address = "-auth-http-address=127.0.0.1:1".to_owned();
-        use crate::config::ServerOptions as _;
-        let options = crate::config::Options::parse_like_go([address]);
-        let Ok(crate::config::Invocation::Run(options, _)) = options else { panic!("{options:?}") };
+        use grapevine_config::ServerOptions as _;
+        let options = grapevine_config::Options::parse_like_go([address]);
+        let Ok(grapevine_config::Invocation::Run(options, _)) = options else {
+            panic!("{options:?}")
+        };
         let servers = AuthServers::new(&options, &Tls::open(&options).unwrap()).unwrap();
         let judge = |status, body: &str| {
             let answer = Answer {

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use grapevine_config::{Options, TlsVersion};
 use grapevine_net::tls::{self, Admitted, Authorities, Believed, Identity, PemFile, Versions};
 use rustls::{ClientConfig, ServerConfig};
 use tracing::info;
-
-use crate::config::{Options, TlsVersion};
 
 /// A node's TLS configuration.
 #[derive(Clone, Debug)]

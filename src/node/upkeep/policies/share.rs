@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_config::reads_all_spellings;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::side::POLICIES;
 use grapevine_net::task::{self, Tasks};
@@ -18,7 +19,6 @@ use tokio::time::{MissedTickBehavior, timeout};
 use tracing::{debug, warn};
 
 use super::Document;
-use crate::config::reads_all_spellings;
 use crate::node::registry::Registry;
 use crate::node::upkeep::exchange::{accept, call};
 

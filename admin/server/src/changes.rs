@@ -1,0 +1,380 @@
+//! Makes changes on several servers, and reports which of them succeeded.
+
+use bytes::Bytes;
+use grapevine_admin::pages::Action;
+use grapevine_clock::wall_ns;
+use grapevine_config::seek_target;
+use grapevine_http::{ApiError, LookupSource};
+use grapevine_protocol::documents::SeekDocument;
+use grapevine_protocol::{ChannelName, TopicName};
+use http::Method;
+use http::StatusCode;
+
+use super::failure::Failure;
+use super::upstreams::{GOSSIP, Upstreams};
+use crate::remote::patience::{Patience, Replies};
+use crate::remote::replay;
+use crate::remote::servers::{Unanswered, escaped, query_of};
+use crate::remote::step::Step;
+
+/// A change that a user asks for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Change<'a> {
+    pub(super) action: Action,
+    /// Empty for a change of a node or of the policies.
+    pub(super) topic: &'a str,
+    pub(super) channel: Option<&'a str>,
+    /// The node that is changed, that loses the topic, or that gets the policies.
+    pub(super) node: Option<&'a str>,
+    /// For a channel that is moved: its new place.
+    pub(super) to: Option<&'a str>,
+    /// Further parameters for the nodes.
+    pub(super) more: &'a str,
+    /// The message, or the policies.
+    pub(super) body: &'a str,
+}
+
+/// The servers that have made a change, and those that failed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Report {
+    pub(super) done: Vec<String>,
+    pub(super) failed: Vec<Unanswered>,
+    /// Nodes that have the topic without the channel. Only the JSON API names them, as NSQ's does.
+    pub(super) lacking: Vec<Unanswered>,
+    /// What the change has done to messages, on all servers together.
+    pub(super) counts: SeekDocument,
+}
+
+/// The policy `once` knew the message of the form, so it was not stored.
+const REPEAT: ApiError = ApiError { status: StatusCode::CONFLICT, code: "MESSAGE_IS_A_REPEAT" };
+
+/// Errors which mean that the topic or channel is already gone.
+const GONE: &[&str] = &["TOPIC_NOT_FOUND", "CHANNEL_NOT_FOUND"];
+
+/// Errors which mean that a channel cannot go to a place.
+const NO_PLACE: [&str; 4] =
+    ["MESSAGE_NOT_FOUND", "TIME_IS_IN_THE_FUTURE", "TOPIC_HAS_COPIES", "EPHEMERAL_HAS_NO_PAST"];
+
+impl Report {
+    /// Adds answers. A refusal for a reason in `expected` is neither done nor failed.
+    fn add(&mut self, answers: Replies<SeekDocument>, expected: &[&str]) {
+        for (address, answer) in answers {
+            match answer {
+                Ok(counts) => {
+                    self.counts.again += counts.again;
+                    self.counts.dropped += counts.dropped;
+                    self.counts.waiting += counts.waiting;
+                    let times = [self.counts.timestamp, counts.timestamp].into_iter();
+                    self.counts.timestamp = times.filter(|at| *at > 0).min().unwrap_or(0);
+                    if !self.done.contains(&address) {
+                        self.done.push(address);
+                    }
+                }
+                Err(error) if expected.contains(&error.reason.as_str()) => {}
+                Err(error) if self.failed.contains(&error) => {}
+                Err(error) => self.failed.push(error),
+            }
+        }
+    }
+
+    /// Returns the report if any server has made the change, otherwise an error.
+    fn or_failure(self, kind: &'static str, nothing: &'static str) -> Result<Self, Failure> {
+        match (self.done.is_empty(), self.failed.is_empty()) {
+            (true, true) => Err(ApiError::not_found(nothing).into()),
+            (true, false) => Err(Failure::Upstream { kind, errors: self.failed }),
+            (false, _) => Ok(self),
+        }
+    }
+}
+
+impl<'a> Change<'a> {
+    /// A change of a topic, or of one of its channels.
+    pub(super) const fn of(action: Action, topic: &'a str, channel: Option<&'a str>) -> Self {
+        Self { action, topic, channel, node: None, to: None, more: "", body: "" }
+    }
+
+    /// Checks the names of the topic and the channel, and the new place of a channel.
+    pub(super) fn check(&self) -> Result<(), ApiError> {
+        if self.node.is_some() && self.action != Action::Tombstone {
+            return Ok(());
+        }
+        TopicName::new(self.topic).map_err(|_| ApiError::bad_request("INVALID_TOPIC"))?;
+        if let Some(channel) = self.channel {
+            ChannelName::new(channel).map_err(|_| ApiError::bad_request("INVALID_CHANNEL"))?;
+        }
+        match (self.action, self.to) {
+            (Action::Seek, to) if to.and_then(|to| seek_target(to, wall_ns())).is_none() => {
+                Err(ApiError::bad_request("INVALID_PLACE"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The path of the request to a server.
+    fn path(&self, action: &str) -> String {
+        let kind = match (self.action, self.channel) {
+            (Action::Return | Action::Drop | Action::Make, _) => "dead",
+            (_, Some(_)) => "channel",
+            (_, None) => "topic",
+        };
+        let names =
+            query_of(&[("topic", self.topic), ("channel", self.channel.unwrap_or_default())]);
+        let and = if self.more.is_empty() { "" } else { "&" };
+        format!("/{kind}/{action}?{names}{and}{}", self.more)
+    }
+
+    /// Makes the change on every server that it concerns.
+    ///
+    /// # Errors
+    ///
+    /// No server has made it.
+    pub(super) async fn make(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        match self.action {
+            Action::Create => self.create(upstreams).await,
+            Action::Delete => self.delete(upstreams).await,
+            Action::Seek => self.seek(upstreams, false).await,
+            Action::Pause | Action::Unpause | Action::Empty => self.act(upstreams).await,
+            Action::Return | Action::Drop => self.take_letters(upstreams).await,
+            Action::Make => self.make_letter(upstreams).await,
+            Action::Tombstone => self.tombstone(upstreams).await,
+            Action::Publish => self.publish(upstreams).await,
+            Action::Copies => self.set_copies(upstreams).await,
+            Action::Drain | Action::Undrain | Action::Forget => self.change_node(upstreams).await,
+            Action::Policy => self.set_policies(upstreams).await,
+        }
+    }
+
+    async fn create(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let topic = Self { channel: None, ..*self };
+        let mut report = Report::default();
+        if upstreams.has_only_nodes() {
+            let nodes = &upstreams.named_nodes;
+            report.add(upstreams.post(nodes, &topic.path("create")).await, &[]);
+            if self.channel.is_some() {
+                report.add(upstreams.post(nodes, &self.path("create")).await, &[]);
+            }
+            return report.or_failure("nsqd", "TOPIC_NOT_FOUND");
+        }
+        report.add(topic.tell_lookups(upstreams).await, &[]);
+        if self.channel.is_some() {
+            report.add(self.tell_lookups(upstreams).await, &[]);
+            let nodes = self.nodes(upstreams, &mut report).await?;
+            report.add(upstreams.post(&nodes, &self.path("create")).await, &[]);
+        }
+        report.or_failure("nsqlookupd", "TOPIC_NOT_FOUND")
+    }
+
+    async fn delete(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let mut report = Report::default();
+        // The nodes come first, because the lookups forget which nodes have the topic.
+        let nodes = self.nodes(upstreams, &mut report).await?;
+        report.add(self.tell_lookups(upstreams).await, GONE);
+        report.add(upstreams.post(&nodes, &self.path("delete")).await, GONE);
+        report.or_failure("nsqd", self.not_found())
+    }
+
+    /// Sends the change to the nodes of the topic. `expected` is as for [`Report::add`].
+    async fn post(&self, upstreams: &Upstreams, expected: &[&str]) -> Result<Report, Failure> {
+        let mut report = Report::default();
+        let nodes = self.nodes(upstreams, &mut report).await?;
+        report.add(upstreams.post(&nodes, &self.path(self.action.name())).await, expected);
+        Ok(report)
+    }
+
+    async fn act(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        // A node from the command line may not have the topic.
+        let mut report = self.post(upstreams, &["TOPIC_NOT_FOUND"]).await?;
+        if !report.done.is_empty() {
+            let lacks = |error: &mut Unanswered| error.reason == "CHANNEL_NOT_FOUND";
+            report.lacking = report.failed.extract_if(.., lacks).collect();
+        }
+        report.or_failure("nsqd", self.not_found())
+    }
+
+    async fn take_letters(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let nodes =
+            upstreams.hosts_of_letters(self.topic, self.channel.unwrap_or_default()).await?;
+        let mut report = Report { failed: nodes.missing, ..Report::default() };
+        let answers = upstreams.post(&nodes.value, &self.path(self.action.name())).await;
+        report.add(answers, &["NO_DEAD_LETTERS"]);
+        report.or_failure("nsqd", "NO_DEAD_LETTERS")
+    }
+
+    /// One node has the message.
+    async fn make_letter(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let report = self.post(upstreams, &["TOPIC_NOT_FOUND", "MESSAGE_NOT_FOUND"]).await?;
+        report.or_failure("nsqd", "MESSAGE_NOT_FOUND")
+    }
+
+    /// The nodes of the topic, then all others.
+    async fn any_nodes(&self, upstreams: &Upstreams) -> Result<Vec<String>, Failure> {
+        let mut nodes = upstreams.nodes(Patience::Page).await?.value;
+        nodes.sort_by_key(|row| !row.live_topics().any(|topic| topic == self.topic));
+        Ok(nodes.into_iter().map(|row| row.address).collect())
+    }
+
+    async fn publish(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let nodes = self.any_nodes(upstreams).await?;
+        let query = query_of(&[("topic", self.topic)]);
+        let body = Bytes::copy_from_slice(self.body.as_bytes());
+        let report = match upstreams.servers.publish(&nodes, &query, body).await {
+            // A person who sends the form must not believe that the message is on its way.
+            Ok(published) if published.is_repeat() => return Err(REPEAT.into()),
+            Ok(published) => {
+                Report { done: vec![published.node().to_owned()], ..Report::default() }
+            }
+            Err(failed) => Report { failed, ..Report::default() },
+        };
+        report.or_failure("nsqd", "NODE_NOT_FOUND")
+    }
+
+    /// One node is enough, because it tells the others.
+    async fn set_copies(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let mut report = Report::default();
+        for node in self.any_nodes(upstreams).await? {
+            report.add(upstreams.post(&[node], &self.path("replicas")).await, &[]);
+            if !report.done.is_empty() {
+                return Ok(Report { failed: Vec::new(), ..report });
+            }
+        }
+        report.or_failure("nsqd", "NODE_NOT_FOUND")
+    }
+
+    async fn change_node(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        // Only known nodes get requests, not any address that a user names.
+        let all = upstreams.roll(Patience::Page).await?.value;
+        let named = all.iter().filter(|it| Some(&*it.row.address) == self.node);
+        // A new node may have the address of one that is down.
+        let named = named.min_by_key(|it| it.is_down != (self.action == Action::Forget));
+        let named = named.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
+        let others = all
+            .iter()
+            .filter(|it| !it.is_down && !it.id.is_empty() && it.row.producer.http_port > 0);
+        let (nodes, path) = match self.action {
+            Action::Forget if !named.is_down => {
+                return Err(ApiError::bad_request("NODE_IS_ALIVE").into());
+            }
+            Action::Forget => {
+                (others.collect(), format!("/replicas/forget?node={}", escaped(&named.id)))
+            }
+            action => (vec![named], format!("/{}", action.name())),
+        };
+        let nodes = Vec::from_iter(nodes.into_iter().map(|it| it.row.address.clone()));
+        let mut report = Report::default();
+        report.add(upstreams.post(&nodes, &path).await, &[]);
+        report.or_failure("nsqd", "NODE_NOT_FOUND")
+    }
+
+    async fn set_policies(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let node = self.node.unwrap_or_default();
+        let body = Bytes::copy_from_slice(self.body.as_bytes());
+        let method = if body.is_empty() { Method::DELETE } else { Method::PUT };
+        match upstreams.servers.send(method, node, "/config/policy", body).await {
+            Ok(_) => Ok(Report { done: vec![node.to_owned()], ..Report::default() }),
+            Err(error) => Err(Failure::Upstream { kind: "nsqd", errors: vec![error] }),
+        }
+    }
+
+    /// Moves a channel on its nodes, or only counts what that would do.
+    pub(super) async fn seek(
+        &self,
+        upstreams: &Upstreams,
+        is_preview: bool,
+    ) -> Result<Report, Failure> {
+        let mut report = Report::default();
+        let servers = &upstreams.servers;
+        let nodes = self.nodes(upstreams, &mut report).await?;
+        let channel = escaped(self.channel.unwrap_or_default());
+        let query = format!("topic={}&channel={channel}", escaped(self.topic));
+        for Step { node, path, preview } in
+            replay::plan(servers, &nodes, &query, self.to.unwrap_or_default()).await
+        {
+            let made = match preview {
+                Ok(_) if !is_preview => servers.post(&node, &path).await,
+                _ => preview,
+            };
+            report.add(vec![(node, made)], GONE);
+        }
+        let is_said = |code: &&str| report.failed.iter().any(|error| error.reason == *code);
+        match NO_PLACE.into_iter().find(is_said).filter(|_| report.done.is_empty()) {
+            Some(code) => Err(ApiError::bad_request(code).into()),
+            None => report.or_failure("nsqd", self.not_found()),
+        }
+    }
+
+    async fn tombstone(&self, upstreams: &Upstreams) -> Result<Report, Failure> {
+        let node = self.node.unwrap_or_default();
+        // Only known nodes get requests, not any address that a user names.
+        let nodes = upstreams.nodes(Patience::Full).await?;
+        if !nodes.value.iter().any(|known| known.address == node) {
+            return Err(ApiError::not_found("NODE_NOT_FOUND").into());
+        }
+        let mut report = Report { failed: nodes.missing, ..Report::default() };
+        // A node of Grapevine that serves as a lookup learns of the deletion by itself.
+        let known = ["TOPIC_NOT_FOUND", "NOT_FOUND"];
+        report.add(self.tell_lookups(upstreams).await, &known);
+        report.add(upstreams.post(&[node.to_owned()], &self.path("delete")).await, GONE);
+        report.or_failure("nsqd", "TOPIC_NOT_FOUND")
+    }
+
+    /// Makes the change on all lookups or, within a node, in gossip, which tells all nodes.
+    async fn tell_lookups(&self, upstreams: &Upstreams) -> Replies<SeekDocument> {
+        let mut path = self.path(self.action.name());
+        if let Some(node) = self.node {
+            path += &format!("&node={}", escaped(node));
+        }
+        match upstreams.gossip.as_deref() {
+            Some(gossip) => {
+                self.say(gossip);
+                vec![(GOSSIP.to_owned(), Ok(SeekDocument::default()))]
+            }
+            None => upstreams.post(&upstreams.lookups(), &path).await,
+        }
+    }
+
+    /// Makes the change in gossip. Names were checked.
+    fn say(&self, gossip: &dyn LookupSource) {
+        let Ok(topic) = TopicName::new(self.topic) else { return };
+        let channel = self.channel.and_then(|channel| ChannelName::new(channel).ok());
+        match (self.action, channel) {
+            (Action::Create, None) => gossip.create_topic(&topic),
+            (Action::Create, Some(channel)) => gossip.create_channel(&topic, &channel),
+            (Action::Delete, None) => gossip.delete_topic(&topic),
+            (Action::Delete, Some(channel)) => {
+                gossip.delete_channel(&topic, &channel);
+            }
+            (Action::Tombstone, _) => gossip.tombstone(&topic, self.node.unwrap_or_default()),
+            _ => {}
+        }
+    }
+
+    /// The nodes of the topic. Lookups that do not answer are added to `report`.
+    async fn nodes(
+        &self,
+        upstreams: &Upstreams,
+        report: &mut Report,
+    ) -> Result<Vec<String>, Failure> {
+        let hosts = upstreams.hosts_of(self.topic, Patience::Full).await?;
+        report.failed.extend(hosts.missing);
+        Ok(hosts.value.into_iter().map(|host| host.node).collect())
+    }
+
+    const fn not_found(&self) -> &'static str {
+        if self.channel.is_some() { "CHANNEL_NOT_FOUND" } else { "TOPIC_NOT_FOUND" }
+    }
+
+    /// The names of this change in notifications, such as `pause_topic`.
+    pub(super) fn names(&self) -> Vec<String> {
+        let action = self.action.name();
+        match (self.action, self.channel) {
+            (Action::Tombstone, _) => vec!["tombstone_topic_producer".to_owned()],
+            (Action::Policy, _) => vec!["change_policies".to_owned()],
+            _ if self.node.is_some() => vec![format!("{action}_node")],
+            (Action::Create, Some(_)) => {
+                vec!["create_topic".to_owned(), "create_channel".to_owned()]
+            }
+            (_, Some(_)) => vec![format!("{action}_channel")],
+            (_, None) => vec![format!("{action}_topic")],
+        }
+    }
+}

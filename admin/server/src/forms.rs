@@ -1,0 +1,253 @@
+//! The forms on the pages.
+
+use axum::body::Body;
+use axum::extract::Path;
+use axum::response::Response;
+use grapevine_admin::pages::{self, Action, Draft};
+use grapevine_auth::http_auth::lead_to;
+use grapevine_config::check_new_policies;
+use grapevine_http::{ApiError, Query, SingleValued, read_body};
+use grapevine_protocol::documents::SeekDocument;
+use http::StatusCode;
+
+use super::advice::advice_on;
+use super::api::Names;
+use super::changes::Change;
+use super::failure::Failure;
+use super::web::{Visit, html};
+use crate::remote::policy_effects::{Effects, depths};
+use crate::remote::servers::{escaped, query_of};
+
+/// Maximum size of a form. The longest have the policies, or a message.
+const FORM_BYTES_MAX: usize = 256 << 10;
+
+type Answer = Result<Response, Failure>;
+
+/// A form that a visitor has sent.
+struct Form<'a> {
+    visit: &'a Visit,
+    fields: Query,
+    action: Action,
+}
+
+impl<'a> Form<'a> {
+    /// Reads a form with one of the `allowed` actions, if the caller may make changes.
+    async fn read(visit: &'a Visit, mut body: Body, allowed: &[Action]) -> Result<Self, Failure> {
+        let body = read_body(&mut body, FORM_BYTES_MAX).await;
+        visit.caller.check_change()?;
+        let body = body.map_err(|_| ApiError::too_large("INVALID_BODY"))?;
+        let fields = std::str::from_utf8(&body).map_err(|_| ApiError::INVALID_REQUEST)?;
+        let fields = Query::parse(Some(fields))?;
+        // As text, different bodies that are not UTF-8 would become one message.
+        if fields.first_bytes("body").is_some_and(|body| std::str::from_utf8(body).is_err()) {
+            return Err(ApiError::INVALID_REQUEST.into());
+        }
+        let action = fields.first("action").and_then(Action::named);
+        let action = action.filter(|action| allowed.contains(action));
+        let action = action.ok_or(ApiError::bad_request("INVALID_ACTION"))?;
+        let single_valued = match action {
+            Action::Return | Action::Drop => SingleValued::AllBut(&["id"]),
+            _ => SingleValued::ALL,
+        };
+        if single_valued.repeated_in(&fields).is_some() {
+            return Err(ApiError::bad_request("REPEATED_ARG").into());
+        }
+        Ok(Self { visit, fields, action })
+    }
+
+    /// A field; empty if it is missing.
+    fn field(&self, name: &str) -> &str {
+        self.fields.first(name).unwrap_or_default()
+    }
+
+    /// A text area. Browsers send each line break as CR LF.
+    fn text(&self, name: &str) -> String {
+        self.field(name).replace("\r\n", "\n")
+    }
+
+    /// Makes a change, then redirects to `back`. If a server failed, shows which ones.
+    async fn make(&self, change: Change<'_>, back: &str) -> Answer {
+        change.check()?;
+        let visit = self.visit;
+        let action = change.action;
+        let report = visit.admin.change(&visit.caller, &change).await?;
+        if report.failed.is_empty() {
+            let mut to = format!("{}{back}?done={}", visit.admin.options.base_path, action.name());
+            let SeekDocument { again, dropped, waiting, .. } = report.counts;
+            for (name, count) in [("again", again), ("dropped", dropped), ("waiting", waiting)] {
+                if count > 0 {
+                    to += &format!("&{name}={count}");
+                }
+            }
+            return Ok(lead_to(&to));
+        }
+        let failed = Vec::from_iter(report.failed.into_iter().map(|it| (it.address, it.reason)));
+        let names = [Some(change.topic), change.channel, change.node].into_iter().flatten();
+        let names = Vec::from_iter(names.filter(|name| !name.is_empty())).join(" / ");
+        // A second try of these would hit messages that the first has not counted.
+        let is_once =
+            matches!(action, Action::Empty | Action::Seek | Action::Drop | Action::Publish);
+        let again = (!is_once).then(|| self.fields.pairs());
+        let what = format!("{} {names}", action.title());
+        let back = format!("{}{back}", visit.base);
+        let frame = visit.frame(&[]).await;
+        Ok(html(
+            StatusCode::OK,
+            pages::outcome(&frame, &what, (&report.done, &failed), &back, again),
+        ))
+    }
+
+    /// Returns or drops the dead letters that the form selects.
+    async fn letters(&self, topic: &str, channel: &str, back: &str) -> Answer {
+        let ids = Vec::from_iter(self.fields.all("id").filter(|id| !id.is_empty()));
+        match (self.field("only"), &ids[..], self.action) {
+            ("ticked", [], _) => return Err(ApiError::bad_request("NONE_TICKED").into()),
+            ("ticked", ids, Action::Drop) => {
+                let page = pages::drop_letters(&self.visit.frame(&[]).await, (topic, channel), ids);
+                return Ok(html(StatusCode::OK, page));
+            }
+            _ => {}
+        }
+        let [reason, contains] = ["reason", "contains"].map(|name| (name, self.field(name)));
+        let more = &query_of(&[reason, contains, ("id", &ids.join(","))]);
+        let change = Change { more, ..Change::of(self.action, topic, Some(channel)) };
+        self.make(change, &format!("{back}/dead")).await
+    }
+
+    /// The page with what a replay would do.
+    async fn preview(&self, change: Change<'_>, channel: &str) -> Answer {
+        let upstreams = &self.visit.admin.upstreams;
+        let oldest = Change { to: Some("oldest"), ..change };
+        oldest.check()?;
+        let counting = async {
+            change.check()?;
+            change.seek(upstreams, true).await
+        };
+        let (found, oldest) = tokio::join!(counting, oldest.seek(upstreams, true));
+        let oldest = oldest.ok().map(|it| it.counts.timestamp).filter(|at| *at > 0);
+        let (status, preview, missing) = match &found {
+            Ok(found) => (StatusCode::OK, Ok(&found.counts), &found.failed[..]),
+            Err(failure) => {
+                let (status, code) = failure.refusal().ok_or_else(|| failure.clone())?;
+                let (what, advice) = advice_on(code);
+                (status, Err(format!("{what}. {advice}")), &[][..])
+            }
+        };
+        let frame = self.visit.frame(missing).await;
+        let preview = preview.as_ref().copied().map_err(String::as_str);
+        Ok(html(
+            status,
+            pages::replay(&frame, (change.topic, channel), self.field("to"), preview, oldest),
+        ))
+    }
+}
+
+/// `POST /topics/<topic>[/<channel>]`
+pub(super) async fn queue(Path(names): Path<Names>, visit: Visit, body: Body) -> Response {
+    use Action::{
+        Copies, Create, Delete, Drop, Empty, Make, Pause, Publish, Return, Seek, Unpause,
+    };
+    let topic = &*names.topic;
+    let of_path = names.channel.as_deref();
+    visit
+        .page(async {
+            let allowed: &[Action] = match of_path {
+                None => &[Create, Delete, Pause, Unpause, Empty, Publish, Copies],
+                Some(_) => &[Delete, Pause, Unpause, Empty, Seek, Return, Drop, Make],
+            };
+            let form = Form::read(&visit, body, allowed).await?;
+            let action = form.action;
+            let back = match (of_path, action) {
+                (None, Delete) => "/".to_owned(),
+                (None, _) | (_, Delete) => format!("/topics/{}", escaped(topic)),
+                (Some(channel), _) => format!("/topics/{}/{}", escaped(topic), escaped(channel)),
+            };
+            let channel = of_path.or(form.fields.first("channel").filter(|_| action == Create));
+            let to = form.fields.first("to").filter(|_| action == Seek);
+            let body = &form.text("body");
+            let more = &query_of(&[("n", form.field("n")), ("id", form.field("id"))]);
+            let change = Change { to, more, body, ..Change::of(action, topic, channel) };
+            match (action, channel) {
+                (Return | Drop, Some(channel)) => form.letters(topic, channel, &back).await,
+                (Seek, Some(channel)) if !form.field("preview").is_empty() => {
+                    form.preview(change, channel).await
+                }
+                _ => form.make(change, &back).await,
+            }
+        })
+        .await
+}
+
+/// `POST /nodes/<host:port>`
+pub(super) async fn node(Path(node): Path<String>, visit: Visit, body: Body) -> Response {
+    use Action::{Drain, Forget, Tombstone, Undrain};
+    visit
+        .page(async {
+            let form = Form::read(&visit, body, &[Tombstone, Drain, Undrain, Forget]).await?;
+            let change =
+                Change { node: Some(&node), ..Change::of(form.action, form.field("topic"), None) };
+            match form.action {
+                Forget => form.make(change, "/nodes").await,
+                _ => form.make(change, &format!("/nodes/{}", escaped(&node))).await,
+            }
+        })
+        .await
+}
+
+/// `POST /lookup`: creates a topic.
+pub(super) async fn create(visit: Visit, body: Body) -> Response {
+    visit
+        .page(async {
+            let form = Form::read(&visit, body, &[Action::Create]).await?;
+            let topic = form.field("topic");
+            let channel = Some(form.field("channel"));
+            let change = Change::of(form.action, topic, channel.filter(|name| !name.is_empty()));
+            form.make(change, &format!("/topics/{}", escaped(topic))).await
+        })
+        .await
+}
+
+/// `POST /policies`. A text that is refused stays in the editor. So does one that may drop
+/// messages, until the visitor has read which, and sends it again.
+pub(super) async fn policies(visit: Visit, body: Body) -> Response {
+    const CHANGED: &str = "Not saved: the policies have changed since you opened this page. The \
+        current ones are shown below. Save again to replace them.";
+    visit
+        .page(async {
+            let form = Form::read(&visit, body, &[Action::Policy]).await?;
+            let found = visit.admin.upstreams.policies().await?;
+            let (node, newest) =
+                found.value.first().ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
+            let is_removal = form.field("remove") == "all";
+            let text = if is_removal { newest.text.clone() } else { form.text("text") };
+            let checksum = crc32c::crc32c(text.as_bytes()).to_string();
+            let mut warned_of = None;
+            let (status, why) = match check_new_policies(&text) {
+                _ if form.field("version") != newest.version.to_string() => {
+                    (StatusCode::CONFLICT, CHANGED.to_owned())
+                }
+                Err(why) if !is_removal => (StatusCode::BAD_REQUEST, format!("Not saved: {why}")),
+                _ => {
+                    // The question before a removal has warned already.
+                    let mut risk = None;
+                    if !is_removal && form.field("warned_of") != checksum {
+                        let nodes = Vec::from_iter(found.value.iter().map(|(it, _)| it.clone()));
+                        let depths = depths(&visit.admin.upstreams.servers, &nodes).await;
+                        risk = Effects::of(&newest.text, &text, &depths).risk();
+                    }
+                    let Some(risk) = risk else {
+                        let body = if is_removal { "" } else { &text };
+                        let change =
+                            Change { node: Some(node), body, ..Change::of(form.action, "", None) };
+                        return form.make(change, "/policies").await;
+                    };
+                    warned_of = Some(checksum.as_str());
+                    (StatusCode::OK, format!("Not saved yet: {risk}. Save again to allow that."))
+                }
+            };
+            let frame = visit.frame(&found.missing).await;
+            let draft = Draft { text: &text, why: &why, warned_of };
+            Ok(html(status, pages::policies(&frame, &found.value, Some(draft))))
+        })
+        .await
+}

@@ -1,0 +1,9 @@
+//! Requests to nodes and lookups, which the web admin shares with the command-line tools.
+
+pub mod patience;
+pub mod policy_effects;
+pub mod replay;
+pub mod secret;
+pub mod servers;
+pub mod step;
+pub mod survey;

@@ -1,0 +1,288 @@
+//! HTTP requests to NSQ's servers, each named by `host:port`.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use grapevine_net::url::without_passwords;
+use grapevine_net::{Answer, Credentials, HttpClient, HttpError, Limits, tls};
+use grapevine_protocol::documents::{DROPPED_HEADER, REPEATS_HEADER, SeekDocument};
+use grapevine_protocol::read_go_json;
+use http::Method;
+use rustls::ClientConfig;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::patience::{Patience, Replies, side_by_side};
+
+/// Maximum size of an answer. `/stats` of a node with a million channels is not longer.
+const BODY_BYTES_MAX: usize = 512 << 20;
+
+/// Maximum length of a server's text in an error.
+const SAID_CHARS_MAX: usize = 200;
+
+/// Milliseconds since a node last compared its data with another node.
+const GOSSIP_AGE: &str = "x-nsq-gossip-age";
+
+/// A request that failed or was refused.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{}: {reason}", without_passwords(address))]
+pub struct Unanswered {
+    /// The server that was asked.
+    pub address: String,
+    /// The server's message, or why there was no answer.
+    pub reason: String,
+    /// The HTTP status, if there was one.
+    pub status: Option<u16>,
+}
+
+impl Unanswered {
+    /// Whether the server's machine has answered, if only with a refusal.
+    pub fn is_reached(&self) -> bool {
+        self.status.is_some() || self.reason == "Connection refused"
+    }
+
+    /// Whether the server finds fault with the request itself.
+    pub fn is_refusal(&self) -> bool {
+        self.status.is_some_and(|status| (400..500).contains(&status))
+    }
+}
+
+/// All errors on one line.
+pub fn joined(errors: &[Unanswered]) -> String {
+    errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
+/// How NSQ's servers refuse a request.
+#[derive(Deserialize)]
+struct Refusal {
+    message: Option<String>,
+}
+
+/// A publish that a node has answered with `OK`.
+#[derive(Debug)]
+pub struct Published {
+    node: String,
+    is_repeat: bool,
+}
+
+impl Published {
+    /// The node that took the message.
+    pub fn node(&self) -> &str {
+        &self.node
+    }
+
+    /// Whether nothing was stored, because the policy `once` knew the id of the message.
+    pub const fn is_repeat(&self) -> bool {
+        self.is_repeat
+    }
+}
+
+/// Sends requests to servers.
+#[derive(Clone, Debug)]
+pub struct Servers {
+    limits: Limits,
+    /// Maximum number of connections that are kept from one GET to the next.
+    kept_max: usize,
+    http: HttpClient,
+    /// The client for servers that want TLS, with the system's certificates. It is made when
+    /// needed, because reading them takes longer than most answers.
+    https: Arc<OnceLock<HttpClient>>,
+    credentials: Option<Credentials>,
+    /// The announced address of this process, and one that needs neither DNS nor NAT.
+    own: Option<Arc<(String, String)>>,
+}
+
+impl Servers {
+    /// A client without TLS settings, a secret or idle connections.
+    pub fn new(connect_timeout: Duration, request_timeout: Duration) -> Self {
+        let limits = Limits { connect_timeout, request_timeout, body_bytes_max: BODY_BYTES_MAX };
+        Self {
+            limits,
+            kept_max: 0,
+            http: HttpClient::new(limits, None),
+            https: Arc::default(),
+            credentials: None,
+            own: None,
+        }
+    }
+
+    /// Keeps up to `kept_max` connections, for repeated requests.
+    pub fn keeping(self, kept_max: usize) -> Self {
+        let keeping = |client: HttpClient| client.keeping(kept_max);
+        let https = self.https.get().cloned().map(keeping);
+        let https = https.map_or_else(OnceLock::new, OnceLock::from);
+        Self { kept_max, http: keeping(self.http), https: Arc::new(https), ..self }
+    }
+
+    /// Uses `tls` for servers that want TLS, instead of the system's certificates.
+    pub(crate) fn with_tls(self, tls: Arc<ClientConfig>) -> Self {
+        let https = Arc::new(OnceLock::from(HttpClient::new(self.limits, Some(tls))));
+        Self { https, ..self }
+    }
+
+    /// Sends requests for `announced` to `local`.
+    pub fn with_own(self, announced: String, local: String) -> Self {
+        Self { own: Some(Arc::new((announced, local))), ..self }
+    }
+
+    /// The `local` address of [`with_own`](Self::with_own).
+    pub fn own(&self) -> Option<String> {
+        self.own.as_ref().map(|own| own.1.clone())
+    }
+
+    /// Sends this secret to servers that ask for one.
+    pub(crate) fn with_credentials(self, credentials: Credentials) -> Self {
+        let with = |client: HttpClient| client.with_credentials(credentials.clone());
+        let https = self.https.get().cloned().map(with).map_or_else(OnceLock::new, OnceLock::from);
+        let http = with(self.http);
+        Self { http, https: Arc::new(https), credentials: Some(credentials), ..self }
+    }
+
+    /// The JSON document that `address` has at `path`.
+    pub async fn get<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        path: &str,
+    ) -> Result<T, Unanswered> {
+        self.get_aged(address, path).await.map(|(document, _)| document)
+    }
+
+    /// As [`get`](Self::get), with the time since the node last compared its data, if known.
+    pub(crate) async fn get_aged<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        path: &str,
+    ) -> Result<(T, Option<Duration>), Unanswered> {
+        let answer = self.send(Method::GET, address, path, Bytes::new()).await?;
+        let age = answer.headers.get(GOSSIP_AGE).and_then(|age| age.to_str().ok()?.parse().ok());
+        let document = read_go_json(&answer.body).map_err(|error| Unanswered {
+            address: address.to_owned(),
+            reason: format!("{path} has no JSON of an NSQ server: {error}"),
+            status: Some(200),
+        })?;
+        Ok((document, age.map(Duration::from_millis)))
+    }
+
+    /// Sends a POST for `path` to `address`, for example to create a topic. Returns what that has
+    /// done to messages, as far as the server says.
+    pub async fn post(&self, address: &str, path: &str) -> Result<SeekDocument, Unanswered> {
+        let answer = self.send(Method::POST, address, path, Bytes::new()).await?;
+        let dropped =
+            answer.headers.get(DROPPED_HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
+        let counts: SeekDocument = read_go_json(&answer.body).unwrap_or_default();
+        Ok(SeekDocument { dropped: dropped.unwrap_or(counts.dropped), ..counts })
+    }
+
+    /// Publishes a message at the first of `nodes` that takes it.
+    ///
+    /// # Errors
+    ///
+    /// The error of each node that was tried.
+    pub async fn publish(
+        &self,
+        nodes: &[String],
+        query: &str,
+        body: Bytes,
+    ) -> Result<Published, Vec<Unanswered>> {
+        let path = format!("/pub?{query}");
+        let mut refused = Vec::new();
+        for node in nodes {
+            let error = match self.send(Method::POST, node, &path, body.clone()).await {
+                Ok(answer) => {
+                    let is_repeat = answer.headers.contains_key(REPEATS_HEADER);
+                    return Ok(Published { node: node.clone(), is_repeat });
+                }
+                Err(error) => error,
+            };
+            // The other nodes would say the same.
+            let is_final = error.is_refusal();
+            refused.push(error);
+            if is_final {
+                break;
+            }
+        }
+        Err(refused)
+    }
+
+    /// Sends any request. Each status but 200 is an error.
+    pub async fn send(
+        &self,
+        method: Method,
+        address: &str,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Answer, Unanswered> {
+        let unanswered =
+            |reason, status| Err(Unanswered { address: address.to_owned(), reason, status });
+        let to = self.own.as_ref().filter(|own| own.0 == address).map_or(address, |own| &own.1);
+        let answer = match self.ask(&method, &format!("http://{to}{path}"), &body).await {
+            Ok(answer) => answer,
+            // Only this error repeats the address.
+            Err(HttpError::Connect { source, .. }) => {
+                let reason = source.to_string();
+                let reason = reason.split(" (os error").next().unwrap_or_default();
+                return unanswered(reason.to_owned(), None);
+            }
+            Err(error) => return unanswered(error.to_string(), None),
+        };
+        if answer.status != 200 {
+            let reason = match read_go_json::<Refusal>(&answer.body) {
+                Ok(Refusal { message: Some(message) }) => message,
+                _ => format!("HTTP status {}: {}", answer.status, shown(&answer.body)),
+            };
+            return unanswered(reason, Some(answer.status));
+        }
+        Ok(answer)
+    }
+
+    async fn ask(&self, method: &Method, url: &str, body: &Bytes) -> Result<Answer, HttpError> {
+        let ask = async |http: &HttpClient| http.ask(method.clone(), url, &[], body.clone()).await;
+        match ask(&self.http).await {
+            Err(HttpError::NoTls) => {
+                let tls = || tls::client(tls::Believed::BySystem, None, tls::Versions::Both).ok();
+                let https = || {
+                    let client = HttpClient::new(self.limits, tls()).keeping(self.kept_max);
+                    match &self.credentials {
+                        Some(credentials) => client.with_credentials(credentials.clone()),
+                        None => client,
+                    }
+                };
+                ask(self.https.get_or_init(https)).await
+            }
+            answer => answer,
+        }
+    }
+
+    /// Gets the documents of many servers at the same time, in the order of `addresses`.
+    pub async fn get_all<T: DeserializeOwned + Send + 'static>(
+        &self,
+        addresses: &[String],
+        path: &str,
+        patience: Patience,
+    ) -> Replies<T> {
+        side_by_side(addresses, patience, |address| {
+            let servers = self.clone();
+            let path = path.to_owned();
+            async move { servers.get(&address, &path).await }
+        })
+        .await
+    }
+}
+
+/// The beginning of an answer that is not in NSQ's format, on one line.
+fn shown(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    text.trim().chars().take(SAID_CHARS_MAX).flat_map(char::escape_debug).collect()
+}
+
+/// Escapes a text for use as a value in a query.
+pub fn escaped(text: &str) -> String {
+    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+/// A query with those of the parameters that have a value.
+pub fn query_of(parameters: &[(&str, &str)]) -> String {
+    let given = parameters.iter().filter(|(_, value)| !value.is_empty());
+    Vec::from_iter(given.map(|(name, value)| format!("{name}={}", escaped(value)))).join("&")
+}

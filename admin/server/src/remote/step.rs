@@ -1,0 +1,30 @@
+//! A change that was previewed at a node.
+
+use grapevine_protocol::documents::SeekDocument;
+
+use super::patience::Replies;
+use super::servers::Unanswered;
+
+/// A change at one node, not yet made.
+pub struct Step {
+    /// The node's HTTP address.
+    pub node: String,
+    /// A POST to this path makes the change.
+    pub path: String,
+    /// What the change would do, or why the node refuses it.
+    pub preview: Result<SeekDocument, Unanswered>,
+}
+
+impl Step {
+    /// A step for each node, unless `count` finds nothing to change in its answer.
+    pub fn at_each<T>(
+        replies: Replies<T>,
+        path: &str,
+        count: impl Fn(T) -> Option<SeekDocument>,
+    ) -> Vec<Self> {
+        let steps = replies.into_iter().filter_map(|(node, reply)| {
+            Some(Self { node, path: path.to_owned(), preview: reply.map(&count).transpose()? })
+        });
+        steps.collect()
+    }
+}

@@ -1,0 +1,126 @@
+//! Collects the reports of all members, which `grapevine_admin::health` judges.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use grapevine_admin::health::{Heard, Kind, OwnTrouble, Report, Selection, Silence};
+use grapevine_admin::nsqadmin::NodeRow;
+use grapevine_admin::words::Clock;
+use grapevine_clock::wall_ns;
+use grapevine_protocol::documents::Member;
+use jiff::tz::TimeZone;
+use tokio::time::timeout;
+
+use super::patience::{Patience, late, side_by_side};
+use super::servers::{Servers, Unanswered};
+
+/// Maximum number of topics, counted on each of their nodes, whose figures are all read at once.
+pub(crate) const TOPICS_MAX: usize = 20_000;
+
+/// Time that a page waits for a member that is down, and for any other. The first may only be cut
+/// off from its peers, so it is asked too.
+const PAGE_WAITS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
+
+/// The figures of all topics, without consumers.
+pub const STATS: &str = "/stats?format=json&include_clients=false&include_mem=false";
+
+/// The present time in the zone of this machine.
+pub fn clock() -> Clock {
+    Clock::new(wall_ns(), TimeZone::system())
+}
+
+/// The nodes that lookups list and all `members`, each once. None is asked yet.
+pub fn roll(listed: Vec<NodeRow>, members: &[Member]) -> Vec<Heard> {
+    let mut listed = BTreeMap::from_iter(listed.into_iter().map(|row| (row.address.clone(), row)));
+    let mut members = Vec::from_iter(members);
+    // Of two members with one address, the one that is up has the listed topics.
+    members.sort_by_key(|member| member.is_down());
+    let mut ids = BTreeSet::new();
+    members.retain(|member| ids.insert(&member.node));
+    let mut all = Vec::from_iter(members.into_iter().map(|member| Heard {
+        row: listed.remove(&member.name()).unwrap_or_else(|| NodeRow::of_member(member)),
+        id: member.node.clone(),
+        is_down: member.is_down(),
+        is_unknown: !member.is_described(),
+        ..Heard::default()
+    }));
+    all.extend(listed.into_values().map(|row| Heard { row, ..Heard::default() }));
+    all
+}
+
+/// Number of topics on nodes of NSQ, which always send all their topics.
+pub(crate) fn topics_of_others<'a>(nodes: impl IntoIterator<Item = &'a NodeRow>) -> usize {
+    nodes.into_iter().filter(|row| !row.is_grapevine()).map(|row| row.topics.len()).sum()
+}
+
+/// Asks each of `all` that has an HTTP port, and stores the answers.
+pub async fn ask(servers: &Servers, all: &mut [Heard], selection: &Selection, patience: Patience) {
+    // No topic has this name, so a stock nsqd tells its health only.
+    let is_many = topics_of_others(all.iter().map(|it| &it.row)) > TOPICS_MAX;
+    let stats = format!("{STATS}{}", if is_many { "&topic=%23" } else { "" });
+    let has_http = |it: &Heard| it.row.producer.http_port > 0 || it.id.is_empty();
+    let mut is_up = BTreeMap::<String, bool>::new();
+    for one in all.iter().filter(|it| has_http(it)) {
+        *is_up.entry(one.row.address.clone()).or_default() |= !one.is_down;
+    }
+    let addresses = Vec::from_iter(is_up.keys().cloned());
+    let answers = side_by_side(&addresses, patience, |address| {
+        let servers = servers.clone();
+        let selection = selection.clone();
+        let stats = stats.clone();
+        let wait = PAGE_WAITS[usize::from(is_up[&address])];
+        async move {
+            let asking = report(&servers, &address, &selection, &stats);
+            match patience {
+                Patience::Full => asking.await,
+                _ => timeout(wait, asking).await.unwrap_or_else(|_| Err(late(&address, wait))),
+            }
+        }
+    });
+    let answers = BTreeMap::from_iter(answers.await);
+    for one in all.iter_mut().filter(|it| has_http(it)) {
+        let is_own = |report: &Report| {
+            report.node == one.id || one.id.is_empty() || report.node.is_empty() && !one.is_down
+        };
+        one.answer = Some(match &answers[&one.row.address] {
+            Ok((report, ahead)) if is_own(report) => {
+                one.ahead = *ahead;
+                Ok(report.clone())
+            }
+            Ok(_) => {
+                Err(Silence { reason: "another node has its address".into(), is_reached: true })
+            }
+            Err(error) => {
+                Err(Silence { reason: error.reason.clone(), is_reached: error.is_reached() })
+            }
+        });
+    }
+}
+
+/// The report of a node, and the seconds by which its clock is ahead.
+async fn report(
+    servers: &Servers,
+    address: &str,
+    selection: &Selection,
+    stats: &str,
+) -> Result<(Report, i64), Unanswered> {
+    let before = wall_ns();
+    match servers.get::<Report>(address, &format!("/health/report{}", selection.query())).await {
+        Ok(report) => {
+            let asked = report.now.clamp(before, wall_ns().max(before));
+            let ahead = report.now.saturating_sub(asked) as f64 / 1e9;
+            Ok((report, ahead.round() as i64))
+        }
+        // A stock nsqd, or an older build.
+        Err(error) if error.status == Some(404) => {
+            let mut report = Report::of_stats(servers.get(address, stats).await?);
+            report.found = selection.apply(&mut report.queues);
+            Ok((report, 0))
+        }
+        Err(error) if error.reason.starts_with("STARTING") => {
+            let troubles = vec![OwnTrouble { kind: Kind::Starting, text: error.reason }];
+            Ok((Report { troubles, start_time: before / 1_000_000_000, ..Report::default() }, 0))
+        }
+        Err(error) => Err(error),
+    }
+}

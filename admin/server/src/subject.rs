@@ -1,0 +1,321 @@
+//! The subjects of pages, and the requests for their figures.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use grapevine_admin::health::{Health, Heard, Queue, Selection, channel_rows};
+use grapevine_admin::nsqadmin::{self, Cluster, Figured, HostStats, TopicRow};
+use grapevine_admin::pages::{ChannelPage, Content, TopicList, TopicPage, Wanted};
+use grapevine_clock::wall_ns;
+use grapevine_http::ApiError;
+use grapevine_protocol::documents::StatsTotals;
+use http::StatusCode;
+
+use super::Admin;
+use super::failure::Failure;
+use super::upstreams::{Answers, Host, hosts};
+use crate::remote::patience::Patience;
+use crate::remote::servers::{Unanswered, escaped};
+use crate::remote::survey::{self, TOPICS_MAX, topics_of_others};
+
+/// Maximum number of channels, counted on each of their nodes, that the list of channels sums up.
+const QUEUES_MAX: usize = 30_000;
+
+/// Maximum number of draining nodes that are asked how many messages they have left.
+const DRAINING_MAX: usize = 8;
+
+/// Leaves out consumers, which would be most of the answer.
+const NO_CLIENTS: &str = "&include_clients=false";
+
+/// The subject of a page. Pages with the same subject share the same answers.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(super) enum Subject {
+    /// One page of the list of topics.
+    Topics(Wanted),
+    Topic(String),
+    Channel(String, String),
+    /// The channels of all topics, searched and sorted.
+    Channels {
+        search: String,
+        sort: String,
+    },
+    /// All members and their troubles. Each page shows a part of that.
+    Nodes,
+    Node(String),
+    Cluster,
+    Copies,
+    Counter,
+    Lookup,
+}
+
+/// The answers about a subject.
+#[derive(Clone, Debug)]
+pub(super) struct Found {
+    pub(super) content: Content,
+    /// The servers that did not answer.
+    pub(super) missing: Vec<Unanswered>,
+    /// A hash of the nodes whose figures were summed up.
+    pub(super) answered: u64,
+}
+
+impl Found {
+    fn new(content: Answers<Content>, nodes: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        let mut hasher = DefaultHasher::new();
+        for node in nodes {
+            node.as_ref().hash(&mut hasher);
+        }
+        let Answers { value, missing } = content;
+        Self { content: value, missing, answered: hasher.finish() }
+    }
+
+    /// An answer without sums.
+    fn plain(content: Answers<Content>) -> Self {
+        Self::new(content, [""; 0])
+    }
+}
+
+impl Subject {
+    /// The path of its figures in the API.
+    pub(super) fn json(&self) -> Option<String> {
+        Some(match self {
+            Self::Topics(_) => "/api/topics".to_owned(),
+            Self::Topic(name) => format!("/api/topics/{}", escaped(name)),
+            Self::Channel(topic, name) => {
+                format!("/api/topics/{}/{}", escaped(topic), escaped(name))
+            }
+            Self::Channels { search, sort } => {
+                format!("/api/channels?q={}&sort={}", escaped(search), escaped(sort))
+            }
+            Self::Nodes => "/api/health".to_owned(),
+            Self::Node(address) => format!("/api/nodes/{}", escaped(address)),
+            Self::Cluster => "/api/cluster".to_owned(),
+            Self::Counter => "/api/counter".to_owned(),
+            Self::Lookup => "/api/topics?inactive=true".to_owned(),
+            Self::Copies => return None,
+        })
+    }
+
+    /// Asks all servers that know the subject.
+    pub(super) async fn find(&self, admin: &Admin) -> Result<Found, Failure> {
+        match self {
+            Self::Topics(wanted) => admin.topic_list(wanted).await,
+            Self::Topic(name) => admin.topic_page(name).await,
+            Self::Channel(topic, name) => admin.channel_page(topic, name).await,
+            Self::Channels { search, sort } => admin.channel_list(search, sort).await,
+            Self::Nodes => admin.all_nodes().await,
+            Self::Node(address) => admin.node(address).await,
+            Self::Cluster => Ok(Found::plain(admin.cluster().await?.map(Content::Cluster))),
+            Self::Copies => {
+                let nodes = admin.upstreams.nodes(Patience::Page).await?;
+                let heard = admin.upstreams.copies(&nodes.value).await.after(nodes.missing);
+                let content = heard.map(|found| Content::Copies(nsqadmin::copies(&found)));
+                Ok(Found::plain(content))
+            }
+            Self::Counter => admin.counter().await,
+            Self::Lookup => {
+                let lookups = admin.upstreams.lookups().to_vec();
+                let is_gossip = admin.upstreams.gossip.is_some();
+                let found = admin.inactive_topics(Patience::Page).await?;
+                let content = |inactive| Content::Lookup { lookups, is_gossip, inactive };
+                Ok(Found::plain(found.map(content)))
+            }
+        }
+    }
+}
+
+/// Replaces a 404 by `None`, because the page can say that the name does not exist.
+fn or_none<T>(found: Result<Answers<Option<T>>, Failure>) -> Result<Answers<Option<T>>, Failure> {
+    match found {
+        Err(Failure::Refused(error)) if error.status == StatusCode::NOT_FOUND => {
+            Ok(Answers { value: None, missing: Vec::new() })
+        }
+        found => found,
+    }
+}
+
+fn totals(stats: &[HostStats]) -> StatsTotals {
+    let mut totals = StatsTotals::default();
+    for host in stats.iter() {
+        totals.add(&host.totals);
+    }
+    totals
+}
+
+impl Admin {
+    async fn topic_list(&self, wanted: &Wanted) -> Result<Found, Failure> {
+        let upstreams = &self.upstreams;
+        let (names, nodes) =
+            tokio::join!(upstreams.topics(Patience::Page), upstreams.nodes(Patience::Page));
+        let names = names?;
+        let nodes = nodes?;
+        let mut list = TopicList {
+            all: names.value.len(),
+            nodes: nodes.value.len(),
+            is_sortable: nodes.value.iter().map(|row| row.topics.len()).sum::<usize>()
+                <= TOPICS_MAX,
+            ..TopicList::default()
+        };
+        let mut found: Vec<String> = names.value;
+        found.retain(|name| wanted.has(name));
+        list.found = found.len();
+        let is_sorted = !matches!(&*wanted.sort, "" | "name") && list.is_sortable;
+        if !is_sorted {
+            found = wanted.part(&found).to_vec();
+        }
+        let mut heard = Answers { value: Vec::new(), missing: Vec::new() };
+        let mut stats = None;
+        if !nodes.value.is_empty() && topics_of_others(&nodes.value) <= TOPICS_MAX {
+            let which = match is_sorted {
+                true => NO_CLIENTS.to_owned(),
+                false => format!("{NO_CLIENTS}&topics={}", escaped(&found.join(","))),
+            };
+            heard = upstreams.stats(&hosts(&nodes.value), &which, Patience::Page).await?;
+            list.totals = Some(totals(&heard.value));
+            stats = Some(heard.value.as_slice());
+        }
+        list.rows = nsqadmin::topic_rows(&found, &nodes.value, stats);
+        if is_sorted {
+            let number = |row: &TopicRow| match &*wanted.sort {
+                "nodes" => i64::try_from(row.nodes).ok(),
+                column => row.figures?.column(column),
+            };
+            list.rows.sort_by_cached_key(|row| std::cmp::Reverse(number(row)));
+            list.rows = wanted.part(&list.rows).to_vec();
+        }
+        let answered: Vec<String> = heard.value.iter().map(|host| host.node.clone()).collect();
+        let content = Answers { value: Content::Topics(list), missing: heard.missing };
+        Ok(Found::new(content.after(nodes.missing).after(names.missing), answered))
+    }
+
+    async fn topic_page(&self, name: &str) -> Result<Found, Failure> {
+        let (found, queue) = tokio::join!(self.topic(name, Patience::Page), self.queue(name, ""));
+        let found = or_none(found)?;
+        let known = self.known_channels(name, found.value.is_none()).await;
+        let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
+        let nodes = Vec::from_iter(nodes.map(|node| node.node.clone()));
+        let page = |sums| Content::Topic(TopicPage { name: name.to_owned(), sums, known, queue });
+        Ok(Found::new(found.map(page), nodes))
+    }
+
+    async fn channel_page(&self, topic: &str, name: &str) -> Result<Found, Failure> {
+        let (found, queue) =
+            tokio::join!(self.channel(topic, name, Patience::Page), self.queue(topic, name));
+        let found = or_none(found)?;
+        let known = self.known_channels(topic, found.value.is_none()).await;
+        let is_known = known.is_some_and(|names| names.iter().any(|it| it == name));
+        let nodes = found.value.iter().flat_map(|sums| &sums.nodes);
+        let nodes = Vec::from_iter(nodes.map(|node| node.node.clone()));
+        let topic = topic.to_owned();
+        let name = name.to_owned();
+        let page = |sums| Content::Channel(ChannelPage { topic, name, sums, is_known, queue });
+        Ok(Found::new(found.map(page), nodes))
+    }
+
+    /// The channels of a topic whose name lookups know, if that `is_needed`.
+    async fn known_channels(&self, topic: &str, is_needed: bool) -> Option<Vec<String>> {
+        if !is_needed || self.upstreams.has_only_nodes() {
+            return None;
+        }
+        self.upstreams.hosts_of(topic, Patience::Page).await.ok()?;
+        Some(self.upstreams.channels(topic).await.ok()?.value)
+    }
+
+    /// The rates and settings of a channel, or with an empty name of its topic.
+    pub(super) async fn queue(&self, topic: &str, channel: &str) -> Option<Queue> {
+        let hosts = self.upstreams.hosts_of_letters(topic, channel).await.ok()?.value;
+        let selection = Selection::One { topic: topic.to_owned(), channel: channel.to_owned() };
+        let queues = self.upstreams.queues(&hosts, &selection).await;
+        channel_rows(queues.iter(), "").pop().map(|row| row.queue)
+    }
+
+    async fn channel_list(&self, search: &str, sort: &str) -> Result<Found, Failure> {
+        let mut nodes =
+            self.upstreams.nodes(Patience::Page).await?.map(|rows| survey::roll(rows, &[]));
+        let count = QUEUES_MAX / nodes.value.len().max(1);
+        let selection = Selection::List { search: search.to_owned(), sort: sort.to_owned(), count };
+        survey::ask(&self.upstreams.servers, &mut nodes.value, &selection, Patience::Page).await;
+        let silent = nodes.value.iter().filter_map(|one| {
+            let reason = one.answer.as_ref()?.as_ref().err()?.reason.clone();
+            Some(Unanswered { address: one.row.address.clone(), reason, status: None })
+        });
+        nodes.missing.extend(silent);
+        Ok(Found::plain(nodes.map(|nodes| {
+            let reports = nodes.iter().filter_map(Heard::report);
+            let is_cut = reports.clone().any(|report| report.found > report.queues.len());
+            Content::Channels {
+                rows: channel_rows(reports.flat_map(|it| &it.queues), sort),
+                is_cut,
+            }
+        })))
+    }
+
+    async fn all_nodes(&self) -> Result<Found, Failure> {
+        let mut all = self.upstreams.roll(Patience::Page).await?;
+        let servers = &self.upstreams.servers;
+        survey::ask(servers, &mut all.value, &Selection::Troubled, Patience::Page).await;
+        let health = Arc::new(Health::of(&all.value, &survey::clock()));
+        let lookups = self.upstreams.lookups().len();
+        Ok(Found::plain(all.map(|_| Content::Nodes { health, lookups })))
+    }
+
+    async fn node(&self, address: &str) -> Result<Found, Failure> {
+        let nodes = self.upstreams.roll(Patience::Page).await?;
+        let found = nodes.value.into_iter().find(|it| it.row.address == address);
+        let Heard { row, is_down, .. } = found.ok_or(ApiError::not_found("NODE_NOT_FOUND"))?;
+        if row.producer.http_port == 0 {
+            let value = Content::Node { row, own: None };
+            return Ok(Found::plain(Answers { value, missing: nodes.missing }));
+        }
+        let host = Host { node: address.to_owned(), hostname: row.producer.hostname.clone() };
+        let mut missing = nodes.missing;
+        let own = match self.upstreams.stats(&[host], NO_CLIENTS, Patience::Brief).await {
+            Ok(stats) => {
+                let topics = stats.value.iter().flat_map(|host| nsqadmin::node(host, wall_ns()));
+                Some((topics.collect(), totals(&stats.value)))
+            }
+            // A node that gossip regards as down answers if it is only cut off.
+            Err(Failure::Upstream { .. }) if is_down => None,
+            Err(Failure::Upstream { errors, .. }) => {
+                missing.extend(errors);
+                None
+            }
+            Err(other) => return Err(other),
+        };
+        Ok(Found::plain(Answers { value: Content::Node { row, own }, missing }))
+    }
+
+    /// The cluster, as the page and the API show it.
+    pub(super) async fn cluster(&self) -> Result<Answers<Cluster>, Failure> {
+        let nodes = self.upstreams.nodes(Patience::Page).await?;
+        let heard = self.upstreams.views(&nodes.value).await.after(nodes.missing);
+        let views: Vec<_> = heard.value.into_iter().map(|(_, view)| view).collect();
+        let mut cluster = nsqadmin::cluster(&views, wall_ns());
+        let behind = nsqadmin::behind(&cluster.members);
+        let draining = cluster.members.iter_mut();
+        let draining = draining.filter(|member| member.is_draining && member.is_node);
+        let mut draining: Vec<_> = draining.take(DRAINING_MAX).collect();
+        let names: Vec<String> = draining.iter().map(|member| member.name.clone()).collect();
+        let (left, known) =
+            tokio::join!(self.upstreams.left(&names), self.upstreams.known(&behind));
+        for (member, left) in draining.iter_mut().zip(left) {
+            member.left = left;
+        }
+        cluster.disagreements = nsqadmin::disagreements(behind, &known);
+        Ok(Answers { value: cluster, missing: heard.missing })
+    }
+
+    async fn counter(&self) -> Result<Found, Failure> {
+        let nodes = self.upstreams.nodes(Patience::Page).await?;
+        let count = nodes.value.len();
+        if topics_of_others(&nodes.value) > TOPICS_MAX {
+            let content = nodes.map(|_| Content::Counter { totals: None, nodes: count });
+            return Ok(Found::plain(content));
+        }
+        let which = format!("{NO_CLIENTS}&topics=");
+        let stats = self.upstreams.stats(&hosts(&nodes.value), &which, Patience::Page).await?;
+        let answered: Vec<String> = stats.value.iter().map(|host| host.node.clone()).collect();
+        let totals = Some(totals(&stats.value));
+        let content = stats.map(|_| Content::Counter { totals, nodes: count });
+        Ok(Found::new(content.after(nodes.missing), answered))
+    }
+}

@@ -1,0 +1,56 @@
+//! The options of nsqd and nsqlookupd: NSQ's flags, Grapevine's own, and the TOML files.
+//!
+//! This package is internal to Grapevine: any release may change its items.
+//!
+//! [`ServerOptions::parse_like_go`] reads and checks [`Options`] and [`LookupdOptions`] once, at
+//! the start. Syntax, names, defaults and exit codes are those of NSQ 1.3.0, including those of
+//! Go's `flag` package.
+
+mod address;
+pub mod file;
+mod file_stamp;
+mod gateway;
+pub mod go_flags;
+mod go_pattern;
+mod gossip;
+mod key_file;
+mod kinds;
+mod live;
+mod lookupd;
+mod options;
+mod parse;
+mod pattern;
+mod policy_file;
+mod policy_spelling;
+mod replicas;
+mod seek_target;
+mod slips;
+mod text_file;
+mod toml_errors;
+mod validate;
+pub mod values;
+
+#[cfg(test)]
+mod tests;
+
+pub use address::Address;
+pub use address::is_host_port;
+pub use file_stamp::FileStamp;
+pub use gateway::GatewayOptions;
+pub use go_flags::FlagError;
+pub use gossip::{Advertised, GossipOptions};
+pub use key_file::{KEY_FILE_BYTES_MAX, key_entry, parse_keys};
+pub use kinds::{Durability, LogFormat, LogLevel, LogStyle, TlsRequired, TlsVersion};
+pub use live::{ConfigValue, Live, SetError};
+pub use lookupd::LookupdOptions;
+pub use options::Options;
+pub use parse::{Basics, Given, Invocation, OptionsError, ServerOptions};
+pub use pattern::{BadPattern, pattern};
+pub use policy_file::{POLICY_BYTES_MAX, check_new_policies, parse_policies, settings_of};
+pub use policy_spelling::{check_readable_by, in_older_spelling, reads_all_spellings};
+pub use replicas::ReplicasRule;
+pub use seek_target::seek_target;
+pub use slips::did_you_mean;
+pub use text_file::{line, read_text};
+pub use toml_errors::toml_error;
+pub use validate::{auth_file_without_effect, one_kind, validate_http_auth};

@@ -1,0 +1,96 @@
+//! Settings that nsqd accepts without a word, although they are hardly meant.
+
+use clap::{Arg, Command};
+use toml::Value;
+
+use super::file::key;
+use super::go_flags::kind;
+
+/// Least likeness of a name that is offered for a misspelt one; 1 is the same name.
+const LIKENESS_MIN: f64 = 0.85;
+
+/// `; did you mean NAME?` with the nearest of `names`. Empty if none is near.
+pub fn did_you_mean(word: &str, names: &[String]) -> String {
+    let plain = |name: &str| name.to_lowercase().replace(['-', '_'], "");
+    let likeness = |name: &&String| strsim::jaro_winkler(&plain(word), &plain(name));
+    let near = names.iter().filter(|name| likeness(name) >= LIKENESS_MIN);
+    let nearest = near.max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
+    nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default()
+}
+
+/// One warning for each key of a config file that is unknown, or has a time without a unit.
+pub(super) fn of_file(command: &Command, text: &str) -> Vec<String> {
+    let key_of = |arg: &Arg| key(arg.get_long()?);
+    let keys: Vec<String> = command.get_arguments().filter_map(key_of).collect();
+    let table: toml::Table = text.parse().unwrap_or_default();
+    let slips = table.iter().filter_map(|(name, value)| {
+        let arg = command.get_arguments().find(|arg| key_of(arg).as_ref() == Some(name));
+        match (arg, value) {
+            (Some(arg), Value::Integer(ms @ 1..)) if kind(arg) == "duration" => Some(format!(
+                "config file: {name} = {ms} means {ms} ms; write a unit, as in \"{ms}s\""
+            )),
+            (Some(_), _) => None,
+            (None, Value::Table(inner)) => {
+                let inner = Vec::from_iter(inner.keys().map(String::as_str)).join(", ");
+                Some(format!("config file: keys below [{name}] have no effect: {inner}"))
+            }
+            (None, _) => {
+                // Some keys differ much from their flags, such as `id` for `-node-id`.
+                let of_flag = key(&name.replace('_', "-")).unwrap_or_default();
+                let hint = did_you_mean(&of_flag, &keys);
+                Some(format!("config file: unknown key {name} has no effect{hint}"))
+            }
+        }
+    });
+    slips.collect()
+}
+
+/// One warning for each address that is no `host:port`, but looks like a part of one.
+pub(super) fn of_flags(flags: &[(String, String)]) -> Vec<String> {
+    let slips = flags.iter().filter_map(|(name, value)| {
+        let is_listener = matches!(name.as_str(), "tcp-address" | "http-address" | "https-address");
+        let is_host = value == "localhost" || value.parse::<std::net::IpAddr>().is_ok();
+        let what = match name.as_str() {
+            _ if is_listener && value.parse::<u16>().is_ok() => {
+                format!("is a unix socket of that name; a port is written :{value}")
+            }
+            _ if is_listener && is_host => "is a unix socket of that name; add a port".to_owned(),
+            "broadcast-address" if super::address::is_host_port(value) => {
+                "has a port, so no client can connect; see -broadcast-tcp-port".to_owned()
+            }
+            _ => return None,
+        };
+        Some(format!("-{name}={value} {what}"))
+    });
+    slips.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::Options;
+
+    #[test]
+    fn each_slip_in_a_file_is_named() {
+        for (text, said) in [
+            ("http-auth = true", "http-auth has no effect; did you mean http_auth?"),
+            ("gossip_keyfile = 'k'", "did you mean gossip_key_file?"),
+            ("node_id = 1", "did you mean id?"),
+            ("zebra = 1", "zebra has no effect"),
+            ("[nsqd]\nreplicas = 2", "[nsqd] have no effect: replicas"),
+            ("msg_timeout = 60", "60 ms; write a unit, as in \"60s\""),
+        ] {
+            let slips = of_file(&Options::command(), text);
+            assert!(slips.len() == 1 && slips[0].ends_with(said), "{slips:?}");
+        }
+        assert_eq!(of_file(&Options::command(), "msg_timeout = '60s'\nid = 3"), [""; 0]);
+    }
+
+    #[test]
+    fn half_an_address_is_named() {
+        let count = |value: &str| of_flags(&[("tcp-address".to_owned(), value.to_owned())]).len();
+        assert_eq!(["5150", "10.0.0.1", ":5150", "nsqd.sock"].map(count), [1, 1, 0, 0]);
+    }
+}

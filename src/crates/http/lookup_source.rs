@@ -1,0 +1,46 @@
+//! The data behind nsqlookupd's API. A node's routes and the web admin both read and change it.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::time::Duration;
+
+use grapevine_protocol::documents::{DebugProducer, LookupDocument, MembersDocument, NodeProducer};
+use grapevine_protocol::{ChannelName, TopicName};
+
+/// The data that the lookup API shows and changes.
+///
+/// All lists are sorted. The next read of the same source shows a change.
+pub trait LookupSource: Send + Sync {
+    /// The answer to `/lookup`; `None` if the topic was never registered or created.
+    fn lookup(&self, topic: &str) -> Option<LookupDocument>;
+    /// Every topic.
+    fn topics(&self) -> Vec<String>;
+    /// The channels of a topic; empty if the topic is unknown.
+    fn channels(&self, topic: &str) -> Vec<String>;
+    /// Every live producer with its topics.
+    fn nodes(&self) -> Vec<NodeProducer>;
+    /// All members of the cluster, including those that are down.
+    fn members(&self) -> MembersDocument;
+    /// The registration table: keys `client::`, `topic:<t>:`, `channel:<t>:<c>`.
+    fn debug(&self) -> BTreeMap<String, Vec<DebugProducer>>;
+    /// Registers the name of a topic.
+    fn create_topic(&self, topic: &TopicName);
+    /// Registers the names of a topic and its channel.
+    fn create_channel(&self, topic: &TopicName, channel: &ChannelName);
+    /// Removes a topic, its channels and their registrations.
+    fn delete_topic(&self, topic: &str);
+    /// Removes a channel and its registrations. Returns false if the channel is unknown.
+    fn delete_channel(&self, topic: &TopicName, channel: &ChannelName) -> bool;
+    /// Hides a producer (`broadcast_address:http_port`) from a topic for a while.
+    fn tombstone(&self, topic: &str, node: &str);
+    /// Time since this data was last compared with another member's; `None`: never.
+    fn age(&self) -> Option<Duration>;
+    /// Waits for changes of [`lookup`](Self::lookup); `None` if there are too many watches.
+    fn watch(&self, topic: &str) -> Option<Box<dyn TopicWatch>>;
+}
+
+/// Waits for changes of a topic's answer since the watch was created.
+pub trait TopicWatch: Send {
+    /// Resolves when the answer may have changed since the last call. False: the node stops.
+    fn changed(&mut self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
+}
