@@ -207,6 +207,104 @@ fn cores_cannot_see_a_task_a_socket_or_the_systems_randomness_even_by_accident()
     assert_none(&broken, "cores are built without shells");
 }
 
+/// The modules of the program, from the top. Each may import only from the floors below its own.
+const MODULE_FLOORS: [&[&str]; 5] =
+    [&["cli"], &["node", "tools"], &["import"], &["logging", "process", "startup"], &["terminal"]];
+
+/// The packages between the program and the cores, by the same rule. Cargo refuses only a cycle.
+const PACKAGE_FLOORS: [&[&str]; 4] = [
+    &["grapevine-admin-server"],
+    &["grapevine-admin", "grapevine-auth"],
+    &["grapevine-client", "grapevine-clock", "grapevine-config", "grapevine-http"],
+    &["grapevine-net"],
+];
+
+/// The floor of `name`, counted from the top.
+fn floor_of(floors: &[&[&str]], name: &str) -> Option<usize> {
+    floors.iter().position(|floor| floor.contains(&name))
+}
+
+/// The first names of all paths in `code` that begin with `prefix`, also those in a group.
+fn names_after<'a>(prefix: &str, code: &'a str) -> Vec<&'a str> {
+    let is_in_name = |c: char| c.is_alphanumeric() || c == '_';
+    let first_name =
+        |path: &'a str| path.trim_start().split(|c| !is_in_name(c)).next().unwrap_or("");
+    let mut names = Vec::new();
+    for (start, _) in code.match_indices(prefix) {
+        if code[..start].ends_with(is_in_name) {
+            continue;
+        }
+        let path = &code[start + prefix.len()..];
+        if !path.starts_with('{') {
+            names.push(first_name(path));
+            continue;
+        }
+        let mut depth = 0;
+        for (index, character) in path.char_indices() {
+            match character {
+                '{' => depth += 1,
+                '}' => depth -= 1,
+                _ => {}
+            }
+            if depth == 0 {
+                break;
+            }
+            if depth == 1 && matches!(character, '{' | ',') {
+                names.push(first_name(&path[index + 1..]));
+            }
+        }
+    }
+    names.retain(|name| !name.is_empty());
+    names
+}
+
+#[test]
+fn imports_are_found_in_paths_and_in_groups() {
+    let names = |code| names_after("crate::", code);
+    assert_eq!(names("use crate::node::{Node, Topic}; crate::cli::main()"), ["node", "cli"]);
+    let group = "use crate::{\n import::{self, a::{b, c}},\n terminal,\n}; f(x, y)";
+    assert_eq!(names(group), ["import", "terminal"]);
+    assert_eq!(names("pub(in crate::node) use other_crate::tools;"), ["node"]);
+}
+
+/// The imports of `source` that do not point to a lower floor of the program.
+fn imports_against_the_floors(source: &Source) -> Vec<String> {
+    let path = &source.path;
+    let Some(file) = path.strip_prefix("src/") else { return Vec::new() };
+    let modules = Vec::from_iter(file.trim_end_matches(".rs").trim_end_matches("/mod").split('/'));
+    let own = modules[0];
+    if ["crates", "lib", "main"].contains(&own) {
+        return Vec::new();
+    }
+    let Some(own_floor) = floor_of(&MODULE_FLOORS, own) else {
+        return vec![format!("{path}: {own} is on no floor")];
+    };
+    // Tests count too, but comments do not.
+    let lines = source.text.lines().map(|line| line.split("//").next().unwrap_or(""));
+    let code = Vec::from_iter(lines).join("\n");
+    let mut names = names_after("crate::", &code);
+    names.extend(names_after(&"super::".repeat(modules.len()), &code));
+    names.retain(|name| {
+        *name != own && floor_of(&MODULE_FLOORS, name).is_some_and(|floor| floor <= own_floor)
+    });
+    names.iter().map(|name| format!("{path} imports {name}")).collect()
+}
+
+#[test]
+fn imports_point_one_way() {
+    let mut broken = Vec::from_iter(sources().iter().flat_map(imports_against_the_floors));
+    for package in PACKAGE_FLOORS.concat().into_iter().chain(CORE_PACKAGES) {
+        let own_floor = floor_of(&PACKAGE_FLOORS, package).unwrap_or(PACKAGE_FLOORS.len());
+        for used in packages_of(package) {
+            let floor = floor_of(&PACKAGE_FLOORS, &used);
+            if used != package && floor.is_some_and(|floor| floor <= own_floor) {
+                broken.push(format!("{package} is built with {used}"));
+            }
+        }
+    }
+    assert_none(&broken, "modules and packages import only from the floors below them");
+}
+
 #[test]
 fn clippy_keeps_clocks_and_hashed_orders_out_of_every_core() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
