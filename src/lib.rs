@@ -9,7 +9,7 @@
 //! | `cli` | the table of commands, and the commands that need it or a node |
 //! | `node`, `tools` | the servers; the clients. They do not know each other |
 //! | `import` | the import of a stock nsqd's data path |
-//! | `logging`, `process`, `startup` | the log, the limits of the process, the progress of a start |
+//! | `logging`, `process`, `startup` | the log, the limits of the process, start-up progress |
 //! | `terminal` | stdout, stderr and exit codes |
 
 pub mod cli;
