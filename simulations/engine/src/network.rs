@@ -265,8 +265,8 @@ impl Network {
 
     fn is_lost_in_burst(&mut self, at: usize, burst: &Burst, draw: Draw) -> bool {
         let bad = self.bad.entry(at).or_default();
-        let turns = if *bad { burst.exit } else { burst.enter };
-        *bad ^= draw.chance(field::BURST_STEP, turns);
+        let flips = if *bad { burst.exit } else { burst.enter };
+        *bad ^= draw.chance(field::BURST_STEP, flips);
         *bad && draw.chance(field::BURST, burst.loss)
     }
 

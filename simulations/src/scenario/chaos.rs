@@ -293,28 +293,30 @@ impl ChaosRng<'_> {
     fn faults(&self, lasts: Duration) -> Vec<(Duration, Option<Duration>, Fault, &'static str)> {
         let node = self.node();
         let zero = Duration::ZERO;
-        let lasting = |fault: Fault, label| vec![(zero, Some(lasts), fault, label)];
+        let with_duration = |fault: Fault, label| vec![(zero, Some(lasts), fault, label)];
         let event = |fault: Fault, label| vec![(zero, None, fault, label)];
         match self.class {
-            ChaosClass::Partition => lasting(Fault::Partition(self.split()), "partition"),
-            ChaosClass::Oneway => lasting(Fault::Partition(self.oneway()), "one way"),
-            ChaosClass::Shapes => lasting(Fault::Partition(self.shape()), "odd partition"),
+            ChaosClass::Partition => with_duration(Fault::Partition(self.split()), "partition"),
+            ChaosClass::Oneway => with_duration(Fault::Partition(self.oneway()), "one way"),
+            ChaosClass::Shapes => with_duration(Fault::Partition(self.shape()), "odd partition"),
             ChaosClass::Flap => self.flap(lasts),
             ChaosClass::Swizzle => self.swizzle(lasts),
-            ChaosClass::Link => lasting(self.bad_link(node), "bad link"),
+            ChaosClass::Link => with_duration(self.bad_link(node), "bad link"),
             ChaosClass::NoUdp => {
                 let faults = self.firewall(node).into_iter();
                 faults.map(|fault| (zero, Some(lasts), fault, "no UDP")).collect()
             }
             ChaosClass::NewAddress => event(Fault::NewAddress { node }, "new address"),
-            ChaosClass::Rot => lasting(Fault::Disk { node, trouble: DiskTrouble::Rot }, "disk rot"),
+            ChaosClass::Rot => {
+                with_duration(Fault::Disk { node, trouble: DiskTrouble::Rot }, "disk rot")
+            }
             ChaosClass::Snapshot => {
                 event(Fault::Snapshot { node, age: self.seconds(0.2, 10.0, "age") }, "snapshot")
             }
-            ChaosClass::Pause => lasting(Fault::Pause { node }, "pause"),
+            ChaosClass::Pause => with_duration(Fault::Pause { node }, "pause"),
             ChaosClass::SlowCpu => {
                 let per_input = self.seconds(0.0001, 0.05 * self.intensity.max(0.01), "per_input");
-                lasting(Fault::SlowCpu { node, per_input }, "slow cpu")
+                with_duration(Fault::SlowCpu { node, per_input }, "slow cpu")
             }
             ChaosClass::Leave => {
                 let is_back = self.share("back") < 0.6 || self.context.seeds.first() == Some(&node);
@@ -323,7 +325,7 @@ impl ChaosRng<'_> {
             }
             ChaosClass::Clock => {
                 let (fault, label) = self.clock(node);
-                lasting(fault, label)
+                with_duration(fault, label)
             }
             ChaosClass::Disk => {
                 let trouble = match self.index(4, "trouble") {
@@ -333,12 +335,12 @@ impl ChaosRng<'_> {
                     _ if self.share("fsync") < 0.5 => DiskTrouble::FsyncLies,
                     _ => DiskTrouble::FsyncFails,
                 };
-                lasting(Fault::Disk { node, trouble }, "disk")
+                with_duration(Fault::Disk { node, trouble }, "disk")
             }
-            ChaosClass::Wire => lasting(Fault::Wire { node, version: 0x7f }, "wire version"),
+            ChaosClass::Wire => with_duration(Fault::Wire { node, version: 0x7f }, "wire version"),
             ChaosClass::Junk => {
                 let per_second = self.log(1.0, 1.0 + 50.0 * self.intensity, "per_second");
-                lasting(Fault::Junk { node, per_second }, "junk")
+                with_duration(Fault::Junk { node, per_second }, "junk")
             }
             ChaosClass::Burst => {
                 let topics = self.log(2.0, 2.0 + 200.0 * self.intensity, "topics") as usize;
@@ -427,7 +429,7 @@ impl ChaosRng<'_> {
             3 => Partition::Star { hub: self.node() },
             _ => {
                 let p = 0.2 + 0.6 * self.share("p");
-                self.node_set.cut_links(p, "chaos.cut", &self.ids())
+                self.node_set.block_links(p, "chaos.cut", &self.ids())
             }
         }
     }

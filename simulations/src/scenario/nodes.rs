@@ -164,11 +164,11 @@ impl NodeSet {
     }
 
     /// Blocks each link with probability `p`, independently.
-    pub(super) fn cut_links(&self, p: f64, place: &str, ids: &[u64]) -> Partition {
+    pub(super) fn block_links(&self, p: f64, place: &str, ids: &[u64]) -> Partition {
         let pairs = (0..self.nodes).flat_map(|a| (a + 1..self.nodes).map(move |b| (a, b)));
-        let is_cut = |&(a, b): &(usize, usize)| {
+        let is_blocked = |&(a, b): &(usize, usize)| {
             self.rng.share(place, &[ids[0], ids[1], a as u64, b as u64]) < p
         };
-        Partition::Links(pairs.filter(is_cut).collect())
+        Partition::Links(pairs.filter(is_blocked).collect())
     }
 }

@@ -9,7 +9,7 @@ use super::nodes::NodeSet;
 use crate::plan::{Fault, Partition};
 
 /// Place of the random choices for single links.
-const CUT: &str = "fault.partition.random";
+const RANDOM_LINKS: &str = "fault.partition.random";
 
 /// The keys that name a shape, and its label. A table has exactly one; `from` and `to` are one.
 const SHAPES: [(&[&str], &str); 10] = [
@@ -70,7 +70,7 @@ fn of_word(key: &Key<'_>, word: &str, node_set: &NodeSet) -> Checked<Partition> 
         ("chain", _) => Partition::Chain,
         ("bridge", _) => with_bridge(key, key.get("bridge").pick(nodes), node_set),
         ("star", _) => Partition::Star { hub: key.get("star").pick(nodes) },
-        (_, Some(share)) => node_set.cut_links(share, CUT, ids),
+        (_, Some(share)) => node_set.block_links(share, RANDOM_LINKS, ids),
         (_, None) => key.refuse(format!(
             "\"{word}\" is not a partition: they are halves, ring, chain, bridge, star, \
              random(0.3), or a table"
@@ -109,9 +109,9 @@ fn of_table(table: &Key<'_>, node_set: &NodeSet) -> Checked<Partition> {
         "bridge" => with_bridge(table, node()?, node_set),
         "ring" => Partition::Ring { reach: key.exact().unwrap_or(0) },
         "star" => Partition::Star { hub: node()? },
-        "random" => {
-            key.must_be_share().map(|()| node_set.cut_links(table.of(shape), CUT, key.ids()))?
-        }
+        "random" => key
+            .must_be_share()
+            .map(|()| node_set.block_links(table.of(shape), RANDOM_LINKS, key.ids()))?,
         _ => {
             let link = |link: Key<'_>| match link.list()[..] {
                 [a, b] if a == b => key.refuse(format!("node {a} has no link to itself")),

@@ -134,14 +134,14 @@ fn each_planted_bug_breaks_its_rule() {
     let of_brokers = ["M1", "M1", "M2", "M3", "M6", "M6", "M5", "M4", "M7", "M1", "M1"];
     let of_policies = ["Q1", "Q2", "Q2", "Q3", "Q4"];
     let of_order = ["Q6", "Q6", "Q6", "Q5", "Q7", "M1", "Q8", "Q8"];
-    for (shelf, name, rules) in [
+    for (set, name, rules) in [
         (Set::Brokers, "broker", &of_brokers[..]),
         (Set::Policies, "policies", &of_policies[..]),
         (Set::Order, "order", &of_order[..]),
     ] {
         let scenario = builtin::find(name).expect("it is built in");
-        assert_eq!(Mutant::on(shelf).count(), rules.len());
-        for (mutant, rule) in Mutant::on(shelf).zip(rules) {
+        assert_eq!(Mutant::on(set).count(), rules.len());
+        for (mutant, rule) in Mutant::on(set).zip(rules) {
             let run = |seed| plant(Some(mutant), || execute(&scenario.plan(seed), None)).violation;
             let mut found = (0..100).filter_map(run);
             assert!(found.any(|it| it.rule == *rule), "{mutant} breaks no {rule}");

@@ -142,14 +142,14 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     /// Notes that a node's broker created a topic.
-    pub(crate) fn topic_made(&mut self, node: usize, topic: u32) {
+    pub(crate) fn topic_created(&mut self, node: usize, topic: u32) {
         let ledger = self.topics.entry(Home { node, topic }).or_default();
         // The topic had messages, so a crash removed it and it was created again.
         ledger.is_uncertain |= !ledger.messages.is_empty();
     }
 
     /// Notes that a node's broker created a channel. The first channel gets the topic's messages.
-    pub(crate) fn channel_made(&mut self, node: usize, topic: u32, channel: u32, at: u64) {
+    pub(crate) fn channel_created(&mut self, node: usize, topic: u32, channel: u32, at: u64) {
         self.channels_since.entry((topic, channel)).or_insert(at);
         let ledger = self.topics.entry(Home { node, topic }).or_default();
         ledger.channels.insert(channel);

@@ -361,7 +361,7 @@ pub(crate) fn are_in_order(
             return Err(violation("R6", "one-server", node, what));
         }
         // A node that lost its disk has a new id, and the chapter waits for the old one.
-        let is_awaited = holders.keys().any(|holder| !ids.contains(holder));
+        let is_awaited = holders.keys().any(|replica| !ids.contains(replica));
         if is_late && !is_open && !is_awaited && !written.contains(chapter) {
             let what = format!("chapter={chapter} records={records} stays");
             return Err(violation("R8", "freed", node, what));

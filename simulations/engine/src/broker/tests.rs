@@ -27,8 +27,8 @@ fn ledger() -> Ledger {
 
 fn ledger_with(deferral: Deferral, is_written: bool) -> Ledger {
     let mut ledger = Ledger::default();
-    ledger.topic_made(0, 1);
-    ledger.channel_made(0, 1, 0, 0);
+    ledger.topic_created(0, 1);
+    ledger.channel_created(0, 1, 0, 0);
     ledger.saved(0, 1, at(0));
     ledger.stored(HOME, &[5], deferral, is_written);
     ledger.acknowledged(5);
@@ -155,9 +155,9 @@ fn every_channel_gets_every_message_at_least_once() {
     deliver(&mut got, 1, at(1)).unwrap();
     settle(&got, &[5], true).unwrap();
     let mut later = Ledger::default();
-    later.topic_made(0, 1);
+    later.topic_created(0, 1);
     later.stored(HOME, &[5], Deferral::default(), true);
-    later.channel_made(0, 1, 0, 0);
+    later.channel_created(0, 1, 0, 0);
     assert_breaks("M4", settle(&later, &[5], true));
 }
 

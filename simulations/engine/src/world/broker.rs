@@ -347,7 +347,7 @@ impl World<'_> {
         if process.create_topic(&mut host.store, topic, now).is_err() {
             return Ok(false);
         }
-        b.ledger.topic_made(index, topic);
+        b.ledger.topic_created(index, topic);
         b.registrations.push((index, topic, None));
         let Some(cluster) = self.nodes[index].cluster.as_ref() else { return Ok(false) };
         for channel in channels_for(cluster, topic) {
@@ -382,15 +382,15 @@ impl World<'_> {
             self.on_topic(b, index, topic, |machine, topic| {
                 Executor::new(machine).change(topic, |_, _, _| ())
             });
-            self.channel_made(b, index, topic, channel);
+            self.channel_created(b, index, topic, channel);
         }
     }
 
     /// Tells the ledger and the cluster of a new channel.
-    fn channel_made(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
+    fn channel_created(&mut self, b: &mut Brokers, index: usize, topic: u32, channel: u32) {
         let now = self.broker_now(index);
         let Some(process) = &b.hosts[index].process else { return };
-        b.ledger.channel_made(index, topic, channel, self.now);
+        b.ledger.channel_created(index, topic, channel, self.now);
         b.registrations.push((index, topic, Some(channel)));
         // Creating a channel saves the whole topic, unless the save fails.
         if process.is_saved(topic) {

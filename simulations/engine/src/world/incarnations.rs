@@ -198,7 +198,7 @@ impl World<'_> {
         let now = self.now;
         let Some(fate) = self.nodes[index].fate.take() else { return };
         self.apply_broker_disk_fate(index, fate);
-        let (files, name) = match fate {
+        let (files, names) = match fate {
             DiskFate::CloneOf(of) => {
                 let Some(other) = self.nodes.get(of) else { return };
                 (Some(other.disk.files().clone()), other.inventory.items.clone())
@@ -211,8 +211,8 @@ impl World<'_> {
         };
         let node = &mut self.nodes[index];
         node.disk.apply_fate(now, fate, files);
-        for changed in &node.inventory.items ^ &name {
-            node.inventory.note(now, changed, name.contains(&changed));
+        for changed in &node.inventory.items ^ &names {
+            node.inventory.note(now, changed, names.contains(&changed));
         }
     }
 }

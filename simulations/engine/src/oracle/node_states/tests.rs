@@ -17,7 +17,7 @@ use crate::testing::failing_plan;
 use crate::world::{Action, Cause};
 
 const OWNER: NodeId = NodeId(100);
-const HOLDER: NodeId = NodeId(101);
+const VIEWER: NodeId = NodeId(101);
 const EPOCH: u64 = 7;
 const HIDDEN: Value = Value::Registered { tombstoned_at_ns: Some(1) };
 
@@ -35,7 +35,7 @@ fn catalogue(id: NodeId, epoch: u64) -> Catalogue {
 struct Stage {
     node_states: NodeStates,
     owner: Catalogue,
-    holder: Catalogue,
+    viewer: Catalogue,
     left: BTreeMap<NodeId, u64>,
 }
 
@@ -46,11 +46,11 @@ impl Stage {
 
     fn of(plan: &Plan) -> Self {
         let owner = catalogue(OWNER, EPOCH);
-        let holder = catalogue(HOLDER, 1);
+        let viewer = catalogue(VIEWER, 1);
         let mut node_states = NodeStates::new(plan);
         node_states.started(0, &owner);
-        node_states.started(1, &holder);
-        Self { node_states, owner, holder, left: BTreeMap::new() }
+        node_states.started(1, &viewer);
+        Self { node_states, owner, viewer, left: BTreeMap::new() }
     }
 
     /// The owner's nsqd makes topics, or deletes those that begin with a minus.
@@ -83,25 +83,25 @@ impl Stage {
         self.node_states.handled(0, &self.owner, &none, &touched, now, cause)
     }
 
-    fn holder_handled(&mut self) -> Result<(), Violation> {
-        let touched = self.holder.take_touched();
-        self.holder_told(&touched)
+    fn viewer_handled(&mut self) -> Result<(), Violation> {
+        let touched = self.viewer.take_touched();
+        self.viewer_told(&touched)
     }
 
-    fn holder_told(&mut self, touched: &[Touched]) -> Result<(), Violation> {
+    fn viewer_told(&mut self, touched: &[Touched]) -> Result<(), Violation> {
         let now = Moment::default();
-        self.node_states.handled(1, &self.holder, &self.left, touched, now, Cause::Datagram)
+        self.node_states.handled(1, &self.viewer, &self.left, touched, now, Cause::Datagram)
     }
 
     /// Applies a delta for `(from, to]` with these writes: `ver` and `topic`, or `-topic`.
     fn tell(&mut self, from: u64, to: u64, ops: &[(u64, &str)]) -> Result<(), Violation> {
-        self.holder.apply_delta(OWNER, &delta(EPOCH, from, to, ops));
-        self.holder_handled()
+        self.viewer.apply_delta(OWNER, &delta(EPOCH, from, to, ops));
+        self.viewer_handled()
     }
 
     /// Gives the other node another catalogue, as a bug might.
-    fn swap_holder(&mut self) {
-        self.holder = catalogue(HOLDER, 1);
+    fn swap_viewer(&mut self) {
+        self.viewer = catalogue(VIEWER, 1);
     }
 }
 
@@ -131,9 +131,9 @@ fn a_remote_state_that_follows_its_owner_breaks_nothing() {
     stage = stage.written(&["-b", "-a", "a"]);
     assert_eq!(stage.tell(1, 3, &[(3, "-b")]), Ok(()));
     assert_eq!(stage.tell(3, 5, &[(5, "a")]), Ok(()));
-    stage.holder = catalogue(HOLDER, 2);
+    stage.viewer = catalogue(VIEWER, 2);
     stage.node_states.ended(1);
-    stage.node_states.started(1, &stage.holder);
+    stage.node_states.started(1, &stage.viewer);
     assert_eq!(stage.tell(0, 5, &[(3, "-b"), (5, "a")]), Ok(()), "a new process");
 }
 
@@ -142,19 +142,19 @@ fn s1_a_remote_state_of_what_was_never_written_is_noticed() {
     let mut stage = Stage::new().written(&["a"]);
     assert_broken(stage.tell(0, 2, &[(1, "a")]), "S1", "owner=0 ver=2 written=1");
     let mut stage = Stage::new().written(&["a"]);
-    stage.holder.apply_delta(OWNER, &delta(EPOCH + 1, 0, 1, &[(1, "a")]));
-    assert_broken(stage.holder_handled(), "S1", "owner=0 epoch=8 ver=1 written=none");
+    stage.viewer.apply_delta(OWNER, &delta(EPOCH + 1, 0, 1, &[(1, "a")]));
+    assert_broken(stage.viewer_handled(), "S1", "owner=0 epoch=8 ver=1 written=none");
 }
 
 #[test]
 fn s2_a_remote_state_that_goes_back_is_noticed_unless_it_was_dropped() {
     let mut stage = Stage::new().written(&["a", "b"]);
     assert_eq!(stage.tell(0, 2, &[(1, "a"), (2, "b")]), Ok(()));
-    stage.holder.forget(OWNER);
-    assert_eq!(stage.holder_handled(), Ok(()));
+    stage.viewer.forget(OWNER);
+    assert_eq!(stage.viewer_handled(), Ok(()));
     assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()), "dropped, and learnt from somebody behind");
     assert_eq!(stage.tell(1, 2, &[(2, "b")]), Ok(()));
-    stage.swap_holder();
+    stage.swap_viewer();
     assert_broken(stage.tell(0, 1, &[(1, "a")]), "S2", "owner=0 ver=1 held=2");
 }
 
@@ -171,10 +171,10 @@ fn s3_an_entry_that_the_owner_did_not_write_is_noticed() {
 #[test]
 fn s3_keys_of_an_earlier_epoch_are_noticed() {
     let mut stage = Stage::new().written(&["a"]);
-    stage.holder.apply_delta(OWNER, &delta(EPOCH, 0, 1, &[(1, "a")]));
+    stage.viewer.apply_delta(OWNER, &delta(EPOCH, 0, 1, &[(1, "a")]));
     // A node that keeps old keys has keys that were not put in this epoch.
     let untouched = [Touched { owner: OWNER, touches: vec![] }];
-    assert_broken(stage.holder_told(&untouched), "S3", "owner=0 keys=1 written=0");
+    assert_broken(stage.viewer_told(&untouched), "S3", "owner=0 keys=1 written=0");
 }
 
 #[test]
@@ -191,12 +191,12 @@ fn s4_a_write_that_is_missing_is_noticed() {
 fn s4_a_deletion_may_be_missing_at_or_below_the_floor_only() {
     let snapshot = |floor| Snapshot { epoch: EPOCH, ver: 3, floor, ops: ops(&[(3, "c")]) };
     let mut stage = Stage::new().written(&["a", "-a", "c"]);
-    stage.holder.apply_snapshot(OWNER, &snapshot(2));
-    assert_eq!(stage.holder_handled(), Ok(()));
+    stage.viewer.apply_snapshot(OWNER, &snapshot(2));
+    assert_eq!(stage.viewer_handled(), Ok(()));
     let mut stage = Stage::new().written(&["a", "-a", "c"]);
-    stage.holder.apply_snapshot(OWNER, &snapshot(1));
+    stage.viewer.apply_snapshot(OWNER, &snapshot(1));
     let what = "owner=0 key=a ver=2 is=deleted held=none";
-    assert_broken(stage.holder_handled(), "S4", what);
+    assert_broken(stage.viewer_handled(), "S4", what);
 }
 
 #[test]
@@ -204,16 +204,16 @@ fn s4_a_key_may_not_be_removed_while_its_last_write_counts() {
     let mut stage = Stage::new().written(&["a", "b"]);
     assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
     let without = Snapshot { epoch: EPOCH, ver: 2, floor: 1, ops: ops(&[(2, "b")]) };
-    stage.holder.apply_snapshot(OWNER, &without);
+    stage.viewer.apply_snapshot(OWNER, &without);
     let what = "owner=0 key=a ver=1 is=live held=none floor=1";
-    assert_broken(stage.holder_handled(), "S4", what);
+    assert_broken(stage.viewer_handled(), "S4", what);
 }
 
 #[test]
 fn s5_a_key_or_an_epoch_that_goes_back_is_noticed() {
     let mut stage = Stage::new().written(&["a", "b", "-a", "a"]);
     assert_eq!(stage.tell(0, 4, &[(2, "b"), (4, "a")]), Ok(()));
-    stage.swap_holder();
+    stage.swap_viewer();
     let result = stage.tell(0, 4, &[(1, "a"), (2, "b")]);
     assert_broken(result, "S5", "owner=0 key=a ver=1 is=live held=4");
 
@@ -222,16 +222,16 @@ fn s5_a_key_or_an_epoch_that_goes_back_is_noticed() {
     stage.owner = catalogue(OWNER, EPOCH - 1);
     stage.node_states.started(0, &stage.owner);
     stage = stage.written(&["a"]);
-    stage.swap_holder();
-    stage.holder.apply_delta(OWNER, &delta(EPOCH - 1, 0, 1, &[(1, "a")]));
-    assert_broken(stage.holder_handled(), "S5", "owner=0 epoch=6 held=7");
+    stage.swap_viewer();
+    stage.viewer.apply_delta(OWNER, &delta(EPOCH - 1, 0, 1, &[(1, "a")]));
+    assert_broken(stage.viewer_handled(), "S5", "owner=0 epoch=6 held=7");
 }
 
 #[test]
 fn s5_a_snapshot_that_replaces_what_it_should_be_merged_into_is_noticed() {
     let mut stage = Stage::new().written(&["a", "b"]);
     assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
-    stage.swap_holder();
+    stage.swap_viewer();
     let result = stage.tell(0, 2, &[(1, "a"), (2, "b")]);
     assert_broken(result, "S5", "owner=0 key=a ver=1 is=live held=1");
 }
@@ -240,10 +240,10 @@ fn s5_a_snapshot_that_replaces_what_it_should_be_merged_into_is_noticed() {
 fn s7_other_live_keys_at_the_owners_own_version_are_noticed() {
     let mut stage = Stage::new().written(&["a", "b"]);
     assert_eq!(stage.tell(0, 2, &[(1, "a"), (2, "b")]), Ok(()));
-    stage.swap_holder();
-    stage.holder.apply_delta(OWNER, &delta(EPOCH, 0, 2, &[(2, "b")]));
+    stage.swap_viewer();
+    stage.viewer.apply_delta(OWNER, &delta(EPOCH, 0, 2, &[(2, "b")]));
     let untouched = [Touched { owner: OWNER, touches: vec![] }];
-    assert_broken(stage.holder_told(&untouched), "S7", "owner=0 ver=2 live-keys=1");
+    assert_broken(stage.viewer_told(&untouched), "S7", "owner=0 ver=2 live-keys=1");
 }
 
 #[test]
@@ -316,8 +316,8 @@ fn s9_an_epoch_that_is_not_on_the_disk_is_not_shown() {
     assert_eq!(stage.owner_handled(Cause::Persisted), Ok(()));
     // Versions continue, and remote states of the new epoch have the earlier writes.
     stage = stage.written(&["b"]);
-    stage.holder.apply_delta(OWNER, &delta(EPOCH + 5, 0, 2, &[(1, "a"), (2, "b")]));
-    assert_eq!(stage.holder_handled(), Ok(()));
+    stage.viewer.apply_delta(OWNER, &delta(EPOCH + 5, 0, 2, &[(1, "a"), (2, "b")]));
+    assert_eq!(stage.viewer_handled(), Ok(()));
     stage.owner.set_own_epoch(EPOCH + 9);
     assert_broken(stage.owner_handled(Cause::Persisted), "S9", "epoch=16 durable=12");
 }
@@ -350,7 +350,7 @@ fn s9_a_node_that_found_its_id_elsewhere_is_silent() {
 fn v3_a_deleted_key_that_comes_back_is_noticed() {
     let mut stage = Stage::new().written(&["a", "b", "-a"]);
     assert_eq!(stage.tell(0, 3, &[(2, "b"), (3, "-a")]), Ok(()));
-    stage.swap_holder();
+    stage.swap_viewer();
     let result = stage.tell(0, 3, &[(1, "a"), (2, "b")]);
     assert_broken(result, "V3", "owner=0 key=a ver=1 is=live held=3");
 }
@@ -359,19 +359,19 @@ fn v3_a_deleted_key_that_comes_back_is_noticed() {
 fn v3_an_owner_that_left_is_not_shown_again_in_that_epoch() {
     for by_event in [false, true] {
         let mut stage = Stage::new().written(&["a"]);
-        stage.holder.member_up(OWNER, EPOCH);
+        stage.viewer.member_up(OWNER, EPOCH);
         assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()));
-        stage.holder.forget(OWNER);
+        stage.viewer.forget(OWNER);
         if !by_event {
             stage.left.insert(OWNER, EPOCH);
         }
-        assert_eq!(stage.holder_handled(), Ok(()));
+        assert_eq!(stage.viewer_handled(), Ok(()));
         if by_event {
             stage.node_states.event(1, &ClusterEvent::MemberLeft(OWNER));
         }
         assert_eq!(stage.tell(0, 1, &[(1, "a")]), Ok(()), "held, and not shown");
-        stage.holder.member_up(OWNER, EPOCH);
-        assert_broken(stage.holder_handled(), "V3", "owner=0 epoch=7 left=7");
+        stage.viewer.member_up(OWNER, EPOCH);
+        assert_broken(stage.viewer_handled(), "V3", "owner=0 epoch=7 left=7");
     }
 }
 

@@ -171,9 +171,9 @@ impl World<'_> {
             b.hosts[index].process.as_mut().map(|process| std::mem::take(&mut process.created));
         for (topic, channel) in created.into_iter().flatten() {
             match channel {
-                Some(channel) => self.channel_made(b, index, topic, channel),
+                Some(channel) => self.channel_created(b, index, topic, channel),
                 None => {
-                    b.ledger.topic_made(index, topic);
+                    b.ledger.topic_created(index, topic);
                     b.registrations.push((index, topic, None));
                 }
             }
