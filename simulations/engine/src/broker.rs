@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use grapevine_broker::Rules;
 use grapevine_gossip::NodeId;
-use grapevine_replication::{Chapter, Config, Leaving, Wanted};
+use grapevine_replication::{Chapter, Config, Leaving, ReplicaTarget};
 use grapevine_storage::Mode;
 use serde::Serialize;
 
@@ -208,8 +208,8 @@ impl Brokers {
             policies: policies::policies(self.rules, self.has_json_bodies()),
             id_bits: (u16::try_from(index).unwrap_or(u16::MAX) << 6) | (draw.bits(2) as u16 & 0x3f),
             replication: self.is_replicated().then(|| ReplicationOptions {
-                wanted: Wanted {
-                    replicas: u8::try_from(self.plan.replicas).unwrap_or(u8::MAX),
+                wanted: ReplicaTarget {
+                    factor: u8::try_from(self.plan.replicas).unwrap_or(u8::MAX),
                     min: u8::try_from(self.plan.min_replicas).unwrap_or(u8::MAX),
                 },
                 config: Config {

@@ -34,7 +34,7 @@ impl<H: Host> Executor<'_, H> {
     /// node is not going to deliver, and asks for those that it must.
     pub fn background_jobs(self, topics: &[Arc<H::Topic>]) -> Vec<BackgroundJob> {
         let mut jobs = Vec::new();
-        for topic in self.replicas().take_expecting() {
+        for topic in self.state().take_expecting() {
             self.review_expected(&topic, &mut jobs);
         }
         for topic in topics {
@@ -57,7 +57,7 @@ impl<H: Host> Executor<'_, H> {
 
     fn review_expected(self, topic: &Arc<H::Topic>, jobs: &mut Vec<BackgroundJob>) {
         let Some(core) = self.host().try_lock(topic) else {
-            return self.replicas().note_expecting(topic);
+            return self.state().note_expecting(topic);
         };
         let resting = if core.is_exiting() { Vec::new() } else { core.resting_parts() };
         drop(core);
@@ -75,7 +75,7 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         if !resting.is_empty() {
-            self.replicas().note_expecting(topic);
+            self.state().note_expecting(topic);
         }
     }
 

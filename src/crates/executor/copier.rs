@@ -42,7 +42,7 @@ impl<H: Host> TopicCopier<'_, H> {
         wakes: &mut Wakes,
     ) -> Result<Stored, PublishError> {
         // Another node may have taken the open chapter over. Messages added to it would go there.
-        if self.topic.flags().note_stalls(self.executor.replicas().stalls(self.now.mono)) {
+        if self.topic.flags().note_stalls(self.executor.state().stalls(self.now.mono)) {
             core.end_parts();
         }
         core.publish_with_copies(batch, self.executor.host().ids(), self.now, wakes, self)
@@ -63,9 +63,9 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
     fn begin(&mut self, part: &NewPart) -> Result<(PartName, Log<DiskOf<H>>), PublishError> {
         let host = self.executor.host();
         let name = self.topic.name();
-        let wanted = host.wanted(name);
+        let target = host.replica_target(name);
         let begun =
-            host.replicator().begin(self.now.mono, name, (&part.listed, part.is_early), wanted);
+            host.replicator().begin(self.now.mono, name, (&part.listed, part.is_early), target);
         host.wake_driver();
         let chapter = begun.map_err(|TooFew| PublishError::TooFew)?;
         let options = host.file_options(name);
@@ -97,7 +97,7 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
     }
 
     fn is_own(&self, part: PartName) -> bool {
-        Chapter::of(self.topic.name(), part).writer == self.executor.replicas().me()
+        Chapter::of(self.topic.name(), part).writer == self.executor.state().me()
     }
 }
 

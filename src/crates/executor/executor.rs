@@ -3,7 +3,7 @@
 use grapevine_replication::Input;
 
 use crate::places::Places;
-use crate::{Host, Replicas};
+use crate::{ExecutorState, Host};
 
 /// Works on the replicas of a host. Several threads may use one each, for different chapters.
 #[derive(Debug)]
@@ -29,12 +29,12 @@ impl<'a, H: Host> Executor<'a, H> {
         self.host
     }
 
-    pub(crate) fn replicas(self) -> &'a Replicas<H::Topic> {
-        self.host.replicas()
+    pub(crate) fn state(self) -> &'a ExecutorState<H::Topic> {
+        self.host.executor_state()
     }
 
     pub(crate) fn places(self) -> &'a Places<H::Topic> {
-        self.replicas().places()
+        self.state().places()
     }
 
     /// Passes an input to the replicator, and has its outputs carried out.

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_broker::{FileOptions, IdSource, Now, StoredTopic, Topic, TopicOwner, Wakes};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, Replicator, Wanted};
+use grapevine_replication::{Chapter, ReplicaTarget, Replicator};
 use grapevine_storage::{Disk, LockGuard, LogOptions};
 
-use crate::{Replicas, Waiters};
+use crate::{ExecutorState, Waiters};
 
 /// The disk of a host.
 pub(crate) type DiskOf<H> = <<H as Host>::Topic as HostedTopic>::Disk;
@@ -63,7 +63,7 @@ pub trait Host {
     type Topic: HostedTopic;
 
     /// The state of the executor.
-    fn replicas(&self) -> &Replicas<Self::Topic>;
+    fn executor_state(&self) -> &ExecutorState<Self::Topic>;
 
     /// Locks the replicator. A topic's lock may be held meanwhile, but is never taken.
     fn replicator(&self) -> impl DerefMut<Target = Replicator>;
@@ -87,7 +87,7 @@ pub trait Host {
     fn is_fsync(&self) -> bool;
 
     /// The replication factor that flags, policies and requests give to a topic now.
-    fn wanted(&self, topic: &TopicName) -> Wanted;
+    fn replica_target(&self, topic: &TopicName) -> ReplicaTarget;
 
     /// Lets a topic follow a request that has changed its replication factor.
     fn factor_changed(&self, topic: &TopicName);

@@ -39,10 +39,10 @@ mod parts;
 mod places;
 mod repair;
 mod repeats;
-mod replicas;
 mod salvage;
 mod scrub;
 mod serve;
+mod state;
 
 pub use acknowledged::{Acknowledged, Waiters};
 pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
@@ -52,5 +52,5 @@ pub use host::{Host, HostedTopic, TopicFlags};
 pub use leave::HAND_OVER_MAX;
 pub use load::ALIVE_PERIOD;
 pub use repeats::Originals;
-pub use replicas::Replicas;
 pub use scrub::{SCRUB_PERIOD, ScrubFigures};
+pub use state::ExecutorState;

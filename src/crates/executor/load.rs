@@ -44,7 +44,7 @@ impl<H: Host> Executor<'_, H> {
     /// When a file cannot be read. The error names the chapter.
     pub fn load_chapters(self) -> io::Result<bool> {
         let host = self.host();
-        let is_old = self.time_away()? >= self.replicas().config().forget_after;
+        let is_old = self.time_away()? >= self.state().config().forget_after;
         let chapters = host.chapters()?;
         let mut has_chapters = false;
         let in_chapter = |chapter: &Chapter, error: io::Error| {
@@ -60,7 +60,7 @@ impl<H: Host> Executor<'_, H> {
         for topic in host.topics() {
             self.take_back(&topic);
             if !topic.stored().lock().resting_parts().is_empty() {
-                self.replicas().note_expecting(&topic);
+                self.state().note_expecting(&topic);
             }
         }
         if host.replicator().has_old_copies() {
@@ -75,7 +75,7 @@ impl<H: Host> Executor<'_, H> {
     /// Loads one chapter. Returns `false` if it was only an empty folder.
     fn load_chapter(self, chapter: &Chapter, is_old: bool) -> io::Result<bool> {
         let host = self.host();
-        let me = self.replicas().me();
+        let me = self.state().me();
         let disk = host.chapter_disk(chapter)?;
         let file = read_chapter_state(&disk)?;
         if file.is_none() {
@@ -88,7 +88,7 @@ impl<H: Host> Executor<'_, H> {
         }
         let mut state = file.and_then(|bytes| ChapterState::decode(&bytes)).unwrap_or_else(|| {
             warn!(%chapter, "the state of a replica is lost; its messages may be redelivered");
-            ChapterState::assumed(chapter, me, host.wanted(&chapter.topic).replicas)
+            ChapterState::assumed(chapter, me, host.replica_target(&chapter.topic).factor)
         });
         self.convert(chapter, &disk, &mut state)?;
         match state.set_aside_behind_hole(&disk) {
@@ -131,7 +131,7 @@ impl<H: Host> Executor<'_, H> {
     fn find_own_chapter(self, chapter: &Chapter) -> io::Result<()> {
         mutant!(ForgetsOldChaptersOnStart, return Ok(()));
         let host = self.host();
-        let me = self.replicas().me();
+        let me = self.state().me();
         let Some(topic) = host.topic(&chapter.topic).filter(|it| it.stored().minds_parts()) else {
             return Ok(());
         };

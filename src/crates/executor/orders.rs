@@ -46,7 +46,7 @@ impl<H: Host> Executor<'_, H> {
     /// Tells all nodes of a pause, of its end, or of a deletion.
     pub fn order(self, subject: &Subject, is_paused: bool) {
         let now = self.host().now();
-        let node = self.replicas().me();
+        let node = self.state().me();
         let mut replicator = self.host().replicator();
         let before = replicator.orders().get(subject);
         let deleted_at = replicator.orders().deleted_at(subject.topic());
@@ -61,13 +61,13 @@ impl<H: Host> Executor<'_, H> {
 
     /// Sets the replication factor of a topic, at every node; 0: as policies and flags say. Returns
     /// `false` if there are too many such topics.
-    pub fn set_factor(self, topic: &TopicName, replicas: u8) -> bool {
+    pub fn set_factor(self, topic: &TopicName, factor: u8) -> bool {
         let now = self.host().now();
-        let node = self.replicas().me();
+        let node = self.state().me();
         let mut replicator = self.host().replicator();
         let before = replicator.factor_setting(topic).map_or(0, |factor_setting| factor_setting.at);
         let at = u64::try_from(now.wall / NS_PER_MS).unwrap_or(0).max(before.saturating_add(1));
-        let factor_setting = FactorSetting { at, node, replicas };
+        let factor_setting = FactorSetting { at, node, factor };
         replicator.handle(now.mono, Input::FactorSetting { topic, factor_setting });
         self.host().wake_driver();
         replicator.factor_setting(topic) == Some(factor_setting)
@@ -76,7 +76,7 @@ impl<H: Host> Executor<'_, H> {
     /// Writes the files that lack new orders or replication factors.
     pub fn save_orders(self) {
         let host = self.host();
-        let unsaved = self.replicas().unsaved_orders();
+        let unsaved = self.state().unsaved_orders();
         if unsaved.has_orders.swap(false, Ordering::Relaxed) {
             let text = String::from_iter(host.replicator().orders().iter().map(|(of, order)| {
                 let Order { at, node, is_paused } = order;
@@ -92,7 +92,7 @@ impl<H: Host> Executor<'_, H> {
                 |(topic, factor_setting)| {
                     format!(
                         "{topic} {} {} {}\n",
-                        factor_setting.at, factor_setting.node, factor_setting.replicas
+                        factor_setting.at, factor_setting.node, factor_setting.factor
                     )
                 },
             ));
@@ -132,10 +132,10 @@ impl<H: Host> Executor<'_, H> {
 }
 
 fn parse_factor(line: &str) -> Option<(TopicName, FactorSetting)> {
-    let [topic, at, node, replicas] = *line.split(' ').collect::<Vec<_>>() else { return None };
+    let [topic, at, node, factor] = *line.split(' ').collect::<Vec<_>>() else { return None };
     let node = NodeId(u64::from_str_radix(node, 16).ok()?);
-    let replicas = replicas.parse().ok().filter(|&number| number <= REPLICAS_MAX)?;
-    Some((TopicName::new(topic).ok()?, FactorSetting { at: at.parse().ok()?, node, replicas }))
+    let factor = factor.parse().ok().filter(|&number| number <= REPLICAS_MAX)?;
+    Some((TopicName::new(topic).ok()?, FactorSetting { at: at.parse().ok()?, node, factor }))
 }
 
 fn parse(line: &str) -> Option<(Subject, Order)> {
@@ -166,7 +166,7 @@ mod tests {
         let (topic, factor_setting) = parse_factor("orders 17 00000000000000a1 3").unwrap();
         assert_eq!(
             (&*topic, factor_setting),
-            ("orders", FactorSetting { at: 17, node: NodeId(0xa1), replicas: 3 })
+            ("orders", FactorSetting { at: 17, node: NodeId(0xa1), factor: 3 })
         );
         let lines =
             ["", "orders", "orders 17 a1", "orders 17 a1 8", "no/name 17 a1 3", "orders 17 a1 3 4"];

@@ -36,7 +36,7 @@ impl<H: Host> Executor<'_, H> {
             Output::Lost { chapter, messages } => {
                 error!(%chapter, messages, "messages are lost: they are damaged in all replicas");
             }
-            Output::Verify(chapter) => self.replicas().scrubber().verify(chapter),
+            Output::Verify(chapter) => self.state().scrubber().verify(chapter),
             Output::Compare { chapter, with, fingerprint } => {
                 self.compare(&chapter, with, fingerprint)
             }
@@ -51,11 +51,11 @@ impl<H: Host> Executor<'_, H> {
             Output::Cease(chapter) => self.cease(&chapter),
             Output::Learned { chapter, channels } => self.hear(&chapter, &channels),
             Output::End(chapter) => self.end(&chapter),
-            Output::FactorChanged { topic, replicas: _ } => {
-                self.replicas().unsaved_orders().note_factor();
+            Output::FactorChanged { topic, factor: _ } => {
+                self.state().unsaved_orders().note_factor();
                 self.host().factor_changed(&topic);
             }
-            Output::Ordered => self.replicas().unsaved_orders().note_order(),
+            Output::Ordered => self.state().unsaved_orders().note_order(),
             Output::Acknowledge { chapter, through, copies } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {
                     waiters.update(|acknowledged| acknowledged.note(through, copies));
@@ -207,7 +207,7 @@ impl<H: Host> Executor<'_, H> {
         }
         self.places().remove(chapter);
         self.places().end_waiting(chapter);
-        self.replicas().deleted().lock().remove(chapter);
+        self.state().deleted().lock().remove(chapter);
         if let Err(error) = self.host().remove_chapter(chapter) {
             error!(%chapter, %error, "cannot remove a replica");
         }

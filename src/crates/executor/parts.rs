@@ -197,7 +197,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Stops delivering a chapter, because another node does.
     pub(crate) fn cease(self, chapter: &Chapter) {
-        self.replicas().deleted().lock().remove(chapter);
+        self.state().deleted().lock().remove(chapter);
         let Some(topic) = self.places().topic_of(chapter) else { return };
         let is_wanted = !mutant!(ReclaimsOnlyOnStart) && self.wants_back(chapter, &topic);
         self.change(&topic, |core, _, wakes| {
@@ -210,7 +210,7 @@ impl<H: Host> Executor<'_, H> {
             }
         });
         if is_wanted {
-            self.replicas().note_expecting(&topic);
+            self.state().note_expecting(&topic);
         }
     }
 

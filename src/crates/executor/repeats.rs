@@ -29,7 +29,7 @@ impl<H: Host> Executor<'_, H> {
     pub fn originals(self, topic: &H::Topic, first: Stored, ids: &[u128]) -> io::Result<Originals> {
         let Some(name) = first.name else { return Ok(Originals::Safe(first)) };
         let chapter = Chapter::of(topic.name(), name);
-        let min = usize::from(self.host().wanted(topic.name()).min);
+        let min = usize::from(self.host().replica_target(topic.name()).min);
         let waiters = self.places().waiters(&chapter);
         let was_acknowledged =
             |end| waiters.as_ref().and_then(|it| it.acknowledged(end)).is_some_and(|it| it >= min);

@@ -68,8 +68,8 @@ impl Scrubber {
 impl<H: Host> Executor<'_, H> {
     /// Does one second's work of the scrub. It may run beside any output.
     pub fn scrub(self) {
-        let scrubber = self.replicas().scrubber();
-        let config = self.replicas().config();
+        let scrubber = self.state().scrubber();
+        let config = self.state().config();
         let progress = &mut *scrubber.progress.lock();
         // That is part of a repair, which ends when the surplus replica is dropped.
         let mut spent = 0;
@@ -155,7 +155,7 @@ impl<H: Host> Executor<'_, H> {
         };
         let found = step.run(STEP_BYTES_MAX)?;
         *spent += found.bytes();
-        self.replicas().scrubber().figures.lock().bytes += found.bytes();
+        self.state().scrubber().figures.lock().bytes += found.bytes();
         let next = self.with_log(chapter, place, |log| log.end_scrub(found))?;
         if found.has_bad_header() {
             warn!(%chapter, "a damaged file header of a replica was repaired; check this disk");

@@ -27,12 +27,12 @@ impl<H: Host> Executor<'_, H> {
     /// Claims the chapters of `node`, which never returns. Serves those of a deleted topic after
     /// all: those that `node` wrote, or all if it is this node. Returns the number of both.
     pub fn serve_chapters_of(self, node: NodeId) -> usize {
-        let me = self.replicas().me();
+        let me = self.state().me();
         let is_served = |report: &&Report| report.claim.node == node || node == me && report.is_old;
         let count = self.host().replicator().report().iter().filter(is_served).count();
         self.tell(Input::Dead(node));
         let mut wanted = Vec::new();
-        for (chapter, deleted) in self.replicas().deleted().lock().iter_mut() {
+        for (chapter, deleted) in self.state().deleted().lock().iter_mut() {
             if node == me || node == chapter.writer {
                 *deleted = Deleted::Wanted;
                 wanted.push(chapter.clone());
@@ -57,7 +57,7 @@ impl<H: Host> Executor<'_, H> {
             if is_withheld { Ok(false) } else { self.give(chapter, known).map(|()| true) }
         });
         match &served {
-            Ok(true) => drop(self.replicas().deleted().lock().remove(chapter)),
+            Ok(true) => drop(self.state().deleted().lock().remove(chapter)),
             Ok(false) => {}
             Err(error) => {
                 error!(%chapter, %error, "cannot fail over to a replica; trying again later")
@@ -71,7 +71,7 @@ impl<H: Host> Executor<'_, H> {
     /// Whether this node lacks the topic, and it was deleted after the chapter's last message.
     /// Nothing is removed for that: a deletion is about one node.
     fn is_withheld(self, chapter: &Chapter) -> io::Result<bool> {
-        let deleted = self.replicas().deleted();
+        let deleted = self.state().deleted();
         let topic = &chapter.topic;
         let deleted_at = self.host().replicator().orders().deleted_at(topic);
         if deleted_at == 0 || self.host().topic(topic).is_some() {
@@ -107,7 +107,7 @@ impl<H: Host> Executor<'_, H> {
             self.host().create_known_channels(&topic);
         }
         let messages = self.add_part(chapter, &topic, known)?;
-        if chapter.writer != self.replicas().me() && messages > 0 {
+        if chapter.writer != self.state().me() && messages > 0 {
             let topic = &chapter.topic;
             let writer = chapter.writer;
             info!(%topic, %writer, messages, "failover: serving the messages of another node");
@@ -128,7 +128,7 @@ impl<H: Host> Executor<'_, H> {
                 }
             }
         });
-        self.replicas().note_expecting(topic);
+        self.state().note_expecting(topic);
     }
 
     /// Asks for the chapters that this node has written for a topic with `in_order`. If another
@@ -141,7 +141,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Asks for one such chapter. Returns whether the topic must wait for it.
     pub(crate) fn wants_back(self, chapter: &Chapter, topic: &H::Topic) -> bool {
-        if chapter.writer != self.replicas().me() || !topic.stored().lock().may_be_ordered() {
+        if chapter.writer != self.state().me() || !topic.stored().lock().may_be_ordered() {
             return false;
         }
         self.tell(Input::WantedBack(chapter));

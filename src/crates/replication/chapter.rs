@@ -85,20 +85,20 @@ pub struct ChapterState {
     /// The greatest known claim.
     pub claim: Claim,
     /// The wanted number of copies.
-    pub replicas: u8,
+    pub factor: u8,
     /// Whether the topic was deleted. Then no record is needed.
     pub is_deleted: bool,
 }
 
 impl ChapterState {
     /// What node `me` can say of a chapter whose state file is missing or damaged. Other nodes may
-    /// add the rest. `replicas`: the topic's replication factor.
-    pub fn assumed(chapter: &Chapter, me: NodeId, replicas: u8) -> Self {
+    /// add the rest. `factor`: the topic's replication factor.
+    pub fn assumed(chapter: &Chapter, me: NodeId, factor: u8) -> Self {
         Self {
             holders: BTreeSet::from([chapter.writer, me]),
             claim: Claim { term: 0, node: chapter.writer, epoch: chapter.epoch },
             // The chapter had replicas, whatever the settings say now.
-            replicas: replicas.max(2),
+            factor: factor.max(2),
             ..Self::default()
         }
     }
@@ -144,7 +144,7 @@ impl ChapterState {
         self.is_early |= other.is_early;
         self.holders.extend(&other.holders);
         self.claim = self.claim.max(other.claim);
-        self.replicas = self.replicas.max(other.replicas);
+        self.factor = self.factor.max(other.factor);
         self.is_deleted |= other.is_deleted;
     }
 

@@ -434,7 +434,7 @@ pub enum Output {
         /// The topic.
         topic: TopicName,
         /// Number of nodes that should have each message; 0: as the flags say.
-        replicas: u8,
+        factor: u8,
     },
     /// There is a new order. Store all [orders](crate::Replicator::orders) for the next start.
     Ordered,

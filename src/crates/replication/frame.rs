@@ -60,7 +60,7 @@ pub(crate) enum Word<'a> {
     /// The sender cannot write. Records before `end` are written.
     Full { end: WireCursor },
     /// A [`FactorSetting`](crate::FactorSetting) for the topic.
-    FactorSetting { at: u64, node: NodeId, replicas: u8 },
+    FactorSetting { at: u64, node: NodeId, factor: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
     Tried { channel: &'a str, prior_attempts: Vec<SentTry> },
     /// An [`Order`](crate::Order) about the topic. Only for members that speak version 3.
@@ -130,7 +130,7 @@ pub(crate) struct Part {
     is_whole: bool,
     is_early: bool,
     is_deleted: bool,
-    replicas: u8,
+    factor: u8,
     claim: (u32, NodeId, u64),
     holders: Vec<NodeId>,
     /// The next part may have more ranges of the last channel.
@@ -197,8 +197,8 @@ impl Part {
         }
         let claim = Claim { term, node, epoch };
         let holders = self.holders.into_iter().collect();
-        let Self { is_early, is_deleted, replicas, .. } = self;
-        state.join(&ChapterState { channels, is_early, holders, claim, replicas, is_deleted });
+        let Self { is_early, is_deleted, factor, .. } = self;
+        state.join(&ChapterState { channels, is_early, holders, claim, factor, is_deleted });
         let is_bounded = state.holders.len() <= HOLDERS_MAX && state.range_count() <= RANGES_MAX;
         if is_bounded { Ok(()) } else { Err(FrameError::TooLong) }
     }
@@ -222,7 +222,7 @@ impl Updates {
             is_whole: *is_whole,
             is_early: state.is_early,
             is_deleted: state.is_deleted,
-            replicas: state.replicas,
+            factor: state.factor,
             claim,
             holders: state.holders.iter().copied().take(HOLDERS_MAX).collect(),
             channels: Vec::new(),
@@ -306,7 +306,7 @@ mod tests {
             is_early: true,
             holders: (0..HOLDERS_MAX as u64).map(|i| NodeId(u64::MAX - i)).collect(),
             claim: Claim { term: 7, node: NodeId(u64::MAX), epoch: u64::MAX },
-            replicas: 3,
+            factor: 3,
             is_deleted: true,
         }
     }

@@ -49,7 +49,7 @@ pub use self::replicator::copy::Role;
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::order::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICAS_MAX};
 pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
-pub use self::replicator::publish::{TooFew, Wanted};
+pub use self::replicator::publish::{ReplicaTarget, TooFew};
 pub use self::replicator::report::{DamageSummary, Figures, Holding, Report, Summary};
 pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use chapter::{Chapter, ChapterState, Claim};

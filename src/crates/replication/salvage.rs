@@ -239,7 +239,7 @@ impl SalvageJob {
             is_early: self.state.is_early,
             holders: [new.writer].into(),
             claim: Claim { term: 0, node: new.writer, epoch: new.epoch },
-            replicas: self.state.replicas,
+            factor: self.state.factor,
             is_deleted: false,
         };
         log.disk().replace(CHAPTER_STATE_FILE, &state.encode(), true)?;

@@ -28,7 +28,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
         node: replication.identity().0.to_string(),
         copies_missing: replication.messages_short_of_copies(),
         chapters: wanted
-            .map(|it| document(replication.replicas().is_deleted(&it.chapter), it))
+            .map(|it| document(replication.executor_state().is_deleted(&it.chapter), it))
             .collect(),
     })
 }
@@ -103,7 +103,7 @@ fn factor_setting(node: &Node, topic: &TopicName) -> Response {
     json(&FactorDocument {
         topic: topic.to_string(),
         replicas,
-        min_replicas: replication.wanted(replicas).min,
+        min_replicas: replication.replica_target(replicas).min,
         by,
     })
 }
@@ -139,7 +139,7 @@ fn document(deleted: bool, report: Report) -> ChapterDocument {
             Role::Serving => "serving".to_owned(),
         },
         server: report.claim.node.to_string(),
-        replicas: report.replicas as u64,
+        replicas: report.factor as u64,
         old: report.is_old,
         deleted,
         messages: report.records,

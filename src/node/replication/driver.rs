@@ -129,7 +129,7 @@ impl Driver {
             return;
         }
         let now = Instant::now();
-        self.replication().replicas.stalls(self.registry.clock.moment());
+        self.replication().executor_state.stalls(self.registry.clock.moment());
         if self.report_at <= now {
             self.report_at = now + UPDATES_PERIOD;
             let with_news = std::mem::take(&mut *self.replication().with_news.lock());
@@ -158,7 +158,7 @@ impl Driver {
     /// Adds and closes the parts that no output concerns. No output is carried out meanwhile.
     async fn tend_parts(&mut self) {
         let topics = match std::mem::take(&mut self.tends_idle_topics) {
-            true => self.replication().replicas.topics(),
+            true => self.replication().executor_state.topics(),
             false => self.registry.active.list(),
         };
         let mut jobs = self.registry.executor().background_jobs(&topics).into_iter().peekable();

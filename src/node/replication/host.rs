@@ -5,9 +5,9 @@ use std::ops::DerefMut;
 use std::sync::Arc;
 
 use grapevine_broker::{FileOptions, IdSource, Now, TopicOwner, Wakes};
-use grapevine_executor::{Host, Replicas};
+use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, Replicator, Wanted};
+use grapevine_replication::{Chapter, ReplicaTarget, Replicator};
 use grapevine_storage::{ChapterDir, DirDisk, LockGuard, LogOptions};
 use parking_lot::MutexGuard;
 use tracing::warn;
@@ -25,8 +25,8 @@ impl Registry {
 impl Host for Registry {
     type Topic = Topic;
 
-    fn replicas(&self) -> &Replicas<Topic> {
-        &self.replication.replicas
+    fn executor_state(&self) -> &ExecutorState<Topic> {
+        &self.replication.executor_state
     }
 
     fn replicator(&self) -> impl DerefMut<Target = Replicator> {
@@ -57,8 +57,8 @@ impl Host for Registry {
         self.is_fsync
     }
 
-    fn wanted(&self, topic: &TopicName) -> Wanted {
-        self.replication.wanted(self.replicas_of(topic).0)
+    fn replica_target(&self, topic: &TopicName) -> ReplicaTarget {
+        self.replication.replica_target(self.replicas_of(topic).0)
     }
 
     fn factor_changed(&self, topic: &TopicName) {

@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use grapevine_config::ReplicasRule;
-use grapevine_executor::{Executor, Replicas};
+use grapevine_executor::{Executor, ExecutorState};
 use grapevine_gossip::NodeId;
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
-    Config, DamageSummary, Figures, Input, Replicator, Report, Subject, Summary, Wanted,
+    Config, DamageSummary, Figures, Input, ReplicaTarget, Replicator, Report, Subject, Summary,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -49,7 +49,7 @@ pub(crate) struct Replication {
     me: NodeId,
     epoch: u64,
     state: Mutex<Locked>,
-    replicas: Replicas<Topic>,
+    executor_state: ExecutorState<Topic>,
     /// The topics that may have updates for their copies, each once.
     with_news: Mutex<Vec<Arc<Topic>>>,
     /// Wakes the driver.
@@ -72,7 +72,7 @@ impl Replication {
         let core = Replicator::new(me, epoch, options.config);
         let is_on = ReplicasRule::most_replicas(&options.replicas) > 1;
         Self {
-            replicas: Replicas::new(me, options.config),
+            executor_state: ExecutorState::new(me, options.config),
             options,
             me,
             epoch,
@@ -90,10 +90,10 @@ impl Replication {
     }
 
     /// Counts a publish by its number of copies. Returns the index in [`outcomes`](Self::outcomes).
-    pub(crate) fn count(&self, copies: usize, wanted: Wanted) -> usize {
-        let Wanted { replicas, min } = wanted;
+    pub(crate) fn count(&self, copies: usize, target: ReplicaTarget) -> usize {
+        let ReplicaTarget { factor, min } = target;
         let outcome = match copies {
-            copies if copies >= usize::from(replicas) => 0,
+            copies if copies >= usize::from(factor) => 0,
             copies if copies >= usize::from(min) => 1,
             _ => 2,
         };
@@ -107,8 +107,8 @@ impl Replication {
     }
 
     /// The wanted and the smallest number of copies, for a topic with this many `replicas`.
-    pub(crate) fn wanted(&self, replicas: u8) -> Wanted {
-        Wanted { replicas, min: self.options.min_replicas.min(replicas) }
+    pub(crate) fn replica_target(&self, factor: u8) -> ReplicaTarget {
+        ReplicaTarget { factor, min: self.options.min_replicas.min(factor) }
     }
 
     /// Whether too few nodes are in reach for `-min-replicas`.
@@ -118,8 +118,8 @@ impl Replication {
     }
 
     /// The state of the executor.
-    pub(crate) const fn replicas(&self) -> &Replicas<Topic> {
-        &self.replicas
+    pub(crate) const fn executor_state(&self) -> &ExecutorState<Topic> {
+        &self.executor_state
     }
 
     /// Notes that a topic may have updates for its copies.
@@ -241,10 +241,10 @@ impl Registry {
             .lock()
             .core
             .factor_setting(topic)
-            .filter(|factor_setting| factor_setting.replicas > 0);
+            .filter(|factor_setting| factor_setting.factor > 0);
         match (factor_setting, self.policies.policies().replicas(topic)) {
             _ if is_ephemeral(topic) => (1, "flag"),
-            (Some(factor_setting), _) => (factor_setting.replicas, "request"),
+            (Some(factor_setting), _) => (factor_setting.factor, "request"),
             (None, Some(replicas)) => (replicas, "policy"),
             (None, None) => (ReplicasRule::replicas_of(&options.replicas, topic), "flag"),
         }

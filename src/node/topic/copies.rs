@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use grapevine_broker::{Now, PublishError};
 use grapevine_executor::{TopicCopier, TopicFlags};
 use grapevine_protocol::documents::ReplicationStats;
-use grapevine_replication::{Summary, Wanted};
+use grapevine_replication::{ReplicaTarget, Summary};
 use grapevine_storage::{Batch, Cursor, PartId};
 use tracing::{info, warn};
 
@@ -84,8 +84,8 @@ impl Topic {
     }
 
     /// The wanted and the smallest number of copies of a publish.
-    pub(super) fn wanted(&self) -> Wanted {
-        self.registry.replication.wanted(self.copies.replicas.load(Ordering::Relaxed))
+    pub(super) fn wanted(&self) -> ReplicaTarget {
+        self.registry.replication.replica_target(self.copies.replicas.load(Ordering::Relaxed))
     }
 
     /// Figures of the topic's copies; `None` for a topic without copies. `summary`: the unfinished

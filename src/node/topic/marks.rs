@@ -140,7 +140,8 @@ impl Topic {
         first: Stored,
         ids: &[u128],
     ) -> Result<Stored, StoreError> {
-        let waiters = self.registry.replication.replicas().waiters(&Chapter::of(&self.name, name));
+        let waiters =
+            self.registry.replication.executor_state().waiters(&Chapter::of(&self.name, name));
         // The original may be on its way to the replicas right now.
         if let Some(waiters) = waiters {
             waiters.copies(first.end).await;

@@ -12,8 +12,8 @@ use grapevine_storage::{Attempt, BACKLOG, Cursor, PriorAttempts, Ranges, Span};
 use super::ship::Allowance;
 use crate::frame::{Frame, Kind, Word};
 use crate::{
-    Chapter, ChapterState, Config, FactorSetting, Input, Member, Order, Output, Replicator,
-    Subject, Wanted,
+    Chapter, ChapterState, Config, FactorSetting, Input, Member, Order, Output, ReplicaTarget,
+    Replicator, Subject,
 };
 
 const NOW: Moment = Moment(1_000_000_000);
@@ -59,9 +59,9 @@ impl Pair {
         let replica = core(REPLICA, WRITER);
         let topic = TopicName::new("t").unwrap();
         let channel = ChannelName::new("c").unwrap();
-        let wanted = Wanted { replicas: 2, min: 1 };
+        let target = ReplicaTarget { factor: 2, min: 1 };
         let chapter =
-            writer.begin(NOW, &topic, (&BTreeSet::from([channel]), false), wanted).unwrap();
+            writer.begin(NOW, &topic, (&BTreeSet::from([channel]), false), target).unwrap();
         Self { writer, replica, chapter }
     }
 
@@ -240,7 +240,7 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
     let mut core = Replicator::new(REPLICA, 2, Config::default());
     let topic = TopicName::new("t").unwrap();
     let chapter = Chapter { topic, writer: REPLICA, epoch: 1, number: 1 };
-    let mut state = ChapterState { replicas: 2, ..ChapterState::default() };
+    let mut state = ChapterState { factor: 2, ..ChapterState::default() };
     state.claim.node = REPLICA;
     state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
     let found = Input::Found { chapter, state, end: cursor(3), is_old: true };
@@ -283,17 +283,17 @@ fn the_next_server_knows_how_often_messages_were_tried() {
 fn every_node_follows_the_greatest_factor_also_one_that_was_away() {
     let mut pair = Pair::new();
     let topic = pair.chapter.topic.clone();
-    let factor_setting = |at, replicas| FactorSetting { at, node: WRITER, replicas };
+    let factor_setting = |at, factor| FactorSetting { at, node: WRITER, factor };
     for (factor_setting, follows) in
         [(factor_setting(7, 3), 3), (factor_setting(6, 1), 3), (factor_setting(8, 1), 1)]
     {
         pair.writer.handle(NOW, Input::FactorSetting { topic: &topic, factor_setting });
         pair.append(0);
         assert_eq!(
-            pair.replica.factor_setting(&topic).map(|factor_setting| factor_setting.replicas),
+            pair.replica.factor_setting(&topic).map(|factor_setting| factor_setting.factor),
             Some(follows)
         );
-        assert_eq!(pair.writer.report()[0].replicas, usize::from(follows));
+        assert_eq!(pair.writer.report()[0].factor, usize::from(follows));
     }
     pair.replica = Replicator::new(REPLICA, 2, Config::default());
     pair.replica.handle(NOW, Input::Opened { node: WRITER, epoch: 1 });
@@ -441,8 +441,8 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
     let writer = &mut pair.writer;
     let first = pair.chapter.clone();
     let topic = TopicName::new("other").unwrap();
-    let wanted = Wanted { replicas: 2, min: 1 };
-    let second = writer.begin(NOW, &topic, (&Default::default(), true), wanted).unwrap();
+    let target = ReplicaTarget { factor: 2, min: 1 };
+    let second = writer.begin(NOW, &topic, (&Default::default(), true), target).unwrap();
     let members = |is_suspect| {
         Input::Members(
             [REPLICA, NodeId(3)].map(|node| Member { is_suspect, ..member(node) }).to_vec(),

@@ -27,12 +27,12 @@ impl Replicator {
 
     /// The healthy nodes with a replica of the oldest unfinished chapter that the writer of
     /// `chapter` has written before it. They should have `chapter` too, as far as its replication
-    /// factor `replicas` allows.
+    /// factor `factor` allows.
     pub(super) fn replicas_to_follow(
         &self,
         now: Moment,
         chapter: &Chapter,
-        replicas: usize,
+        factor: usize,
     ) -> Vec<NodeId> {
         if !self.ordered_topics.contains(&chapter.topic) {
             return Vec::new();
@@ -49,12 +49,12 @@ impl Replicator {
                 && oldest.is_whole_at(*node)
         };
         let healthy = oldest.in_sync.iter().copied().filter(is_healthy);
-        healthy.take(replicas.saturating_sub(1)).collect()
+        healthy.take(factor.saturating_sub(1)).collect()
     }
 
     /// Whether the in-sync replicas of a chapter lack one that it should follow.
     pub(super) fn is_apart(&self, now: Moment, chapter: &Chapter, copy: &Copy) -> bool {
-        let followed = self.replicas_to_follow(now, chapter, self.replicas_of(chapter, copy));
+        let followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, copy));
         followed.iter().any(|node| !copy.in_sync.contains(node))
     }
 }

@@ -71,7 +71,7 @@ pub(super) struct Copy {
     pub(super) wanted_since: Option<Moment>,
     /// Whether the caller was asked to write no more.
     pub(super) is_ending: bool,
-    /// `-min-replicas`: with fewer copies a publish fails.
+    /// `-min-factor`: with fewer copies a publish fails.
     pub(super) min: u8,
     /// When this copy began, or was found on the disk.
     pub(super) began: Moment,
@@ -210,7 +210,7 @@ impl Copy {
             && updates.holders.is_subset(&self.state.holders)
             && updates.claim <= self.state.claim
             && updates.is_early <= self.state.is_early
-            && updates.replicas <= self.state.replicas
+            && updates.factor <= self.state.factor
             && updates.is_deleted <= self.state.is_deleted;
         if is_known {
             return None;
@@ -380,7 +380,7 @@ impl ChapterState {
             is_early: self.is_early,
             holders: self.holders.clone(),
             claim: self.claim,
-            replicas: self.replicas,
+            factor: self.factor,
             is_deleted: self.is_deleted,
         }
     }

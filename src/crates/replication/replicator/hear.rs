@@ -128,11 +128,11 @@ impl Replicator {
                 let subject = Subject::of(chapter.topic, subject).ok_or(FrameError::Name)?;
                 self.take_order(&subject, Order { at, node, is_paused }, Some(from));
             }
-            Word::FactorSetting { replicas, .. } if replicas > REPLICAS_MAX => {
+            Word::FactorSetting { factor, .. } if factor > REPLICAS_MAX => {
                 return Err(FrameError::TooLong);
             }
-            Word::FactorSetting { at, node, replicas } => {
-                let setting = FactorSetting { at, node, replicas };
+            Word::FactorSetting { at, node, factor } => {
+                let setting = FactorSetting { at, node, factor };
                 self.take_factor_setting(now, &chapter.topic, setting, Some(from));
             }
             Word::LastRecord { at, checksum } => {

@@ -159,7 +159,7 @@ impl Replicator {
                 let is_replica = |node| candidates.contains(node) && copy.has_all_at(*node);
                 copy.is_given
                     && copy.settled >= copy.end.seq
-                    && copy.in_sync.len() + 1 >= self.replicas_of(chapter, copy)
+                    && copy.in_sync.len() + 1 >= self.factor_of(chapter, copy)
                     && copy.in_sync.iter().all(is_replica)
                     && !self.is_apart(now, chapter, copy)
                     && copy.is_in_step_with_peers()

@@ -166,7 +166,7 @@ pub struct FactorSetting {
     /// The node that got the request.
     pub node: NodeId,
     /// Number of nodes that should have each message; 0: as the flags say.
-    pub replicas: u8,
+    pub factor: u8,
 }
 
 impl Replicator {
@@ -204,7 +204,7 @@ impl Replicator {
         }
         self.outputs.push_back(Output::FactorChanged {
             topic: topic.clone(),
-            replicas: factor_setting.replicas,
+            factor: factor_setting.factor,
         });
         // The number of existing copies changes too.
         let of_topic = self.copies.iter_mut().filter(|(chapter, _)| chapter.topic == *topic);
@@ -231,20 +231,20 @@ impl Replicator {
         topic: &TopicName,
         factor_setting: FactorSetting,
     ) {
-        let FactorSetting { at, node, replicas } = factor_setting;
+        let FactorSetting { at, node, factor } = factor_setting;
         // Each frame names a chapter. Here only its topic counts.
         let chapter = Chapter { topic: topic.clone(), writer: node, epoch: 0, number: 0 };
-        self.send(to, &chapter, Word::FactorSetting { at, node, replicas });
+        self.send(to, &chapter, Word::FactorSetting { at, node, factor });
     }
 
     /// Number of nodes that should have a chapter.
-    pub(super) fn replicas_of(&self, chapter: &Chapter, copy: &Copy) -> usize {
+    pub(super) fn factor_of(&self, chapter: &Chapter, copy: &Copy) -> usize {
         let factor_setting = self
             .factor_settings
             .get(&chapter.topic)
-            .filter(|factor_setting| factor_setting.replicas > 0);
+            .filter(|factor_setting| factor_setting.factor > 0);
         usize::from(
-            factor_setting.map_or(copy.state.replicas, |factor_setting| factor_setting.replicas),
+            factor_setting.map_or(copy.state.factor, |factor_setting| factor_setting.factor),
         )
     }
 }

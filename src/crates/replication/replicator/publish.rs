@@ -15,10 +15,10 @@ use crate::events::{Leaving, Output};
 
 /// How many copies each message gets.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Wanted {
-    /// `-replicas`.
-    pub replicas: u8,
-    /// `-min-replicas`: with fewer, a publish is refused.
+pub struct ReplicaTarget {
+    /// `-factor`.
+    pub factor: u8,
+    /// `-min-factor`: with fewer, a publish is refused.
     pub min: u8,
 }
 
@@ -42,22 +42,22 @@ impl Replicator {
     ///
     /// # Errors
     ///
-    /// [`TooFew`] if there would be fewer than `wanted.min` copies.
+    /// [`TooFew`] if there would be fewer than `target.min` copies.
     pub fn begin(
         &mut self,
         now: Moment,
         topic: &TopicName,
         (channels, is_early): (&BTreeSet<ChannelName>, bool),
-        wanted: Wanted,
+        target: ReplicaTarget,
     ) -> Result<Chapter, TooFew> {
-        let others = usize::from(wanted.replicas.saturating_sub(1));
+        let others = usize::from(target.factor.saturating_sub(1));
         let mut in_sync = self.candidates(now);
-        if in_sync.len().min(others) + 1 < usize::from(wanted.min) {
+        if in_sync.len().min(others) + 1 < usize::from(target.min) {
             return Err(TooFew);
         }
         let chapter = self.next_chapter(topic);
         let epoch = self.epoch;
-        let followed = self.replicas_to_follow(now, &chapter, wanted.replicas.into());
+        let followed = self.replicas_to_follow(now, &chapter, target.factor.into());
         in_sync.sort_by_key(|&node| {
             let rank = self.rank_of_topic(topic, node);
             (self.is_silent(node), !followed.contains(&node), self.is_near(node), rank)
@@ -68,14 +68,14 @@ impl Replicator {
             is_early,
             holders: in_sync.iter().copied().chain([self.me]).collect(),
             claim: Claim { term: 0, node: self.me, epoch },
-            replicas: wanted.replicas,
+            factor: target.factor,
             is_deleted: false,
         };
         let mut copy = Copy::new(state, Cursor::default(), now);
         copy.role = Role::Serving;
         copy.is_written = true;
         copy.is_given = true;
-        copy.min = wanted.min;
+        copy.min = target.min;
         copy.shipped = Some(0);
         for &node in &in_sync {
             let peer = copy.peer(node);
@@ -253,9 +253,9 @@ impl Replicator {
         let stored = copy.in_sync.iter().filter(|node| has(node) >= through).count();
         let own = usize::from(copy.saving.is_on_disk());
         // What is finished needs no copies.
-        let copies = if copy.is_over() { usize::from(copy.state.replicas) } else { own + stored };
+        let copies = if copy.is_over() { usize::from(copy.state.factor) } else { own + stored };
         let late = lost.iter().filter(|node| self.is_only_late(now, copy, **node)).count();
-        let is_short = there.len() + late + 1 < self.replicas_of(chapter, copy);
+        let is_short = there.len() + late + 1 < self.factor_of(chapter, copy);
         let takers = self.candidates(now);
         let is_left = copy.in_sync.iter().any(|node| !takers.contains(node));
         let has_better = takers.iter().any(|node| !copy.in_sync.contains(node));

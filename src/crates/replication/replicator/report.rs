@@ -36,7 +36,7 @@ pub struct Report {
     /// Number of unfinished messages that are damaged in this copy.
     pub damaged: u64,
     /// The wanted number of copies.
-    pub replicas: usize,
+    pub factor: usize,
     /// The other nodes that may have copies.
     pub holders: BTreeMap<NodeId, Holding>,
 }
@@ -168,7 +168,7 @@ impl Replicator {
                     Role::Holder | Role::Asking => 0,
                 },
                 damaged: copy.damage.summary(&copy.state).messages,
-                replicas: self.replicas_of(chapter, copy),
+                factor: self.factor_of(chapter, copy),
                 holders: holders.collect(),
             }
         });
@@ -205,7 +205,7 @@ impl Replicator {
     }
 
     fn short_of_copies(&self, chapter: &Chapter, copy: &Copy) -> u64 {
-        let wanted = self.replicas_of(chapter, copy).saturating_sub(1);
+        let wanted = self.factor_of(chapter, copy).saturating_sub(1);
         let others = copy.in_sync.iter();
         let mut have: Vec<u64> =
             others.filter_map(|node| Some(copy.peers.get(node)?.has?.seq)).collect();

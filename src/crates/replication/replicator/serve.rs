@@ -110,7 +110,7 @@ impl Replicator {
         if copy.settled < copy.end.seq {
             // All records are finished, so publishers need no copies.
             let through = copy.end.seq;
-            let copies = usize::from(copy.state.replicas);
+            let copies = usize::from(copy.state.factor);
             self.outputs.push_back(Output::Acknowledge {
                 chapter: chapter.clone(),
                 through,
@@ -133,7 +133,7 @@ impl Replicator {
             return Vec::new();
         }
         let drains = self.leaving == Leaving::Drains;
-        let wanted = self.replicas_of(chapter, copy).saturating_sub(usize::from(!drains));
+        let wanted = self.factor_of(chapter, copy).saturating_sub(usize::from(!drains));
         let holders = &copy.state.holders;
         let mut all = self.candidates(now);
         all.retain(|node| copy.peers.get(node).is_none_or(|peer| !peer.is_leaving));
@@ -141,7 +141,7 @@ impl Replicator {
             let has = copy.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
             copy.end.offset.saturating_sub(has.offset)
         };
-        let mut followed = self.replicas_to_follow(now, chapter, self.replicas_of(chapter, copy));
+        let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, copy));
         followed.retain(|node| all.contains(node));
         all.sort_by_key(|&node| {
             let place = rank(writer_seed(chapter), node);
@@ -172,7 +172,7 @@ impl Replicator {
     /// Whether there are enough copies, and all of them are complete.
     pub(super) fn is_whole(&self, chapter: &Chapter, copy: &Copy) -> bool {
         let own = usize::from(self.leaving != Leaving::Drains);
-        copy.in_sync.len() + own >= self.replicas_of(chapter, copy)
+        copy.in_sync.len() + own >= self.factor_of(chapter, copy)
             && copy.in_sync.iter().all(|&node| copy.is_whole_at(node))
     }
 

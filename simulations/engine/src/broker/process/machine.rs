@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use grapevine_broker::{FileOptions, IdSource, Now, Topic, TopicOwner, Wakes};
-use grapevine_executor::{Host, Replicas};
+use grapevine_executor::{ExecutorState, Host};
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, Replicator, Wanted};
+use grapevine_replication::{Chapter, ReplicaTarget, Replicator};
 use grapevine_storage::{CHAPTER_STATE_FILE, Disk as _, LockGuard, LogOptions, MemoryDisk};
 
 use super::files::NoLog;
@@ -48,7 +48,7 @@ impl<'a> Machine<'a> {
 impl Host for Machine<'_> {
     type Topic = SimulatedTopic;
 
-    fn replicas(&self) -> &Replicas<SimulatedTopic> {
+    fn executor_state(&self) -> &ExecutorState<SimulatedTopic> {
         self.replication.replicas()
     }
 
@@ -79,7 +79,7 @@ impl Host for Machine<'_> {
         self.process.borrow().options.is_fsync
     }
 
-    fn wanted(&self, topic: &TopicName) -> Wanted {
+    fn replica_target(&self, topic: &TopicName) -> ReplicaTarget {
         self.replication.wanted(topic)
     }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use grapevine_broker::Role;
-use grapevine_executor::Replicas;
+use grapevine_executor::ExecutorState;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_replication::{Chapter, Config, Replicator, Wanted};
+use grapevine_replication::{Chapter, Config, ReplicaTarget, Replicator};
 use grapevine_storage::Ranges;
 
 use super::{Process, SimulatedTopic};
@@ -18,15 +18,15 @@ use crate::broker::names;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicationOptions {
     /// Replicas of each message, and the fewest with which a publish is acknowledged.
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: ReplicaTarget,
     pub(crate) config: Config,
 }
 
 /// What a process has for its replicas.
 pub(crate) struct Replication {
     replicator: RefCell<Replicator>,
-    replicas: Replicas<SimulatedTopic>,
-    wanted: Wanted,
+    replicas: ExecutorState<SimulatedTopic>,
+    wanted: ReplicaTarget,
 }
 
 impl Replication {
@@ -34,19 +34,19 @@ impl Replication {
         self.replicator.borrow_mut()
     }
 
-    pub(crate) const fn replicas(&self) -> &Replicas<SimulatedTopic> {
+    pub(crate) const fn replicas(&self) -> &ExecutorState<SimulatedTopic> {
         &self.replicas
     }
 
     /// The replication factor of a topic: as an operator has asked, or as the flags say.
-    pub(crate) fn wanted(&self, topic: &TopicName) -> Wanted {
+    pub(crate) fn wanted(&self, topic: &TopicName) -> ReplicaTarget {
         let factor_setting = self
             .replicator()
             .factor_setting(topic)
-            .filter(|factor_setting| factor_setting.replicas > 0);
+            .filter(|factor_setting| factor_setting.factor > 0);
         let replicas =
-            factor_setting.map_or(self.wanted.replicas, |factor_setting| factor_setting.replicas);
-        Wanted { replicas, min: self.wanted.min.min(replicas) }
+            factor_setting.map_or(self.wanted.factor, |factor_setting| factor_setting.factor);
+        ReplicaTarget { factor: replicas, min: self.wanted.min.min(replicas) }
     }
 }
 
@@ -55,7 +55,7 @@ impl Process {
     pub(crate) fn start_replication(&mut self, me: NodeId, epoch: u64) {
         self.replication = self.options.replication.map(|ReplicationOptions { wanted, config }| {
             let replicator = RefCell::new(Replicator::new(me, epoch, config));
-            Rc::new(Replication { replicator, replicas: Replicas::new(me, config), wanted })
+            Rc::new(Replication { replicator, replicas: ExecutorState::new(me, config), wanted })
         });
     }
 

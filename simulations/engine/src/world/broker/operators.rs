@@ -105,7 +105,10 @@ impl World<'_> {
                 }
             }
             let reports = machine.replicator().report();
-            if reports.iter().any(|it| it.is_old || machine.replicas().is_deleted(&it.chapter)) {
+            if reports
+                .iter()
+                .any(|it| it.is_old || machine.executor_state().is_deleted(&it.chapter))
+            {
                 Executor::new(machine).serve_chapters_of(me);
             }
         });

@@ -101,7 +101,8 @@ impl World<'_> {
                 }
                 continue;
             };
-            let Some(wanted) = self.on_machine(b, index, |machine| machine.wanted(&name)) else {
+            let Some(wanted) = self.on_machine(b, index, |machine| machine.replica_target(&name))
+            else {
                 continue;
             };
             let min = usize::from(wanted.min).max(1);

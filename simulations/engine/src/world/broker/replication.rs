@@ -102,7 +102,7 @@ impl World<'_> {
         let has_io_batch = !b.hosts[index].io_batch.is_empty();
         self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
-            machine.replicas().stalls(machine.now().mono);
+            machine.executor_state().stalls(machine.now().mono);
             for topic in machine.topics() {
                 executor.pass_on_updates(&topic, &mut topic.lock());
             }

@@ -13,8 +13,8 @@ use grapevine_storage::{
 };
 
 use crate::{
-    Chapter, ChapterState, Config, Input, Leaving, Member, Output, Replicator, Role,
-    SPAN_BYTES_MAX, SalvageFiles, Wanted,
+    Chapter, ChapterState, Config, Input, Leaving, Member, Output, ReplicaTarget, Replicator, Role,
+    SPAN_BYTES_MAX, SalvageFiles,
 };
 
 const STEP: Duration = Duration::from_millis(100);
@@ -183,10 +183,10 @@ impl Nodes {
     /// Returns the chapter, and the node with the other replica.
     pub(crate) fn publish(&mut self, count: u64, body_bytes: usize) -> (Chapter, usize) {
         let topic = TopicName::new("t").unwrap();
-        let wanted = Wanted { replicas: 2, min: 2 };
+        let target = ReplicaTarget { factor: 2, min: 2 };
         let core = self.nodes[0].core.as_mut().unwrap();
         let channels = BTreeSet::from([channel()]);
-        let chapter = core.begin(self.now, &topic, (&channels, false), wanted).unwrap();
+        let chapter = core.begin(self.now, &topic, (&channels, false), target).unwrap();
         let mut batch = Batch::new();
         for _ in 0..count {
             batch.push(&vec![b'x'; body_bytes], 0);
@@ -205,7 +205,8 @@ impl Nodes {
         let topic = TopicName::new(topic).unwrap();
         let channels = BTreeSet::from([channel()]);
         let core = self.nodes[0].core.as_mut().unwrap();
-        core.begin(self.now, &topic, (&channels, false), Wanted { replicas: 2, min: 1 }).unwrap()
+        core.begin(self.now, &topic, (&channels, false), ReplicaTarget { factor: 2, min: 1 })
+            .unwrap()
     }
 
     /// Node 0 adds a message to an open chapter, and all nodes do what follows from it.

@@ -94,7 +94,7 @@ impl World {
     pub(super) fn is_repaired(&self) -> Checked {
         for message in self.messages.iter().filter(|message| self.is_needed(message)) {
             let copies = self.copies(message);
-            check(copies == usize::from(self.replicas), || {
+            check(copies == usize::from(self.factor), || {
                 let logs =
                     self.all(&message.chapter).map(|(machine, file)| (machine.id, &file.log));
                 let logs = Vec::from_iter(logs);

@@ -9,7 +9,9 @@ use grapevine_storage::Span;
 
 use super::machine::{Done, File, Machine, RECORD_BYTES, Served, cursor};
 use crate::frame::{Frame, Kind, Updates, Word};
-use crate::{Chapter, ChapterState, Config, Input, Leaving, Member, Output, Replicator, Wanted};
+use crate::{
+    Chapter, ChapterState, Config, Input, Leaving, Member, Output, ReplicaTarget, Replicator,
+};
 
 /// Number of machines. A machine that lost its disk returns as another node.
 pub(super) const SLOTS: usize = 4;
@@ -40,8 +42,8 @@ pub(super) struct Message {
 pub(super) struct World {
     rng: u64,
     pub(super) now: Moment,
-    pub(super) replicas: u8,
-    pub(super) replicas_min: u8,
+    pub(super) factor: u8,
+    pub(super) factor_min: u8,
     pub(super) channels: BTreeSet<ChannelName>,
     is_traced: bool,
     slowness: usize,
@@ -87,7 +89,7 @@ impl World {
         let mut world = Self { rng, is_traced, ..Self::default() };
         (world.faults, world.kinds) = ((seed % 4).min(2) as u8, world.draw(128));
         world.slowness = 1 << world.draw(4);
-        (world.replicas, world.replicas_min) = (2 + world.draw(2) as u8, 1 + world.draw(2) as u8);
+        (world.factor, world.factor_min) = (2 + world.draw(2) as u8, 1 + world.draw(2) as u8);
         if world.draw(4) > 0 {
             world.channels.insert(channel(0));
         }
@@ -279,10 +281,10 @@ impl World {
             None => {
                 let topic = TopicName::new("t").unwrap();
                 let channels = self.channels.clone();
-                let wanted = Wanted { replicas: self.replicas, min: self.replicas_min };
+                let target = ReplicaTarget { factor: self.factor, min: self.factor_min };
                 let Some(core) = &mut self.machines[x].core else { return Ok(()) };
                 let Ok(chapter) =
-                    core.begin(self.now, &topic, (&channels, channels.is_empty()), wanted)
+                    core.begin(self.now, &topic, (&channels, channels.is_empty()), target)
                 else {
                     self.count("refused");
                     return Ok(());
@@ -333,10 +335,10 @@ impl World {
                 self.machines[x].pending.push((number, of, seq));
                 continue;
             }
-            let copies = copies.min(usize::from(self.replicas));
-            let is_refused = copies < usize::from(self.replicas_min);
+            let copies = copies.min(usize::from(self.factor));
+            let is_refused = copies < usize::from(self.factor_min);
             self.messages[number].promised = if is_refused { 0 } else { copies };
-            self.count(match copies < usize::from(self.replicas) {
+            self.count(match copies < usize::from(self.factor) {
                 _ if is_refused => "refused",
                 true => "degraded",
                 false => "replicated",
@@ -548,7 +550,7 @@ impl World {
             self.start(x);
         }
         let staying = |machine: &&Machine| machine.leaving == Leaving::No;
-        let is_enough = self.machines.iter().filter(staying).count() >= self.replicas.into();
+        let is_enough = self.machines.iter().filter(staying).count() >= self.factor.into();
         for x in 0..SLOTS {
             if !is_enough || self.machines[x].leaving == Leaving::Stops {
                 self.set_leaving(x, Leaving::No)?;

@@ -19,7 +19,7 @@ use crate::{HostedTopic, ScrubFigures};
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// The replicas of one process, apart from what its replicator knows.
-pub struct Replicas<T: HostedTopic> {
+pub struct ExecutorState<T: HostedTopic> {
     me: NodeId,
     config: Config,
     places: Places<T>,
@@ -33,7 +33,7 @@ pub struct Replicas<T: HostedTopic> {
     awake: Mutex<(Option<Moment>, u64)>,
 }
 
-impl<T: HostedTopic> Replicas<T> {
+impl<T: HostedTopic> ExecutorState<T> {
     /// The state of node `me` before it has loaded anything.
     pub fn new(me: NodeId, config: Config) -> Self {
         Self {
