@@ -158,7 +158,7 @@ impl Topic {
             core.wake_for_free_keys(&mut wakes);
             (result, core.next_due())
         };
-        self.note_news();
+        self.note_updates();
         wakes.wake();
         if let Some(due) = due {
             self.schedule(due);
@@ -401,7 +401,7 @@ impl Topic {
     pub(crate) fn exit(self: &Arc<Self>) {
         self.is_exiting.store(true, Ordering::Release);
         let deleted = self.core.lock().exit();
-        self.note_news();
+        self.note_updates();
         close_all(deleted);
     }
 

@@ -15,7 +15,7 @@ pub(super) fn findings<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
     let mut lines = Vec::from_iter(damage(disk)?.iter().map(describe));
     if let Some(state) = &state {
         let needed = unreadable(disk, state)?;
-        let others = match state.holders.len().saturating_sub(1) {
+        let others = match state.replica_nodes.len().saturating_sub(1) {
             0 => "no other node is known to have a replica".to_owned(),
             others => format!("{} may have a replica", counted(others as u64, "other node")),
         };

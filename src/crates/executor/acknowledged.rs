@@ -10,22 +10,25 @@ pub struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// Notes that the records below `through` are on `copies` nodes.
-    pub(crate) fn note(&mut self, through: u64, copies: usize) {
+    /// Notes that the records below `through` are on `replica_count` nodes.
+    pub(crate) fn note(&mut self, through: u64, replica_count: usize) {
         match self.runs.last_mut() {
-            Some(last) if last.1 == copies => last.0 = through,
+            Some(last) if last.1 == replica_count => last.0 = through,
             Some(_) | None => {
                 if self.runs.len() == RUNS_MAX {
                     self.runs.remove(0);
                 }
-                self.runs.push((through, copies));
+                self.runs.push((through, replica_count));
             }
         }
     }
 
     /// Number of nodes that had all records below `end`. `None`: their publishers still wait.
-    pub fn copies(&self, end: u64) -> Option<usize> {
-        self.runs.iter().find(|(through, _)| *through >= end).map(|(_, copies)| *copies)
+    pub fn replica_count(&self, end: u64) -> Option<usize> {
+        self.runs
+            .iter()
+            .find(|(through, _)| *through >= end)
+            .map(|(_, replica_count)| *replica_count)
     }
 }
 
@@ -34,6 +37,6 @@ pub trait Waiters: Default {
     /// Changes what is acknowledged, and wakes the publishers.
     fn update(&self, change: impl FnOnce(&mut Acknowledged));
 
-    /// See [`Acknowledged::copies`].
+    /// See [`Acknowledged::replica_count`].
     fn acknowledged(&self, end: u64) -> Option<usize>;
 }

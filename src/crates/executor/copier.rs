@@ -93,7 +93,10 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
     }
 
     fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize> {
-        self.executor.host().replicator().copies_of(&Chapter::of(self.topic.name(), part), end.seq)
+        self.executor
+            .host()
+            .replicator()
+            .replica_count(&Chapter::of(self.topic.name(), part), end.seq)
     }
 
     fn is_own(&self, part: PartName) -> bool {

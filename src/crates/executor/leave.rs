@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_gossip::mutant;
-use grapevine_replication::{Holding, Input, Leaving, Role};
+use grapevine_replication::{Input, Leaving, RemoteReplica, Role};
 
 use crate::{Executor, Host};
 
@@ -38,11 +38,11 @@ impl<H: Host> Executor<'_, H> {
     pub fn is_handed_over(self) -> bool {
         let replicator = self.host().replicator();
         let serves_for_others = replicator.report().iter().any(|report| {
-            let has_all = |holding: &Holding| {
-                holding.is_in_reach && holding.records.is_some_and(|has| has >= report.records)
+            let has_all = |remote: &RemoteReplica| {
+                remote.is_in_reach && remote.records.is_some_and(|has| has >= report.records)
             };
             let is_open = report.finished < report.records;
-            report.role == Role::Serving && is_open && report.holders.values().any(has_all)
+            report.role == Role::Serving && is_open && report.replica_nodes.values().any(has_all)
         });
         !serves_for_others && !replicator.has_work()
     }

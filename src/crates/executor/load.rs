@@ -44,18 +44,18 @@ impl<H: Host> Executor<'_, H> {
     /// When a file cannot be read. The error names the chapter.
     pub fn load_chapters(self) -> io::Result<bool> {
         let host = self.host();
-        let is_old = self.time_away()? >= self.state().config().forget_after;
+        let is_stale = self.time_away()? >= self.state().config().forget_after;
         let chapters = host.chapters()?;
         let mut has_chapters = false;
         let in_chapter = |chapter: &Chapter, error: io::Error| {
             io::Error::new(error.kind(), format!("chapter {chapter}: {error}"))
         };
-        for chapter in chapters.iter().filter(|_| !is_old) {
+        for chapter in chapters.iter().filter(|_| !is_stale) {
             self.find_own_chapter(chapter).map_err(|error| in_chapter(chapter, error))?;
         }
         for chapter in &chapters {
             has_chapters |=
-                self.load_chapter(chapter, is_old).map_err(|it| in_chapter(chapter, it))?;
+                self.load_chapter(chapter, is_stale).map_err(|it| in_chapter(chapter, it))?;
         }
         for topic in host.topics() {
             self.take_back(&topic);
@@ -63,7 +63,7 @@ impl<H: Host> Executor<'_, H> {
                 self.state().note_expecting(&topic);
             }
         }
-        if host.replicator().has_old_copies() {
+        if host.replicator().has_stale_replicas() {
             warn!(
                 "this node was offline for longer than -forget-after; its replicas wait for a node \
                  that knows their state, or for an operator (GET /replicas)"
@@ -73,7 +73,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Loads one chapter. Returns `false` if it was only an empty folder.
-    fn load_chapter(self, chapter: &Chapter, is_old: bool) -> io::Result<bool> {
+    fn load_chapter(self, chapter: &Chapter, is_stale: bool) -> io::Result<bool> {
         let host = self.host();
         let me = self.state().me();
         let disk = host.chapter_disk(chapter)?;
@@ -109,9 +109,9 @@ impl<H: Host> Executor<'_, H> {
         }
         self.places().set(chapter, Place::Kept(kept));
         // What only this node has, no other can have finished.
-        let is_old = is_old && state.holders.iter().any(|&node| node != me);
+        let is_stale = is_stale && state.replica_nodes.iter().any(|&node| node != me);
         let must_assume = state.lacks_channels() && chapter.writer == me;
-        self.tell(Input::Found { chapter: chapter.clone(), state, end, is_old });
+        self.tell(Input::Found { chapter: chapter.clone(), state, end, is_stale });
         if let Some(fingerprint) = last {
             self.tell(Input::LastRecord { chapter, fingerprint });
         }
@@ -198,7 +198,7 @@ impl<H: Host> Executor<'_, H> {
     /// Writes the present time to a file, for the next start.
     pub fn note_alive(self) {
         // The next start must know old replicas again.
-        if self.host().replicator().has_old_copies() {
+        if self.host().replicator().has_stale_replicas() {
             return;
         }
         let now = (self.host().now().wall / NS_PER_SECOND).to_string();

@@ -56,9 +56,9 @@ impl<H: Host> Executor<'_, H> {
                 self.host().factor_changed(&topic);
             }
             Output::Ordered => self.state().unsaved_orders().note_order(),
-            Output::Acknowledge { chapter, through, copies } => {
+            Output::Acknowledge { chapter, through, replicas } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {
-                    waiters.update(|acknowledged| acknowledged.note(through, copies));
+                    waiters.update(|acknowledged| acknowledged.note(through, replicas));
                 }
             }
         }

@@ -28,7 +28,8 @@ impl<H: Host> Executor<'_, H> {
     /// all: those that `node` wrote, or all if it is this node. Returns the number of both.
     pub fn serve_chapters_of(self, node: NodeId) -> usize {
         let me = self.state().me();
-        let is_served = |report: &&Report| report.claim.node == node || node == me && report.is_old;
+        let is_served =
+            |report: &&Report| report.claim.node == node || node == me && report.is_stale;
         let count = self.host().replicator().report().iter().filter(is_served).count();
         self.tell(Input::Dead(node));
         let mut wanted = Vec::new();

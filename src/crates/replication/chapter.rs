@@ -81,7 +81,7 @@ pub struct ChapterState {
     /// the chapter is forgotten: the sides of a partition may release them to different channels.
     pub is_early: bool,
     /// Nodes that may have a copy.
-    pub holders: BTreeSet<NodeId>,
+    pub replica_nodes: BTreeSet<NodeId>,
     /// The greatest known claim.
     pub claim: Claim,
     /// The wanted number of copies.
@@ -95,7 +95,7 @@ impl ChapterState {
     /// add the rest. `factor`: the topic's replication factor.
     pub fn assumed(chapter: &Chapter, me: NodeId, factor: u8) -> Self {
         Self {
-            holders: BTreeSet::from([chapter.writer, me]),
+            replica_nodes: BTreeSet::from([chapter.writer, me]),
             claim: Claim { term: 0, node: chapter.writer, epoch: chapter.epoch },
             // The chapter had replicas, whatever the settings say now.
             factor: factor.max(2),
@@ -142,7 +142,7 @@ impl ChapterState {
             }
         }
         self.is_early |= other.is_early;
-        self.holders.extend(&other.holders);
+        self.replica_nodes.extend(&other.replica_nodes);
         self.claim = self.claim.max(other.claim);
         self.factor = self.factor.max(other.factor);
         self.is_deleted |= other.is_deleted;

@@ -60,7 +60,7 @@ pub struct Member {
     /// Its epoch.
     pub epoch: u64,
     /// Whether the node accepts copies. A draining node does not.
-    pub takes_copies: bool,
+    pub accepts_replicas: bool,
     /// Whether it has missed a probe of gossip. A slow disk does not cause that.
     pub is_suspect: bool,
     /// Whether the node is in this node's zone.
@@ -119,7 +119,7 @@ pub enum Input<'a> {
         end: Cursor,
         /// Whether this node was away for longer than `-forget-after`. Then it serves the copy only
         /// if another node knows the chapter, or if an operator asks for it.
-        is_old: bool,
+        is_stale: bool,
     },
     /// After [`Input::Found`]: the copy has records that were set aside behind a hole in its log.
     SetAside {
@@ -445,6 +445,6 @@ pub enum Output {
         /// The first record whose publisher still waits.
         through: u64,
         /// Number of nodes that have the records before it.
-        copies: usize,
+        replicas: usize,
     },
 }

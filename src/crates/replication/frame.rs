@@ -14,7 +14,7 @@ pub const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - 512;
 
 /// Most holders of one chapter in a frame or a file. The writer leaves out further ones, which may
 /// later deliver finished messages again.
-pub const HOLDERS_MAX: usize = 1024;
+pub const REPLICA_NODES_MAX: usize = 1024;
 
 /// Most ranges of finished records in a state that is sent or saved. The writer leaves out further
 /// ones, whose messages may then come again. Each range follows an unfinished message, which takes
@@ -132,7 +132,7 @@ pub(crate) struct Part {
     is_deleted: bool,
     factor: u8,
     claim: (u32, NodeId, u64),
-    holders: Vec<NodeId>,
+    replica_nodes: Vec<NodeId>,
     /// The next part may have more ranges of the last channel.
     channels: Vec<(String, Vec<(u64, u64)>)>,
 }
@@ -196,10 +196,11 @@ impl Part {
             channels.insert(name, ranges.into_iter().collect());
         }
         let claim = Claim { term, node, epoch };
-        let holders = self.holders.into_iter().collect();
+        let replica_nodes = self.replica_nodes.into_iter().collect();
         let Self { is_early, is_deleted, factor, .. } = self;
-        state.join(&ChapterState { channels, is_early, holders, claim, factor, is_deleted });
-        let is_bounded = state.holders.len() <= HOLDERS_MAX && state.range_count() <= RANGES_MAX;
+        state.join(&ChapterState { channels, is_early, replica_nodes, claim, factor, is_deleted });
+        let is_bounded =
+            state.replica_nodes.len() <= REPLICA_NODES_MAX && state.range_count() <= RANGES_MAX;
         if is_bounded { Ok(()) } else { Err(FrameError::TooLong) }
     }
 }
@@ -224,7 +225,7 @@ impl Updates {
             is_deleted: state.is_deleted,
             factor: state.factor,
             claim,
-            holders: state.holders.iter().copied().take(HOLDERS_MAX).collect(),
+            replica_nodes: state.replica_nodes.iter().copied().take(REPLICA_NODES_MAX).collect(),
             channels: Vec::new(),
         };
         let mut parts = vec![head];
@@ -304,7 +305,7 @@ mod tests {
         ChapterState {
             channels: (0..channels).map(|i| (name(i), done.clone())).collect(),
             is_early: true,
-            holders: (0..HOLDERS_MAX as u64).map(|i| NodeId(u64::MAX - i)).collect(),
+            replica_nodes: (0..REPLICA_NODES_MAX as u64).map(|i| NodeId(u64::MAX - i)).collect(),
             claim: Claim { term: 7, node: NodeId(u64::MAX), epoch: u64::MAX },
             factor: 3,
             is_deleted: true,
@@ -353,13 +354,13 @@ mod tests {
     #[test]
     fn a_state_beyond_the_limits_is_written_within_them_and_keeps_all_channels() {
         let mut large = state(3, 100);
-        large.holders.insert(NodeId(1));
+        large.replica_nodes.insert(NodeId(1));
         let mut joined = Updates::default();
         for part in (Updates { state: large.clone(), is_whole: true }).parts_within(200) {
             part.join_to(&mut joined).unwrap();
         }
         assert_eq!(joined.state.channels, state(3, 66).channels);
-        assert_eq!(joined.state.holders.len(), HOLDERS_MAX);
+        assert_eq!(joined.state.replica_nodes.len(), REPLICA_NODES_MAX);
     }
 
     #[test]
@@ -374,8 +375,8 @@ mod tests {
         assert!(Frame::decode(&bytes).is_err());
         let part = Part { channels: vec![("no name".to_owned(), Vec::new())], ..Part::default() };
         assert!(matches!(part.join_to(&mut Updates::default()), Err(FrameError::Name)));
-        let holders = (0..=HOLDERS_MAX as u64).map(NodeId).collect();
-        let part = Part { holders, ..Part::default() };
+        let replica_nodes = (0..=REPLICA_NODES_MAX as u64).map(NodeId).collect();
+        let part = Part { replica_nodes, ..Part::default() };
         assert!(matches!(part.join_to(&mut Updates::default()), Err(FrameError::TooLong)));
     }
 }

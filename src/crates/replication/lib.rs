@@ -22,7 +22,7 @@
 //! |---|---|
 //! | `chapter` | [`Chapter`], [`Claim`], [`ChapterState`] and how states are joined |
 //! | `frame` | the frames between nodes, and the state file |
-//! | `copy` | this node's copy of a chapter, and what is known about the others |
+//! | `replica` | this node's copy of a chapter, and what is known about the others |
 //! | `replicator` | [`Replicator`] |
 //! | `events` | its inputs and outputs, and its settings |
 //! | `publish` | begins chapters, and tells publishers how many copies there are |
@@ -45,15 +45,15 @@ mod frame;
 mod replicator;
 mod salvage;
 
-pub use self::replicator::copy::Role;
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::order::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICAS_MAX};
 pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
 pub use self::replicator::publish::{ReplicaTarget, TooFew};
-pub use self::replicator::report::{DamageSummary, Figures, Holding, Report, Summary};
+pub use self::replicator::replica::Role;
+pub use self::replicator::report::{DamageSummary, Figures, RemoteReplica, Report, Summary};
 pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use chapter::{Chapter, ChapterState, Claim};
 pub use events::{Config, Input, Leaving, Member, Output};
-pub use frame::{FrameError, HOLDERS_MAX, PIECE_BYTES_MAX, RANGES_MAX, answered_chapter};
+pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};
 pub use replicator::Replicator;
 pub use salvage::{SalvageFiles, SalvageJob, SalvageRest, Salvaged};

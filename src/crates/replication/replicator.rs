@@ -3,8 +3,6 @@
 #[cfg(test)]
 mod case_tests;
 pub(crate) mod colocate;
-pub(crate) mod copies;
-pub(crate) mod copy;
 pub(crate) mod damage;
 #[cfg(test)]
 mod disk_tests;
@@ -21,6 +19,8 @@ mod model_tests;
 pub(crate) mod order;
 pub(crate) mod publish;
 pub(crate) mod repair;
+pub(crate) mod replica;
+pub(crate) mod replica_map;
 pub(crate) mod report;
 pub(crate) mod saving;
 pub(crate) mod say;
@@ -37,12 +37,12 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{BACKLOG, Cursor, Ranges};
 
-use self::copies::Copies;
-use self::copy::{Copy, Role};
 use self::diverge::Diverged;
 use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
 use self::order::{FactorSetting, Orders};
+use self::replica::{Replica, Role};
+use self::replica_map::ReplicaMap;
 use self::report::Figures;
 use self::saving::Saving;
 use self::ship::Allowance;
@@ -68,7 +68,7 @@ pub struct Replicator {
     streams: BTreeMap<NodeId, Stream>,
     /// Number of unfinished writes of records from closed streams, by sender.
     lost_writes: BTreeMap<NodeId, usize>,
-    copies: Copies,
+    replicas: ReplicaMap,
     /// The chapters that this node writes.
     open: BTreeSet<Chapter>,
     /// Chapters whose publishers may wait for their copies.
@@ -116,7 +116,7 @@ impl Replicator {
             repairs: Allowance::new(config.repair_rate),
             streams: BTreeMap::new(),
             lost_writes: BTreeMap::new(),
-            copies: Copies::default(),
+            replicas: ReplicaMap::default(),
             open: BTreeSet::new(),
             unsettled: BTreeSet::new(),
             active: ActiveSet::default(),
@@ -142,10 +142,10 @@ impl Replicator {
             Input::Opened { node, epoch } => self.opened(now, node, epoch),
             Input::Lost(node) => self.lost(now, node),
             Input::Frame { from, bytes } => self.hear(now, from, bytes),
-            Input::Found { chapter, state, end, is_old } => {
+            Input::Found { chapter, state, end, is_stale } => {
                 self.found(now, chapter.clone(), state, end);
-                if let Some(copy) = self.copies.get_mut(&chapter) {
-                    copy.is_old = is_old;
+                if let Some(replica) = self.replicas.get_mut(&chapter) {
+                    replica.is_stale = is_stale;
                 }
             }
             Input::WantedBack(chapter) => self.want_back(now, chapter),
@@ -200,15 +200,15 @@ impl Replicator {
     }
 
     fn not_served(&mut self, now: Moment, chapter: &Chapter) {
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.is_given = false;
-            copy.give_at = now + SERVE_AGAIN_AFTER;
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.is_given = false;
+            replica.give_at = now + SERVE_AGAIN_AFTER;
         }
     }
 
     fn serve_again(&mut self, now: Moment, chapter: &Chapter) {
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.give_at = now;
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.give_at = now;
         }
         self.give(now, chapter);
     }
@@ -221,13 +221,13 @@ impl Replicator {
     /// When to pass in [`Input::Wake`]; `None`: there is nothing to wait for.
     pub fn next_wake(&self, now: Moment) -> Option<Moment> {
         let is_waiting = |chapter: &Chapter| {
-            self.copies.get(chapter).is_some_and(|copy| copy.settled < copy.end.seq)
+            self.replicas.get(chapter).is_some_and(|replica| replica.settled < replica.end.seq)
         };
         let has_repairs = self.streams.values().any(|stream| !stream.repairs.is_empty());
         if has_repairs || !self.untold.is_empty() || self.unsettled.iter().any(is_waiting) {
             return Some((now + TELL_PERIOD).min(self.next_tend));
         }
-        (!self.copies.is_empty() || !self.diverged.is_empty()).then_some(self.next_tend)
+        (!self.replicas.is_empty() || !self.diverged.is_empty()).then_some(self.next_tend)
     }
 
     /// Whether `node` seems to run in this epoch. A node with an open stream is alive, even if
@@ -247,9 +247,10 @@ impl Replicator {
             if !members.contains_key(&node) {
                 self.gone.entry(node).or_insert(now);
                 // Its stream may be open still. Ask soon, to know.
-                let served = self.copies.values_mut().filter(|copy| copy.state.claim.node == node);
-                for copy in served {
-                    copy.hurry(now);
+                let served =
+                    self.replicas.values_mut().filter(|replica| replica.state.claim.node == node);
+                for replica in served {
+                    replica.hurry(now);
                 }
             }
         }
@@ -286,12 +287,12 @@ impl Replicator {
         self.announce_revision(node);
         self.tell_factor_settings(node);
         self.tell_orders();
-        let concerned = |copy: &Copy| {
-            copy.role == Role::Asking
-                || copy.state.claim.node == node
-                || copy.role == Role::Serving && copy.state.holders.contains(&node)
+        let concerned = |replica: &Replica| {
+            replica.role == Role::Asking
+                || replica.state.claim.node == node
+                || replica.role == Role::Serving && replica.state.replica_nodes.contains(&node)
         };
-        let chapters = self.copies.iter().filter(|(_, copy)| concerned(copy));
+        let chapters = self.replicas.iter().filter(|(_, replica)| concerned(replica));
         let chapters: Vec<Chapter> = chapters.map(|(chapter, _)| chapter.clone()).collect();
         for chapter in &chapters {
             self.say(now, node, chapter, crate::frame::Kind::Ask);
@@ -305,8 +306,8 @@ impl Replicator {
         // Frames for this stream must not go to the next one.
         self.outputs.retain(|output| !matches!(output, Output::Send { to, .. } if *to == node));
         self.gone.entry(node).or_insert(now);
-        for copy in self.copies.values_mut() {
-            copy.hang_up(node, now);
+        for replica in self.replicas.values_mut() {
+            replica.hang_up(node, now);
         }
         self.settle_all(now);
         self.review_replicas(now);
@@ -327,31 +328,31 @@ impl Replicator {
     }
 
     fn found(&mut self, now: Moment, chapter: Chapter, state: ChapterState, end: Cursor) {
-        let mut copy = Copy::new(state, end, now);
-        copy.saving = Saving::found(copy.version);
+        let mut replica = Replica::new(state, end, now);
+        replica.saving = Saving::found(replica.version);
         if chapter.writer == self.me {
-            copy.assume_unacknowledged(self.me);
+            replica.assume_unacknowledged(self.me);
         }
         if mutant!(ReopensChapterOnRestart) && chapter.writer == self.me {
-            copy.role = Role::Serving;
-            copy.is_written = true;
+            replica.role = Role::Serving;
+            replica.is_written = true;
             self.open.insert(chapter.clone());
         }
         self.active.insert(&chapter);
-        self.copies.insert(chapter, copy);
+        self.replicas.insert(chapter, replica);
     }
 
     fn finish(&mut self, now: Moment, chapter: &Chapter, channel: &ChannelName, done: &Ranges) {
-        let Some(copy) = self.copies.get(chapter) else { return };
-        if **channel == *BACKLOG && !copy.state.channels.contains_key(BACKLOG) {
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        if **channel == *BACKLOG && !replica.state.channels.contains_key(BACKLOG) {
             // An older build would take the backlog for a real channel, and give messages to it.
-            let is_over = !copy.is_written && done.first_missing(0) >= copy.end.seq;
-            if !(self.all_know_parts() || is_over && copy.state.channels.is_empty()) {
+            let is_over = !replica.is_written && done.first_missing(0) >= replica.end.seq;
+            if !(self.all_know_parts() || is_over && replica.state.channels.is_empty()) {
                 return;
             }
         }
         let mut channels = BTreeMap::from([(channel.clone(), done.clone())]);
-        if copy.state.lacks_channels() {
+        if replica.state.lacks_channels() {
             channels.extend(ChannelName::new(ASSUMED).map(|name| (name, Ranges::all())));
         }
         self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
@@ -360,8 +361,8 @@ impl Replicator {
     fn deleted(&mut self, now: Moment, topic: &TopicName) {
         self.set_ordered(topic, false);
         let first = Chapter { topic: topic.clone(), writer: NodeId(0), epoch: 0, number: 0 };
-        let of_topic = self.copies.range(first..).take_while(|(it, _)| it.topic == *topic);
-        let served = of_topic.filter(|(_, copy)| copy.role == Role::Serving);
+        let of_topic = self.replicas.range(first..).take_while(|(it, _)| it.topic == *topic);
+        let served = of_topic.filter(|(_, replica)| replica.role == Role::Serving);
         for chapter in Vec::from_iter(served.map(|(chapter, _)| chapter.clone())) {
             self.active.insert(&chapter);
             self.give_up(now, &chapter);
@@ -371,8 +372,8 @@ impl Replicator {
     /// Deletes a chapter that this node serves, with all copies. The deletion covers only the
     /// records that this node has: the writer may have accepted more (rule K4).
     fn give_up(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.is_given = false;
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.is_given = false;
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch) {
             self.learn(
                 now,
@@ -381,9 +382,10 @@ impl Replicator {
                 None,
             );
         } else {
-            let backlog = ChannelName::new(BACKLOG).ok().filter(|_| copy.state.channels.is_empty());
-            let names = copy.state.channels.keys().cloned().chain(backlog);
-            let channels = names.map(|name| (name, Ranges::below(copy.end.seq))).collect();
+            let backlog =
+                ChannelName::new(BACKLOG).ok().filter(|_| replica.state.channels.is_empty());
+            let names = replica.state.channels.keys().cloned().chain(backlog);
+            let channels = names.map(|name| (name, Ranges::below(replica.end.seq))).collect();
             self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
         }
         self.tend(now, chapter);
@@ -407,21 +409,22 @@ impl Replicator {
         updates: &ChapterState,
         from: Option<NodeId>,
     ) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let before = (copy.state.holders.len(), copy.state.channels.len());
-        let Some(channels) = copy.learn(updates, from) else { return };
-        copy.hurry(now);
-        copy.forget_attempts(&channels);
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let before = (replica.state.replica_nodes.len(), replica.state.channels.len());
+        let Some(channels) = replica.learn(updates, from) else { return };
+        replica.hurry(now);
+        replica.forget_attempts(&channels);
         // A forgotten holder would bring the chapter back, and a deleted channel its messages. A
         // forgotten channel would lose its messages.
         let all = Ranges::all();
-        let is_deleted = channels.keys().any(|name| copy.state.channels.get(name) == Some(&all));
-        if is_deleted || (copy.state.holders.len(), copy.state.channels.len()) != before {
+        let is_deleted = channels.keys().any(|name| replica.state.channels.get(name) == Some(&all));
+        if is_deleted || (replica.state.replica_nodes.len(), replica.state.channels.len()) != before
+        {
             self.save(chapter, true);
         }
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
         self.untold.insert(chapter.clone());
-        if copy.role == Role::Serving && from.is_some() && !channels.is_empty() {
+        if replica.role == Role::Serving && from.is_some() && !channels.is_empty() {
             self.outputs.push_back(Output::Learned { chapter: chapter.clone(), channels });
         }
         self.clear_if_over(chapter);
@@ -429,7 +432,7 @@ impl Replicator {
 
     /// Syncs the state once all records are finished, so that the copy can be forgotten.
     fn clear_if_over(&mut self, chapter: &Chapter) {
-        if self.copies.get_mut(chapter).is_some_and(Copy::begins_clearing) {
+        if self.replicas.get_mut(chapter).is_some_and(Replica::begins_clearing) {
             self.save(chapter, true);
         }
     }
@@ -438,18 +441,19 @@ impl Replicator {
     /// behind them, so a round saves only as many as one batch takes. Files of finished records go
     /// only after this.
     fn save_progress(&mut self, now: Moment) {
-        let is_due = |copy: &Copy| {
-            let is_left_out =
-                copy.is_old || mutant!(SkipsRecordsBeforeCheckpoint) && copy.role == Role::Holder;
-            !copy.saving.has(copy.version) && !copy.saving.is_refused() && !is_left_out
+        let is_due = |replica: &Replica| {
+            let is_left_out = replica.is_stale
+                || mutant!(SkipsRecordsBeforeCheckpoint) && replica.role == Role::Holder;
+            !replica.saving.has(replica.version) && !replica.saving.is_refused() && !is_left_out
         };
-        let due = self.active_copies().filter(|(_, copy)| is_due(copy));
-        let mut due = Vec::from_iter(due.map(|(chapter, copy)| (copy.progress_saved, chapter)));
+        let due = self.active_replicas().filter(|(_, replica)| is_due(replica));
+        let mut due =
+            Vec::from_iter(due.map(|(chapter, replica)| (replica.progress_saved, chapter)));
         due.sort_unstable();
         let first = due.into_iter().take(IO_BATCH_JOBS_MAX);
         for chapter in Vec::from_iter(first.map(|(_, chapter)| chapter.clone())) {
-            if let Some(copy) = self.copies.get_mut(&chapter) {
-                copy.progress_saved = now;
+            if let Some(replica) = self.replicas.get_mut(&chapter) {
+                replica.progress_saved = now;
             }
             self.save(&chapter, false);
         }
@@ -460,24 +464,24 @@ impl Replicator {
         let is_replaced = |output: &mut Output| {
             matches!(output, Output::Save { .. }) && output.chapter() == Some(chapter)
         };
-        if self.copies.contains_key(chapter)
+        if self.replicas.contains_key(chapter)
             && let Some(Output::Save { is_durable: was_durable, .. }) =
                 self.outputs.pop_back_if(is_replaced)
         {
             is_durable |= was_durable;
         }
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let keeps_files = copy.state.may_lack_channels() || copy.doubted_until.is_some();
-        let free_max = copy.unacknowledged.values().copied().fold(copy.end.seq, u64::min);
-        copy.saving.begin(copy.version, |freed| match keeps_files {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let keeps_files = replica.state.may_lack_channels() || replica.doubted_until.is_some();
+        let free_max = replica.unacknowledged.values().copied().fold(replica.end.seq, u64::min);
+        replica.saving.begin(replica.version, |freed| match keeps_files {
             true => freed,
-            false => copy.state.first_kept(freed, free_max.max(freed)),
+            false => replica.state.first_kept(freed, free_max.max(freed)),
         });
-        let mut state = copy.state.encode();
-        let version = copy.version;
-        if mutant!(SavesNewReplicaLate) && copy.role == Role::Serving && !copy.is_over() {
-            let holders = std::iter::once(self.me).collect();
-            state = ChapterState { holders, ..copy.state.clone() }.encode();
+        let mut state = replica.state.encode();
+        let version = replica.version;
+        if mutant!(SavesNewReplicaLate) && replica.role == Role::Serving && !replica.is_over() {
+            let replica_nodes = std::iter::once(self.me).collect();
+            state = ChapterState { replica_nodes, ..replica.state.clone() }.encode();
         }
         self.outputs.push_back(Output::Save {
             chapter: chapter.clone(),
@@ -490,8 +494,8 @@ impl Replicator {
     /// The disk refuses the state of a chapter. Records that rely on the state are not written, and
     /// none are sent.
     fn not_saved(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.saving.refused();
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.saving.refused();
         let relies_on_it = |output: &Output| match output {
             Output::Read { chapter: of, .. } | Output::Write { chapter: of, .. } => of == chapter,
             _ => false,
@@ -512,21 +516,21 @@ impl Replicator {
     }
 
     fn saved(&mut self, now: Moment, chapter: &Chapter, version: u64) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        if copy.saving.set_on_disk(true) {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        if replica.saving.set_on_disk(true) {
             self.acknowledge(now, chapter);
         }
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let (is_clear, below) = copy.saving.done(version);
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let (is_clear, below) = replica.saving.done(version);
         if let Some(below) = below {
             self.outputs.push_back(Output::Free { chapter: chapter.clone(), below });
         }
         self.clear_if_over(chapter); // the log may have grown meanwhile
-        let Some(copy) = self.copies.get_mut(chapter).filter(|_| is_clear) else { return };
-        match copy.role {
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| is_clear) else { return };
+        match replica.role {
             Role::Serving => self.tend(now, chapter),
             Role::Holder | Role::Asking => {
-                let server = copy.state.claim.node;
+                let server = replica.state.claim.node;
                 self.say(now, server, chapter, crate::frame::Kind::Tell);
             }
         }
@@ -547,7 +551,7 @@ impl Replicator {
         self.next_tend = now + TEND_PERIOD;
         self.hang_up_on_silent(now);
         self.rename_diverged(now);
-        let chapters = self.active.begin_round(&self.copies);
+        let chapters = self.active.begin_round(&self.replicas);
         if self.members.is_some() {
             for chapter in &chapters {
                 if self.open.contains(chapter) {

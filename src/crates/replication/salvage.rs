@@ -29,7 +29,10 @@ impl ChapterState {
     /// The disk's error.
     pub fn set_aside_behind_hole<D: Disk>(&self, disk: &D) -> io::Result<bool> {
         mutant!(SkipsHoleCheckOnStart, return Ok(false));
-        if self.holders.len() <= 1 && !self.lacks_channels() && !has_file_without_header(disk)? {
+        if self.replica_nodes.len() <= 1
+            && !self.lacks_channels()
+            && !has_file_without_header(disk)?
+        {
             return Ok(false); // no other node can fill a hole, so readers skip it
         }
         set_aside_behind_hole(disk, |from, until| self.needs_any(from, until))
@@ -237,7 +240,7 @@ impl SalvageJob {
         let state = ChapterState {
             channels,
             is_early: self.state.is_early,
-            holders: [new.writer].into(),
+            replica_nodes: [new.writer].into(),
             claim: Claim { term: 0, node: new.writer, epoch: new.epoch },
             factor: self.state.factor,
             is_deleted: false,

@@ -26,7 +26,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
     let wanted = reports.filter(|report| topic.is_empty() || *report.chapter.topic == *topic);
     json(&ReplicasDocument {
         node: replication.identity().0.to_string(),
-        copies_missing: replication.messages_short_of_copies(),
+        copies_missing: replication.under_replicated_messages(),
         chapters: wanted
             .map(|it| document(replication.executor_state().is_deleted(&it.chapter), it))
             .collect(),
@@ -123,7 +123,7 @@ fn absent_node(node: &Node, query: &Query) -> Result<NodeId, ApiError> {
 }
 
 fn document(deleted: bool, report: Report) -> ChapterDocument {
-    let holders = report.holders.iter().map(|(node, holding)| HolderDocument {
+    let holders = report.replica_nodes.iter().map(|(node, holding)| HolderDocument {
         node: node.to_string(),
         in_reach: holding.is_in_reach,
         messages: holding.records,
@@ -140,11 +140,11 @@ fn document(deleted: bool, report: Report) -> ChapterDocument {
         },
         server: report.claim.node.to_string(),
         replicas: report.factor as u64,
-        old: report.is_old,
+        old: report.is_stale,
         deleted,
         messages: report.records,
         finished: report.finished,
-        copies_missing: report.short,
+        copies_missing: report.under_replicated,
         holders: holders.collect(),
     }
 }

@@ -132,8 +132,9 @@ impl Driver {
         self.replication().executor_state.stalls(self.registry.clock.moment());
         if self.report_at <= now {
             self.report_at = now + UPDATES_PERIOD;
-            let with_news = std::mem::take(&mut *self.replication().with_news.lock());
-            for topic in with_news {
+            let topics_with_updates =
+                std::mem::take(&mut *self.replication().topics_with_updates.lock());
+            for topic in topics_with_updates {
                 topic.tell_updates();
             }
         }

@@ -43,7 +43,7 @@ pub(super) fn look(registry: &Arc<Registry>) {
     let members = others.iter().map(|member| Member {
         node: member.node,
         epoch: replication.state.lock().streams.start_epoch(member),
-        takes_copies: member.record.as_ref().is_some_and(|record| !record.draining),
+        accepts_replicas: member.record.as_ref().is_some_and(|record| !record.draining),
         is_suspect: member.state == MemberState::Suspect,
         is_near: !own_zone.is_empty() && zone(member) == own_zone,
         wire: member.record.as_ref().map_or(0, |record| record.wire),

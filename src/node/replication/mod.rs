@@ -3,11 +3,11 @@
 //! The driver carries out the core's outputs, in order. In a cluster whose nodes all have
 //! `-replicas=1`, there is no stream, no timer and no file for copies.
 
-mod awaited;
 mod driver;
 mod host;
 mod members;
 mod streams;
+mod waiters;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,8 +29,8 @@ use self::streams::Streams;
 use super::registry::Registry;
 use super::topic::Topic;
 
-pub(crate) use self::awaited::Awaited;
 pub(crate) use self::driver::{hand_over, run, scrub};
+pub(crate) use self::waiters::ChapterWaiters;
 
 /// `-replicas` and related flags.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub(crate) struct Replication {
     state: Mutex<Locked>,
     executor_state: ExecutorState<Topic>,
     /// The topics that may have updates for their copies, each once.
-    with_news: Mutex<Vec<Arc<Topic>>>,
+    topics_with_updates: Mutex<Vec<Arc<Topic>>>,
     /// Wakes the driver.
     has_work: Notify,
     /// Whether there is anything to do: copies are wanted, or are here, or another node may send
@@ -77,7 +77,7 @@ impl Replication {
             me,
             epoch,
             state: Mutex::new(Locked { core, streams: Streams::default() }),
-            with_news: Mutex::default(),
+            topics_with_updates: Mutex::default(),
             has_work: Notify::new(),
             is_active: AtomicBool::new(is_on),
             outcomes: Default::default(),
@@ -123,8 +123,8 @@ impl Replication {
     }
 
     /// Notes that a topic may have updates for its copies.
-    pub(crate) fn note_news(&self, topic: &Arc<Topic>) {
-        self.with_news.lock().push(Arc::clone(topic));
+    pub(crate) fn note_updates(&self, topic: &Arc<Topic>) {
+        self.topics_with_updates.lock().push(Arc::clone(topic));
     }
 
     /// Passes an input to the core, and wakes the driver.
@@ -175,8 +175,8 @@ impl Replication {
     }
 
     /// Number of messages served here that have fewer copies than wanted.
-    pub(crate) fn messages_short_of_copies(&self) -> u64 {
-        self.state.lock().core.messages_short_of_copies()
+    pub(crate) fn under_replicated_messages(&self) -> u64 {
+        self.state.lock().core.under_replicated_messages()
     }
 
     /// The id and the epoch of this node.
@@ -203,7 +203,7 @@ impl Registry {
         let has_chapters = self.executor().load_chapters().map_err(in_data_path)?;
         let has_factors = self.replication.state.lock().core.factor_settings().next().is_some();
         if has_chapters || has_factors || self.policies.policies().has_copies() {
-            self.keep_copies();
+            self.activate_replication();
         }
         Ok(())
     }
@@ -218,7 +218,7 @@ impl Registry {
     /// Sets the number of copies of a topic, at every node; 0: as policies and flags say.
     /// Returns `false` if there are too many such topics.
     pub(crate) fn set_replication_factor(&self, topic: &TopicName, replicas: u8) -> bool {
-        self.keep_copies(); // so that other nodes hear of the replication factor
+        self.activate_replication(); // so that other nodes hear of the replication factor
         self.executor().set_factor(topic, replicas)
     }
 
@@ -251,7 +251,7 @@ impl Registry {
     }
 
     /// Takes part in keeping copies from now on. Tells the core what it has missed.
-    pub(super) fn keep_copies(&self) {
+    pub(super) fn activate_replication(&self) {
         if self.replication.is_active.swap(true, Ordering::AcqRel) {
             return;
         }

@@ -216,7 +216,7 @@ impl Registry {
         state.streams.open.insert(node, Open { number, opener, ends, frames });
         state.core.handle(self.clock.moment(), Input::Opened { node, epoch });
         drop(state);
-        self.keep_copies();
+        self.activate_replication();
         replication.has_work.notify_one();
         Some(number)
     }

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::{Core, StoreError, Topic, files};
 use crate::node::registry::Registry;
-use crate::node::replication::Awaited;
+use crate::node::replication::ChapterWaiters;
 
 /// The copier of a topic of this node.
 pub(super) type NodeCopier<'a> = TopicCopier<'a, Registry>;
@@ -23,7 +23,7 @@ pub struct Stored {
     part: PartId,
     end: Cursor,
     /// `None`: the batch has no copies.
-    awaited: Option<Arc<Awaited>>,
+    awaited: Option<Arc<ChapterWaiters>>,
     /// If the batch had repeats: where the first messages with their ids may be.
     firsts: Vec<grapevine_broker::Stored>,
     /// These ids.
@@ -95,7 +95,7 @@ impl Topic {
         let count = |outcome: usize| self.copies.outcomes[outcome].load(Ordering::Relaxed);
         (replicas > 1 || summary.is_some()).then(|| ReplicationStats {
             replicas: replicas.into(),
-            copies_min: summary.map_or(replicas.into(), |summary| summary.copies_min as u64),
+            copies_min: summary.map_or(replicas.into(), |summary| summary.replicas_min as u64),
             degraded: count(1),
             refused: count(2),
             behind: summary.map_or(0, |summary| summary.behind),
@@ -139,7 +139,7 @@ impl Topic {
             files::sync_through(self, synced, (part, end)).await.map_err(PublishError::Disk)
         };
         let Some(awaited) = &awaited else { return Ok(syncing.await?) };
-        let (synced, copies) = tokio::join!(syncing, awaited.copies(end));
+        let (synced, copies) = tokio::join!(syncing, awaited.replica_count(end));
         synced?;
         if self.count_copies(copies) < 2 { Ok(()) } else { Err(StoreError::TooFewCopies) }
     }

@@ -144,7 +144,7 @@ impl Topic {
             self.registry.replication.executor_state().waiters(&Chapter::of(&self.name, name));
         // The original may be on its way to the replicas right now.
         if let Some(waiters) = waiters {
-            waiters.copies(first.end).await;
+            waiters.replica_count(first.end).await;
         }
         let mut looks = 0;
         while looks < COPIES_LOOKS.0 {

@@ -10,7 +10,7 @@ use grapevine_protocol::TopicName;
 use grapevine_storage::{DirDisk, LockGuard};
 
 use super::{Core, Topic};
-use crate::node::replication::Awaited;
+use crate::node::replication::ChapterWaiters;
 use crate::node::stalls;
 
 /// Longest wait of the driver for a topic's lock, for work that can be done later.
@@ -18,7 +18,7 @@ const DRIVER_PATIENCE: Duration = Duration::from_millis(10);
 
 impl HostedTopic for Topic {
     type Disk = DirDisk;
-    type Waiters = Awaited;
+    type Waiters = ChapterWaiters;
 
     fn name(&self) -> &TopicName {
         &self.name
@@ -43,10 +43,10 @@ impl Topic {
     }
 
     /// Notes that the topic may have updates for its copies, which get them within 100 ms.
-    pub(super) fn note_news(self: &Arc<Self>) {
+    pub(super) fn note_updates(self: &Arc<Self>) {
         let copies = &self.copies;
         if copies.flags.is_replicated() && !copies.has_updates.swap(true, Ordering::AcqRel) {
-            self.registry.replication.note_news(self);
+            self.registry.replication.note_updates(self);
         }
     }
 
@@ -55,7 +55,7 @@ impl Topic {
         self.copies.has_updates.store(false, Ordering::SeqCst);
         match self.lock_for_driver() {
             Some(mut core) => self.registry.executor().pass_on_updates(self, &mut core),
-            None => self.note_news(),
+            None => self.note_updates(),
         }
     }
 
@@ -74,7 +74,7 @@ impl Topic {
         }
         let has_moved = self.core.move_copied(&mut self.copier(self.now()), &self.owner());
         if has_moved || has_worked {
-            self.note_news();
+            self.note_updates();
         }
         has_moved || self.core.lock().is_moving()
     }

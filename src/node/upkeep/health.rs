@@ -265,7 +265,7 @@ impl Registry {
     pub(crate) fn backlog(&self) -> Backlog {
         let (active, idle) = self.active.with_idle_usage();
         let mut unfinished = idle.unfinished;
-        let mut only_here = idle.only_here + self.replication.messages_short_of_copies();
+        let mut only_here = idle.only_here + self.replication.under_replicated_messages();
         for backlog in active.iter().map(|topic| topic.backlog()) {
             unfinished += backlog.unfinished;
             only_here += backlog.only_here;
@@ -288,7 +288,7 @@ impl Registry {
     /// messages.
     pub(crate) fn troubles(&self, unfinished: u64) -> Vec<OwnTrouble> {
         let gossip = self.cluster.handle();
-        let missing = self.replication.messages_short_of_copies();
+        let missing = self.replication.under_replicated_messages();
         let storage = || match self.health.lacks_room() {
             true => "the disk is full; publishes are refused".to_owned(),
             false => self.health.text().trim_start_matches("NOK - ").to_owned(),

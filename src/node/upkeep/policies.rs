@@ -215,7 +215,7 @@ impl Registry {
             let _ = self.data_path().replace_file(LAST_TEXT_FILE, b"", false);
         }
         if policies.has_copies() {
-            self.keep_copies();
+            self.activate_replication();
         }
         for topic in self.all_topics().iter().filter(|_| !is_same) {
             topic.set_policies(&policies);

@@ -26,7 +26,7 @@ fn cursor(seq: u64) -> Cursor {
 }
 
 fn member(node: NodeId) -> Member {
-    Member { node, epoch: 1, takes_copies: true, is_suspect: false, is_near: false, wire: 3 }
+    Member { node, epoch: 1, accepts_replicas: true, is_suspect: false, is_near: false, wire: 3 }
 }
 
 /// The first output but the frame with which each stream begins.
@@ -134,7 +134,7 @@ impl Pair {
 
     /// Records that the in-sync replica has, as the writer knows.
     fn records_at_replica(&self) -> Option<u64> {
-        self.writer.report()[0].holders[&REPLICA].records
+        self.writer.report()[0].replica_nodes[&REPLICA].records
     }
 }
 
@@ -176,7 +176,7 @@ fn a_publisher_without_any_copy_is_refused() {
     pair.writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::Lost(REPLICA));
     let settled = std::iter::from_fn(|| pair.writer.poll()).find_map(|output| match output {
-        Output::Acknowledge { copies, .. } => Some(copies),
+        Output::Acknowledge { replicas, .. } => Some(replicas),
         _ => None,
     });
     assert_eq!(settled, Some(0));
@@ -243,7 +243,7 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
     let mut state = ChapterState { factor: 2, ..ChapterState::default() };
     state.claim.node = REPLICA;
     state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
-    let found = Input::Found { chapter, state, end: cursor(3), is_old: true };
+    let found = Input::Found { chapter, state, end: cursor(3), is_stale: true };
     core.handle(NOW, found);
     core.handle(NOW, Input::Members(Vec::new()));
     let serves = |core: &mut Replicator, second: u64| {
@@ -251,7 +251,7 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
         std::iter::from_fn(|| core.poll()).any(|output| matches!(output, Output::Serve { .. }))
     };
     assert!((0..100).all(|second| !serves(&mut core, second)));
-    assert!(core.report()[0].is_old);
+    assert!(core.report()[0].is_stale);
     core.handle(NOW + Duration::from_secs(100), Input::Dead(REPLICA));
     assert!(serves(&mut core, 101));
 }

@@ -8,7 +8,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 
 impl Replicator {
@@ -39,11 +39,12 @@ impl Replicator {
         }
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        let oldest = earlier.find(|(_, copy)| copy.role == Role::Serving && !copy.is_over());
+        let oldest =
+            earlier.find(|(_, replica)| replica.role == Role::Serving && !replica.is_over());
         let Some((_, oldest)) = oldest else { return Vec::new() };
         let is_healthy = |node: &NodeId| {
             let member = self.members.as_ref().and_then(|members| members.get(node));
-            member.is_some_and(|member| member.takes_copies && !member.is_suspect)
+            member.is_some_and(|member| member.accepts_replicas && !member.is_suspect)
                 && !self.is_lost(now, *node)
                 && !self.is_silent(*node)
                 && oldest.is_whole_at(*node)
@@ -53,8 +54,8 @@ impl Replicator {
     }
 
     /// Whether the in-sync replicas of a chapter lack one that it should follow.
-    pub(super) fn is_apart(&self, now: Moment, chapter: &Chapter, copy: &Copy) -> bool {
-        let followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, copy));
-        followed.iter().any(|node| !copy.in_sync.contains(node))
+    pub(super) fn is_apart(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> bool {
+        let followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
+        followed.iter().any(|node| !replica.in_sync.contains(node))
     }
 }

@@ -13,7 +13,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, DamagedSpan, Ranges, Span};
 
 use super::Replicator;
-use super::copy::Role;
+use super::replica::Role;
 use super::report::DamageSummary;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
@@ -95,8 +95,8 @@ impl Damage {
 
 impl Replicator {
     pub(super) fn damaged(&mut self, now: Moment, chapter: &Chapter, spans: Vec<DamagedSpan>) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let mut known = std::mem::take(&mut copy.damage.spans);
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let mut known = std::mem::take(&mut replica.damage.spans);
         for DamagedSpan { span, is_skipped } in spans {
             let same = known.remove(&span.first).filter(|search| search.span == span);
             let search = same.unwrap_or_else(|| Search {
@@ -108,7 +108,7 @@ impl Replicator {
                 lacking: BTreeSet::new(),
                 round_at: now,
             });
-            copy.damage.spans.insert(span.first, search);
+            replica.damage.spans.insert(span.first, search);
         }
         self.fetch_damaged(now, chapter);
     }
@@ -116,15 +116,16 @@ impl Replicator {
     /// Asks the next node for damaged records, unless a question waits for its answer. Lets readers
     /// skip those that no node in reach has.
     pub(super) fn fetch_damaged(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get_mut(chapter).filter(|it| !it.damage.spans.is_empty())
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|it| !it.damage.spans.is_empty())
         else {
             return;
         };
-        copy.damage.question.take_if(|(.., since)| now.since(*since) >= ANSWER_WAIT);
-        let others = Vec::from_iter(copy.state.holders.iter().copied().filter(|it| *it != self.me));
+        replica.damage.question.take_if(|(.., since)| now.since(*since) >= ANSWER_WAIT);
+        let others =
+            Vec::from_iter(replica.state.replica_nodes.iter().copied().filter(|it| *it != self.me));
         // Those that readers wait for come first.
         let mut firsts =
-            Vec::from_iter(copy.damage.spans.iter().map(|(at, it)| (it.is_skipped, *at)));
+            Vec::from_iter(replica.damage.spans.iter().map(|(at, it)| (it.is_skipped, *at)));
         firsts.sort_unstable();
         for (_, first) in firsts {
             self.ask_for_records(now, chapter, first, &others);
@@ -141,15 +142,16 @@ impl Replicator {
     ) {
         mutant!(GivesUpWithoutAsking, return);
         let in_reach = Vec::from_iter(others.iter().copied().filter(|it| self.is_up_to_date(*it)));
-        let Some(copy) = self.copies.get_mut(chapter).filter(|it| it.damage.question.is_none())
+        let Some(replica) =
+            self.replicas.get_mut(chapter).filter(|it| it.damage.question.is_none())
         else {
             return;
         };
-        let Some(search) = copy.damage.spans.get_mut(&first) else { return };
+        let Some(search) = replica.damage.spans.get_mut(&first) else { return };
         let is_round_over = in_reach.iter().all(|node| search.asked.contains(node));
         if is_round_over
             && now.since(search.round_at) >= ASK_AGAIN_AFTER
-            && search.needed(&copy.state) > 0
+            && search.needed(&replica.state) > 0
         {
             search.asked = BTreeSet::new();
             search.lacking = BTreeSet::new();
@@ -158,7 +160,7 @@ impl Replicator {
         let Some(node) = in_reach.into_iter().find(|node| search.asked.insert(*node)) else {
             return;
         };
-        copy.damage.question = Some((node, first, now));
+        replica.damage.question = Some((node, first, now));
         let word = Word::Fetch { first: place(first), end: place(search.span.end) };
         self.send(node, chapter, word);
     }
@@ -173,10 +175,10 @@ impl Replicator {
         others: &[NodeId],
     ) {
         let patience = self.repair_patience();
-        let Some(copy) = self.copies.get(chapter).filter(|_| self.members.is_some()) else {
+        let Some(replica) = self.replicas.get(chapter).filter(|_| self.members.is_some()) else {
             return;
         };
-        let Some(search) = copy.damage.spans.get(&first) else { return };
+        let Some(search) = replica.damage.spans.get(&first) else { return };
         let mut unknown = others.iter().filter(|node| !search.lacking.contains(node));
         let is_gone_for_long = |node: &NodeId| {
             let since = self.gone.get(node).copied().or(self.since);
@@ -186,15 +188,17 @@ impl Replicator {
         let is_lost = unknown.all(|node| self.is_given_up(now, *node))
             || mutant!(GivesUpWhileReplicaAway) && is_out_of_reach;
         // The records that this node has set aside may have them.
-        let is_lost = is_lost && copy.repair.is_none() || mutant!(GivesUpWithoutAsking);
+        let is_lost = is_lost && replica.repair.is_none() || mutant!(GivesUpWithoutAsking);
         let span = search.span;
-        let needed = search.needed(&copy.state);
+        let needed = search.needed(&replica.state);
         let is_overdue = now.since(search.waits_since) >= patience;
         let must_skip =
             !search.is_skipped && (is_lost || is_out_of_reach || is_overdue || needed == 0);
-        let must_finish = is_lost && needed > 0 && copy.role == Role::Serving;
-        let copy = self.copies.get_mut(chapter);
-        let Some(search) = copy.and_then(|copy| copy.damage.spans.get_mut(&first)) else { return };
+        let must_finish = is_lost && needed > 0 && replica.role == Role::Serving;
+        let replica = self.replicas.get_mut(chapter);
+        let Some(search) = replica.and_then(|replica| replica.damage.spans.get_mut(&first)) else {
+            return;
+        };
         if must_skip || must_finish && !search.is_reported_lost {
             search.is_skipped = true;
             let needed = if must_finish { 0 } else { needed };
@@ -210,11 +214,12 @@ impl Replicator {
     }
 
     fn finish_lost(&mut self, now: Moment, chapter: &Chapter, span: Span) {
-        let Some(copy) = self.copies.get(chapter).filter(|it| !it.state.channels.is_empty()) else {
+        let Some(replica) = self.replicas.get(chapter).filter(|it| !it.state.channels.is_empty())
+        else {
             return;
         };
         let lost = Ranges::from_iter([(span.first.seq, span.end.seq)]);
-        let names = copy.state.channels.keys();
+        let names = replica.state.channels.keys();
         let channels = BTreeMap::from_iter(names.map(|name| (name.clone(), lost.clone())));
         let updates = ChapterState { channels: channels.clone(), ..ChapterState::default() };
         self.learn(now, chapter, &updates, None);
@@ -223,7 +228,7 @@ impl Replicator {
 
     /// Handles the question of another node for records that it has damaged.
     pub(super) fn fetch_for(&mut self, to: NodeId, chapter: Chapter, range: Range<Cursor>) {
-        match self.copies.get(&chapter) {
+        match self.replicas.get(&chapter) {
             None if self.diverged.contains_key(&chapter) => {}
             None => self.send(to, &chapter, Word::Lacks { first: place(range.start) }),
             Some(_) => self.outputs.push_back(Output::Fetch { chapter, to, range }),
@@ -254,7 +259,7 @@ impl Replicator {
             return;
         }
         // Otherwise they may be among the records that are set aside.
-        if self.copies.get(chapter).is_none_or(|copy| copy.repair.is_none()) {
+        if self.replicas.get(chapter).is_none_or(|replica| replica.repair.is_none()) {
             // The asking node must know all holders before it calls the records lost.
             self.say(now, to, chapter, Kind::Tell);
             self.send(to, chapter, Word::Lacks { first: place(from) });
@@ -268,10 +273,10 @@ impl Replicator {
         chapter: &Chapter,
         first: Cursor,
     ) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.damage.question.take_if(|(asked, at, _)| (*asked, *at) == (node, first));
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.damage.question.take_if(|(asked, at, _)| (*asked, *at) == (node, first));
         if let Some(search) =
-            copy.damage.spans.get_mut(&first).filter(|it| it.asked.contains(&node))
+            replica.damage.spans.get_mut(&first).filter(|it| it.asked.contains(&node))
         {
             search.lacking.insert(node);
         }
@@ -280,18 +285,18 @@ impl Replicator {
 
     pub(super) fn take_repair(&mut self, from: NodeId, run: Run) {
         let Run { chapter, span, bytes, .. } = run;
-        let Some(copy) = self.copies.get(&chapter) else { return };
-        if copy.damage.spans.values().any(|search| search.asked.contains(&from)) {
+        let Some(replica) = self.replicas.get(&chapter) else { return };
+        if replica.damage.spans.values().any(|search| search.asked.contains(&from)) {
             self.outputs.push_back(Output::Repair { chapter, span, bytes });
         }
     }
 
     pub(super) fn repaired(&mut self, now: Moment, chapter: &Chapter, messages: u64) {
         self.figures.repaired_messages += messages;
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.damage.question = None;
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.damage.question = None;
             // Readers wait for the other spans as long as the repair makes progress.
-            let waiting = copy.damage.spans.values_mut().filter(|_| messages > 0);
+            let waiting = replica.damage.spans.values_mut().filter(|_| messages > 0);
             for search in waiting {
                 search.waits_since = now;
             }
@@ -302,15 +307,15 @@ impl Replicator {
 
     /// Whether a scrub has just found all needed records of a copy whole. If not, asks for one.
     pub(super) fn is_verified(&mut self, now: Moment, chapter: &Chapter) -> bool {
-        let Some(copy) = self.copies.get_mut(chapter) else { return false };
-        if copy.damage.summary(&copy.state).messages > 0 {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return false };
+        if replica.damage.summary(&replica.state).messages > 0 {
             return false;
         }
-        match copy.damage.verification {
+        match replica.damage.verification {
             Verification::EndedAt(then) if now.since(then) < VERIFIED_FOR => return true,
             Verification::Running => {}
             Verification::None | Verification::EndedAt(_) => {
-                copy.damage.verification = Verification::Running;
+                replica.damage.verification = Verification::Running;
                 self.outputs.push_back(Output::Verify(chapter.clone()));
             }
         }
@@ -318,8 +323,8 @@ impl Replicator {
     }
 
     pub(super) fn verified(&mut self, now: Moment, chapter: &Chapter) {
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.damage.verification = Verification::EndedAt(now);
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.damage.verification = Verification::EndedAt(now);
         }
     }
 }

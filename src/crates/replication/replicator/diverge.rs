@@ -12,8 +12,8 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, Fingerprint};
 
 use super::Replicator;
-use super::copy::Copy;
 use super::repair::RETRY_AFTER;
+use super::replica::Replica;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
 use crate::frame::{Word, place};
@@ -36,12 +36,12 @@ pub(super) struct Diverged {
     next_at: Moment,
 }
 
-impl Copy {
+impl Replica {
     /// Keeps the last records of a chapter that an earlier process of this node has written, until
     /// each holder has compared its log. No file says what they had acknowledged.
     pub(super) fn assume_unacknowledged(&mut self, me: NodeId) {
         let first = self.end.seq.saturating_sub(UNACKNOWLEDGED_ASSUMED);
-        let others = self.state.holders.iter().filter(|node| **node != me);
+        let others = self.state.replica_nodes.iter().filter(|node| **node != me);
         self.unacknowledged.extend(others.map(|&node| (node, first)));
     }
 }
@@ -55,17 +55,19 @@ impl Replicator {
     }
 
     pub(super) fn note_last(&mut self, chapter: &Chapter, fingerprint: Fingerprint) {
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.last_record = Some(fingerprint);
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.last_record = Some(fingerprint);
         }
     }
 
     /// Sends the last record of a copy, once on each stream.
     pub(super) fn send_last_record(&mut self, to: NodeId, chapter: &Chapter) {
         let is_up_to_date = self.is_up_to_date(to);
-        let Some(copy) = self.copies.get_mut(chapter).filter(|_| is_up_to_date) else { return };
-        if let Some(Fingerprint { at, checksum }) = copy.last_record
-            && !std::mem::replace(&mut copy.peer(to).is_compared, true)
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| is_up_to_date) else {
+            return;
+        };
+        if let Some(Fingerprint { at, checksum }) = replica.last_record
+            && !std::mem::replace(&mut replica.peer(to).is_compared, true)
         {
             self.send(to, chapter, Word::LastRecord { at: place(at), checksum });
         }
@@ -74,10 +76,10 @@ impl Replicator {
     /// Keeps the files of a copy for a while, if `node` has not compared it yet. What that node
     /// calls finished may be other messages.
     pub(super) fn doubt(&mut self, now: Moment, node: NodeId, chapter: &Chapter) {
-        if let Some(copy) = self.copies.get_mut(chapter).filter(|it| it.last_record.is_some())
-            && !copy.peers.get(&node).is_some_and(|peer| peer.is_compared)
+        if let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.last_record.is_some())
+            && !replica.peers.get(&node).is_some_and(|peer| peer.is_compared)
         {
-            copy.doubted_until = Some(now + COMPARISON_WAIT);
+            replica.doubted_until = Some(now + COMPARISON_WAIT);
         }
     }
 
@@ -91,19 +93,19 @@ impl Replicator {
     ) {
         mutant!(ComparesOnlyLengths, return);
         self.send_last_record(with, chapter);
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.unacknowledged.remove(&with);
-        match copy.last_record {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.unacknowledged.remove(&with);
+        match replica.last_record {
             Some(own) if own == other => {}
             Some(own) if own.at.seq == other.at.seq => self.diverge(now, chapter, Some(with)),
-            _ if copy.shipped.is_some_and(|shipped| other.at.seq >= shipped) => {
+            _ if replica.shipped.is_some_and(|shipped| other.at.seq >= shipped) => {
                 self.diverge(now, chapter, Some(with));
             }
-            _ if other.at.seq < copy.next.seq => {
+            _ if other.at.seq < replica.next.seq => {
                 let chapter = chapter.clone();
                 self.outputs.push_back(Output::Compare { chapter, with, fingerprint: other });
             }
-            Some(_) => copy.doubted_until = Some(now + COMPARISON_WAIT),
+            Some(_) => replica.doubted_until = Some(now + COMPARISON_WAIT),
             None => {}
         }
     }
@@ -117,7 +119,7 @@ impl Replicator {
         chapter: &Chapter,
         end: Cursor,
     ) -> bool {
-        let shipped = self.copies.get(chapter).and_then(|copy| copy.shipped);
+        let shipped = self.replicas.get(chapter).and_then(|replica| replica.shipped);
         if shipped.is_some_and(|shipped| end.seq > shipped) && !mutant!(ComparesOnlyLengths) {
             self.diverge(now, chapter, Some(node));
         }
@@ -133,13 +135,13 @@ impl Replicator {
         updates: &ChapterState,
         end: Cursor,
     ) -> bool {
-        let Some(copy) = self.copies.get(chapter).filter(|it| it.shipped.is_some()) else {
+        let Some(replica) = self.replicas.get(chapter).filter(|it| it.shipped.is_some()) else {
             return false;
         };
-        let is_only_server = copy.state.claim.term == 0 && updates.claim <= copy.state.claim;
+        let is_only_server = replica.state.claim.term == 0 && updates.claim <= replica.state.claim;
         is_only_server
             && updates.channels.iter().any(|(name, finished)| {
-                let Some(known) = copy.state.channels.get(name) else { return false };
+                let Some(known) = replica.state.channels.get(name) else { return false };
                 let last_unknown = finished.without(known).iter().last();
                 // A deleted channel has finished all records that there will ever be.
                 last_unknown.is_some_and(|(_, until)| until > end.seq && until != u64::MAX)
@@ -148,13 +150,13 @@ impl Replicator {
 
     /// Takes a copy out of its chapter. `other`: a node with another history, to be told.
     pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
-        let Some(copy) = self.copies.remove(chapter) else { return };
+        let Some(replica) = self.replicas.remove(chapter) else { return };
         if let Some(other) = other.filter(|other| self.is_up_to_date(*other)) {
             self.send(other, chapter, Word::Diverged);
         }
         // Idle holders would take minutes to notice that their server has given the chapter up.
-        for &holder in copy.state.holders.iter().filter(|holder| Some(**holder) != other) {
-            self.send(holder, chapter, Word::Nothing);
+        for &node in replica.state.replica_nodes.iter().filter(|node| Some(**node) != other) {
+            self.send(node, chapter, Word::Nothing);
         }
         // If this process was restored, other nodes have chapters with its next numbers too.
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch)
@@ -166,19 +168,19 @@ impl Replicator {
         self.untold.remove(chapter);
         // What other nodes have stored under this name may be other messages.
         for output in &mut self.outputs {
-            if let Output::Acknowledge { chapter: of, copies, .. } = output
+            if let Output::Acknowledge { chapter: of, replicas, .. } = output
                 && of == chapter
             {
-                *copies = 1;
+                *replicas = 1;
             }
         }
-        if copy.shipped.is_some() {
+        if replica.shipped.is_some() {
             let chapter = chapter.clone();
-            let through = copy.end.seq.max(copy.settled);
-            self.outputs.push_back(Output::Acknowledge { chapter, through, copies: 1 });
+            let through = replica.end.seq.max(replica.settled);
+            self.outputs.push_back(Output::Acknowledge { chapter, through, replicas: 1 });
         }
         self.figures.diverged += 1;
-        self.diverged.insert(chapter.clone(), Diverged { state: copy.state, next_at: now });
+        self.diverged.insert(chapter.clone(), Diverged { state: replica.state, next_at: now });
         self.rename_diverged(now);
     }
 

@@ -9,7 +9,7 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Claim};
 use crate::events::{Leaving, Output};
 use crate::frame::{Kind, Word};
@@ -62,16 +62,16 @@ impl Replicator {
         &self,
         topic: &TopicName,
         writer: NodeId,
-    ) -> impl Iterator<Item = (&Chapter, &Copy)> {
+    ) -> impl Iterator<Item = (&Chapter, &Replica)> {
         let first = Chapter { topic: topic.clone(), writer, epoch: 0, number: 0 };
         let last = Chapter { epoch: u64::MAX, number: u32::MAX, ..first.clone() };
-        self.copies.range(first..=last)
+        self.replicas.range(first..=last)
     }
 
     /// The unfinished chapters that this node has written for a topic, and does not serve.
     pub fn own_chapters_elsewhere(&self, topic: &TopicName) -> Vec<Chapter> {
         let all = self.written_by(topic, self.me);
-        let all = all.filter(|(_, it)| it.role != Role::Serving && !it.is_old && !it.is_over());
+        let all = all.filter(|(_, it)| it.role != Role::Serving && !it.is_stale && !it.is_over());
         all.map(|(chapter, _)| chapter.clone()).collect()
     }
 
@@ -80,17 +80,17 @@ impl Replicator {
     pub fn expected_before(&self, chapter: &Chapter) -> Vec<Chapter> {
         let older =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        let expected = older.filter(|(it, copy)| !copy.is_over() && self.is_expected(it));
+        let expected = older.filter(|(it, replica)| !replica.is_over() && self.is_expected(it));
         expected.map(|(chapter, _)| chapter.clone()).collect()
     }
 
     /// Whether this node serves a chapter, or may be about to.
     pub fn is_expected(&self, chapter: &Chapter) -> bool {
-        let Some(copy) = self.copies.get(chapter) else { return false };
-        let is_wanted = copy.wanted_since.is_some() && self.needs_back(chapter);
-        let lacks_server = self.members.is_some() && !self.has_other_server(copy);
-        copy.state.claim.node == self.me
-            || (is_wanted || lacks_server) && !copy.is_old && !copy.is_over()
+        let Some(replica) = self.replicas.get(chapter) else { return false };
+        let is_wanted = replica.wanted_since.is_some() && self.needs_back(chapter);
+        let lacks_server = self.members.is_some() && !self.has_other_server(replica);
+        replica.state.claim.node == self.me
+            || (is_wanted || lacks_server) && !replica.is_stale && !replica.is_over()
     }
 
     /// Whether later messages here would pass those of an own chapter that another node serves. A
@@ -102,12 +102,12 @@ impl Replicator {
     }
 
     pub(super) fn want_back(&mut self, now: Moment, chapter: &Chapter) {
-        let copy = self.copies.get_mut(chapter);
-        if let Some(copy) =
-            copy.filter(|it| it.role != Role::Serving && !it.is_old && !it.is_over())
-            && copy.wanted_since.is_none()
+        let replica = self.replicas.get_mut(chapter);
+        if let Some(replica) =
+            replica.filter(|it| it.role != Role::Serving && !it.is_stale && !it.is_over())
+            && replica.wanted_since.is_none()
         {
-            copy.wanted_since = Some(now);
+            replica.wanted_since = Some(now);
             self.next_tend = now;
         }
     }
@@ -116,15 +116,15 @@ impl Replicator {
     /// server to ask, so that this node must claim it.
     pub(super) fn takes_back(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let is_leaving = self.leaving == Leaving::Stops || !self.needs_back(chapter);
-        let Some(copy) = self.copies.get_mut(chapter) else { return false };
-        if copy.is_over() {
-            copy.wanted_since = None;
+        let Some(replica) = self.replicas.get_mut(chapter) else { return false };
+        if replica.is_over() {
+            replica.wanted_since = None;
         }
         // A node that drains keeps its copy for the end of the drain.
-        let Some(since) = copy.wanted_since.filter(|_| !is_leaving) else { return false };
-        copy.hurry(now); // the server may be another node by now
-        let server = copy.state.claim.node;
-        if self.copies.get(chapter).is_none_or(|copy| !self.has_other_server(copy)) {
+        let Some(since) = replica.wanted_since.filter(|_| !is_leaving) else { return false };
+        replica.hurry(now); // the server may be another node by now
+        let server = replica.state.claim.node;
+        if self.replicas.get(chapter).is_none_or(|replica| !self.has_other_server(replica)) {
             return true;
         }
         if !self.is_up_to_date(server) {
@@ -137,13 +137,13 @@ impl Replicator {
     /// Notes the request of a writer. The next round acts on it, when those for its other chapters
     /// have arrived too.
     pub(super) fn hear_want(&mut self, now: Moment, writer: NodeId, chapter: &Chapter) {
-        let copy = self.copies.get_mut(chapter).filter(|_| chapter.writer == writer);
-        let Some(copy) = copy.filter(|copy| copy.role == Role::Serving) else { return };
-        if copy.handover.want.is_none() {
+        let replica = self.replicas.get_mut(chapter).filter(|_| chapter.writer == writer);
+        let Some(replica) = replica.filter(|replica| replica.role == Role::Serving) else { return };
+        if replica.handover.want.is_none() {
             self.next_tend = self.next_tend.min(now + super::TELL_PERIOD);
         }
-        let first_at = copy.handover.want.map_or(now, |want| want.first_at);
-        copy.handover.want = Some(Want { writer, first_at, last_at: now });
+        let first_at = replica.handover.want.map_or(now, |want| want.first_at);
+        replica.handover.want = Some(Want { writer, first_at, last_at: now });
     }
 
     /// Forgets the requests of a writer, because this node has got another of its chapters. A
@@ -153,37 +153,39 @@ impl Replicator {
             .written_by(&chapter.topic, chapter.writer)
             .filter(|(_, it)| it.handover.want.is_some());
         for chapter in Vec::from_iter(all.map(|(chapter, _)| chapter.clone())) {
-            self.copies.entry(chapter).and_modify(|copy| copy.handover.want = None);
+            self.replicas.entry(chapter).and_modify(|replica| replica.handover.want = None);
         }
     }
 
     pub(super) fn answered(&mut self, now: Moment, chapter: &Chapter) {
-        let copy = self.copies.get_mut(chapter);
-        if let Some(copy) = copy.filter(|copy| copy.handover.step == Step::Suspended) {
-            copy.handover.step = Step::Answered;
+        let replica = self.replicas.get_mut(chapter);
+        if let Some(replica) = replica.filter(|replica| replica.handover.step == Step::Suspended) {
+            replica.handover.step = Step::Answered;
             self.hand_over(now, chapter);
         }
     }
 
     /// Takes the next step of the handover of `chapter` and the others of its writer, if any.
     pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get_mut(chapter).filter(|it| it.role == Role::Serving) else {
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.role == Role::Serving)
+        else {
             return;
         };
-        if self.leaving == Leaving::No && copy.handover == Handover::default() {
+        if self.leaving == Leaving::No && replica.handover == Handover::default() {
             return;
         }
         let has_stream = self.streams.contains_key(&chapter.writer);
-        copy.handover.want.take_if(|want| !has_stream || now.since(want.last_at) >= WANT_LASTS);
+        replica.handover.want.take_if(|want| !has_stream || now.since(want.last_at) >= WANT_LASTS);
         let is_new_want = |want: Want| now.since(want.first_at) < super::TELL_PERIOD;
-        if self.leaving == Leaving::No && copy.handover.want.is_some_and(is_new_want) {
+        if self.leaving == Leaving::No && replica.handover.want.is_some_and(is_new_want) {
             return;
         }
         let served = self
             .written_by(&chapter.topic, chapter.writer)
             .filter(|(_, it)| it.role == Role::Serving);
-        let all =
-            Vec::from_iter(served.map(|(it, copy)| (it.clone(), self.successors(now, it, copy))));
+        let all = Vec::from_iter(
+            served.map(|(it, replica)| (it.clone(), self.successors(now, it, replica))),
+        );
         let moving = || all.iter().filter_map(|(chapter, nodes)| Some((chapter, nodes.as_ref()?)));
         let is_ready = match self.leaving {
             Leaving::Stops => moving().any(|(_, nodes)| !nodes.is_empty()),
@@ -192,8 +194,9 @@ impl Replicator {
         for (chapter, nodes) in &all {
             self.set_suspended(chapter, is_ready && nodes.is_some());
         }
-        let is_answered =
-            |chapter| self.copies.get(chapter).is_some_and(|it| it.handover.step == Step::Answered);
+        let is_answered = |chapter| {
+            self.replicas.get(chapter).is_some_and(|it| it.handover.step == Step::Answered)
+        };
         let is_done = moving().all(|(chapter, nodes)| {
             !nodes.is_empty() && (is_answered(chapter) || mutant!(HandsOverWithInFlight))
         });
@@ -207,7 +210,7 @@ impl Replicator {
         // The node that has earlier chapters of the writer can keep the order.
         let elsewhere =
             self.written_by(&chapter.topic, chapter.writer).filter(|(_, it)| !it.is_over());
-        let servers = Vec::from_iter(elsewhere.map(|(_, copy)| copy.state.claim.node));
+        let servers = Vec::from_iter(elsewhere.map(|(_, replica)| replica.state.claim.node));
         let candidates = || moving().flat_map(|(_, nodes)| nodes).filter(has_all);
         let common =
             candidates().find(|node| servers.contains(node)).or_else(|| candidates().next());
@@ -219,52 +222,57 @@ impl Replicator {
     }
 
     /// The nodes that can take a served chapter now. `None`: it stays here.
-    fn successors(&self, now: Moment, chapter: &Chapter, copy: &Copy) -> Option<Vec<NodeId>> {
-        if copy.is_over() {
+    fn successors(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> Option<Vec<NodeId>> {
+        if replica.is_over() {
             return None;
         }
         let mut nodes = match self.leaving {
             Leaving::No => {
-                let want = copy.handover.want?;
+                let want = replica.handover.want?;
                 // Its disk may refuse the records that it lacks.
                 let is_overdue = now.since(want.first_at) >= self.repair_patience();
-                Vec::from_iter((copy.is_whole_at(want.writer) || is_overdue).then_some(want.writer))
+                Vec::from_iter(
+                    (replica.is_whole_at(want.writer) || is_overdue).then_some(want.writer),
+                )
             }
             Leaving::Stops => {
-                copy.in_sync.iter().copied().filter(|it| copy.is_whole_at(*it)).collect()
+                replica.in_sync.iter().copied().filter(|it| replica.is_whole_at(*it)).collect()
             }
             // Earlier chapters that are on their way back must go together with this one.
-            Leaving::Drains if self.is_whole(chapter, copy) && !self.wants_earlier(chapter) => {
-                copy.in_sync.clone()
+            Leaving::Drains if self.is_whole(chapter, replica) && !self.wants_earlier(chapter) => {
+                replica.in_sync.clone()
             }
             Leaving::Drains => Vec::new(),
         };
-        nodes.retain(|node| !copy.is_written && self.streams.contains_key(node));
+        nodes.retain(|node| !replica.is_written && self.streams.contains_key(node));
         Some(nodes)
     }
 
     fn wants_earlier(&self, chapter: &Chapter) -> bool {
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        earlier.any(|(_, copy)| copy.wanted_since.is_some() && !copy.is_over())
+        earlier.any(|(_, replica)| replica.wanted_since.is_some() && !replica.is_over())
     }
 
     fn set_suspended(&mut self, chapter: &Chapter, is_suspended: bool) {
-        let copy = self.copies.get_mut(chapter);
-        let Some(copy) = copy.filter(|copy| copy.handover.is_suspended() != is_suspended) else {
+        let replica = self.replicas.get_mut(chapter);
+        let Some(replica) =
+            replica.filter(|replica| replica.handover.is_suspended() != is_suspended)
+        else {
             return;
         };
-        copy.handover.step = if is_suspended { Step::Suspended } else { Step::Delivering };
+        replica.handover.step = if is_suspended { Step::Suspended } else { Step::Delivering };
         let output = if is_suspended { Output::Suspend } else { Output::Resume };
         self.outputs.push_back(output(chapter.clone()));
     }
 
     /// Makes `node` the server of a chapter.
     fn pass_on(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
-        let Some((copy, stream)) = self.copies.get(chapter).zip(self.streams.get(&node)) else {
+        let Some((replica, stream)) = self.replicas.get(chapter).zip(self.streams.get(&node))
+        else {
             return;
         };
-        let claim = Claim { term: copy.state.claim.term + 1, node, epoch: stream.epoch };
+        let claim = Claim { term: replica.state.claim.term + 1, node, epoch: stream.epoch };
         self.tell_attempts(chapter);
         self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
         self.yield_to(now, chapter, Role::Holder);

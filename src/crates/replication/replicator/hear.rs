@@ -5,8 +5,8 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, Fingerprint, Span};
 
 use super::Replicator;
-use super::copy::{Copy, Role};
 use super::order::{FactorSetting, Order, REPLICAS_MAX, Subject};
+use super::replica::{Replica, Role};
 use super::ship::SPAN_BYTES_MAX;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
@@ -196,10 +196,11 @@ impl Replicator {
         if self.has_diverged(now, heard.from, &chapter, span.end) {
             return self.send(heard.from, &chapter, Word::Full { end: place(Cursor::default()) });
         }
-        if let Some(copy) = self.copies.get(&chapter) {
+        if let Some(replica) = self.replicas.get(&chapter) {
             // Most records come without updates, from a node that is known.
-            let is_known = [heard.from, self.me].iter().all(|it| copy.state.holders.contains(it));
-            if updates.is_some() || !is_known || copy.is_old {
+            let is_known =
+                [heard.from, self.me].iter().all(|it| replica.state.replica_nodes.contains(it));
+            if updates.is_some() || !is_known || replica.is_stale {
                 self.join(now, heard.from, &chapter, updates.map(|updates| updates.state));
             }
         } else {
@@ -207,32 +208,32 @@ impl Replicator {
             let Some(Updates { mut state, .. }) = whole else {
                 return self.send(heard.from, &chapter, Word::Nothing);
             };
-            state.holders.extend([heard.from, self.me]);
+            state.replica_nodes.extend([heard.from, self.me]);
             mutant!(ReplicaOmitsChannel, state.channels.pop_first());
-            let mut copy = Copy::new(state, Cursor::default(), now);
-            copy.peer(heard.from).is_compared = true;
-            self.copies.insert(chapter.clone(), copy);
+            let mut replica = Replica::new(state, Cursor::default(), now);
+            replica.peer(heard.from).is_compared = true;
+            self.replicas.insert(chapter.clone(), replica);
             // Saved before the records, so that a start knows which channels they are for.
             self.save(&chapter, true);
         }
-        let Some(copy) = self.copies.get_mut(&chapter) else { return };
-        let sender = copy.peer(heard.from);
+        let Some(replica) = self.replicas.get_mut(&chapter) else { return };
+        let sender = replica.peer(heard.from);
         sender.heard(heard.seen, 0);
         sender.has_sent(span.end);
-        if copy.saving.is_refused() {
-            let end = place(copy.end);
+        if replica.saving.is_refused() {
+            let end = place(replica.end);
             return self.send(heard.from, &chapter, Word::Full { end });
         }
-        let next = copy.next;
+        let next = replica.next;
         let is_gap = span.first.seq > next.seq && span.first.offset >= next.offset;
-        let is_left_out = || copy.state.first_kept(next.seq, span.first.seq) == span.first.seq;
+        let is_left_out = || replica.state.first_kept(next.seq, span.first.seq) == span.first.seq;
         if span.first != next && !(is_gap && is_left_out()) {
-            let end = place(copy.end);
+            let end = place(replica.end);
             self.send_last_record(heard.from, &chapter);
             return self.send(heard.from, &chapter, Word::Stored { end });
         }
-        copy.last_record = span.fingerprint(&bytes).or(copy.last_record);
-        let after = std::mem::replace(&mut copy.next, span.end);
+        replica.last_record = span.fingerprint(&bytes).or(replica.last_record);
+        let after = std::mem::replace(&mut replica.next, span.end);
         if is_gap && !mutant!(SkipsRecordsBeforeCheckpoint) {
             // After a crash the state file must show the skipped records as finished.
             self.save(&chapter, true);
@@ -257,10 +258,10 @@ impl Replicator {
             Some(writes) => *writes -= 1, // from an earlier stream
             None => self.streams.get_mut(&from).into_iter().for_each(|stream| stream.has_written()),
         }
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.end = copy.end.max(end);
-            copy.next = if is_written { copy.next.max(copy.end) } else { copy.end };
-            let end = place(copy.end);
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.end = replica.end.max(end);
+            replica.next = if is_written { replica.next.max(replica.end) } else { replica.end };
+            let end = place(replica.end);
             let word = if is_written { Word::Stored { end } } else { Word::Full { end } };
             self.send(from, chapter, word);
             self.ship_to_all(now, chapter);
@@ -282,7 +283,8 @@ impl Replicator {
         {
             self.diverge(now, chapter, Some(from));
         }
-        if self.has_diverged(now, from, chapter, cursor(end)) || !self.copies.contains_key(chapter)
+        if self.has_diverged(now, from, chapter, cursor(end))
+            || !self.replicas.contains_key(chapter)
         {
             if kind != Kind::Drop {
                 self.send(from, chapter, Word::Nothing);
@@ -300,16 +302,16 @@ impl Replicator {
             return self.say(now, from, chapter, Kind::Keep);
         }
         self.join(now, from, chapter, updates);
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let peer = copy.peer(from);
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let peer = replica.peer(from);
         peer.heard(seen, clear);
         peer.ends_at(cursor(end), now);
         peer.is_leaving &= kind != Kind::Keep;
         if kind == Kind::Answer {
-            copy.answered.insert(from);
+            replica.answered.insert(from);
         }
-        copy.heard_end = copy.heard_end.max(end.0);
-        copy.is_asked_again &= clear > 0;
+        replica.heard_end = replica.heard_end.max(end.0);
+        replica.is_asked_again &= clear > 0;
         self.clear_if_over(chapter);
         match kind {
             Kind::Ask => self.say(now, from, chapter, Kind::Answer),
@@ -326,19 +328,21 @@ impl Replicator {
         chapter: &Chapter,
         updates: Option<ChapterState>,
     ) {
-        let Some(before) = self.copies.get(chapter).map(|copy| copy.state.claim) else { return };
+        let Some(before) = self.replicas.get(chapter).map(|replica| replica.state.claim) else {
+            return;
+        };
         let mut updates = updates.unwrap_or_default();
-        updates.holders.extend([from, self.me]);
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.is_old = false; // another node knows the chapter
+        updates.replica_nodes.extend([from, self.me]);
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.is_stale = false; // another node knows the chapter
         }
         mutant!(ReplicaOmitsChannel, updates.channels.pop_first());
         self.limit_assumed(now, chapter, &updates);
         self.list_assumed(now, chapter, &updates);
         self.learn(now, chapter, &updates, Some(from));
-        let Some(copy) = self.copies.get(chapter) else { return };
-        let claim = copy.state.claim;
-        if claim > before && !(mutant!(IgnoresGreaterTerm) && copy.role != Role::Holder) {
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        let claim = replica.state.claim;
+        if claim > before && !(mutant!(IgnoresGreaterTerm) && replica.role != Role::Holder) {
             let is_mine = (claim.node, claim.epoch) == (self.me, self.epoch);
             self.figures.handed_over += u64::from(is_mine);
             if is_mine {
@@ -350,27 +354,28 @@ impl Replicator {
 
     /// Whether to drop this copy, as its server asks. The server must lack nothing that is here.
     fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Cursor) -> bool {
-        let Some(copy) = self.copies.get(chapter) else { return false };
-        let is_order = updates.claim >= copy.state.claim || mutant!(ObeysAnyDropRequest);
-        let has_more = copy.state.needs_any(end.seq, copy.end_with_salvage());
-        let is_listed = copy.assumed.iter().all(|name| updates.channels.contains_key(name));
-        let is_known = updates.covers(&copy.state) && is_listed && !has_more;
-        let is_at_rest = copy.role == Role::Holder && !copy.is_written && copy.next == copy.end;
-        let is_at_rest = is_at_rest && copy.wanted_since.is_none();
+        let Some(replica) = self.replicas.get(chapter) else { return false };
+        let is_order = updates.claim >= replica.state.claim || mutant!(ObeysAnyDropRequest);
+        let has_more = replica.state.needs_any(end.seq, replica.end_with_salvage());
+        let is_listed = replica.assumed.iter().all(|name| updates.channels.contains_key(name));
+        let is_known = updates.covers(&replica.state) && is_listed && !has_more;
+        let is_at_rest =
+            replica.role == Role::Holder && !replica.is_written && replica.next == replica.end;
+        let is_at_rest = is_at_rest && replica.wanted_since.is_none();
         is_order
             && is_at_rest
-            && self.is_quiet(copy)
+            && self.is_quiet(replica)
             && (is_known || mutant!(DropsReplicaAheadOfPrimary))
     }
 
     fn has_nothing(&mut self, now: Moment, heard: FrameSender, chapter: &Chapter) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.peer(heard.from).has_nothing(heard.seen, now);
-        copy.answered.insert(heard.from);
-        copy.unacknowledged.remove(&heard.from);
-        if copy.state.claim.node == heard.from && copy.role == Role::Holder {
-            copy.void = Some(copy.state.claim);
-            if copy.is_needless() || mutant!(DropsReplicaPrimaryLacks) {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.peer(heard.from).has_nothing(heard.seen, now);
+        replica.answered.insert(heard.from);
+        replica.unacknowledged.remove(&heard.from);
+        if replica.state.claim.node == heard.from && replica.role == Role::Holder {
+            replica.void = Some(replica.state.claim);
+            if replica.is_needless() || mutant!(DropsReplicaPrimaryLacks) {
                 return self.remove(chapter);
             }
         }
@@ -382,16 +387,16 @@ impl Replicator {
         if self.has_diverged(now, heard.from, chapter, cursor(end)) {
             return;
         }
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let own_end = copy.end.seq;
-        let peer = copy.peer(heard.from);
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let own_end = replica.end.seq;
+        let peer = replica.peer(heard.from);
         // It has dealt with all records that it was sent, and did not take them: others before them
         // are damaged here, or its disk fails.
         peer.has_refused = heard.seen >= peer.given && end.0 < peer.sent.seq;
         peer.heard(heard.seen, 0);
         peer.ends_at(cursor(end), now);
         peer.late_since = (end.0 < own_end).then(|| peer.late_since.unwrap_or(now));
-        copy.is_asked_again = false;
+        replica.is_asked_again = false;
         self.acknowledge(now, chapter);
         self.ship(now, chapter, heard.from);
         self.decide(now, chapter);

@@ -11,9 +11,9 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::Moment;
 
 use super::Replicator;
-use super::copies::Copies;
-use super::copy::{Copy, Role};
 use super::handover::Handover;
+use super::replica::{Replica, Role};
+use super::replica_map::ReplicaMap;
 use crate::chapter::Chapter;
 use crate::events::{Input, Leaving};
 
@@ -51,13 +51,13 @@ impl ActiveSet {
     }
 
     /// Returns the chapters of this round: the active ones, and the next ones of the sweep.
-    pub(super) fn begin_round(&mut self, copies: &Copies) -> Vec<Chapter> {
+    pub(super) fn begin_round(&mut self, replicas: &ReplicaMap) -> Vec<Chapter> {
         if std::mem::take(&mut self.has_all) {
-            self.chapters = copies.keys().cloned().collect();
+            self.chapters = replicas.keys().cloned().collect();
         }
         let after = self.swept.take().map_or(Bound::Unbounded, Bound::Excluded);
-        let next = copies.range((after, Bound::Unbounded));
-        for (chapter, _) in next.take(copies.len().div_ceil(SWEEP_ROUNDS)) {
+        let next = replicas.range((after, Bound::Unbounded));
+        for (chapter, _) in next.take(replicas.len().div_ceil(SWEEP_ROUNDS)) {
             self.insert(chapter);
             self.swept = Some(chapter.clone());
         }
@@ -107,68 +107,70 @@ impl Replicator {
     }
 
     /// All copies that may not be idle.
-    pub(super) fn active_copies(&self) -> impl Iterator<Item = (&Chapter, &Copy)> {
-        let all = self.active.has_all.then(|| self.copies.iter());
+    pub(super) fn active_replicas(&self) -> impl Iterator<Item = (&Chapter, &Replica)> {
+        let all = self.active.has_all.then(|| self.replicas.iter());
         let some = (!self.active.has_all).then(|| self.active.chapters.iter());
-        let some = some.into_iter().flatten().filter_map(|it| self.copies.get_key_value(it));
+        let some = some.into_iter().flatten().filter_map(|it| self.replicas.get_key_value(it));
         all.into_iter().flatten().chain(some)
     }
 
     /// Takes the idle ones of `chapters` out of the rounds.
     pub(super) fn end_round(&mut self, now: Moment, chapters: &[Chapter]) {
         for chapter in chapters {
-            if let Some(copy) = self.copies.get(chapter) {
-                copy.assert_sound(chapter.writer == self.me);
-                if !self.is_idle(now, chapter, copy) {
+            if let Some(replica) = self.replicas.get(chapter) {
+                replica.assert_sound(chapter.writer == self.me);
+                if !self.is_idle(now, chapter, replica) {
                     continue;
                 }
             }
             self.active.chapters.remove(chapter);
-            if let Some(copy) = self.copies.get_mut(chapter) {
-                copy.ask_rarely(now);
+            if let Some(replica) = self.replicas.get_mut(chapter) {
+                replica.ask_rarely(now);
             }
         }
     }
 
-    fn is_idle(&self, now: Moment, chapter: &Chapter, copy: &Copy) -> bool {
-        let is_stored = copy.saving.has(copy.version)
-            && copy.saving.is_on_disk()
-            && copy.next == copy.end
-            && copy.repair.is_none()
-            && copy.damage.is_settled(&copy.state)
-            && copy.handover == Handover::default();
-        let is_due =
-            copy.ask_at <= now || copy.is_old || copy.wanted_since.is_some() || copy.is_over();
+    fn is_idle(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> bool {
+        let is_stored = replica.saving.has(replica.version)
+            && replica.saving.is_on_disk()
+            && replica.next == replica.end
+            && replica.repair.is_none()
+            && replica.damage.is_settled(&replica.state)
+            && replica.handover == Handover::default();
+        let is_due = replica.ask_at <= now
+            || replica.is_stale
+            || replica.wanted_since.is_some()
+            || replica.is_over();
         if !is_stored || is_due || self.members.is_none() || self.leaving != Leaving::No {
             return false;
         }
-        let claim = copy.state.claim;
-        match copy.role {
+        let claim = replica.state.claim;
+        match replica.role {
             Role::Asking => false,
             Role::Holder => {
                 let is_served = claim.node != self.me
-                    && copy.void != Some(claim)
+                    && replica.void != Some(claim)
                     && self.streams.contains_key(&claim.node)
                     // A server that gossip has lost must be asked often, to notice its silence.
                     && self.members.as_ref().is_some_and(|all| all.contains_key(&claim.node))
                     && self.is_alive(claim.node, claim.epoch);
-                is_served && !copy.is_written && copy.is_in_step_with_peers()
+                is_served && !replica.is_written && replica.is_in_step_with_peers()
             }
             Role::Serving => {
                 let candidates = self.candidates(now);
-                let is_replica = |node| candidates.contains(node) && copy.has_all_at(*node);
-                copy.is_given
-                    && copy.settled >= copy.end.seq
-                    && copy.in_sync.len() + 1 >= self.factor_of(chapter, copy)
-                    && copy.in_sync.iter().all(is_replica)
-                    && !self.is_apart(now, chapter, copy)
-                    && copy.is_in_step_with_peers()
+                let is_replica = |node| candidates.contains(node) && replica.has_all_at(*node);
+                replica.is_given
+                    && replica.settled >= replica.end.seq
+                    && replica.in_sync.len() + 1 >= self.factor_of(chapter, replica)
+                    && replica.in_sync.iter().all(is_replica)
+                    && !self.is_apart(now, chapter, replica)
+                    && replica.is_in_step_with_peers()
             }
         }
     }
 }
 
-impl Copy {
+impl Replica {
     fn has_all_at(&self, node: NodeId) -> bool {
         self.peers.get(&node).and_then(|peer| peer.has).is_some_and(|has| has.seq >= self.end.seq)
     }

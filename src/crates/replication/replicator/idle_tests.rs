@@ -21,7 +21,7 @@ fn with_quiet_chapters(nodes: usize, chapters: usize) -> (Nodes, Vec<Chapter>) {
 
 /// The visits of two nodes to their copies during `work`.
 fn visits_of(nodes: &mut Nodes, work: impl FnOnce(&mut Nodes)) -> usize {
-    let visits = |nodes: &Nodes| nodes.core(0).copies.visits() + nodes.core(1).copies.visits();
+    let visits = |nodes: &Nodes| nodes.core(0).replicas.visits() + nodes.core(1).replicas.visits();
     let before = visits(nodes);
     work(nodes);
     visits(nodes) - before
@@ -41,7 +41,10 @@ fn a_publish_takes_the_same_work_beside_2000_quiet_topics() {
 #[test]
 fn a_second_at_rest_visits_few_of_the_copies() {
     let (mut nodes, quiet) = with_quiet_chapters(2, 2_000);
-    assert_eq!(nodes.core(0).active_copies().count() + nodes.core(1).active_copies().count(), 0);
+    assert_eq!(
+        nodes.core(0).active_replicas().count() + nodes.core(1).active_replicas().count(),
+        0
+    );
     let visits = visits_of(&mut nodes, |nodes| nodes.run(SECOND));
     assert!(visits < quiet.len(), "{visits} visits");
 }
@@ -61,15 +64,15 @@ fn idle_chapters_fail_over_in_the_usual_time() {
     nodes.run(Config::default().takeover_after + 3 * SECOND);
     let reports = nodes.core(1).report();
     assert_eq!(reports.iter().filter(|it| it.role == Role::Serving).count(), quiet.len());
-    assert_eq!(nodes.core(1).messages_short_of_copies(), quiet.len() as u64);
+    assert_eq!(nodes.core(1).under_replicated_messages(), quiet.len() as u64);
 }
 
 #[test]
 fn idle_chapters_lack_their_replicas_as_soon_as_the_other_node_is_lost() {
     let (mut nodes, quiet) = with_quiet_chapters(2, 200);
-    assert_eq!(nodes.core(0).messages_short_of_copies(), 0);
+    assert_eq!(nodes.core(0).under_replicated_messages(), 0);
     nodes.kill(1);
-    assert_eq!(nodes.core(0).messages_short_of_copies(), quiet.len() as u64);
+    assert_eq!(nodes.core(0).under_replicated_messages(), quiet.len() as u64);
     nodes.run(5 * SECOND);
-    assert_eq!(nodes.core(0).messages_short_of_copies(), quiet.len() as u64);
+    assert_eq!(nodes.core(0).under_replicated_messages(), quiet.len() as u64);
 }

@@ -6,21 +6,21 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 
 impl Replicator {
     /// Number of unfinished messages in this node's copies that no node which stays is known to
     /// have. A node stays unless it drains.
     pub fn messages_to_hand_over(&self) -> u64 {
-        self.copies.iter().map(|(chapter, copy)| self.to_hand_over(chapter, copy)).sum()
+        self.replicas.iter().map(|(chapter, replica)| self.to_hand_over(chapter, replica)).sum()
     }
 
     /// Whether any other node may stay, so that waiting for it makes sense.
     pub fn may_hand_over(&self) -> bool {
         let Some(members) = &self.members else { return true };
         // A stream may open before gossip lists its node.
-        members.values().any(|member| member.takes_copies)
+        members.values().any(|member| member.accepts_replicas)
             || self.streams.keys().any(|node| !members.contains_key(node))
     }
 
@@ -28,11 +28,13 @@ impl Replicator {
     /// topic. Their server is gone, so this node is about to take over.
     pub fn messages_without_server(&self) -> BTreeMap<TopicName, u64> {
         let mut all = BTreeMap::new();
-        for (chapter, copy) in self.copies.iter() {
-            let messages = match copy.role {
-                Role::Serving => copy.state.count_needed(copy.end.seq, copy.end_with_salvage()),
+        for (chapter, replica) in self.replicas.iter() {
+            let messages = match replica.role {
+                Role::Serving => {
+                    replica.state.count_needed(replica.end.seq, replica.end_with_salvage())
+                }
                 Role::Holder | Role::Asking => {
-                    lacking(chapter, copy, |node| self.streams.contains_key(&node))
+                    lacking(chapter, replica, |node| self.streams.contains_key(&node))
                 }
             };
             if messages > 0 {
@@ -42,26 +44,27 @@ impl Replicator {
         all
     }
 
-    pub(super) fn to_hand_over(&self, chapter: &Chapter, copy: &Copy) -> u64 {
-        lacking(chapter, copy, |node| {
+    pub(super) fn to_hand_over(&self, chapter: &Chapter, replica: &Replica) -> u64 {
+        lacking(chapter, replica, |node| {
             let member = self.members.as_ref().and_then(|members| members.get(&node));
-            member.is_some_and(|member| member.takes_copies) && self.streams.contains_key(&node)
+            member.is_some_and(|member| member.accepts_replicas) && self.streams.contains_key(&node)
         })
     }
 }
 
 /// Number of unfinished messages of a copy that none of the nodes which `counts` selects has.
-fn lacking(chapter: &Chapter, copy: &Copy, counts: impl Fn(NodeId) -> bool) -> u64 {
-    if copy.is_old {
+fn lacking(chapter: &Chapter, replica: &Replica, counts: impl Fn(NodeId) -> bool) -> u64 {
+    if replica.is_stale {
         return 0; // the cluster has gone on without it
     }
     let mut best = 0;
-    for (&node, peer) in copy.peers.iter().filter(|(node, peer)| counts(**node) && !peer.is_leaving)
+    for (&node, peer) in
+        replica.peers.iter().filter(|(node, peer)| counts(**node) && !peer.is_leaving)
     {
         // The process that writes a chapter has all of it, and does not report each new end.
         let is_writing =
-            node == chapter.writer && copy.state.claim.term == 0 && copy.void.is_none();
+            node == chapter.writer && replica.state.claim.term == 0 && replica.void.is_none();
         best = best.max(if is_writing { u64::MAX } else { peer.has.unwrap_or_default().seq });
     }
-    copy.state.count_needed(best, copy.end_with_salvage())
+    replica.state.count_needed(best, replica.end_with_salvage())
 }

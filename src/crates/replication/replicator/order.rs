@@ -6,7 +6,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 
 use super::Replicator;
-use super::copy::Copy;
+use super::replica::Replica;
 use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::Word;
@@ -207,9 +207,9 @@ impl Replicator {
             factor: factor_setting.factor,
         });
         // The number of existing copies changes too.
-        let of_topic = self.copies.iter_mut().filter(|(chapter, _)| chapter.topic == *topic);
-        for (chapter, copy) in of_topic {
-            copy.hurry(now);
+        let of_topic = self.replicas.iter_mut().filter(|(chapter, _)| chapter.topic == *topic);
+        for (chapter, replica) in of_topic {
+            replica.hurry(now);
             self.active.insert(chapter);
         }
     }
@@ -238,13 +238,13 @@ impl Replicator {
     }
 
     /// Number of nodes that should have a chapter.
-    pub(super) fn factor_of(&self, chapter: &Chapter, copy: &Copy) -> usize {
+    pub(super) fn factor_of(&self, chapter: &Chapter, replica: &Replica) -> usize {
         let factor_setting = self
             .factor_settings
             .get(&chapter.topic)
             .filter(|factor_setting| factor_setting.factor > 0);
         usize::from(
-            factor_setting.map_or(copy.state.factor, |factor_setting| factor_setting.factor),
+            factor_setting.map_or(replica.state.factor, |factor_setting| factor_setting.factor),
         )
     }
 }

@@ -9,7 +9,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Cursor, Ranges};
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Claim};
 use crate::events::{Leaving, Output};
 
@@ -66,25 +66,25 @@ impl Replicator {
         let state = ChapterState {
             channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
             is_early,
-            holders: in_sync.iter().copied().chain([self.me]).collect(),
+            replica_nodes: in_sync.iter().copied().chain([self.me]).collect(),
             claim: Claim { term: 0, node: self.me, epoch },
             factor: target.factor,
             is_deleted: false,
         };
-        let mut copy = Copy::new(state, Cursor::default(), now);
-        copy.role = Role::Serving;
-        copy.is_written = true;
-        copy.is_given = true;
-        copy.min = target.min;
-        copy.shipped = Some(0);
+        let mut replica = Replica::new(state, Cursor::default(), now);
+        replica.role = Role::Serving;
+        replica.is_written = true;
+        replica.is_given = true;
+        replica.min = target.min;
+        replica.shipped = Some(0);
         for &node in &in_sync {
-            let peer = copy.peer(node);
+            let peer = replica.peer(node);
             peer.has = Some(Cursor::default());
             peer.is_compared = true; // the chapter is new
             peer.is_from_start = true;
         }
-        copy.in_sync = in_sync;
-        self.copies.insert(chapter.clone(), copy);
+        replica.in_sync = in_sync;
+        self.replicas.insert(chapter.clone(), replica);
         self.open.insert(chapter.clone());
         self.active.insert(&chapter);
         self.save(&chapter, true);
@@ -104,13 +104,13 @@ impl Replicator {
     /// `false` while a member is an older build, which may store records before a new channel.
     pub fn list(&mut self, now: Moment, of: &Chapter, channel: &ChannelName, first: u64) -> bool {
         let is_safe = self.all_know_parts();
-        let is_open = |copy: &&mut Copy| copy.is_written && copy.role == Role::Serving;
-        let Some(copy) = self.copies.get_mut(of).filter(is_open) else { return false };
-        if !is_safe || copy.state.channels.contains_key(channel) {
+        let is_open = |replica: &&mut Replica| replica.is_written && replica.role == Role::Serving;
+        let Some(replica) = self.replicas.get_mut(of).filter(is_open) else { return false };
+        if !is_safe || replica.state.channels.contains_key(channel) {
             return false;
         }
         self.active.insert(of);
-        copy.saving.set_on_disk(false); // this copy counts again when its file has the channel
+        replica.saving.set_on_disk(false); // this copy counts again when its file has the channel
         let channels = [(channel.clone(), Ranges::below(first))].into();
         self.learn(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
         true
@@ -134,15 +134,16 @@ impl Replicator {
     /// Whether the records of a chapter in `seqs` are as safe as an `OK` promises: `min` nodes have
     /// them, or no channel needs them any more.
     pub fn is_durable(&self, chapter: &Chapter, seqs: Range<u64>, min: usize) -> bool {
-        let is_finished = |copy: &Copy| copy.state.first_needed(seqs.start, seqs.end) >= seqs.end;
-        self.copies.get(chapter).is_some_and(is_finished)
-            || self.copies_of(chapter, seqs.end).is_none_or(|copies| copies >= min)
+        let is_finished =
+            |replica: &Replica| replica.state.first_needed(seqs.start, seqs.end) >= seqs.end;
+        self.replicas.get(chapter).is_some_and(is_finished)
+            || self.replica_count(chapter, seqs.end).is_none_or(|replicas| replicas >= min)
     }
 
     /// Nodes that can take copies now.
     pub fn candidates(&self, now: Moment) -> Vec<NodeId> {
         let members = self.members.iter().flatten();
-        let taking = members.filter(|(_, member)| member.takes_copies).map(|(&node, _)| node);
+        let taking = members.filter(|(_, member)| member.accepts_replicas).map(|(&node, _)| node);
         taking.filter(|node| !self.is_lost(now, *node)).collect()
     }
 
@@ -157,9 +158,9 @@ impl Replicator {
     }
 
     pub(super) fn appended(&mut self, now: Moment, chapter: &Chapter, end: Cursor) {
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.end = copy.end.max(end);
-            copy.next = copy.end;
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.end = replica.end.max(end);
+            replica.next = replica.end;
             if !self.unsettled.contains(chapter) {
                 self.unsettled.insert(chapter.clone());
             }
@@ -170,9 +171,9 @@ impl Replicator {
 
     pub(super) fn ended(&mut self, now: Moment, chapter: &Chapter, end: Cursor) {
         self.appended(now, chapter, end);
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.is_written = false;
-            copy.hurry(now);
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.is_written = false;
+            replica.hurry(now);
         }
         self.open.remove(chapter);
         self.clear_if_over(chapter);
@@ -181,12 +182,13 @@ impl Replicator {
 
     /// Settles all chapters for which publishers may wait.
     pub(super) fn settle_all(&mut self, now: Moment) {
-        let copies = &self.copies;
-        self.unsettled
-            .retain(|chapter| copies.get(chapter).is_some_and(|copy| copy.settled < copy.end.seq));
+        let replicas = &self.replicas;
+        self.unsettled.retain(|chapter| {
+            replicas.get(chapter).is_some_and(|replica| replica.settled < replica.end.seq)
+        });
         let chapters = Vec::from_iter(self.unsettled.iter().cloned());
         let peers =
-            chapters.iter().filter_map(|chapter| copies.get(chapter)).flat_map(|it| &it.peers);
+            chapters.iter().filter_map(|chapter| replicas.get(chapter)).flat_map(|it| &it.peers);
         for (node, peer) in peers {
             if let (Some(since), Some(stream)) = (peer.late_since, self.streams.get_mut(node))
                 && peer.has.is_some_and(|has| has < peer.sent)
@@ -215,10 +217,10 @@ impl Replicator {
     }
 
     /// Whether an in-sync replica that publishers do not wait for is worth keeping all the same.
-    fn is_only_late(&self, now: Moment, copy: &Copy, node: NodeId) -> bool {
+    fn is_only_late(&self, now: Moment, replica: &Replica, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
         let patience = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
-        let peer = copy.peers.get(&node).filter(|peer| peer.has.is_some() && !peer.has_refused);
+        let peer = replica.peers.get(&node).filter(|peer| peer.has.is_some() && !peer.has_refused);
         !self.is_lost(now, node)
             && member.is_some_and(|member| !member.is_suspect)
             && peer
@@ -228,60 +230,61 @@ impl Replicator {
     /// Tells publishers how many copies there are, without waiting for lost or late in-sync
     /// replicas. Ends the chapter if other in-sync replicas would be better.
     pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get(chapter) else { return };
+        let Some(replica) = self.replicas.get(chapter) else { return };
         // Its state is being saved.
-        let is_beginning = !copy.saving.is_on_disk() && !copy.saving.is_refused();
-        if copy.settled >= copy.end.seq && !copy.is_written || is_beginning {
+        let is_beginning = !replica.saving.is_on_disk() && !replica.saving.is_refused();
+        if replica.settled >= replica.end.seq && !replica.is_written || is_beginning {
             return;
         }
         let timeout = self.config.replication_timeout;
         let is_late = |node: &NodeId| {
-            let peer = copy.peers.get(node);
+            let peer = replica.peers.get(node);
             let since = peer.and_then(|peer| peer.late_since);
             peer.is_none_or(|peer| peer.has.is_none())
                 || since.is_some_and(|since| now.since(since) >= timeout)
         };
         let has = |node: &NodeId| {
-            let peer = copy.peers.get(node);
+            let peer = replica.peers.get(node);
             peer.and_then(|peer| peer.has).unwrap_or_default().seq
         };
-        let (lost, there): (Vec<NodeId>, Vec<NodeId>) = copy
+        let (lost, there): (Vec<NodeId>, Vec<NodeId>) = replica
             .in_sync
             .iter()
             .partition(|node| self.is_lost(now, **node) || is_late(node) || self.is_silent(**node));
-        let through = there.iter().map(has).fold(copy.end.seq, u64::min);
-        let stored = copy.in_sync.iter().filter(|node| has(node) >= through).count();
-        let own = usize::from(copy.saving.is_on_disk());
+        let through = there.iter().map(has).fold(replica.end.seq, u64::min);
+        let stored = replica.in_sync.iter().filter(|node| has(node) >= through).count();
+        let own = usize::from(replica.saving.is_on_disk());
         // What is finished needs no copies.
-        let copies = if copy.is_over() { usize::from(copy.state.factor) } else { own + stored };
-        let late = lost.iter().filter(|node| self.is_only_late(now, copy, **node)).count();
-        let is_short = there.len() + late + 1 < self.factor_of(chapter, copy);
+        let replicas =
+            if replica.is_over() { usize::from(replica.state.factor) } else { own + stored };
+        let late = lost.iter().filter(|node| self.is_only_late(now, replica, **node)).count();
+        let is_short = there.len() + late + 1 < self.factor_of(chapter, replica);
         let takers = self.candidates(now);
-        let is_left = copy.in_sync.iter().any(|node| !takers.contains(node));
-        let has_better = takers.iter().any(|node| !copy.in_sync.contains(node));
-        let is_due = now.since(copy.began) >= LIFE_MIN && has_better
-            || there.len() + 1 < usize::from(copy.min)
+        let is_left = replica.in_sync.iter().any(|node| !takers.contains(node));
+        let has_better = takers.iter().any(|node| !replica.in_sync.contains(node));
+        let is_due = now.since(replica.began) >= LIFE_MIN && has_better
+            || there.len() + 1 < usize::from(replica.min)
             || self.leaving != Leaving::No;
-        let ends = copy.is_written
-            && !copy.is_ending
+        let ends = replica.is_written
+            && !replica.is_ending
             && is_due
             && (is_short
                 || is_left
-                || self.is_apart(now, chapter, copy)
+                || self.is_apart(now, chapter, replica)
                 || lost.len() > late
-                || there.len() + 1 < usize::from(copy.min));
-        let ends = ends || copy.is_written && !copy.is_ending && self.leaving != Leaving::No;
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        if through > copy.settled {
-            copy.settled = through;
+                || there.len() + 1 < usize::from(replica.min));
+        let ends = ends || replica.is_written && !replica.is_ending && self.leaving != Leaving::No;
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        if through > replica.settled {
+            replica.settled = through;
             self.outputs.push_back(Output::Acknowledge {
                 chapter: chapter.clone(),
                 through,
-                copies,
+                replicas,
             });
         }
         if ends {
-            copy.is_ending = true;
+            replica.is_ending = true;
             self.outputs.push_back(Output::End(chapter.clone()));
         }
     }

@@ -7,7 +7,7 @@ use grapevine_protocol::{ChannelName, Moment};
 use grapevine_storage::Ranges;
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
 use crate::salvage::{SalvageJob, SalvageRest, Salvaged};
@@ -35,7 +35,7 @@ pub(super) struct Repair {
     next_at: Moment,
 }
 
-impl Copy {
+impl Replica {
     /// The end of all records on this disk, those that were set aside included.
     pub(super) fn end_with_salvage(&self) -> u64 {
         self.repair.as_ref().map_or(0, |repair| repair.end).max(self.end.seq)
@@ -49,7 +49,7 @@ impl Copy {
             Role::Asking => false,
             Role::Holder => server.is_some_and(|server| server.has.is_some()),
         };
-        has_heard && !self.is_old && self.next == self.end
+        has_heard && !self.is_stale && self.next == self.end
     }
 
     /// Whether another node seems to have needed records that follow the log's end.
@@ -61,8 +61,8 @@ impl Copy {
 
 impl Replicator {
     pub(super) fn assume(&mut self, chapter: &Chapter, channels: Vec<ChannelName>) {
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.assumed = channels;
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.assumed = channels;
         }
     }
 
@@ -70,13 +70,16 @@ impl Replicator {
     /// the latter what the real ones have finished. These records may be gone, and a gap that a
     /// channel needs would keep the later records from the server.
     pub(super) fn limit_assumed(&mut self, now: Moment, chapter: &Chapter, updates: &ChapterState) {
-        let Some(copy) = self.copies.get(chapter) else { return };
-        if copy.state.may_lack_channels() || !updates.may_lack_channels() || copy.state.is_early {
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        if replica.state.may_lack_channels()
+            || !updates.may_lack_channels()
+            || replica.state.is_early
+        {
             return;
         }
-        let done = Ranges::below(copy.state.first_needed(0, copy.end.seq));
+        let done = Ranges::below(replica.state.first_needed(0, replica.end.seq));
         let unlisted =
-            updates.channels.keys().filter(|name| !copy.state.channels.contains_key(*name));
+            updates.channels.keys().filter(|name| !replica.state.channels.contains_key(*name));
         let real = unlisted.filter(|name| !name.is_ephemeral());
         let channels = real.map(|name| (name.clone(), done.clone())).collect();
         self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
@@ -84,12 +87,13 @@ impl Replicator {
 
     /// Lists the assumed channels, before `updates` of another node end the lack of a list.
     pub(super) fn list_assumed(&mut self, now: Moment, chapter: &Chapter, updates: &ChapterState) {
-        let Some(copy) = self.copies.get_mut(chapter).filter(|_| !updates.lacks_channels()) else {
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| !updates.lacks_channels())
+        else {
             return;
         };
-        let assumed = std::mem::take(&mut copy.assumed);
+        let assumed = std::mem::take(&mut replica.assumed);
         // Only the real state is early. Its backlog goes to the channels of its server.
-        if copy.state.lacks_channels() && !updates.is_early {
+        if replica.state.lacks_channels() && !updates.is_early {
             let unlisted = assumed.into_iter().filter(|name| !updates.channels.contains_key(name));
             let channels = unlisted.map(|name| (name, Ranges::new())).collect();
             self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
@@ -97,9 +101,9 @@ impl Replicator {
     }
 
     pub(super) fn set_aside(&mut self, now: Moment, chapter: &Chapter, end: u64) {
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            let stalled = (copy.end.seq, now);
-            copy.repair = Some(Repair { end, stalled, tried_at: None, next_at: now });
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            let stalled = (replica.end.seq, now);
+            replica.repair = Some(Repair { end, stalled, tried_at: None, next_at: now });
         }
     }
 
@@ -115,27 +119,29 @@ impl Replicator {
     /// wait for a missing node as long as a failover would, and then get a chapter of their own.
     pub(super) fn repair(&mut self, now: Moment, chapter: &Chapter) {
         let patience = self.repair_patience();
-        let Some(copy) = self.copies.get_mut(chapter).filter(|copy| copy.repair.is_some()) else {
+        let Some(replica) =
+            self.replicas.get_mut(chapter).filter(|replica| replica.repair.is_some())
+        else {
             return;
         };
-        let knows_offers = copy.knows_offers();
-        let has_offer = copy.has_offer();
-        let Some(repair) = copy.repair.as_mut().filter(|repair| repair.next_at <= now) else {
+        let knows_offers = replica.knows_offers();
+        let has_offer = replica.has_offer();
+        let Some(repair) = replica.repair.as_mut().filter(|repair| repair.next_at <= now) else {
             return;
         };
-        if !knows_offers || repair.stalled.0 != copy.end.seq {
-            repair.stalled = (copy.end.seq, now);
+        if !knows_offers || repair.stalled.0 != replica.end.seq {
+            repair.stalled = (replica.end.seq, now);
         }
         let patience = if has_offer { patience + OFFER_WAIT } else { patience };
         let is_overdue = now.since(repair.stalled.1) >= patience;
         let has_stopped_growing =
-            knows_offers && !has_offer && repair.tried_at != Some(copy.end.seq);
+            knows_offers && !has_offer && repair.tried_at != Some(replica.end.seq);
         if !is_overdue && !has_stopped_growing {
             return;
         }
         repair.next_at = Moment::MAX;
-        let state = copy.state.clone();
-        let end = copy.end;
+        let state = replica.state.clone();
+        let end = replica.end;
         let new = is_overdue.then(|| self.next_chapter(&chapter.topic));
         let job = SalvageJob::new(chapter.clone(), state, end, new);
         self.outputs.push_back(Output::Salvage(job));
@@ -143,18 +149,18 @@ impl Replicator {
 
     pub(super) fn salvaged(&mut self, now: Moment, chapter: &Chapter, salvaged: Salvaged) {
         self.renamed(now, chapter, &salvaged);
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.end = copy.end.max(salvaged.end);
-            copy.next = copy.next.max(copy.end);
-            copy.hurry(now);
-            match (&salvaged.rest, &mut copy.repair) {
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.end = replica.end.max(salvaged.end);
+            replica.next = replica.next.max(replica.end);
+            replica.hurry(now);
+            match (&salvaged.rest, &mut replica.repair) {
                 (Ok(SalvageRest::Waiting), Some(repair)) => {
                     repair.tried_at = Some(salvaged.end.seq);
                     repair.next_at = now;
                 }
                 (Err(_), Some(repair)) => repair.next_at = now + RETRY_AFTER,
                 (Ok(SalvageRest::Nothing | SalvageRest::Moved { .. }), _) | (_, None) => {
-                    copy.repair = None;
+                    replica.repair = None;
                 }
             }
             self.ship_to_all(now, chapter);

@@ -8,7 +8,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::Ranges;
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Claim};
 
 /// A copy of this node.
@@ -24,7 +24,7 @@ pub struct Report {
     pub is_written: bool,
     /// Whether this node was away for so long that other nodes may have forgotten the chapter. Then
     /// an operator must ask for its delivery.
-    pub is_old: bool,
+    pub is_stale: bool,
     /// Whether this node serves it, and delivers nothing of it because of a handover.
     pub is_suspended: bool,
     /// Number of records, finished ones included.
@@ -32,18 +32,18 @@ pub struct Report {
     /// Records before this one are finished for all channels.
     pub finished: u64,
     /// Number of messages that lack copies, if this node serves them.
-    pub short: u64,
+    pub under_replicated: u64,
     /// Number of unfinished messages that are damaged in this copy.
     pub damaged: u64,
     /// The wanted number of copies.
     pub factor: usize,
     /// The other nodes that may have copies.
-    pub holders: BTreeMap<NodeId, Holding>,
+    pub replica_nodes: BTreeMap<NodeId, RemoteReplica>,
 }
 
 /// A copy at another node, as far as this node knows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Holding {
+pub struct RemoteReplica {
     /// Whether there is a stream to the node.
     pub is_in_reach: bool,
     /// Number of records in the copy; `None` until the node reports it.
@@ -54,7 +54,7 @@ pub struct Holding {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Summary {
     /// Smallest number of nodes that have all of an unfinished chapter.
-    pub copies_min: usize,
+    pub replicas_min: usize,
     /// Number of messages with fewer copies than wanted.
     pub behind: u64,
 }
@@ -97,13 +97,15 @@ impl Replicator {
     /// messages are left out.
     pub fn summaries(&self) -> BTreeMap<TopicName, Summary> {
         let mut all = BTreeMap::new();
-        let served = self.copies.iter().filter(|(_, copy)| copy.role == Role::Serving);
-        for (chapter, copy) in served.filter(|(_, copy)| !copy.state.is_finished(copy.last())) {
-            let copies = copy.whole_copies();
-            let behind = self.short_of_copies(chapter, copy);
-            let new = Summary { copies_min: copies, behind: 0 };
+        let served = self.replicas.iter().filter(|(_, replica)| replica.role == Role::Serving);
+        for (chapter, replica) in
+            served.filter(|(_, replica)| !replica.state.is_finished(replica.last()))
+        {
+            let replicas = replica.complete_replicas();
+            let behind = self.under_replicated(chapter, replica);
+            let new = Summary { replicas_min: replicas, behind: 0 };
             let summary = all.entry(chapter.topic.clone()).or_insert(new);
-            summary.copies_min = summary.copies_min.min(copies);
+            summary.replicas_min = summary.replicas_min.min(replicas);
             summary.behind += behind;
         }
         all
@@ -112,11 +114,12 @@ impl Replicator {
     /// Bytes of messages served here that each other node should have and lacks.
     pub fn behind_bytes(&self) -> BTreeMap<NodeId, u64> {
         let mut behind = BTreeMap::new();
-        for copy in self.copies.values().filter(|copy| copy.role == Role::Serving) {
-            for &node in &copy.in_sync {
-                let has = copy.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
-                let is_needed = copy.state.first_needed(has.seq, copy.end.seq) < copy.end.seq;
-                let missing = if is_needed { copy.end.offset - has.offset } else { 0 };
+        for replica in self.replicas.values().filter(|replica| replica.role == Role::Serving) {
+            for &node in &replica.in_sync {
+                let has = replica.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
+                let is_needed =
+                    replica.state.first_needed(has.seq, replica.end.seq) < replica.end.seq;
+                let missing = if is_needed { replica.end.offset - has.offset } else { 0 };
                 *behind.entry(node).or_default() += missing;
             }
         }
@@ -126,8 +129,8 @@ impl Replicator {
     /// The damage in all copies.
     pub fn damage(&self) -> DamageSummary {
         let mut all = DamageSummary::default();
-        for (_, copy) in self.active_copies() {
-            let DamageSummary { messages, unrepairable } = copy.damage.summary(&copy.state);
+        for (_, replica) in self.active_replicas() {
+            let DamageSummary { messages, unrepairable } = replica.damage.summary(&replica.state);
             all.messages += messages;
             all.unrepairable += unrepairable;
         }
@@ -137,39 +140,39 @@ impl Replicator {
     /// The first chapter with a copy after `chapter`, or the first of all.
     pub fn chapter_after(&self, chapter: Option<&Chapter>) -> Option<Chapter> {
         let after = chapter.map_or(Bound::Unbounded, Bound::Excluded);
-        self.copies.range((after, Bound::Unbounded)).next().map(|(chapter, _)| chapter.clone())
+        self.replicas.range((after, Bound::Unbounded)).next().map(|(chapter, _)| chapter.clone())
     }
 
-    /// Whether any copy is [old](Report::is_old).
-    pub fn has_old_copies(&self) -> bool {
-        self.active_copies().any(|(_, copy)| copy.is_old)
+    /// Whether any copy is [old](Report::is_stale).
+    pub fn has_stale_replicas(&self) -> bool {
+        self.active_replicas().any(|(_, replica)| replica.is_stale)
     }
 
     /// All copies, by chapter.
     pub fn report(&self) -> Vec<Report> {
-        let reports = self.copies.iter().map(|(chapter, copy)| {
-            let others = copy.state.holders.iter().filter(|&&node| node != self.me);
-            let holders = others.map(|&node| {
-                let has = copy.peers.get(&node).and_then(|peer| peer.has);
+        let reports = self.replicas.iter().map(|(chapter, replica)| {
+            let others = replica.state.replica_nodes.iter().filter(|&&node| node != self.me);
+            let replica_nodes = others.map(|&node| {
+                let has = replica.peers.get(&node).and_then(|peer| peer.has);
                 let is_in_reach = self.streams.contains_key(&node);
-                (node, Holding { is_in_reach, records: has.map(|end| end.seq) })
+                (node, RemoteReplica { is_in_reach, records: has.map(|end| end.seq) })
             });
             Report {
                 chapter: chapter.clone(),
-                role: copy.role,
-                claim: copy.state.claim,
-                is_written: copy.is_written,
-                is_old: copy.is_old,
-                is_suspended: copy.handover.is_suspended(),
-                records: copy.end.seq,
-                finished: copy.state.first_needed(0, copy.end.seq),
-                short: match copy.role {
-                    Role::Serving => self.short_of_copies(chapter, copy),
+                role: replica.role,
+                claim: replica.state.claim,
+                is_written: replica.is_written,
+                is_stale: replica.is_stale,
+                is_suspended: replica.handover.is_suspended(),
+                records: replica.end.seq,
+                finished: replica.state.first_needed(0, replica.end.seq),
+                under_replicated: match replica.role {
+                    Role::Serving => self.under_replicated(chapter, replica),
                     Role::Holder | Role::Asking => 0,
                 },
-                damaged: copy.damage.summary(&copy.state).messages,
-                factor: self.factor_of(chapter, copy),
-                holders: holders.collect(),
+                damaged: replica.damage.summary(&replica.state).messages,
+                factor: self.factor_of(chapter, replica),
+                replica_nodes: replica_nodes.collect(),
             }
         });
         reports.collect()
@@ -177,52 +180,52 @@ impl Replicator {
 
     /// Number of nodes that have all records of a chapter below `end`, as far as known. `None`: the
     /// chapter is finished and forgotten.
-    pub fn copies_of(&self, chapter: &Chapter, end: u64) -> Option<usize> {
-        let copy = self.copies.get(chapter)?;
-        let others = copy.peers.values().filter_map(|peer| peer.has);
-        Some(usize::from(copy.saving.is_on_disk()) + others.filter(|has| has.seq >= end).count())
+    pub fn replica_count(&self, chapter: &Chapter, end: u64) -> Option<usize> {
+        let replica = self.replicas.get(chapter)?;
+        let others = replica.peers.values().filter_map(|peer| peer.has);
+        Some(usize::from(replica.saving.is_on_disk()) + others.filter(|has| has.seq >= end).count())
     }
 
     /// The state of a chapter, and what this node does with it; `None` without a copy.
     pub fn state(&self, chapter: &Chapter) -> Option<(&ChapterState, Role)> {
-        self.copies.get(chapter).map(|copy| (&copy.state, copy.role))
+        self.replicas.get(chapter).map(|replica| (&replica.state, replica.role))
     }
 
     /// Whether no channel needs a record of this node's copy.
     pub fn is_over(&self, chapter: &Chapter) -> bool {
-        self.copies.get(chapter).is_some_and(Copy::is_over)
+        self.replicas.get(chapter).is_some_and(Replica::is_over)
     }
 
     /// The known finished records of a chapter, by channel; `None` without a copy.
     pub fn finished(&self, chapter: &Chapter) -> Option<&BTreeMap<ChannelName, Ranges>> {
-        self.copies.get(chapter).map(|copy| &copy.state.channels)
+        self.replicas.get(chapter).map(|replica| &replica.state.channels)
     }
 
     /// Number of messages with fewer copies than wanted, in chapters that this node serves.
-    pub fn messages_short_of_copies(&self) -> u64 {
-        let served = self.active_copies().filter(|(_, copy)| copy.role == Role::Serving);
-        served.map(|(chapter, copy)| self.short_of_copies(chapter, copy)).sum()
+    pub fn under_replicated_messages(&self) -> u64 {
+        let served = self.active_replicas().filter(|(_, replica)| replica.role == Role::Serving);
+        served.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
     }
 
-    fn short_of_copies(&self, chapter: &Chapter, copy: &Copy) -> u64 {
-        let wanted = self.factor_of(chapter, copy).saturating_sub(1);
-        let others = copy.in_sync.iter();
+    fn under_replicated(&self, chapter: &Chapter, replica: &Replica) -> u64 {
+        let wanted = self.factor_of(chapter, replica).saturating_sub(1);
+        let others = replica.in_sync.iter();
         let mut have: Vec<u64> =
-            others.filter_map(|node| Some(copy.peers.get(node)?.has?.seq)).collect();
+            others.filter_map(|node| Some(replica.peers.get(node)?.has?.seq)).collect();
         have.sort_unstable_by(|a, b| b.cmp(a));
         let stored = match wanted {
-            0 => copy.end.seq,
+            0 => replica.end.seq,
             wanted => have.get(wanted - 1).copied().unwrap_or(0),
         };
         // Copies for which a publisher still waits are not missing.
-        let end = if copy.is_written { copy.settled } else { copy.end.seq };
-        end - copy.state.first_needed(stored.min(end), end)
+        let end = if replica.is_written { replica.settled } else { replica.end.seq };
+        end - replica.state.first_needed(stored.min(end), end)
     }
 }
 
-impl Copy {
+impl Replica {
     /// Number of nodes that have all messages, except those whose publishers still wait.
-    fn whole_copies(&self) -> usize {
+    fn complete_replicas(&self) -> usize {
         let end = if self.is_written { self.settled } else { self.end.seq };
         let is_whole = |node: &&NodeId| {
             let has = self.peers.get(*node).and_then(|peer| peer.has);

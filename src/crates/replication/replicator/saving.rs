@@ -1,6 +1,6 @@
 //! What the state file of a copy has, and what is on its way there.
 
-/// The state file of one copy. Versions are those of [`Copy`](super::copy::Copy).
+/// The state file of one copy. Versions are those of [`Replica`](super::replica::Replica).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Saving {
     /// The version in the file, or on its way there. 0: the disk has refused it.

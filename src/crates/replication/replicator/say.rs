@@ -4,7 +4,7 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::{Frame, Kind, REVISION, REVISION_TOPIC, Word, place};
@@ -33,8 +33,8 @@ impl Replicator {
 
     /// Sends the part of the state that `to` lacks, or all of it with `is_whole`.
     pub(super) fn send_updates(&mut self, to: NodeId, chapter: &Chapter, is_whole: bool) {
-        let copy = self.copies.get_mut(chapter).filter(|_| self.streams.contains_key(&to));
-        let updates = copy.and_then(|copy| copy.updates_for(to, is_whole));
+        let replica = self.replicas.get_mut(chapter).filter(|_| self.streams.contains_key(&to));
+        let updates = replica.and_then(|replica| replica.updates_for(to, is_whole));
         for part in updates.iter().flat_map(|updates| updates.parts()) {
             self.send(to, chapter, Word::State(part));
         }
@@ -46,15 +46,15 @@ impl Replicator {
         if to == self.me || !self.streams.contains_key(&to) {
             return;
         }
-        if !self.copies.contains_key(chapter) {
+        if !self.replicas.contains_key(chapter) {
             return self.send(to, chapter, Word::Nothing);
         }
         self.send_last_record(to, chapter);
         // A holder drops its copy only if it sees that the server's state has all of its own.
         self.send_updates(to, chapter, kind == Kind::Drop);
-        let Some(copy) = self.copies.get(chapter) else { return };
-        let clear = copy.clear(self.is_quiet(copy));
-        let note = Word::Note { kind, end: place(copy.end), clear };
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        let clear = replica.clear(self.is_quiet(replica));
+        let note = Word::Note { kind, end: place(replica.end), clear };
         self.send(to, chapter, note);
         if kind == Kind::Ask
             && let Some(stream) = self.streams.get_mut(&to)
@@ -65,9 +65,9 @@ impl Replicator {
     }
 
     /// Whether no records of this copy are on their way to other nodes.
-    pub(super) fn is_quiet(&self, copy: &Copy) -> bool {
+    pub(super) fn is_quiet(&self, replica: &Replica) -> bool {
         mutant!(ReleasesWhileShipping, return true);
-        copy.peers.iter().all(|(node, peer)| {
+        replica.peers.iter().all(|(node, peer)| {
             self.streams.get(node).is_none_or(|stream| stream.heard >= peer.given)
         })
     }
@@ -75,17 +75,17 @@ impl Replicator {
     /// Sends changes to other nodes: a server to all holders, a holder to its server.
     pub(super) fn tell_updates(&mut self, now: Moment) {
         for chapter in std::mem::take(&mut self.untold) {
-            let Some(copy) = self.copies.get(&chapter) else { continue };
-            let claim = copy.state.claim;
-            let to = match copy.role {
-                Role::Serving => copy.state.holders.iter().copied().collect(),
+            let Some(replica) = self.replicas.get(&chapter) else { continue };
+            let claim = replica.state.claim;
+            let to = match replica.role {
+                Role::Serving => replica.state.replica_nodes.iter().copied().collect(),
                 Role::Holder | Role::Asking => vec![claim.node],
             };
             for node in to {
                 self.say(now, node, &chapter, Kind::Tell);
             }
-            if let Some(copy) = self.copies.get_mut(&chapter) {
-                copy.all_told();
+            if let Some(replica) = self.replicas.get_mut(&chapter) {
+                replica.all_told();
             }
         }
     }

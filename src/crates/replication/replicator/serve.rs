@@ -6,7 +6,7 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use super::tend::{rank, writer_seed};
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
@@ -16,7 +16,7 @@ use crate::frame::Kind;
 /// of them. Builds that read at most 2^20 ranges can then follow as long as consumers keep up.
 const OPEN_RANGES_MAX: usize = 1 << 18;
 
-impl Copy {
+impl Replica {
     /// Whether `node` has all records that a copy must have.
     pub(super) fn is_whole_at(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
@@ -35,22 +35,30 @@ impl Replicator {
         }
         self.give(now, chapter); // records may have come from another copy
         let in_sync = self.choose_in_sync_replicas(now, chapter);
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        copy.in_sync.clone_from(&in_sync);
-        let is_safe = self.leaving == Leaving::No || in_sync.iter().any(|it| copy.is_whole_at(*it));
-        copy.successor = in_sync.first().copied().filter(|_| !is_safe);
-        if copy.is_written && !copy.is_ending && copy.state.range_count() > OPEN_RANGES_MAX {
-            copy.is_ending = true;
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        replica.in_sync.clone_from(&in_sync);
+        let is_safe =
+            self.leaving == Leaving::No || in_sync.iter().any(|it| replica.is_whole_at(*it));
+        replica.successor = in_sync.first().copied().filter(|_| !is_safe);
+        if replica.is_written && !replica.is_ending && replica.state.range_count() > OPEN_RANGES_MAX
+        {
+            replica.is_ending = true;
             self.outputs.push_back(Output::End(chapter.clone()));
         }
         let in_sync: BTreeSet<NodeId> = in_sync.into_iter().collect();
-        if !in_sync.is_subset(&copy.state.holders) {
-            let holders = in_sync.clone();
+        if !in_sync.is_subset(&replica.state.replica_nodes) {
+            let replica_nodes = in_sync.clone();
             // Saves the new in-sync replicas before they get records.
-            self.learn(now, chapter, &ChapterState { holders, ..ChapterState::default() }, None);
+            self.learn(
+                now,
+                chapter,
+                &ChapterState { replica_nodes, ..ChapterState::default() },
+                None,
+            );
         }
-        let Some(copy) = self.copies.get(chapter) else { return };
-        let others = copy.state.holders.iter().copied().filter(|&node| node != self.me).collect();
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        let others =
+            replica.state.replica_nodes.iter().copied().filter(|&node| node != self.me).collect();
         self.ask(now, chapter, &others);
         self.ship_to_all(now, chapter);
         self.tell_attempts(chapter);
@@ -61,17 +69,17 @@ impl Replicator {
     /// Forgets a finished chapter once no node can return with an older copy. Returns whether the
     /// chapter is gone.
     pub(super) fn forget_if_clear(&mut self, now: Moment, chapter: &Chapter) -> bool {
-        let Some(copy) = self.copies.get(chapter) else { return true };
-        if !copy.is_over() {
+        let Some(replica) = self.replicas.get(chapter) else { return true };
+        if !replica.is_over() {
             return false;
         }
         let is_clear = |node: &NodeId| {
-            let clear = copy.peers.get(node).map_or(0, |peer| peer.clear);
-            clear > copy.end.seq
+            let clear = replica.peers.get(node).map_or(0, |peer| peer.clear);
+            clear > replica.end.seq
                 || self.is_given_up(now, *node)
                 || mutant!(ForgetsChapterTooEarly) && !self.streams.contains_key(node)
         };
-        let others = copy.state.holders.iter().copied().filter(|&node| node != self.me);
+        let others = replica.state.replica_nodes.iter().copied().filter(|&node| node != self.me);
         let others: Vec<NodeId> = others.collect();
         if !others.iter().all(is_clear) || self.asks_again(now, chapter, &others) {
             return false;
@@ -86,18 +94,18 @@ impl Replicator {
     /// Asks all holders a second time whether they need nothing. After a partition, another server
     /// may have sent records to a holder that had already answered. Returns whether answers are
     /// missing.
-    fn asks_again(&mut self, now: Moment, chapter: &Chapter, holders: &[NodeId]) -> bool {
-        let Some(copy) = self.copies.get_mut(chapter) else { return false };
-        if std::mem::replace(&mut copy.is_asked_again, true) {
+    fn asks_again(&mut self, now: Moment, chapter: &Chapter, replica_nodes: &[NodeId]) -> bool {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return false };
+        if std::mem::replace(&mut replica.is_asked_again, true) {
             return false;
         }
-        let in_reach = holders.iter().filter(|node| self.streams.contains_key(node));
+        let in_reach = replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let in_reach: Vec<NodeId> = in_reach.copied().collect();
         for &node in &in_reach {
             self.say(now, node, chapter, Kind::Ask);
             let sent = self.streams.get(&node).map_or(0, |stream| stream.sent);
-            if let Some(copy) = self.copies.get_mut(chapter) {
-                let peer = copy.peer(node);
+            if let Some(replica) = self.replicas.get_mut(chapter) {
+                let peer = replica.peer(node);
                 peer.given = sent;
                 peer.clear = 0;
             }
@@ -106,58 +114,58 @@ impl Replicator {
     }
 
     pub(super) fn remove(&mut self, chapter: &Chapter) {
-        let Some(copy) = self.copies.remove(chapter) else { return };
-        if copy.settled < copy.end.seq {
+        let Some(replica) = self.replicas.remove(chapter) else { return };
+        if replica.settled < replica.end.seq {
             // All records are finished, so publishers need no copies.
-            let through = copy.end.seq;
-            let copies = usize::from(copy.state.factor);
+            let through = replica.end.seq;
+            let replicas = usize::from(replica.state.factor);
             self.outputs.push_back(Output::Acknowledge {
                 chapter: chapter.clone(),
                 through,
-                copies,
+                replicas,
             });
         }
         self.untold.remove(chapter);
-        let is_history = copy.role == Role::Serving && !copy.state.is_deleted;
+        let is_history = replica.role == Role::Serving && !replica.state.is_deleted;
         let output = if is_history { Output::Forget } else { Output::Remove };
         self.outputs.push_back(output(chapter.clone()));
     }
 
     /// Chooses the other nodes that should have a copy. Nodes that have most of it come first.
     fn choose_in_sync_replicas(&self, now: Moment, chapter: &Chapter) -> Vec<NodeId> {
-        let Some(copy) = self.copies.get(chapter) else { return Vec::new() };
-        if copy.is_written {
-            return copy.in_sync.clone(); // only a new chapter gets other in-sync replicas
+        let Some(replica) = self.replicas.get(chapter) else { return Vec::new() };
+        if replica.is_written {
+            return replica.in_sync.clone(); // only a new chapter gets other in-sync replicas
         }
-        if copy.is_over() {
+        if replica.is_over() {
             return Vec::new();
         }
         let drains = self.leaving == Leaving::Drains;
-        let wanted = self.factor_of(chapter, copy).saturating_sub(usize::from(!drains));
-        let holders = &copy.state.holders;
+        let wanted = self.factor_of(chapter, replica).saturating_sub(usize::from(!drains));
+        let replica_nodes = &replica.state.replica_nodes;
         let mut all = self.candidates(now);
-        all.retain(|node| copy.peers.get(node).is_none_or(|peer| !peer.is_leaving));
+        all.retain(|node| replica.peers.get(node).is_none_or(|peer| !peer.is_leaving));
         let missing = |node: NodeId| {
-            let has = copy.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
-            copy.end.offset.saturating_sub(has.offset)
+            let has = replica.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
+            replica.end.offset.saturating_sub(has.offset)
         };
-        let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, copy));
+        let mut followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
         followed.retain(|node| all.contains(node));
         all.sort_by_key(|&node| {
             let place = rank(writer_seed(chapter), node);
             let is_apart = !followed.contains(&node);
-            (missing(node), is_apart, !holders.contains(&node), self.is_near(node), place)
+            (missing(node), is_apart, !replica_nodes.contains(&node), self.is_near(node), place)
         });
         // A holder that was lost a short time ago may return, so it is not replaced yet.
         let is_expected = |node: &&NodeId| {
             let gone = self.gone.get(node);
             gone.is_some_and(|&since| now.since(since) < self.config.repair_after)
         };
-        let expected = holders.iter().filter(is_expected).count();
-        let there = all.iter().filter(|node| holders.contains(node)).count();
+        let expected = replica_nodes.iter().filter(is_expected).count();
+        let there = all.iter().filter(|node| replica_nodes.contains(node)).count();
         let mut new = if drains { wanted } else { wanted.saturating_sub(there + expected) };
         all.retain(|node| {
-            let is_new = !holders.contains(node);
+            let is_new = !replica_nodes.contains(node);
             let may_come = !is_new || new > 0;
             new -= usize::from(is_new && may_come);
             may_come
@@ -170,33 +178,34 @@ impl Replicator {
     }
 
     /// Whether there are enough copies, and all of them are complete.
-    pub(super) fn is_whole(&self, chapter: &Chapter, copy: &Copy) -> bool {
+    pub(super) fn is_whole(&self, chapter: &Chapter, replica: &Replica) -> bool {
         let own = usize::from(self.leaving != Leaving::Drains);
-        copy.in_sync.len() + own >= self.factor_of(chapter, copy)
-            && copy.in_sync.iter().all(|&node| copy.is_whole_at(node))
+        replica.in_sync.len() + own >= self.factor_of(chapter, replica)
+            && replica.in_sync.iter().all(|&node| replica.is_whole_at(node))
     }
 
     /// Tells all other holders to drop their copies, once the in-sync replicas have complete ones.
     fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get(chapter) else { return };
-        let may_drop = copy.role == Role::Serving && !copy.is_written && !copy.is_over();
-        if !may_drop || self.leaving != Leaving::No || !self.is_whole(chapter, copy) {
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        let may_drop = replica.role == Role::Serving && !replica.is_written && !replica.is_over();
+        if !may_drop || self.leaving != Leaving::No || !self.is_whole(chapter, replica) {
             return;
         }
         let is_needless = |node: &&NodeId| {
-            let peer = copy.peers.get(node).filter(|peer| !peer.is_leaving);
+            let peer = replica.peers.get(node).filter(|peer| !peer.is_leaving);
             let has_some = peer.and_then(|peer| peer.has).is_some_and(|end| end.seq > 0);
-            has_some && !copy.in_sync.contains(node)
+            has_some && !replica.in_sync.contains(node)
         };
-        let needless = Vec::from_iter(copy.state.holders.iter().filter(is_needless).copied());
+        let needless =
+            Vec::from_iter(replica.state.replica_nodes.iter().filter(is_needless).copied());
         // One of them may have the last good bytes of a record.
         if needless.is_empty() || !self.is_verified(now, chapter) {
             return;
         }
         for node in needless {
             self.say(now, node, chapter, Kind::Drop);
-            if let Some(copy) = self.copies.get_mut(chapter) {
-                copy.peer(node).is_leaving = true; // its copy does not count any more
+            if let Some(replica) = self.replicas.get_mut(chapter) {
+                replica.peer(node).is_leaving = true; // its copy does not count any more
             }
         }
     }

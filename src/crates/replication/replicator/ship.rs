@@ -5,7 +5,7 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, Span};
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::{PIECE_BYTES_MAX, Word, place};
@@ -49,7 +49,7 @@ impl Allowance {
     }
 }
 
-impl Copy {
+impl Replica {
     /// Whether records for `to` make a new copy, which neither publishers nor consumers wait for.
     fn is_repair_at(&self, to: NodeId) -> bool {
         let has_publishers = self.state.claim.term == 0 && self.settled < self.end.seq;
@@ -83,18 +83,18 @@ impl Copy {
 impl Replicator {
     /// Schedules records for `to`, if that node lacks any that it should have.
     pub(super) fn ship(&mut self, now: Moment, chapter: &Chapter, to: NodeId) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        if copy.lacks(to).is_none() || copy.peer(to).has_refused {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        if replica.lacks(to).is_none() || replica.peer(to).has_refused {
             return;
         }
-        let late_since = &mut copy.peer(to).late_since;
+        let late_since = &mut replica.peer(to).late_since;
         *late_since = late_since.or(Some(now));
         self.line_up(chapter, to);
         self.pump(now, to);
     }
 
     fn line_up(&mut self, chapter: &Chapter, to: NodeId) {
-        let is_repair = self.copies.get(chapter).is_some_and(|copy| copy.is_repair_at(to));
+        let is_repair = self.replicas.get(chapter).is_some_and(|replica| replica.is_repair_at(to));
         if let Some(stream) = self.streams.get_mut(&to) {
             let line = if is_repair { &mut stream.repairs } else { &mut stream.waiting };
             line.insert(chapter.clone());
@@ -103,10 +103,10 @@ impl Replicator {
 
     /// Schedules records for every node that should have all of them.
     pub(super) fn ship_to_all(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get(chapter) else { return };
-        let to: Vec<NodeId> = match copy.role {
-            Role::Serving => copy.in_sync.clone(),
-            Role::Holder | Role::Asking => vec![copy.state.claim.node],
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        let to: Vec<NodeId> = match replica.role {
+            Role::Serving => replica.in_sync.clone(),
+            Role::Holder | Role::Asking => vec![replica.state.claim.node],
         };
         for to in to {
             self.ship(now, chapter, to);
@@ -127,9 +127,9 @@ impl Replicator {
         }
         let mut reads = 0;
         for chapter in chapters {
-            let Some(copy) = self.copies.get_mut(&chapter) else { continue };
-            let Some(from) = copy.lacks(to) else { continue };
-            copy.peer(to).is_reading = true;
+            let Some(replica) = self.replicas.get_mut(&chapter) else { continue };
+            let Some(from) = replica.lacks(to) else { continue };
+            replica.peer(to).is_reading = true;
             reads += 1;
             self.outputs.push_back(Output::Read { chapter, to, from });
         }
@@ -145,13 +145,13 @@ impl Replicator {
         from: Cursor,
         records: Option<(Span, &[u8])>,
     ) {
-        let is_expected = self.copies.get_mut(chapter).is_some_and(|copy| {
-            let is_reading = copy.peers.get(&to).is_some_and(|peer| peer.is_reading);
+        let is_expected = self.replicas.get_mut(chapter).is_some_and(|replica| {
+            let is_reading = replica.peers.get(&to).is_some_and(|peer| peer.is_reading);
             if is_reading {
-                copy.peer(to).is_reading = false;
+                replica.peer(to).is_reading = false;
             }
             // The records may be finished by now, or the stream may be another one.
-            is_reading && copy.lacks(to) == Some(from)
+            is_reading && replica.lacks(to) == Some(from)
         });
         let records = records.filter(|_| is_expected);
         let bytes = records.map_or(0, |(_, bytes)| bytes.len());
@@ -168,9 +168,9 @@ impl Replicator {
 
     /// Lets the records behind damage go to `to`, although the damage is not repaired.
     fn send_unreadable(&mut self, chapter: &Chapter, to: NodeId, span: Span) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        if !copy.state.needs_any(span.first.seq, span.end.seq) {
-            copy.peer(to).sent = span.end;
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        if !replica.state.needs_any(span.first.seq, span.end.seq) {
+            replica.peer(to).sent = span.end;
             self.line_up(chapter, to);
         } else if self.is_up_to_date(to) {
             self.send_records(chapter, to, span, &[]);
@@ -179,7 +179,7 @@ impl Replicator {
 
     fn send_records(&mut self, chapter: &Chapter, to: NodeId, span: Span, bytes: &[u8]) {
         // A node without a copy needs the whole state.
-        let has_none = self.copies.get(chapter).is_some_and(|copy| copy.has_none(to));
+        let has_none = self.replicas.get(chapter).is_some_and(|replica| replica.has_none(to));
         self.send_updates(to, chapter, has_none);
         let Span { index_base, first, end } = span;
         let first = place(first);
@@ -189,18 +189,18 @@ impl Replicator {
             bytes => Word::Records { index_base, first, end, bytes },
         });
         let sent = self.streams.get(&to).map_or(0, |stream| stream.sent);
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        if let Some(shipped) = copy.shipped.as_mut().filter(|shipped| **shipped < span.end.seq) {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        if let Some(shipped) = replica.shipped.as_mut().filter(|shipped| **shipped < span.end.seq) {
             *shipped = span.end.seq;
-            copy.last_record = span.fingerprint(bytes).or(copy.last_record);
+            replica.last_record = span.fingerprint(bytes).or(replica.last_record);
         }
-        let peer = copy.peer(to);
+        let peer = replica.peer(to);
         peer.sent = span.end;
         peer.given = sent;
         peer.clear = 0;
         mutant!(CountsSentAsStored, peer.has = Some(span.end));
-        let is_repair = copy.is_repair_at(to);
-        let has_more = copy.lacks(to).is_some();
+        let is_repair = replica.is_repair_at(to);
+        let has_more = replica.lacks(to).is_some();
         if is_repair {
             self.repairs.spend(bytes.len());
             self.figures.repair_bytes += bytes.len() as u64;

@@ -7,7 +7,7 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
-use super::copy::{Copy, Role};
+use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Claim};
 use crate::events::{Leaving, Output};
 use crate::frame::Kind;
@@ -19,7 +19,7 @@ const CLAIM_STEP: Duration = Duration::from_secs(1);
 const ASK_PERIOD_MIN: Duration = Duration::from_secs(1);
 const ASK_PERIOD_MAX: Duration = Duration::from_secs(64);
 
-impl Copy {
+impl Replica {
     /// Lets an idle copy wait for the longest period before it asks again.
     pub(super) fn ask_rarely(&mut self, now: Moment) {
         if self.ask_every < ASK_PERIOD_MAX {
@@ -32,13 +32,13 @@ impl Copy {
 impl Replicator {
     /// Does the regular work for a copy.
     pub(super) fn tend(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        for peer in copy.peers.values_mut() {
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        for peer in replica.peers.values_mut() {
             peer.has_refused = false;
         }
-        let role = copy.role;
-        let was_refused = copy.saving.is_refused();
-        let is_doubt_over = copy.doubted_until.take_if(|until| *until <= now).is_some();
+        let role = replica.role;
+        let was_refused = replica.saving.is_refused();
+        let is_doubt_over = replica.doubted_until.take_if(|until| *until <= now).is_some();
         if was_refused || is_doubt_over {
             self.save(chapter, was_refused);
         }
@@ -53,7 +53,7 @@ impl Replicator {
 
     /// Acts on the answers that have arrived.
     pub(super) fn decide(&mut self, now: Moment, chapter: &Chapter) {
-        match self.copies.get(chapter).map(|copy| copy.role) {
+        match self.replicas.get(chapter).map(|replica| replica.role) {
             Some(Role::Asking) => self.serve_if_answered(now, chapter),
             Some(Role::Serving) if !self.forget_if_clear(now, chapter) => {
                 self.hand_over(now, chapter)
@@ -63,41 +63,44 @@ impl Replicator {
     }
 
     /// Whether another node seems to serve the chapter of a copy.
-    pub(super) fn has_other_server(&self, copy: &Copy) -> bool {
-        let claim = copy.state.claim;
-        copy.void != Some(claim) && claim.node != self.me && self.is_alive(claim.node, claim.epoch)
+    pub(super) fn has_other_server(&self, replica: &Replica) -> bool {
+        let claim = replica.state.claim;
+        replica.void != Some(claim)
+            && claim.node != self.me
+            && self.is_alive(claim.node, claim.epoch)
     }
 
     fn hold(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get(chapter) else { return };
-        if copy.is_written {
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        if replica.is_written {
             return; // the caller has not ended it yet
         }
-        if copy.is_old {
+        if replica.is_stale {
             let others = self.streams.keys().copied().collect();
             return self.ask(now, chapter, &others);
         }
         if self.takes_back(now, chapter) {
             return self.claim(now, chapter);
         }
-        let Some(copy) = self.copies.get(chapter) else { return };
-        let claim = copy.state.claim;
-        let is_void = copy.void == Some(copy.state.claim);
-        if self.has_other_server(copy) {
+        let Some(replica) = self.replicas.get(chapter) else { return };
+        let claim = replica.state.claim;
+        let is_void = replica.void == Some(replica.state.claim);
+        if self.has_other_server(replica) {
             let mut asked = BTreeSet::from([claim.node]);
             // The server may leave too. Then this node must hear that another one has it all.
-            let is_needed = self.leaving != Leaving::No && self.to_hand_over(chapter, copy) > 0;
-            if let Some(copy) = self.copies.get_mut(chapter) {
-                copy.gone_since = None;
+            let is_needed = self.leaving != Leaving::No && self.to_hand_over(chapter, replica) > 0;
+            if let Some(replica) = self.replicas.get_mut(chapter) {
+                replica.gone_since = None;
                 if is_needed {
-                    asked.extend(&copy.state.holders);
-                    copy.hurry(now);
+                    asked.extend(&replica.state.replica_nodes);
+                    replica.hurry(now);
                 }
             }
             return self.ask(now, chapter, &asked);
         }
         // The last server claims first, if it is back. The other holders follow in order.
-        let in_reach = copy.state.holders.iter().filter(|node| self.streams.contains_key(node));
+        let in_reach =
+            replica.state.replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
         let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
         let patience = match claim.node == self.me {
@@ -109,8 +112,8 @@ impl Replicator {
             }
             _ => self.config.takeover_after + CLAIM_STEP * before as u32,
         };
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let since = *copy.gone_since.get_or_insert(now);
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let since = *replica.gone_since.get_or_insert(now);
         if now.since(since) >= patience {
             self.figures.claimed_from_gone += u64::from(claim.node != self.me);
             self.claim(now, chapter);
@@ -119,15 +122,16 @@ impl Replicator {
 
     /// Claims a chapter, and asks all known nodes about it.
     pub(super) fn claim(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(copy) = self.copies.get(chapter) else { return };
+        let Some(replica) = self.replicas.get(chapter) else { return };
         // A claim for this process may be an outdated one. A higher term would then take the
         // chapter from its server, without a handover.
-        let known = copy.state.claim;
-        let is_own = (known.node, known.epoch) == (self.me, self.epoch) && copy.void != Some(known);
+        let known = replica.state.claim;
+        let is_own =
+            (known.node, known.epoch) == (self.me, self.epoch) && replica.void != Some(known);
         let claim =
             Claim { term: known.term + u32::from(!is_own), node: self.me, epoch: self.epoch };
-        if let Some(copy) = self.copies.get_mut(chapter) {
-            copy.is_old = false;
+        if let Some(replica) = self.replicas.get_mut(chapter) {
+            replica.is_stale = false;
         }
         self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
         self.yield_to(now, chapter, Role::Asking);
@@ -135,8 +139,8 @@ impl Replicator {
 
     /// Notes that the caller gives a chapter to consumers without an [`Output::Serve`].
     pub(super) fn served(&mut self, chapter: &Chapter) {
-        match self.copies.get_mut(chapter) {
-            Some(copy) if copy.role == Role::Serving => copy.is_given = true,
+        match self.replicas.get_mut(chapter) {
+            Some(replica) if replica.role == Role::Serving => replica.is_given = true,
             Some(_) => self.outputs.push_back(Output::Cease(chapter.clone())),
             None => {}
         }
@@ -144,17 +148,17 @@ impl Replicator {
 
     /// Changes this node's role after a new claim.
     pub(super) fn yield_to(&mut self, now: Moment, chapter: &Chapter, role: Role) {
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let before = copy.role;
-        let server = copy.state.claim.node;
-        copy.claimed(role, now);
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let before = replica.role;
+        let server = replica.state.claim.node;
+        replica.claimed(role, now);
         if role == Role::Holder {
-            copy.in_sync = vec![server]; // publishers wait for the server's copy
+            replica.in_sync = vec![server]; // publishers wait for the server's copy
         }
-        if copy.is_written && !std::mem::replace(&mut copy.is_ending, true) {
+        if replica.is_written && !std::mem::replace(&mut replica.is_ending, true) {
             self.outputs.push_back(Output::End(chapter.clone()));
         }
-        if before == Role::Serving && std::mem::take(&mut copy.is_given) {
+        if before == Role::Serving && std::mem::take(&mut replica.is_given) {
             self.outputs.push_back(Output::Cease(chapter.clone()));
         }
         if role == Role::Asking {
@@ -170,12 +174,14 @@ impl Replicator {
     fn asked(&self, chapter: &Chapter) -> BTreeSet<NodeId> {
         let members = self.members.iter().flatten().map(|(&node, _)| node);
         let mut asked: BTreeSet<NodeId> = members.chain(self.streams.keys().copied()).collect();
-        let holders = self.copies.get(chapter).map(|copy| &copy.state.holders);
+        let replica_nodes = self.replicas.get(chapter).map(|replica| &replica.state.replica_nodes);
         mutant!(
             AsksOnlyKnownReplicas,
-            asked.retain(|node| holders.is_some_and(|holders| holders.contains(node)))
+            asked.retain(
+                |node| replica_nodes.is_some_and(|replica_nodes| replica_nodes.contains(node))
+            )
         );
-        let _ = holders;
+        let _ = replica_nodes;
         asked.remove(&self.me);
         asked
     }
@@ -183,17 +189,17 @@ impl Replicator {
     /// Serves a chapter that this node has claimed, once all others have answered or are late.
     fn serve_if_answered(&mut self, now: Moment, chapter: &Chapter) {
         let asked = self.asked(chapter);
-        let Some(copy) = self.copies.get_mut(chapter) else { return };
-        let is_late = now.since(copy.claimed) >= self.config.asking_max;
-        let is_written_to = copy.next != copy.end || copy.is_written;
+        let Some(replica) = self.replicas.get_mut(chapter) else { return };
+        let is_late = now.since(replica.claimed) >= self.config.asking_max;
+        let is_written_to = replica.next != replica.end || replica.is_written;
         if is_written_to
-            || !(is_late || asked.is_subset(&copy.answered) || mutant!(FailsOverWithoutAnswers))
+            || !(is_late || asked.is_subset(&replica.answered) || mutant!(FailsOverWithoutAnswers))
         {
             return;
         }
-        copy.role = Role::Serving;
-        copy.wanted_since = None;
-        copy.hurry(now);
+        replica.role = Role::Serving;
+        replica.wanted_since = None;
+        replica.hurry(now);
         self.forget_wants(chapter);
         self.give(now, chapter);
         self.tend(now, chapter);
@@ -201,28 +207,31 @@ impl Replicator {
 
     /// Gives a chapter that this node serves to consumers, if it has anything for them.
     pub(super) fn give(&mut self, now: Moment, chapter: &Chapter) {
-        let copy = self.copies.get_mut(chapter);
-        let is_due =
-            |copy: &&mut Copy| copy.role == Role::Serving && !copy.is_given && copy.give_at <= now;
-        if let Some(copy) =
-            copy.filter(is_due).filter(|copy| !copy.is_over() && !copy.handover.is_suspended())
+        let replica = self.replicas.get_mut(chapter);
+        let is_due = |replica: &&mut Replica| {
+            replica.role == Role::Serving && !replica.is_given && replica.give_at <= now
+        };
+        if let Some(replica) = replica
+            .filter(is_due)
+            .filter(|replica| !replica.is_over() && !replica.handover.is_suspended())
         {
-            copy.is_given = true;
-            let channels = copy.state.channels.clone();
-            let is_early = copy.state.is_early;
+            replica.is_given = true;
+            let channels = replica.state.channels.clone();
+            let is_early = replica.state.is_early;
             let chapter = chapter.clone();
-            let prior_attempts = copy.prior_attempts.clone();
+            let prior_attempts = replica.prior_attempts.clone();
             self.outputs.push_back(Output::Serve { chapter, channels, is_early, prior_attempts });
         }
     }
 
     /// Asks `nodes` about a chapter, if `ask_at` has come.
     pub(super) fn ask(&mut self, now: Moment, chapter: &Chapter, nodes: &BTreeSet<NodeId>) {
-        let Some(copy) = self.copies.get_mut(chapter).filter(|copy| copy.ask_at <= now) else {
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|replica| replica.ask_at <= now)
+        else {
             return;
         };
-        copy.ask_every = (copy.ask_every * 2).clamp(ASK_PERIOD_MIN, ASK_PERIOD_MAX);
-        copy.ask_at = now + copy.ask_every;
+        replica.ask_every = (replica.ask_every * 2).clamp(ASK_PERIOD_MIN, ASK_PERIOD_MAX);
+        replica.ask_at = now + replica.ask_every;
         for &node in nodes {
             self.say(now, node, chapter, Kind::Ask);
         }
@@ -231,11 +240,11 @@ impl Replicator {
     /// Claims all chapters of `node`, which never returns according to an operator.
     pub(super) fn serve_chapters_of(&mut self, now: Moment, node: NodeId) {
         let me = self.me;
-        let is_waiting = |copy: &Copy| {
-            let is_of_node = copy.state.claim.node == node || node == me && copy.is_old;
-            copy.role == Role::Holder && !copy.is_written && is_of_node
+        let is_waiting = |replica: &Replica| {
+            let is_of_node = replica.state.claim.node == node || node == me && replica.is_stale;
+            replica.role == Role::Holder && !replica.is_written && is_of_node
         };
-        let of_node = self.copies.iter().filter(|(_, copy)| is_waiting(copy));
+        let of_node = self.replicas.iter().filter(|(_, replica)| is_waiting(replica));
         for chapter in Vec::from_iter(of_node.map(|(chapter, _)| chapter.clone())) {
             self.figures.claimed_as_told += 1;
             self.claim(now, &chapter);

@@ -10,7 +10,7 @@ use grapevine_protocol::ChannelName;
 use grapevine_storage::{Attempt, PRIOR_ATTEMPTS_MAX, PriorAttempts, Ranges};
 
 use super::Replicator;
-use super::copy::{Copy, Peer, Role};
+use super::replica::{Peer, Replica, Role};
 use crate::chapter::Chapter;
 use crate::frame::{FrameError, Word};
 
@@ -20,7 +20,7 @@ pub(crate) type SentTry = (u64, u16, i64);
 /// Most attempts in one frame. Older builds refuse more.
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
 
-impl Copy {
+impl Replica {
     /// Adds tries of unfinished messages. Returns the new ones.
     fn join_attempts(
         &mut self,
@@ -60,12 +60,14 @@ impl Replicator {
         channel: &ChannelName,
         prior_attempts: PriorAttempts,
     ) {
-        let copy = self.copies.get_mut(chapter).filter(|copy| copy.role == Role::Serving);
-        let Some(copy) = copy else { return };
+        let replica =
+            self.replicas.get_mut(chapter).filter(|replica| replica.role == Role::Serving);
+        let Some(replica) = replica else { return };
         let updates =
-            BTreeMap::from([(channel.clone(), copy.join_attempts(channel, prior_attempts))]);
+            BTreeMap::from([(channel.clone(), replica.join_attempts(channel, prior_attempts))]);
         // Holders that know no attempts yet get all of them in the next round.
-        let told = copy.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node);
+        let told =
+            replica.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node);
         for node in Vec::from_iter(told) {
             self.send_attempts(node, chapter, &updates);
         }
@@ -73,20 +75,21 @@ impl Replicator {
 
     /// Sends all attempts to holders that have got none on their present stream.
     pub(super) fn tell_attempts(&mut self, chapter: &Chapter) {
-        let Some(copy) =
-            self.copies.get_mut(chapter).filter(|copy| !copy.prior_attempts.is_empty())
+        let Some(replica) =
+            self.replicas.get_mut(chapter).filter(|replica| !replica.prior_attempts.is_empty())
         else {
             return;
         };
         let holds = |peer: &Peer| peer.has.is_some_and(|end| end.seq > 0);
-        let untold = copy.peers.iter_mut().filter(|(_, peer)| holds(peer) && !peer.knows_attempts);
+        let untold =
+            replica.peers.iter_mut().filter(|(_, peer)| holds(peer) && !peer.knows_attempts);
         let untold = untold.map(|(&node, peer)| {
             peer.knows_attempts = true;
             node
         });
         let untold = Vec::from_iter(untold);
         let prior_attempts =
-            if untold.is_empty() { BTreeMap::new() } else { copy.prior_attempts.clone() };
+            if untold.is_empty() { BTreeMap::new() } else { replica.prior_attempts.clone() };
         for node in untold {
             self.send_attempts(node, chapter, &prior_attempts);
         }
@@ -120,11 +123,13 @@ impl Replicator {
         if prior_attempts.len() > FRAME_ATTEMPTS_MAX {
             return Err(FrameError::TooLong);
         }
-        if let Some(copy) = self.copies.get_mut(chapter).filter(|copy| copy.role != Role::Serving) {
+        if let Some(replica) =
+            self.replicas.get_mut(chapter).filter(|replica| replica.role != Role::Serving)
+        {
             let prior_attempts = prior_attempts
                 .into_iter()
                 .map(|(seq, attempts, due)| (seq, Attempt { attempts, due }));
-            copy.join_attempts(&channel, prior_attempts.collect());
+            replica.join_attempts(&channel, prior_attempts.collect());
         }
         Ok(())
     }

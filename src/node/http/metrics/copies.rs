@@ -15,7 +15,7 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     let results = ["replicated", "degraded", "refused"].into_iter().zip(replication.outcomes());
     page.metric("grapevine_replica_publishes_total", help).by("result", results);
     let help = "Under-replicated messages that this node serves.";
-    let missing = replication.messages_short_of_copies();
+    let missing = replication.under_replicated_messages();
     page.metric("grapevine_replica_copies_missing", help).add(&[], missing);
     let (figures, behind) = replication.figures();
     let help = "Replication lag: bytes served by this node that a member still has to receive.";

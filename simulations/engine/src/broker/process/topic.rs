@@ -73,6 +73,6 @@ impl Waiters for Polled {
     }
 
     fn acknowledged(&self, end: u64) -> Option<usize> {
-        self.0.lock().copies(end)
+        self.0.lock().replica_count(end)
     }
 }

@@ -107,7 +107,7 @@ impl World<'_> {
             let reports = machine.replicator().report();
             if reports
                 .iter()
-                .any(|it| it.is_old || machine.executor_state().is_deleted(&it.chapter))
+                .any(|it| it.is_stale || machine.executor_state().is_deleted(&it.chapter))
             {
                 Executor::new(machine).serve_chapters_of(me);
             }

@@ -12,7 +12,7 @@ use crate::broker::replication::Timestamp;
 use crate::broker::{Brokers, Home, names};
 use crate::world::{World, nanos};
 
-/// Longest wait of a publisher; see `src/node/replication/awaited.rs`.
+/// Longest wait of a publisher; see `src/node/replication/waiters.rs`.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 impl World<'_> {

@@ -92,7 +92,7 @@ impl World<'_> {
             }
             let Some(replicator) = process.replicator() else { return false };
             let is_here =
-                replicator.copies_of(chapter, 0).is_some() && !replicator.is_over(chapter);
+                replicator.replica_count(chapter, 0).is_some() && !replicator.is_over(chapter);
             let is_own = writer == index && host.leaving == Leaving::No && !host.has_lost_data;
             is_here && (is_own || b.is_planned && replicator.is_expected(chapter))
         })
@@ -191,7 +191,7 @@ impl World<'_> {
             let Some(replicator) = host.process.as_ref().and_then(Process::replicator) else {
                 continue;
             };
-            let missing = replicator.messages_short_of_copies();
+            let missing = replicator.under_replicated_messages();
             if missing > 0 && self.nodes.len() >= b.plan.replicas {
                 return Err(violation("R7", "repaired", index, format!("messages={missing}")));
             }

@@ -74,7 +74,7 @@ impl World<'_> {
                 // What the node could not hand over fails over, as after a crash.
                 let reports = world.on_machine(b, index, |it| it.replicator().report());
                 let is_left = |it: &Report| it.role == Role::Serving && it.finished < it.records;
-                let has_replica = |it: &Report| !it.holders.is_empty();
+                let has_replica = |it: &Report| !it.replica_nodes.is_empty();
                 b.is_planned &= !reports.iter().flatten().any(|it| is_left(it) && has_replica(it));
             }
             Ok(())

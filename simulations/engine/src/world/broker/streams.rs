@@ -42,11 +42,11 @@ impl World<'_> {
         let zones = b.plan.zones;
         for (&node, identity) in cluster.membership().active() {
             let Some(other) = self.index_of_id(node) else { continue };
-            let takes_copies = b.hosts[other].leaving == Leaving::No;
+            let accepts_replicas = b.hosts[other].leaving == Leaving::No;
             members.push(Member {
                 node,
                 epoch: identity.epoch,
-                takes_copies,
+                accepts_replicas,
                 is_suspect: states
                     .iter()
                     .any(|it| it.identity == *identity && it.liveness == Liveness::Suspect),

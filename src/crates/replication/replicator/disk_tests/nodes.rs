@@ -121,7 +121,7 @@ impl Nodes {
             let members = others.map(|other| Member {
                 node: NodeId(other as u64),
                 epoch: self.nodes[other].epoch,
-                takes_copies: self.nodes[other].leaving == Leaving::No,
+                accepts_replicas: self.nodes[other].leaving == Leaving::No,
                 is_suspect: false,
                 is_near: false,
                 wire: 3,
@@ -143,7 +143,7 @@ impl Nodes {
             let state = state.unwrap_or_else(|| ChapterState::assumed(chapter, me, 2));
             state.set_aside_behind_hole(disk).unwrap();
             let end = open(disk).end();
-            let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
+            let found = Input::Found { chapter: chapter.clone(), state, end, is_stale: false };
             core.handle(self.now, found);
             if let Some(salvage) = Salvage::find(disk.clone()).unwrap() {
                 core.handle(self.now, Input::SetAside { chapter, end: salvage.end().unwrap() });

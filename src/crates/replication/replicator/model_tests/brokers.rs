@@ -65,9 +65,9 @@ impl World {
         let mut known = Done::new();
         let others = (0..SLOTS).filter(|&y| self.is_linked(x, y) && self.is_open[x][y]);
         for y in others {
-            let has_copy = self.machines[y].disk.contains_key(chapter);
+            let has_replica = self.machines[y].disk.contains_key(chapter);
             if let Some(told) = self.told.get(&(chapter.clone(), self.machines[y].id))
-                && has_copy
+                && has_replica
             {
                 join(&mut known, told);
             }
@@ -88,9 +88,9 @@ impl World {
 
     fn deliver_of(&mut self, x: usize, chapter: &Chapter, channel: &ChannelName) -> Checked {
         let machine = &mut self.machines[x];
-        let gets = machine.core.as_ref().and_then(|core| core.copies.get(chapter));
-        let (Some(copy), Some(file)) = (gets, machine.disk.get(chapter)) else { return Ok(()) };
-        if !copy.state.channels.contains_key(channel) {
+        let gets = machine.core.as_ref().and_then(|core| core.replicas.get(chapter));
+        let (Some(replica), Some(file)) = (gets, machine.disk.get(chapter)) else { return Ok(()) };
+        if !replica.state.channels.contains_key(channel) {
             return Ok(());
         }
         let Some(served) = machine.served.get_mut(chapter) else { return Ok(()) };

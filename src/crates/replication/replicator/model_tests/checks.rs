@@ -17,17 +17,16 @@ impl World {
         machines.filter_map(move |machine| Some((machine, machine.disk.get(chapter)?)))
     }
 
-    pub(super) fn copies(&self, message: &Message) -> usize {
+    pub(super) fn replicas(&self, message: &Message) -> usize {
         let has = |file: &File| file.log.get(message.seq as usize).is_some_and(Option::is_some);
         self.all(&message.chapter).filter(|(_, file)| has(file)).count()
     }
 
     pub(super) fn servers(&self, chapter: &Chapter) -> usize {
-        let copies = self
-            .machines
-            .iter()
-            .filter_map(|machine| machine.core.as_ref().and_then(|core| core.copies.get(chapter)));
-        copies.filter(|copy| copy.role == Role::Serving).count()
+        let replicas = self.machines.iter().filter_map(|machine| {
+            machine.core.as_ref().and_then(|core| core.replicas.get(chapter))
+        });
+        replicas.filter(|replica| replica.role == Role::Serving).count()
     }
 
     pub(super) fn is_one_message_each(&self, chapter: &Chapter) -> Checked {
@@ -66,7 +65,7 @@ impl World {
     fn is_kept(&self, x: usize, messages: impl IntoIterator<Item = usize>) -> Checked {
         messages.into_iter().try_for_each(|number| {
             let message = &self.messages[number];
-            let is_enough = self.copies(message) + message.lost >= message.promised;
+            let is_enough = self.replicas(message) + message.lost >= message.promised;
             check(is_enough || !self.is_needed(message), || {
                 format!("R2 kept: {x} removed {number}, a channel needs it")
             })
@@ -93,13 +92,13 @@ impl World {
     /// Checks R6, R7 and R9 after a heal, before messages are consumed.
     pub(super) fn is_repaired(&self) -> Checked {
         for message in self.messages.iter().filter(|message| self.is_needed(message)) {
-            let copies = self.copies(message);
-            check(copies == usize::from(self.factor), || {
+            let replicas = self.replicas(message);
+            check(replicas == usize::from(self.factor), || {
                 let logs =
                     self.all(&message.chapter).map(|(machine, file)| (machine.id, &file.log));
                 let logs = Vec::from_iter(logs);
                 format!(
-                    "R7 repaired: {copies} copies of {} in {}: {logs:?}",
+                    "R7 repaired: {replicas} copies of {} in {}: {logs:?}",
                     message.seq, message.chapter
                 )
             })?;
@@ -129,8 +128,8 @@ impl World {
         for machine in &self.machines {
             for (chapter, file) in &machine.disk {
                 // A finished chapter stays while a holder is missing: here, one with a lost disk.
-                let holders = &file.state.holders;
-                let is_excused = holders.iter().any(|node| self.is_somebody_else(node.0));
+                let replica_nodes = &file.state.replica_nodes;
+                let is_excused = replica_nodes.iter().any(|node| self.is_somebody_else(node.0));
                 check(!file.is_open() && is_excused, || {
                     let all =
                         self.machines.iter().map(|m| (m.disk.get(chapter), m.served.get(chapter)));

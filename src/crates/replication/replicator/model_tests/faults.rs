@@ -92,7 +92,7 @@ impl World {
         for number in lost {
             self.messages[number].lost += 1;
             let message = self.messages[number].clone();
-            if self.is_needed(&message) && self.copies(&message) == 0 {
+            if self.is_needed(&message) && self.replicas(&message) == 0 {
                 check(message.lost >= message.promised, || {
                     format!("R2 kept: {number} is gone with {} copies", message.lost)
                 })?;

@@ -205,8 +205,8 @@ impl World {
                 Ok(())
             }
             Output::End(chapter) => self.end_chapter(x, &chapter),
-            Output::Acknowledge { chapter, through, copies } => {
-                self.answer(x, &chapter, through, copies);
+            Output::Acknowledge { chapter, through, replicas } => {
+                self.answer(x, &chapter, through, replicas);
                 Ok(())
             }
             Output::Suspend(chapter) => self.tell(x, Input::Answered(&chapter)),
@@ -329,16 +329,16 @@ impl World {
     }
 
     /// Answers the publishers of records below `through`.
-    fn answer(&mut self, x: usize, chapter: &Chapter, through: u64, copies: usize) {
+    fn answer(&mut self, x: usize, chapter: &Chapter, through: u64, replicas: usize) {
         for (number, of, seq) in std::mem::take(&mut self.machines[x].pending) {
             if of != *chapter || seq >= through {
                 self.machines[x].pending.push((number, of, seq));
                 continue;
             }
-            let copies = copies.min(usize::from(self.factor));
-            let is_refused = copies < usize::from(self.factor_min);
-            self.messages[number].promised = if is_refused { 0 } else { copies };
-            self.count(match copies < usize::from(self.factor) {
+            let replicas = replicas.min(usize::from(self.factor));
+            let is_refused = replicas < usize::from(self.factor_min);
+            self.messages[number].promised = if is_refused { 0 } else { replicas };
+            self.count(match replicas < usize::from(self.factor) {
                 _ if is_refused => "refused",
                 true => "degraded",
                 false => "replicated",
@@ -376,8 +376,8 @@ impl World {
             return Ok(());
         }
         let receiver = (chapter.clone(), self.machines[y].id);
-        let has_copy = |core: &Replicator| core.copies.contains_key(&chapter);
-        if self.machines[y].core.as_ref().is_some_and(has_copy) {
+        let has_replica = |core: &Replicator| core.replicas.contains_key(&chapter);
+        if self.machines[y].core.as_ref().is_some_and(has_replica) {
             join(self.told.entry(receiver).or_default(), &updates.state.channels);
         } else if matches!(word, Word::Note { kind: Kind::Drop, .. }) {
             let known = |node| self.told.get(&(chapter.clone(), node)).cloned().unwrap_or_default();
@@ -418,7 +418,7 @@ impl World {
         let members = view.map(|&(node, epoch)| Member {
             node: NodeId(node),
             epoch,
-            takes_copies: self.machines[slot(node)].leaving == Leaving::No,
+            accepts_replicas: self.machines[slot(node)].leaving == Leaving::No,
             is_suspect: false,
             is_near: false,
             wire: 3,
@@ -451,7 +451,7 @@ impl World {
             self.told.insert((chapter.clone(), machine.id), state.channels.clone());
             let chapter = chapter.clone();
             let end = file.end();
-            let found = Input::Found { chapter: chapter.clone(), state, end, is_old: false };
+            let found = Input::Found { chapter: chapter.clone(), state, end, is_stale: false };
             core.handle(self.now, found);
             if chapter.writer == machine.node() && machine.epoch.is_multiple_of(3) {
                 core.handle(self.now, Input::WantedBack(&chapter));

@@ -3,26 +3,26 @@
 use std::collections::{BTreeMap, btree_map};
 use std::ops::{Deref, DerefMut};
 
-use super::copy::Copy;
+use super::replica::Replica;
 use crate::chapter::Chapter;
 
-type Map = BTreeMap<Chapter, Copy>;
+type Map = BTreeMap<Chapter, Replica>;
 
 /// A map whose lookups count as one visit, and whose scans as one for each copy.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
+pub(super) struct ReplicaMap {
     map: Map,
     #[cfg(test)]
     visits: std::cell::Cell<usize>,
 }
 
-impl Copies {
-    pub(super) fn iter(&self) -> btree_map::Iter<'_, Chapter, Copy> {
+impl ReplicaMap {
+    pub(super) fn iter(&self) -> btree_map::Iter<'_, Chapter, Replica> {
         self.count(self.map.len());
         self.map.iter()
     }
 
-    pub(super) fn iter_mut(&mut self) -> btree_map::IterMut<'_, Chapter, Copy> {
+    pub(super) fn iter_mut(&mut self) -> btree_map::IterMut<'_, Chapter, Replica> {
         self.count(self.map.len());
         self.map.iter_mut()
     }
@@ -31,12 +31,12 @@ impl Copies {
         self.iter().map(|(chapter, _)| chapter)
     }
 
-    pub(super) fn values(&self) -> impl Iterator<Item = &Copy> {
-        self.iter().map(|(_, copy)| copy)
+    pub(super) fn values(&self) -> impl Iterator<Item = &Replica> {
+        self.iter().map(|(_, replica)| replica)
     }
 
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Copy> {
-        self.iter_mut().map(|(_, copy)| copy)
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
+        self.iter_mut().map(|(_, replica)| replica)
     }
 
     #[cfg(not(test))]
@@ -54,7 +54,7 @@ impl Copies {
     }
 }
 
-impl Deref for Copies {
+impl Deref for ReplicaMap {
     type Target = Map;
 
     fn deref(&self) -> &Map {
@@ -63,7 +63,7 @@ impl Deref for Copies {
     }
 }
 
-impl DerefMut for Copies {
+impl DerefMut for ReplicaMap {
     fn deref_mut(&mut self) -> &mut Map {
         self.count(1);
         &mut self.map

@@ -14,34 +14,34 @@ const SETTLED_MAX: Duration = Duration::from_secs(10);
 
 /// The syncs and the replicas of one chapter.
 #[derive(Default)]
-pub struct Awaited {
+pub struct ChapterWaiters {
     synced: Arc<tokio::sync::Mutex<Waited>>,
     acknowledged: watch::Sender<Acknowledged>,
 }
 
-impl Awaited {
+impl ChapterWaiters {
     /// The results of the latest syncs of the chapter.
     pub(crate) const fn synced(&self) -> &Arc<tokio::sync::Mutex<Waited>> {
         &self.synced
     }
 
     /// Waits for the number of nodes that have all records below `end`.
-    pub(crate) async fn copies(&self, end: Cursor) -> usize {
+    pub(crate) async fn replica_count(&self, end: Cursor) -> usize {
         let mut acknowledged = self.acknowledged.subscribe();
-        let known = acknowledged.wait_for(|it| it.copies(end.seq).is_some());
+        let known = acknowledged.wait_for(|it| it.replica_count(end.seq).is_some());
         match tokio::time::timeout(SETTLED_MAX, known).await {
-            Ok(Ok(acknowledged)) => acknowledged.copies(end.seq).unwrap_or(1),
+            Ok(Ok(acknowledged)) => acknowledged.replica_count(end.seq).unwrap_or(1),
             Ok(Err(_)) | Err(_) => 1,
         }
     }
 }
 
-impl Waiters for Awaited {
+impl Waiters for ChapterWaiters {
     fn update(&self, change: impl FnOnce(&mut Acknowledged)) {
         self.acknowledged.send_modify(change);
     }
 
     fn acknowledged(&self, end: u64) -> Option<usize> {
-        self.acknowledged.borrow().copies(end)
+        self.acknowledged.borrow().replica_count(end)
     }
 }

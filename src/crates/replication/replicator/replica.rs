@@ -28,7 +28,7 @@ pub enum Role {
 
 /// This node's copy of a chapter. An entry of `peers` lives as long as the stream to that node.
 #[derive(Clone, Debug)]
-pub(super) struct Copy {
+pub(super) struct Replica {
     pub(super) state: ChapterState,
     /// Grows with each change of `state`.
     pub(super) version: u64,
@@ -66,7 +66,7 @@ pub(super) struct Copy {
     pub(super) give_at: Moment,
     /// Whether other nodes may have finished and forgotten the chapter. This node does not claim
     /// such a copy.
-    pub(super) is_old: bool,
+    pub(super) is_stale: bool,
     /// Since when this node wants to serve the chapter although its server is alive.
     pub(super) wanted_since: Option<Moment>,
     /// Whether the caller was asked to write no more.
@@ -128,7 +128,7 @@ pub(super) struct Peer {
     pub(super) is_from_start: bool,
 }
 
-impl Copy {
+impl Replica {
     pub(super) fn new(state: ChapterState, end: Cursor, now: Moment) -> Self {
         Self {
             state,
@@ -152,7 +152,7 @@ impl Copy {
             is_written: false,
             is_given: false,
             give_at: now,
-            is_old: false,
+            is_stale: false,
             wanted_since: None,
             is_ending: false,
             min: 1,
@@ -207,7 +207,7 @@ impl Copy {
             return self.replace(updates)
         );
         let is_known = fresh.is_empty()
-            && updates.holders.is_subset(&self.state.holders)
+            && updates.replica_nodes.is_subset(&self.state.replica_nodes)
             && updates.claim <= self.state.claim
             && updates.is_early <= self.state.is_early
             && updates.factor <= self.state.factor
@@ -232,8 +232,9 @@ impl Copy {
 
     /// For the planted bug `ReplacesFinishesOnNewTerm`: replaces the state with `updates`.
     fn replace(&mut self, updates: &ChapterState) -> Option<BTreeMap<ChannelName, Ranges>> {
-        let holders = self.state.holders.union(&updates.holders).copied().collect();
-        self.state = ChapterState { holders, ..updates.clone() };
+        let replica_nodes =
+            self.state.replica_nodes.union(&updates.replica_nodes).copied().collect();
+        self.state = ChapterState { replica_nodes, ..updates.clone() };
         self.version += 1;
         Some(updates.channels.clone())
     }
@@ -294,7 +295,7 @@ impl Copy {
         debug_assert!(is_mine || !self.is_written, "a chapter has one writer");
         debug_assert!(is_mine || self.shipped.is_none(), "only the writer has the original");
         debug_assert!(self.role == Role::Serving || self.handover == Handover::default());
-        debug_assert!(self.in_sync.iter().all(|node| self.state.holders.contains(node)));
+        debug_assert!(self.in_sync.iter().all(|node| self.state.replica_nodes.contains(node)));
     }
 
     /// Whether this copy can go, as its state's file says.
@@ -378,7 +379,7 @@ impl ChapterState {
         Self {
             channels: BTreeMap::new(),
             is_early: self.is_early,
-            holders: self.holders.clone(),
+            replica_nodes: self.replica_nodes.clone(),
             claim: self.claim,
             factor: self.factor,
             is_deleted: self.is_deleted,
