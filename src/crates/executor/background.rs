@@ -64,7 +64,7 @@ impl<H: Host> Executor<'_, H> {
         for &(name, _) in &resting {
             let chapter = Chapter::of(topic.name(), name);
             let replicator = self.host().replicator();
-            let is_served = replicator.state(&chapter).is_some_and(|(_, it)| it == Role::Serving);
+            let is_served = replicator.state(&chapter).is_some_and(|(_, it)| it == Role::Primary);
             let is_expected = replicator.is_expected(&chapter);
             let is_over = replicator.is_over(&chapter);
             drop(replicator);

@@ -42,7 +42,7 @@ impl<H: Host> Executor<'_, H> {
                 remote.is_in_reach && remote.records.is_some_and(|has| has >= report.records)
             };
             let is_open = report.finished < report.records;
-            report.role == Role::Serving && is_open && report.replica_nodes.values().any(has_all)
+            report.role == Role::Primary && is_open && report.replica_nodes.values().any(has_all)
         });
         !serves_for_others && !replicator.has_work()
     }

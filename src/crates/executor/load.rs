@@ -140,8 +140,8 @@ impl<H: Host> Executor<'_, H> {
         }
         let disk = host.chapter_disk(chapter)?;
         let state = read_chapter_state(&disk)?.and_then(|bytes| ChapterState::decode(&bytes));
-        let server = state.map_or(chapter.writer, |state| state.claim.node);
-        if server == me || chapter.writer == me {
+        let primary = state.map_or(chapter.writer, |state| state.term.primary);
+        if primary == me || chapter.writer == me {
             topic.stored().found_part(chapter.name(), disk, host.now())?;
         }
         Ok(())

@@ -26,10 +26,10 @@ pub(crate) enum Deleted {
 impl<H: Host> Executor<'_, H> {
     /// Claims the chapters of `node`, which never returns. Serves those of a deleted topic after
     /// all: those that `node` wrote, or all if it is this node. Returns the number of both.
-    pub fn serve_chapters_of(self, node: NodeId) -> usize {
+    pub fn fail_over_from(self, node: NodeId) -> usize {
         let me = self.state().me();
         let is_served =
-            |report: &&Report| report.claim.node == node || node == me && report.is_stale;
+            |report: &&Report| report.term.primary == node || node == me && report.is_stale;
         let count = self.host().replicator().report().iter().filter(is_served).count();
         self.tell(Input::Dead(node));
         let mut wanted = Vec::new();
@@ -49,7 +49,7 @@ impl<H: Host> Executor<'_, H> {
     pub fn forget_node(self, node: NodeId) -> usize {
         let reports = self.host().replicator().report();
         self.tell(Input::Forget(node));
-        reports.iter().filter(|report| report.claim.node == node).count()
+        reports.iter().filter(|report| report.term.primary == node).count()
     }
 
     /// Gives a chapter to consumers.

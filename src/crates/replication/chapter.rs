@@ -55,11 +55,11 @@ impl fmt::Display for Chapter {
 
 /// The right of a node to serve a chapter. The greatest claim wins; the writer begins with term 0.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Claim {
+pub struct Term {
     /// Grows with each claim.
-    pub term: u32,
+    pub number: u32,
     /// The node that serves.
-    pub node: NodeId,
+    pub primary: NodeId,
     /// The node's epoch. A restarted node has a new epoch, so it must claim the chapter again.
     pub epoch: u64,
 }
@@ -83,7 +83,7 @@ pub struct ChapterState {
     /// Nodes that may have a copy.
     pub replica_nodes: BTreeSet<NodeId>,
     /// The greatest known claim.
-    pub claim: Claim,
+    pub term: Term,
     /// The wanted number of copies.
     pub factor: u8,
     /// Whether the topic was deleted. Then no record is needed.
@@ -96,7 +96,7 @@ impl ChapterState {
     pub fn assumed(chapter: &Chapter, me: NodeId, factor: u8) -> Self {
         Self {
             replica_nodes: BTreeSet::from([chapter.writer, me]),
-            claim: Claim { term: 0, node: chapter.writer, epoch: chapter.epoch },
+            term: Term { number: 0, primary: chapter.writer, epoch: chapter.epoch },
             // The chapter had replicas, whatever the settings say now.
             factor: factor.max(2),
             ..Self::default()
@@ -143,7 +143,7 @@ impl ChapterState {
         }
         self.is_early |= other.is_early;
         self.replica_nodes.extend(&other.replica_nodes);
-        self.claim = self.claim.max(other.claim);
+        self.term = self.term.max(other.term);
         self.factor = self.factor.max(other.factor);
         self.is_deleted |= other.is_deleted;
     }

@@ -6,7 +6,7 @@ use grapevine_gossip::message::FRAME_BYTES_MAX;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::Cursor;
 
-use crate::chapter::{Chapter, ChapterState, Claim};
+use crate::chapter::{Chapter, ChapterState, Term};
 use crate::replicator::tried::SentTry;
 
 /// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
@@ -131,7 +131,7 @@ pub(crate) struct Part {
     is_early: bool,
     is_deleted: bool,
     factor: u8,
-    claim: (u32, NodeId, u64),
+    term: (u32, NodeId, u64),
     replica_nodes: Vec<NodeId>,
     /// The next part may have more ranges of the last channel.
     channels: Vec<(String, Vec<(u64, u64)>)>,
@@ -189,16 +189,16 @@ impl Part {
     pub(crate) fn join_to(self, updates: &mut Updates) -> Result<(), FrameError> {
         updates.is_whole = self.is_whole;
         let state = &mut updates.state;
-        let (term, node, epoch) = self.claim;
+        let (number, primary, epoch) = self.term;
         let mut channels = std::collections::BTreeMap::new();
         for (name, ranges) in self.channels {
             let name = ChannelName::new(name).map_err(|_| FrameError::Name)?;
             channels.insert(name, ranges.into_iter().collect());
         }
-        let claim = Claim { term, node, epoch };
+        let term = Term { number, primary, epoch };
         let replica_nodes = self.replica_nodes.into_iter().collect();
         let Self { is_early, is_deleted, factor, .. } = self;
-        state.join(&ChapterState { channels, is_early, replica_nodes, claim, factor, is_deleted });
+        state.join(&ChapterState { channels, is_early, replica_nodes, term, factor, is_deleted });
         let is_bounded =
             state.replica_nodes.len() <= REPLICA_NODES_MAX && state.range_count() <= RANGES_MAX;
         if is_bounded { Ok(()) } else { Err(FrameError::TooLong) }
@@ -217,14 +217,14 @@ impl Updates {
         let is_too_long = state.range_count() > ranges_max;
         let of_channel_max =
             if is_too_long { ranges_max / state.channels.len() } else { ranges_max };
-        let Claim { term, node, epoch } = state.claim;
-        let claim = (term, node, epoch);
+        let Term { number, primary, epoch } = state.term;
+        let term = (number, primary, epoch);
         let head = Part {
             is_whole: *is_whole,
             is_early: state.is_early,
             is_deleted: state.is_deleted,
             factor: state.factor,
-            claim,
+            term,
             replica_nodes: state.replica_nodes.iter().copied().take(REPLICA_NODES_MAX).collect(),
             channels: Vec::new(),
         };
@@ -236,7 +236,7 @@ impl Updates {
             loop {
                 let is_full = |part: &Part| part.channels.len() == PART_CHANNELS_MAX;
                 if left == 0 || parts.last().is_none_or(is_full) {
-                    parts.push(Part { is_whole: *is_whole, claim, ..Part::default() });
+                    parts.push(Part { is_whole: *is_whole, term, ..Part::default() });
                     left = PART_RANGES_MAX;
                 }
                 let (some, others) = rest.split_at(rest.len().min(left));
@@ -306,7 +306,7 @@ mod tests {
             channels: (0..channels).map(|i| (name(i), done.clone())).collect(),
             is_early: true,
             replica_nodes: (0..REPLICA_NODES_MAX as u64).map(|i| NodeId(u64::MAX - i)).collect(),
-            claim: Claim { term: 7, node: NodeId(u64::MAX), epoch: u64::MAX },
+            term: Term { number: 7, primary: NodeId(u64::MAX), epoch: u64::MAX },
             factor: 3,
             is_deleted: true,
         }

@@ -20,7 +20,7 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `chapter` | [`Chapter`], [`Claim`], [`ChapterState`] and how states are joined |
+//! | `chapter` | [`Chapter`], [`Term`], [`ChapterState`] and how states are joined |
 //! | `frame` | the frames between nodes, and the state file |
 //! | `replica` | this node's copy of a chapter, and what is known about the others |
 //! | `replicator` | [`Replicator`] |
@@ -52,7 +52,7 @@ pub use self::replicator::publish::{ReplicaTarget, TooFew};
 pub use self::replicator::replica::Role;
 pub use self::replicator::report::{DamageSummary, Figures, RemoteReplica, Report, Summary};
 pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
-pub use chapter::{Chapter, ChapterState, Claim};
+pub use chapter::{Chapter, ChapterState, Term};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};
 pub use replicator::Replicator;

@@ -184,10 +184,10 @@ impl Replicator {
             Input::FactorSetting { topic, factor_setting } => {
                 self.take_factor_setting(now, topic, factor_setting, None)
             }
-            Input::Dead(node) => self.serve_chapters_of(now, node),
+            Input::Dead(node) => self.fail_over_from(now, node),
             Input::Forget(node) => {
                 self.given_up.insert(node);
-                self.serve_chapters_of(now, node);
+                self.fail_over_from(now, node);
                 self.next_tend = now;
             }
             Input::Leaving(leaving) => {
@@ -248,7 +248,7 @@ impl Replicator {
                 self.gone.entry(node).or_insert(now);
                 // Its stream may be open still. Ask soon, to know.
                 let served =
-                    self.replicas.values_mut().filter(|replica| replica.state.claim.node == node);
+                    self.replicas.values_mut().filter(|replica| replica.state.term.primary == node);
                 for replica in served {
                     replica.hurry(now);
                 }
@@ -288,9 +288,9 @@ impl Replicator {
         self.tell_factor_settings(node);
         self.tell_orders();
         let concerned = |replica: &Replica| {
-            replica.role == Role::Asking
-                || replica.state.claim.node == node
-                || replica.role == Role::Serving && replica.state.replica_nodes.contains(&node)
+            replica.role == Role::Candidate
+                || replica.state.term.primary == node
+                || replica.role == Role::Primary && replica.state.replica_nodes.contains(&node)
         };
         let chapters = self.replicas.iter().filter(|(_, replica)| concerned(replica));
         let chapters: Vec<Chapter> = chapters.map(|(chapter, _)| chapter.clone()).collect();
@@ -334,7 +334,7 @@ impl Replicator {
             replica.assume_unacknowledged(self.me);
         }
         if mutant!(ReopensChapterOnRestart) && chapter.writer == self.me {
-            replica.role = Role::Serving;
+            replica.role = Role::Primary;
             replica.is_written = true;
             self.open.insert(chapter.clone());
         }
@@ -362,7 +362,7 @@ impl Replicator {
         self.set_ordered(topic, false);
         let first = Chapter { topic: topic.clone(), writer: NodeId(0), epoch: 0, number: 0 };
         let of_topic = self.replicas.range(first..).take_while(|(it, _)| it.topic == *topic);
-        let served = of_topic.filter(|(_, replica)| replica.role == Role::Serving);
+        let served = of_topic.filter(|(_, replica)| replica.role == Role::Primary);
         for chapter in Vec::from_iter(served.map(|(chapter, _)| chapter.clone())) {
             self.active.insert(&chapter);
             self.give_up(now, &chapter);
@@ -424,7 +424,7 @@ impl Replicator {
         }
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         self.untold.insert(chapter.clone());
-        if replica.role == Role::Serving && from.is_some() && !channels.is_empty() {
+        if replica.role == Role::Primary && from.is_some() && !channels.is_empty() {
             self.outputs.push_back(Output::Learned { chapter: chapter.clone(), channels });
         }
         self.clear_if_over(chapter);
@@ -443,7 +443,7 @@ impl Replicator {
     fn save_progress(&mut self, now: Moment) {
         let is_due = |replica: &Replica| {
             let is_left_out = replica.is_stale
-                || mutant!(SkipsRecordsBeforeCheckpoint) && replica.role == Role::Holder;
+                || mutant!(SkipsRecordsBeforeCheckpoint) && replica.role == Role::Secondary;
             !replica.saving.has(replica.version) && !replica.saving.is_refused() && !is_left_out
         };
         let due = self.active_replicas().filter(|(_, replica)| is_due(replica));
@@ -479,7 +479,7 @@ impl Replicator {
         });
         let mut state = replica.state.encode();
         let version = replica.version;
-        if mutant!(SavesNewReplicaLate) && replica.role == Role::Serving && !replica.is_over() {
+        if mutant!(SavesNewReplicaLate) && replica.role == Role::Primary && !replica.is_over() {
             let replica_nodes = std::iter::once(self.me).collect();
             state = ChapterState { replica_nodes, ..replica.state.clone() }.encode();
         }
@@ -528,10 +528,10 @@ impl Replicator {
         self.clear_if_over(chapter); // the log may have grown meanwhile
         let Some(replica) = self.replicas.get_mut(chapter).filter(|_| is_clear) else { return };
         match replica.role {
-            Role::Serving => self.tend(now, chapter),
-            Role::Holder | Role::Asking => {
-                let server = replica.state.claim.node;
-                self.say(now, server, chapter, crate::frame::Kind::Tell);
+            Role::Primary => self.tend(now, chapter),
+            Role::Secondary | Role::Candidate => {
+                let primary = replica.state.term.primary;
+                self.say(now, primary, chapter, crate::frame::Kind::Tell);
             }
         }
     }

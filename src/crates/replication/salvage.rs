@@ -15,7 +15,7 @@ use grapevine_storage::{
     readable_records, set_aside_behind_hole,
 };
 
-use crate::chapter::{Chapter, ChapterState, Claim};
+use crate::chapter::{Chapter, ChapterState, Term};
 
 /// Bytes of records that are appended to the new chapter at a time.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -241,7 +241,7 @@ impl SalvageJob {
             channels,
             is_early: self.state.is_early,
             replica_nodes: [new.writer].into(),
-            claim: Claim { term: 0, node: new.writer, epoch: new.epoch },
+            term: Term { number: 0, primary: new.writer, epoch: new.epoch },
             factor: self.state.factor,
             is_deleted: false,
         };

@@ -38,7 +38,7 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
 pub(super) async fn serve(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     let registry = &node.registry;
-    let chapters = registry.executor().serve_chapters_of(id);
+    let chapters = registry.executor().fail_over_from(id);
     Ok(json(&serde_json::json!({ "chapters": chapters })))
 }
 
@@ -134,11 +134,11 @@ fn document(deleted: bool, report: Report) -> ChapterDocument {
         epoch: report.chapter.epoch,
         number: report.chapter.number,
         role: match report.role {
-            Role::Holder => "holder".to_owned(),
-            Role::Asking => "asking".to_owned(),
-            Role::Serving => "serving".to_owned(),
+            Role::Secondary => "holder".to_owned(),
+            Role::Candidate => "asking".to_owned(),
+            Role::Primary => "serving".to_owned(),
         },
-        server: report.claim.node.to_string(),
+        server: report.term.primary.to_string(),
         replicas: report.factor as u64,
         old: report.is_stale,
         deleted,

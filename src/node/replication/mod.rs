@@ -153,9 +153,9 @@ impl Replication {
         self.state.lock().core.messages_to_hand_over()
     }
 
-    /// See [`Replicator::messages_without_server`].
-    pub(crate) fn messages_without_server(&self) -> BTreeMap<TopicName, u64> {
-        self.state.lock().core.messages_without_server()
+    /// See [`Replicator::messages_without_primary`].
+    pub(crate) fn messages_without_primary(&self) -> BTreeMap<TopicName, u64> {
+        self.state.lock().core.messages_without_primary()
     }
 
     /// A report on each copy of this node.

@@ -121,7 +121,7 @@ impl Registry {
                 unfinished.push(left(Some(&channel.name), channel.unfinished()));
             }
         }
-        for (topic, messages) in self.replication.messages_without_server() {
+        for (topic, messages) in self.replication.messages_without_primary() {
             unfinished.push(Unfinished { topic: topic.to_string(), channel: None, messages });
         }
         unfinished.retain(|left| left.messages > 0);

@@ -348,7 +348,7 @@ pub(crate) fn are_in_order(
     let all =
         || reports.iter().flat_map(|(node, reports)| reports.iter().map(move |it| (node, it)));
     for (_, report) in all() {
-        let is_primary = report.role == Role::Serving;
+        let is_primary = report.role == Role::Primary;
         *primaries.entry(&report.chapter).or_default() += usize::from(is_primary);
         written.extend(report.is_written.then_some(&report.chapter));
     }

@@ -241,7 +241,7 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
     let topic = TopicName::new("t").unwrap();
     let chapter = Chapter { topic, writer: REPLICA, epoch: 1, number: 1 };
     let mut state = ChapterState { factor: 2, ..ChapterState::default() };
-    state.claim.node = REPLICA;
+    state.term.primary = REPLICA;
     state.channels.insert(ChannelName::new("c").unwrap(), Ranges::new());
     let found = Input::Found { chapter, state, end: cursor(3), is_stale: true };
     core.handle(NOW, found);

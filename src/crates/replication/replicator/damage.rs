@@ -194,7 +194,7 @@ impl Replicator {
         let is_overdue = now.since(search.waits_since) >= patience;
         let must_skip =
             !search.is_skipped && (is_lost || is_out_of_reach || is_overdue || needed == 0);
-        let must_finish = is_lost && needed > 0 && replica.role == Role::Serving;
+        let must_finish = is_lost && needed > 0 && replica.role == Role::Primary;
         let replica = self.replicas.get_mut(chapter);
         let Some(search) = replica.and_then(|replica| replica.damage.spans.get_mut(&first)) else {
             return;

@@ -180,7 +180,7 @@ fn a_node_that_leaves_with_the_last_replica_passes_it_on() {
     nodes.kill(0);
     nodes.drain(replica);
     assert_eq!(nodes.core(replica).messages_to_hand_over(), COUNT);
-    assert_eq!(nodes.core(replica).messages_without_server(), [(chapter.topic, COUNT)].into());
+    assert_eq!(nodes.core(replica).messages_without_primary(), [(chapter.topic, COUNT)].into());
     nodes.run(Duration::from_secs(4));
     assert_eq!(nodes.core(replica).messages_to_hand_over(), 0);
     nodes.kill(replica);

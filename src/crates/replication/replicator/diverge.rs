@@ -138,8 +138,8 @@ impl Replicator {
         let Some(replica) = self.replicas.get(chapter).filter(|it| it.shipped.is_some()) else {
             return false;
         };
-        let is_only_server = replica.state.claim.term == 0 && updates.claim <= replica.state.claim;
-        is_only_server
+        let is_only_primary = replica.state.term.number == 0 && updates.term <= replica.state.term;
+        is_only_primary
             && updates.channels.iter().any(|(name, finished)| {
                 let Some(known) = replica.state.channels.get(name) else { return false };
                 let last_unknown = finished.without(known).iter().last();

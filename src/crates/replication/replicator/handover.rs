@@ -10,7 +10,7 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
-use crate::chapter::{Chapter, ChapterState, Claim};
+use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 use crate::frame::{Kind, Word};
 
@@ -71,7 +71,7 @@ impl Replicator {
     /// The unfinished chapters that this node has written for a topic, and does not serve.
     pub fn own_chapters_elsewhere(&self, topic: &TopicName) -> Vec<Chapter> {
         let all = self.written_by(topic, self.me);
-        let all = all.filter(|(_, it)| it.role != Role::Serving && !it.is_stale && !it.is_over());
+        let all = all.filter(|(_, it)| it.role != Role::Primary && !it.is_stale && !it.is_over());
         all.map(|(chapter, _)| chapter.clone()).collect()
     }
 
@@ -88,9 +88,9 @@ impl Replicator {
     pub fn is_expected(&self, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
         let is_wanted = replica.wanted_since.is_some() && self.needs_back(chapter);
-        let lacks_server = self.members.is_some() && !self.has_other_server(replica);
-        replica.state.claim.node == self.me
-            || (is_wanted || lacks_server) && !replica.is_stale && !replica.is_over()
+        let lacks_primary = self.members.is_some() && !self.has_other_primary(replica);
+        replica.state.term.primary == self.me
+            || (is_wanted || lacks_primary) && !replica.is_stale && !replica.is_over()
     }
 
     /// Whether later messages here would pass those of an own chapter that another node serves. A
@@ -98,13 +98,14 @@ impl Replicator {
     pub fn needs_back(&self, chapter: &Chapter) -> bool {
         let mut later =
             self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
-        self.leaving == Leaving::No || later.any(|(_, it)| it.role != Role::Holder && !it.is_over())
+        self.leaving == Leaving::No
+            || later.any(|(_, it)| it.role != Role::Secondary && !it.is_over())
     }
 
     pub(super) fn want_back(&mut self, now: Moment, chapter: &Chapter) {
         let replica = self.replicas.get_mut(chapter);
         if let Some(replica) =
-            replica.filter(|it| it.role != Role::Serving && !it.is_stale && !it.is_over())
+            replica.filter(|it| it.role != Role::Primary && !it.is_stale && !it.is_over())
             && replica.wanted_since.is_none()
         {
             replica.wanted_since = Some(now);
@@ -123,14 +124,14 @@ impl Replicator {
         // A node that drains keeps its copy for the end of the drain.
         let Some(since) = replica.wanted_since.filter(|_| !is_leaving) else { return false };
         replica.hurry(now); // the server may be another node by now
-        let server = replica.state.claim.node;
-        if self.replicas.get(chapter).is_none_or(|replica| !self.has_other_server(replica)) {
+        let primary = replica.state.term.primary;
+        if self.replicas.get(chapter).is_none_or(|replica| !self.has_other_primary(replica)) {
             return true;
         }
-        if !self.is_up_to_date(server) {
+        if !self.is_up_to_date(primary) {
             return now.since(since) >= ASKING_WAIT;
         }
-        self.send(server, chapter, Word::Want);
+        self.send(primary, chapter, Word::Want);
         false
     }
 
@@ -138,7 +139,7 @@ impl Replicator {
     /// have arrived too.
     pub(super) fn hear_want(&mut self, now: Moment, writer: NodeId, chapter: &Chapter) {
         let replica = self.replicas.get_mut(chapter).filter(|_| chapter.writer == writer);
-        let Some(replica) = replica.filter(|replica| replica.role == Role::Serving) else { return };
+        let Some(replica) = replica.filter(|replica| replica.role == Role::Primary) else { return };
         if replica.handover.want.is_none() {
             self.next_tend = self.next_tend.min(now + super::TELL_PERIOD);
         }
@@ -167,7 +168,7 @@ impl Replicator {
 
     /// Takes the next step of the handover of `chapter` and the others of its writer, if any.
     pub(super) fn hand_over(&mut self, now: Moment, chapter: &Chapter) {
-        let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.role == Role::Serving)
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.role == Role::Primary)
         else {
             return;
         };
@@ -182,7 +183,7 @@ impl Replicator {
         }
         let served = self
             .written_by(&chapter.topic, chapter.writer)
-            .filter(|(_, it)| it.role == Role::Serving);
+            .filter(|(_, it)| it.role == Role::Primary);
         let all = Vec::from_iter(
             served.map(|(it, replica)| (it.clone(), self.successors(now, it, replica))),
         );
@@ -210,10 +211,10 @@ impl Replicator {
         // The node that has earlier chapters of the writer can keep the order.
         let elsewhere =
             self.written_by(&chapter.topic, chapter.writer).filter(|(_, it)| !it.is_over());
-        let servers = Vec::from_iter(elsewhere.map(|(_, replica)| replica.state.claim.node));
+        let primaries = Vec::from_iter(elsewhere.map(|(_, replica)| replica.state.term.primary));
         let candidates = || moving().flat_map(|(_, nodes)| nodes).filter(has_all);
         let common =
-            candidates().find(|node| servers.contains(node)).or_else(|| candidates().next());
+            candidates().find(|node| primaries.contains(node)).or_else(|| candidates().next());
         for (chapter, nodes) in moving() {
             if let Some(&node) = nodes.first().map(|first| common.unwrap_or(first)) {
                 self.pass_on(now, chapter, node);
@@ -272,10 +273,11 @@ impl Replicator {
         else {
             return;
         };
-        let claim = Claim { term: replica.state.claim.term + 1, node, epoch: stream.epoch };
+        let term =
+            Term { number: replica.state.term.number + 1, primary: node, epoch: stream.epoch };
         self.tell_attempts(chapter);
-        self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
-        self.yield_to(now, chapter, Role::Holder);
+        self.learn(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
+        self.yield_to(now, chapter, Role::Secondary);
         self.say(now, node, chapter, Kind::Tell);
         // If both nodes stop now, the new server must go on: only its journal has the attempts.
         self.save(chapter, false);

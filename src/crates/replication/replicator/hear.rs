@@ -328,7 +328,7 @@ impl Replicator {
         chapter: &Chapter,
         updates: Option<ChapterState>,
     ) {
-        let Some(before) = self.replicas.get(chapter).map(|replica| replica.state.claim) else {
+        let Some(before) = self.replicas.get(chapter).map(|replica| replica.state.term) else {
             return;
         };
         let mut updates = updates.unwrap_or_default();
@@ -341,26 +341,26 @@ impl Replicator {
         self.list_assumed(now, chapter, &updates);
         self.learn(now, chapter, &updates, Some(from));
         let Some(replica) = self.replicas.get(chapter) else { return };
-        let claim = replica.state.claim;
-        if claim > before && !(mutant!(IgnoresGreaterTerm) && replica.role != Role::Holder) {
-            let is_mine = (claim.node, claim.epoch) == (self.me, self.epoch);
-            self.figures.handed_over += u64::from(is_mine);
+        let term = replica.state.term;
+        if term > before && !(mutant!(IgnoresGreaterTerm) && replica.role != Role::Secondary) {
+            let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
+            self.figures.handovers += u64::from(is_mine);
             if is_mine {
                 self.save(chapter, false); // see `pass_on`
             }
-            self.yield_to(now, chapter, if is_mine { Role::Asking } else { Role::Holder });
+            self.yield_to(now, chapter, if is_mine { Role::Candidate } else { Role::Secondary });
         }
     }
 
     /// Whether to drop this copy, as its server asks. The server must lack nothing that is here.
     fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Cursor) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
-        let is_order = updates.claim >= replica.state.claim || mutant!(ObeysAnyDropRequest);
+        let is_order = updates.term >= replica.state.term || mutant!(ObeysAnyDropRequest);
         let has_more = replica.state.needs_any(end.seq, replica.end_with_salvage());
         let is_listed = replica.assumed.iter().all(|name| updates.channels.contains_key(name));
         let is_known = updates.covers(&replica.state) && is_listed && !has_more;
         let is_at_rest =
-            replica.role == Role::Holder && !replica.is_written && replica.next == replica.end;
+            replica.role == Role::Secondary && !replica.is_written && replica.next == replica.end;
         let is_at_rest = is_at_rest && replica.wanted_since.is_none();
         is_order
             && is_at_rest
@@ -373,8 +373,8 @@ impl Replicator {
         replica.peer(heard.from).has_nothing(heard.seen, now);
         replica.answered.insert(heard.from);
         replica.unacknowledged.remove(&heard.from);
-        if replica.state.claim.node == heard.from && replica.role == Role::Holder {
-            replica.void = Some(replica.state.claim);
+        if replica.state.term.primary == heard.from && replica.role == Role::Secondary {
+            replica.vacant_term = Some(replica.state.term);
             if replica.is_needless() || mutant!(DropsReplicaPrimaryLacks) {
                 return self.remove(chapter);
             }

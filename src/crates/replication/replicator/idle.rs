@@ -144,19 +144,19 @@ impl Replicator {
         if !is_stored || is_due || self.members.is_none() || self.leaving != Leaving::No {
             return false;
         }
-        let claim = replica.state.claim;
+        let term = replica.state.term;
         match replica.role {
-            Role::Asking => false,
-            Role::Holder => {
-                let is_served = claim.node != self.me
-                    && replica.void != Some(claim)
-                    && self.streams.contains_key(&claim.node)
+            Role::Candidate => false,
+            Role::Secondary => {
+                let is_served = term.primary != self.me
+                    && replica.vacant_term != Some(term)
+                    && self.streams.contains_key(&term.primary)
                     // A server that gossip has lost must be asked often, to notice its silence.
-                    && self.members.as_ref().is_some_and(|all| all.contains_key(&claim.node))
-                    && self.is_alive(claim.node, claim.epoch);
+                    && self.members.as_ref().is_some_and(|all| all.contains_key(&term.primary))
+                    && self.is_alive(term.primary, term.epoch);
                 is_served && !replica.is_written && replica.is_in_step_with_peers()
             }
-            Role::Serving => {
+            Role::Primary => {
                 let candidates = self.candidates(now);
                 let is_replica = |node| candidates.contains(node) && replica.has_all_at(*node);
                 replica.is_given

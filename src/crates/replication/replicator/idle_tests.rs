@@ -63,7 +63,7 @@ fn idle_chapters_fail_over_in_the_usual_time() {
     nodes.kill(0);
     nodes.run(Config::default().takeover_after + 3 * SECOND);
     let reports = nodes.core(1).report();
-    assert_eq!(reports.iter().filter(|it| it.role == Role::Serving).count(), quiet.len());
+    assert_eq!(reports.iter().filter(|it| it.role == Role::Primary).count(), quiet.len());
     assert_eq!(nodes.core(1).under_replicated_messages(), quiet.len() as u64);
 }
 

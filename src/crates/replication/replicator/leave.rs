@@ -26,14 +26,14 @@ impl Replicator {
 
     /// Unfinished messages that no topic here delivers yet, and that no node in reach has, by
     /// topic. Their server is gone, so this node is about to take over.
-    pub fn messages_without_server(&self) -> BTreeMap<TopicName, u64> {
+    pub fn messages_without_primary(&self) -> BTreeMap<TopicName, u64> {
         let mut all = BTreeMap::new();
         for (chapter, replica) in self.replicas.iter() {
             let messages = match replica.role {
-                Role::Serving => {
+                Role::Primary => {
                     replica.state.count_needed(replica.end.seq, replica.end_with_salvage())
                 }
-                Role::Holder | Role::Asking => {
+                Role::Secondary | Role::Candidate => {
                     lacking(chapter, replica, |node| self.streams.contains_key(&node))
                 }
             };
@@ -62,8 +62,9 @@ fn lacking(chapter: &Chapter, replica: &Replica, counts: impl Fn(NodeId) -> bool
         replica.peers.iter().filter(|(node, peer)| counts(**node) && !peer.is_leaving)
     {
         // The process that writes a chapter has all of it, and does not report each new end.
-        let is_writing =
-            node == chapter.writer && replica.state.claim.term == 0 && replica.void.is_none();
+        let is_writing = node == chapter.writer
+            && replica.state.term.number == 0
+            && replica.vacant_term.is_none();
         best = best.max(if is_writing { u64::MAX } else { peer.has.unwrap_or_default().seq });
     }
     replica.state.count_needed(best, replica.end_with_salvage())

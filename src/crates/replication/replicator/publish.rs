@@ -10,7 +10,7 @@ use grapevine_storage::{Cursor, Ranges};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
-use crate::chapter::{Chapter, ChapterState, Claim};
+use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 
 /// How many copies each message gets.
@@ -67,12 +67,12 @@ impl Replicator {
             channels: channels.iter().map(|channel| (channel.clone(), Ranges::new())).collect(),
             is_early,
             replica_nodes: in_sync.iter().copied().chain([self.me]).collect(),
-            claim: Claim { term: 0, node: self.me, epoch },
+            term: Term { number: 0, primary: self.me, epoch },
             factor: target.factor,
             is_deleted: false,
         };
         let mut replica = Replica::new(state, Cursor::default(), now);
-        replica.role = Role::Serving;
+        replica.role = Role::Primary;
         replica.is_written = true;
         replica.is_given = true;
         replica.min = target.min;
@@ -104,7 +104,7 @@ impl Replicator {
     /// `false` while a member is an older build, which may store records before a new channel.
     pub fn list(&mut self, now: Moment, of: &Chapter, channel: &ChannelName, first: u64) -> bool {
         let is_safe = self.all_know_parts();
-        let is_open = |replica: &&mut Replica| replica.is_written && replica.role == Role::Serving;
+        let is_open = |replica: &&mut Replica| replica.is_written && replica.role == Role::Primary;
         let Some(replica) = self.replicas.get_mut(of).filter(is_open) else { return false };
         if !is_safe || replica.state.channels.contains_key(channel) {
             return false;

@@ -43,11 +43,11 @@ impl Replica {
 
     /// Whether the log is at rest, and the nodes that could continue it have reported their ends.
     fn knows_offers(&self) -> bool {
-        let server = self.peers.get(&self.state.claim.node);
+        let primary = self.peers.get(&self.state.term.primary);
         let has_heard = match self.role {
-            Role::Serving => true,
-            Role::Asking => false,
-            Role::Holder => server.is_some_and(|server| server.has.is_some()),
+            Role::Primary => true,
+            Role::Candidate => false,
+            Role::Secondary => primary.is_some_and(|primary| primary.has.is_some()),
         };
         has_heard && !self.is_stale && self.next == self.end
     }
@@ -168,7 +168,7 @@ impl Replicator {
         }
         if let Ok(SalvageRest::Moved { chapter, state, end }) = salvaged.rest {
             self.found(now, chapter.clone(), *state, end);
-            self.claim(now, &chapter);
+            self.begin_term(now, &chapter);
         }
     }
 }

@@ -11,7 +11,7 @@ use super::damage::Damage;
 use super::handover::Handover;
 use super::repair::Repair;
 use super::saving::Saving;
-use crate::chapter::{ChapterState, Claim};
+use crate::chapter::{ChapterState, Term};
 use crate::frame::{RANGES_MAX, Updates};
 
 /// What a node does with its copy.
@@ -19,11 +19,11 @@ use crate::frame::{RANGES_MAX, Updates};
 pub enum Role {
     /// The node only stores the copy.
     #[default]
-    Holder,
+    Secondary,
     /// The node has claimed the chapter, and asks other nodes about it before serving.
-    Asking,
+    Candidate,
     /// The node delivers the messages to consumers.
-    Serving,
+    Primary,
 }
 
 /// This node's copy of a chapter. An entry of `peers` lives as long as the stream to that node.
@@ -82,10 +82,10 @@ pub(super) struct Replica {
     /// Publishers of records below this one know the number of copies.
     pub(super) settled: u64,
     /// When this node last took a role because of a claim.
-    pub(super) claimed: Moment,
+    pub(super) role_since: Moment,
     pub(super) answered: BTreeSet<NodeId>,
     /// The claim of a server that reported that it has no copy.
-    pub(super) void: Option<Claim>,
+    pub(super) vacant_term: Option<Term>,
     /// Since when the chapter seems to have no server.
     pub(super) gone_since: Option<Moment>,
     /// When to ask other nodes again, and the pause before that.
@@ -148,7 +148,7 @@ impl Replica {
             end,
             next: end,
             heard_end: 0,
-            role: Role::Holder,
+            role: Role::Secondary,
             is_written: false,
             is_given: false,
             give_at: now,
@@ -160,9 +160,9 @@ impl Replica {
             in_sync: Vec::new(),
             successor: None,
             settled: end.seq,
-            claimed: now,
+            role_since: now,
             answered: BTreeSet::new(),
-            void: None,
+            vacant_term: None,
             gone_since: None,
             ask_at: now,
             ask_every: Duration::ZERO,
@@ -199,16 +199,16 @@ impl Replica {
             }
         }
         mutant!(
-            IgnoresOldPrimaryFinishes && from.is_some() && updates.claim < self.state.claim,
+            IgnoresOldPrimaryFinishes && from.is_some() && updates.term < self.state.term,
             fresh.clear()
         );
         mutant!(
-            ReplacesFinishesOnNewTerm && from.is_some() && updates.claim >= self.state.claim,
+            ReplacesFinishesOnNewTerm && from.is_some() && updates.term >= self.state.term,
             return self.replace(updates)
         );
         let is_known = fresh.is_empty()
             && updates.replica_nodes.is_subset(&self.state.replica_nodes)
-            && updates.claim <= self.state.claim
+            && updates.term <= self.state.term
             && updates.is_early <= self.state.is_early
             && updates.factor <= self.state.factor
             && updates.is_deleted <= self.state.is_deleted;
@@ -294,7 +294,7 @@ impl Replica {
         debug_assert!(self.settled <= self.end.seq, "no publisher hears of records to come");
         debug_assert!(is_mine || !self.is_written, "a chapter has one writer");
         debug_assert!(is_mine || self.shipped.is_none(), "only the writer has the original");
-        debug_assert!(self.role == Role::Serving || self.handover == Handover::default());
+        debug_assert!(self.role == Role::Primary || self.handover == Handover::default());
         debug_assert!(self.in_sync.iter().all(|node| self.state.replica_nodes.contains(node)));
     }
 
@@ -304,9 +304,9 @@ impl Replica {
     }
 
     /// Sets the role that follows from a new claim, and forgets earlier answers.
-    pub(super) fn claimed(&mut self, role: Role, now: Moment) {
+    pub(super) fn set_role(&mut self, role: Role, now: Moment) {
         self.role = role;
-        self.claimed = now;
+        self.role_since = now;
         self.answered.clear();
         self.handover = Handover::default();
         self.gone_since = None;
@@ -380,7 +380,7 @@ impl ChapterState {
             channels: BTreeMap::new(),
             is_early: self.is_early,
             replica_nodes: self.replica_nodes.clone(),
-            claim: self.claim,
+            term: self.term,
             factor: self.factor,
             is_deleted: self.is_deleted,
         }

@@ -9,7 +9,7 @@ use grapevine_storage::Ranges;
 
 use super::Replicator;
 use super::replica::{Replica, Role};
-use crate::chapter::{Chapter, ChapterState, Claim};
+use crate::chapter::{Chapter, ChapterState, Term};
 
 /// A copy of this node.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -19,7 +19,7 @@ pub struct Report {
     /// What this node does with it.
     pub role: Role,
     /// The claim of the node that serves it.
-    pub claim: Claim,
+    pub term: Term,
     /// Whether this node still writes into it.
     pub is_written: bool,
     /// Whether this node was away for so long that other nodes may have forgotten the chapter. Then
@@ -63,11 +63,11 @@ pub struct Summary {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Figures {
     /// Chapters claimed because the node that served them was gone.
-    pub claimed_from_gone: u64,
+    pub failovers: u64,
     /// Chapters claimed because an operator asked for it.
-    pub claimed_as_told: u64,
+    pub requested_failovers: u64,
     /// Chapters that another node has handed over to this one.
-    pub handed_over: u64,
+    pub handovers: u64,
     /// Bytes of records sent to make new copies.
     pub repair_bytes: u64,
     /// Damaged messages that were fetched from another replica.
@@ -97,7 +97,7 @@ impl Replicator {
     /// messages are left out.
     pub fn summaries(&self) -> BTreeMap<TopicName, Summary> {
         let mut all = BTreeMap::new();
-        let served = self.replicas.iter().filter(|(_, replica)| replica.role == Role::Serving);
+        let served = self.replicas.iter().filter(|(_, replica)| replica.role == Role::Primary);
         for (chapter, replica) in
             served.filter(|(_, replica)| !replica.state.is_finished(replica.last()))
         {
@@ -114,7 +114,7 @@ impl Replicator {
     /// Bytes of messages served here that each other node should have and lacks.
     pub fn behind_bytes(&self) -> BTreeMap<NodeId, u64> {
         let mut behind = BTreeMap::new();
-        for replica in self.replicas.values().filter(|replica| replica.role == Role::Serving) {
+        for replica in self.replicas.values().filter(|replica| replica.role == Role::Primary) {
             for &node in &replica.in_sync {
                 let has = replica.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
                 let is_needed =
@@ -160,15 +160,15 @@ impl Replicator {
             Report {
                 chapter: chapter.clone(),
                 role: replica.role,
-                claim: replica.state.claim,
+                term: replica.state.term,
                 is_written: replica.is_written,
                 is_stale: replica.is_stale,
                 is_suspended: replica.handover.is_suspended(),
                 records: replica.end.seq,
                 finished: replica.state.first_needed(0, replica.end.seq),
                 under_replicated: match replica.role {
-                    Role::Serving => self.under_replicated(chapter, replica),
-                    Role::Holder | Role::Asking => 0,
+                    Role::Primary => self.under_replicated(chapter, replica),
+                    Role::Secondary | Role::Candidate => 0,
                 },
                 damaged: replica.damage.summary(&replica.state).messages,
                 factor: self.factor_of(chapter, replica),
@@ -203,7 +203,7 @@ impl Replicator {
 
     /// Number of messages with fewer copies than wanted, in chapters that this node serves.
     pub fn under_replicated_messages(&self) -> u64 {
-        let served = self.active_replicas().filter(|(_, replica)| replica.role == Role::Serving);
+        let served = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
         served.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
     }
 

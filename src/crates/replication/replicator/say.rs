@@ -76,10 +76,10 @@ impl Replicator {
     pub(super) fn tell_updates(&mut self, now: Moment) {
         for chapter in std::mem::take(&mut self.untold) {
             let Some(replica) = self.replicas.get(&chapter) else { continue };
-            let claim = replica.state.claim;
+            let term = replica.state.term;
             let to = match replica.role {
-                Role::Serving => replica.state.replica_nodes.iter().copied().collect(),
-                Role::Holder | Role::Asking => vec![claim.node],
+                Role::Primary => replica.state.replica_nodes.iter().copied().collect(),
+                Role::Secondary | Role::Candidate => vec![term.primary],
             };
             for node in to {
                 self.say(now, node, &chapter, Kind::Tell);

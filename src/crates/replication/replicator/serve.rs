@@ -126,7 +126,7 @@ impl Replicator {
             });
         }
         self.untold.remove(chapter);
-        let is_history = replica.role == Role::Serving && !replica.state.is_deleted;
+        let is_history = replica.role == Role::Primary && !replica.state.is_deleted;
         let output = if is_history { Output::Forget } else { Output::Remove };
         self.outputs.push_back(output(chapter.clone()));
     }
@@ -187,7 +187,7 @@ impl Replicator {
     /// Tells all other holders to drop their copies, once the in-sync replicas have complete ones.
     fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
-        let may_drop = replica.role == Role::Serving && !replica.is_written && !replica.is_over();
+        let may_drop = replica.role == Role::Primary && !replica.is_written && !replica.is_over();
         if !may_drop || self.leaving != Leaving::No || !self.is_whole(chapter, replica) {
             return;
         }

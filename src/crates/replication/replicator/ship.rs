@@ -52,10 +52,10 @@ impl Allowance {
 impl Replica {
     /// Whether records for `to` make a new copy, which neither publishers nor consumers wait for.
     fn is_repair_at(&self, to: NodeId) -> bool {
-        let has_publishers = self.state.claim.term == 0 && self.settled < self.end.seq;
+        let has_publishers = self.state.term.number == 0 && self.settled < self.end.seq;
         let is_at_rest = !self.is_written && !has_publishers;
-        let is_awaited = to == self.state.claim.node || self.successor == Some(to);
-        self.role == Role::Serving && is_at_rest && !is_awaited && !self.handover.is_wanted_by(to)
+        let is_awaited = to == self.state.term.primary || self.successor == Some(to);
+        self.role == Role::Primary && is_at_rest && !is_awaited && !self.handover.is_wanted_by(to)
     }
 
     /// Whether `to` has no records, as far as this node knows.
@@ -67,7 +67,7 @@ impl Replica {
     /// chapter back.
     fn is_wanted_at(&self, to: NodeId) -> bool {
         let is_taker = self.in_sync.contains(&to) || self.handover.is_wanted_by(to);
-        to == self.state.claim.node || self.role == Role::Serving && is_taker
+        to == self.state.term.primary || self.role == Role::Primary && is_taker
     }
 
     /// Where to start reading for `to`; `None` if that node needs no records now.
@@ -105,8 +105,8 @@ impl Replicator {
     pub(super) fn ship_to_all(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         let to: Vec<NodeId> = match replica.role {
-            Role::Serving => replica.in_sync.clone(),
-            Role::Holder | Role::Asking => vec![replica.state.claim.node],
+            Role::Primary => replica.in_sync.clone(),
+            Role::Secondary | Role::Candidate => vec![replica.state.term.primary],
         };
         for to in to {
             self.ship(now, chapter, to);

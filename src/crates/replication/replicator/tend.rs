@@ -8,12 +8,12 @@ use grapevine_protocol::{Moment, TopicName};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
-use crate::chapter::{Chapter, ChapterState, Claim};
+use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 use crate::frame::Kind;
 
 /// How much longer the next holder in order waits before it claims a chapter.
-const CLAIM_STEP: Duration = Duration::from_secs(1);
+const FAILOVER_STEP: Duration = Duration::from_secs(1);
 
 /// Shortest and longest time between two questions about a chapter without changes.
 const ASK_PERIOD_MIN: Duration = Duration::from_secs(1);
@@ -45,29 +45,29 @@ impl Replicator {
         self.repair(now, chapter);
         self.fetch_damaged(now, chapter);
         match role {
-            Role::Holder => self.hold(now, chapter),
-            Role::Asking => self.decide(now, chapter),
-            Role::Serving => self.serve(now, chapter),
+            Role::Secondary => self.hold(now, chapter),
+            Role::Candidate => self.decide(now, chapter),
+            Role::Primary => self.serve(now, chapter),
         }
     }
 
     /// Acts on the answers that have arrived.
     pub(super) fn decide(&mut self, now: Moment, chapter: &Chapter) {
         match self.replicas.get(chapter).map(|replica| replica.role) {
-            Some(Role::Asking) => self.serve_if_answered(now, chapter),
-            Some(Role::Serving) if !self.forget_if_clear(now, chapter) => {
+            Some(Role::Candidate) => self.serve_if_answered(now, chapter),
+            Some(Role::Primary) if !self.forget_if_clear(now, chapter) => {
                 self.hand_over(now, chapter)
             }
-            Some(Role::Serving | Role::Holder) | None => {}
+            Some(Role::Primary | Role::Secondary) | None => {}
         }
     }
 
     /// Whether another node seems to serve the chapter of a copy.
-    pub(super) fn has_other_server(&self, replica: &Replica) -> bool {
-        let claim = replica.state.claim;
-        replica.void != Some(claim)
-            && claim.node != self.me
-            && self.is_alive(claim.node, claim.epoch)
+    pub(super) fn has_other_primary(&self, replica: &Replica) -> bool {
+        let term = replica.state.term;
+        replica.vacant_term != Some(term)
+            && term.primary != self.me
+            && self.is_alive(term.primary, term.epoch)
     }
 
     fn hold(&mut self, now: Moment, chapter: &Chapter) {
@@ -80,13 +80,13 @@ impl Replicator {
             return self.ask(now, chapter, &others);
         }
         if self.takes_back(now, chapter) {
-            return self.claim(now, chapter);
+            return self.begin_term(now, chapter);
         }
         let Some(replica) = self.replicas.get(chapter) else { return };
-        let claim = replica.state.claim;
-        let is_void = replica.void == Some(replica.state.claim);
-        if self.has_other_server(replica) {
-            let mut asked = BTreeSet::from([claim.node]);
+        let term = replica.state.term;
+        let is_vacant = replica.vacant_term == Some(replica.state.term);
+        if self.has_other_primary(replica) {
+            let mut asked = BTreeSet::from([term.primary]);
             // The server may leave too. Then this node must hear that another one has it all.
             let is_needed = self.leaving != Leaving::No && self.to_hand_over(chapter, replica) > 0;
             if let Some(replica) = self.replicas.get_mut(chapter) {
@@ -103,44 +103,44 @@ impl Replicator {
             replica.state.replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
         let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
-        let patience = match claim.node == self.me {
-            true if !is_void => Duration::ZERO,
-            _ if is_void => CLAIM_STEP * before as u32,
+        let patience = match term.primary == self.me {
+            true if !is_vacant => Duration::ZERO,
+            _ if is_vacant => FAILOVER_STEP * before as u32,
             // This copy may be the last one, and only a server can pass it on.
             _ if self.leaving == Leaving::Drains && self.may_hand_over() => {
-                self.config.takeover_after.min(CLAIM_STEP) + CLAIM_STEP * before as u32
+                self.config.takeover_after.min(FAILOVER_STEP) + FAILOVER_STEP * before as u32
             }
-            _ => self.config.takeover_after + CLAIM_STEP * before as u32,
+            _ => self.config.takeover_after + FAILOVER_STEP * before as u32,
         };
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let since = *replica.gone_since.get_or_insert(now);
         if now.since(since) >= patience {
-            self.figures.claimed_from_gone += u64::from(claim.node != self.me);
-            self.claim(now, chapter);
+            self.figures.failovers += u64::from(term.primary != self.me);
+            self.begin_term(now, chapter);
         }
     }
 
     /// Claims a chapter, and asks all known nodes about it.
-    pub(super) fn claim(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn begin_term(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         // A claim for this process may be an outdated one. A higher term would then take the
         // chapter from its server, without a handover.
-        let known = replica.state.claim;
-        let is_own =
-            (known.node, known.epoch) == (self.me, self.epoch) && replica.void != Some(known);
-        let claim =
-            Claim { term: known.term + u32::from(!is_own), node: self.me, epoch: self.epoch };
+        let known = replica.state.term;
+        let is_own = (known.primary, known.epoch) == (self.me, self.epoch)
+            && replica.vacant_term != Some(known);
+        let term =
+            Term { number: known.number + u32::from(!is_own), primary: self.me, epoch: self.epoch };
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.is_stale = false;
         }
-        self.learn(now, chapter, &ChapterState { claim, ..ChapterState::default() }, None);
-        self.yield_to(now, chapter, Role::Asking);
+        self.learn(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
+        self.yield_to(now, chapter, Role::Candidate);
     }
 
     /// Notes that the caller gives a chapter to consumers without an [`Output::Serve`].
     pub(super) fn served(&mut self, chapter: &Chapter) {
         match self.replicas.get_mut(chapter) {
-            Some(replica) if replica.role == Role::Serving => replica.is_given = true,
+            Some(replica) if replica.role == Role::Primary => replica.is_given = true,
             Some(_) => self.outputs.push_back(Output::Cease(chapter.clone())),
             None => {}
         }
@@ -150,18 +150,18 @@ impl Replicator {
     pub(super) fn yield_to(&mut self, now: Moment, chapter: &Chapter, role: Role) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let before = replica.role;
-        let server = replica.state.claim.node;
-        replica.claimed(role, now);
-        if role == Role::Holder {
-            replica.in_sync = vec![server]; // publishers wait for the server's copy
+        let primary = replica.state.term.primary;
+        replica.set_role(role, now);
+        if role == Role::Secondary {
+            replica.in_sync = vec![primary]; // publishers wait for the server's copy
         }
         if replica.is_written && !std::mem::replace(&mut replica.is_ending, true) {
             self.outputs.push_back(Output::End(chapter.clone()));
         }
-        if before == Role::Serving && std::mem::take(&mut replica.is_given) {
+        if before == Role::Primary && std::mem::take(&mut replica.is_given) {
             self.outputs.push_back(Output::Cease(chapter.clone()));
         }
-        if role == Role::Asking {
+        if role == Role::Candidate {
             for node in self.asked(chapter) {
                 self.say(now, node, chapter, Kind::Ask);
             }
@@ -190,14 +190,14 @@ impl Replicator {
     fn serve_if_answered(&mut self, now: Moment, chapter: &Chapter) {
         let asked = self.asked(chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let is_late = now.since(replica.claimed) >= self.config.asking_max;
+        let is_late = now.since(replica.role_since) >= self.config.asking_max;
         let is_written_to = replica.next != replica.end || replica.is_written;
         if is_written_to
             || !(is_late || asked.is_subset(&replica.answered) || mutant!(FailsOverWithoutAnswers))
         {
             return;
         }
-        replica.role = Role::Serving;
+        replica.role = Role::Primary;
         replica.wanted_since = None;
         replica.hurry(now);
         self.forget_wants(chapter);
@@ -209,7 +209,7 @@ impl Replicator {
     pub(super) fn give(&mut self, now: Moment, chapter: &Chapter) {
         let replica = self.replicas.get_mut(chapter);
         let is_due = |replica: &&mut Replica| {
-            replica.role == Role::Serving && !replica.is_given && replica.give_at <= now
+            replica.role == Role::Primary && !replica.is_given && replica.give_at <= now
         };
         if let Some(replica) = replica
             .filter(is_due)
@@ -238,16 +238,16 @@ impl Replicator {
     }
 
     /// Claims all chapters of `node`, which never returns according to an operator.
-    pub(super) fn serve_chapters_of(&mut self, now: Moment, node: NodeId) {
+    pub(super) fn fail_over_from(&mut self, now: Moment, node: NodeId) {
         let me = self.me;
         let is_waiting = |replica: &Replica| {
-            let is_of_node = replica.state.claim.node == node || node == me && replica.is_stale;
-            replica.role == Role::Holder && !replica.is_written && is_of_node
+            let is_of_node = replica.state.term.primary == node || node == me && replica.is_stale;
+            replica.role == Role::Secondary && !replica.is_written && is_of_node
         };
         let of_node = self.replicas.iter().filter(|(_, replica)| is_waiting(replica));
         for chapter in Vec::from_iter(of_node.map(|(chapter, _)| chapter.clone())) {
-            self.figures.claimed_as_told += 1;
-            self.claim(now, &chapter);
+            self.figures.requested_failovers += 1;
+            self.begin_term(now, &chapter);
         }
     }
 

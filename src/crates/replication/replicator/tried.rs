@@ -61,7 +61,7 @@ impl Replicator {
         prior_attempts: PriorAttempts,
     ) {
         let replica =
-            self.replicas.get_mut(chapter).filter(|replica| replica.role == Role::Serving);
+            self.replicas.get_mut(chapter).filter(|replica| replica.role == Role::Primary);
         let Some(replica) = replica else { return };
         let updates =
             BTreeMap::from([(channel.clone(), replica.join_attempts(channel, prior_attempts))]);
@@ -124,7 +124,7 @@ impl Replicator {
             return Err(FrameError::TooLong);
         }
         if let Some(replica) =
-            self.replicas.get_mut(chapter).filter(|replica| replica.role != Role::Serving)
+            self.replicas.get_mut(chapter).filter(|replica| replica.role != Role::Primary)
         {
             let prior_attempts = prior_attempts
                 .into_iter()

@@ -41,14 +41,14 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     page.metric("grapevine_replica_scrubs_total", help).add(&[], scrub.passes);
     let help = "Failovers and handovers of chapters to this node, by reason.";
     let reasons = [
-        ("gone", figures.claimed_from_gone),
-        ("request", figures.claimed_as_told),
-        ("handed_over", figures.handed_over),
+        ("gone", figures.failovers),
+        ("request", figures.requested_failovers),
+        ("handed_over", figures.handovers),
     ];
     page.metric("grapevine_replica_takeovers_total", help).by("reason", reasons);
     let help = "Chapters (replicated logs) on this node, by its role in them.";
     let reports = replication.report();
-    let serving = reports.iter().filter(|report| report.role == Role::Serving).count() as u64;
+    let serving = reports.iter().filter(|report| report.role == Role::Primary).count() as u64;
     let roles = [("serving", serving), ("holder", reports.len() as u64 - serving)];
     page.metric("grapevine_replica_chapters", help).by("role", roles);
 }

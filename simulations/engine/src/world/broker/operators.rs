@@ -109,7 +109,7 @@ impl World<'_> {
                 .iter()
                 .any(|it| it.is_stale || machine.executor_state().is_deleted(&it.chapter))
             {
-                Executor::new(machine).serve_chapters_of(me);
+                Executor::new(machine).fail_over_from(me);
             }
         });
     }
@@ -145,7 +145,7 @@ impl World<'_> {
             let executor = Executor::new(machine);
             let name = names::topic(topic.number());
             let mut reports = machine.replicator().report();
-            reports.retain(|it| it.chapter.topic == name && it.role == Role::Serving);
+            reports.retain(|it| it.chapter.topic == name && it.role == Role::Primary);
             executor.change(topic, |core, _, _| drop(core.exit()));
             topic.delete(|| ());
             executor.delete_parts(topic);

@@ -73,7 +73,7 @@ impl World<'_> {
                 world.on_machine(b, index, |machine| Executor::new(machine).sync_replicas());
                 // What the node could not hand over fails over, as after a crash.
                 let reports = world.on_machine(b, index, |it| it.replicator().report());
-                let is_left = |it: &Report| it.role == Role::Serving && it.finished < it.records;
+                let is_left = |it: &Report| it.role == Role::Primary && it.finished < it.records;
                 let has_replica = |it: &Report| !it.replica_nodes.is_empty();
                 b.is_planned &= !reports.iter().flatten().any(|it| is_left(it) && has_replica(it));
             }
@@ -100,7 +100,7 @@ impl World<'_> {
         }
         let reports = self.on_machine(b, index, |it| it.replicator().report()).unwrap_or_default();
         let is_left =
-            |it: &&Report| it.role == Role::Serving && it.finished < it.records && !it.is_suspended;
+            |it: &&Report| it.role == Role::Primary && it.finished < it.records && !it.is_suspended;
         reports.iter().find(is_left).map_or(Ok(()), |report| {
             let what = format!("chapter={} finished={}", report.chapter, report.finished);
             Err(violation("R9", "drained", index, what))

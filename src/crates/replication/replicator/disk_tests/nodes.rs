@@ -286,7 +286,7 @@ impl Nodes {
         let mut ids = Vec::new();
         for index in self.running() {
             let reports = self.core(index).report();
-            for report in reports.iter().filter(|report| report.role == Role::Serving) {
+            for report in reports.iter().filter(|report| report.role == Role::Primary) {
                 let chapter = &report.chapter;
                 let finished = self.core(index).finished(chapter).unwrap()[&channel()].clone();
                 let log = self.nodes[index].files.log(chapter);

@@ -22,11 +22,11 @@ impl World {
         self.all(&message.chapter).filter(|(_, file)| has(file)).count()
     }
 
-    pub(super) fn servers(&self, chapter: &Chapter) -> usize {
+    pub(super) fn primaries(&self, chapter: &Chapter) -> usize {
         let replicas = self.machines.iter().filter_map(|machine| {
             machine.core.as_ref().and_then(|core| core.replicas.get(chapter))
         });
-        replicas.filter(|replica| replica.role == Role::Serving).count()
+        replicas.filter(|replica| replica.role == Role::Primary).count()
     }
 
     pub(super) fn is_one_message_each(&self, chapter: &Chapter) -> Checked {
@@ -46,7 +46,7 @@ impl World {
         self.count("taken over");
         let known = self.known(x, chapter);
         self.machines[x].served.entry(chapter.clone()).or_default().known = known;
-        check(self.faults == 2 || self.servers(chapter) <= 1, || {
+        check(self.faults == 2 || self.primaries(chapter) <= 1, || {
             format!("R6 one-server: two serve {chapter}, {x} is one")
         })
     }
@@ -105,9 +105,9 @@ impl World {
         }
         for machine in &self.machines {
             for (chapter, file) in &machine.disk {
-                let servers = self.servers(chapter);
-                check(servers == 1, || {
-                    format!("R6 one-server: {servers} serve {chapter}, {} has it", machine.id)
+                let primaries = self.primaries(chapter);
+                check(primaries == 1, || {
+                    format!("R6 one-server: {primaries} serve {chapter}, {} has it", machine.id)
                 })?;
                 check(machine.leaving != Leaving::Drains || !file.is_open(), || {
                     format!("R9 drained: {} has {chapter}", machine.id)
