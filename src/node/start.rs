@@ -238,7 +238,7 @@ async fn load(
         import::take_over(loading.data_path(), &loading.ids, &limits, &loading.startup)?;
         // On a full disk the node starts all the same. The first journal tries again.
         drop(loading.mark_format());
-        loading.executor().load_orders().map_err(StartError::Load)?;
+        loading.executor().load_settings().map_err(StartError::Load)?;
         let highest_id = loading.load().map_err(StartError::Load)?;
         loading.load_chapters().map_err(StartError::Load)?;
         Ok(highest_id)

@@ -286,7 +286,7 @@ impl Topic {
     /// Tells the cluster that the topic or a channel is paused, or is not.
     fn order(&self, channel: Option<&ChannelName>, is_paused: bool) {
         if !self.name.is_ephemeral() && channel.is_none_or(|channel| !channel.is_ephemeral()) {
-            self.registry.order(&self.subject(channel), is_paused);
+            self.registry.change_setting(&self.subject(channel), is_paused);
         }
     }
 

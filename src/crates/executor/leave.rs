@@ -29,7 +29,7 @@ impl<H: Host> Executor<'_, H> {
             // The next server must not deliver again what was finished a moment ago.
             self.end_parts(&topic);
         }
-        self.save_orders();
+        self.save_settings();
         self.tell(Input::Leaving(Leaving::Stops));
     }
 

@@ -21,7 +21,7 @@
 //! | `background` | regular work that no output asks for |
 //! | `copier`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
-//! | `orders` | pauses, deletions and replication factors, which all nodes know |
+//! | `settings` | pauses, deletions and replication factors, which all nodes know |
 //! | `leave` | stops and drains |
 //!
 //! [`Replicator`]: grapevine_replication::Replicator
@@ -33,7 +33,6 @@ mod executor;
 mod host;
 mod leave;
 mod load;
-mod orders;
 mod outputs;
 mod parts;
 mod places;
@@ -42,6 +41,7 @@ mod repeats;
 mod salvage;
 mod scrub;
 mod serve;
+mod settings;
 mod state;
 
 pub use acknowledged::{Acknowledged, Waiters};

@@ -52,10 +52,10 @@ impl<H: Host> Executor<'_, H> {
             Output::Learned { chapter, channels } => self.hear(&chapter, &channels),
             Output::End(chapter) => self.end(&chapter),
             Output::FactorChanged { topic, factor: _ } => {
-                self.state().unsaved_orders().note_factor();
+                self.state().unsaved_settings().note_factor();
                 self.host().factor_changed(&topic);
             }
-            Output::Ordered => self.state().unsaved_orders().note_order(),
+            Output::SettingChanged => self.state().unsaved_settings().note_setting(),
             Output::Acknowledge { chapter, through, replicas } => {
                 if let Some(waiters) = self.places().waiters(&chapter) {
                     waiters.update(|acknowledged| acknowledged.note(through, replicas));

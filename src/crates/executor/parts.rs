@@ -91,7 +91,7 @@ impl<H: Host> Executor<'_, H> {
             topic.stored().add_part((chapter.name(), log), known, self.host().now(), &mut wakes);
         let created = added.inspect_err(|_| drop(self.places().remove(chapter)))?;
         let unfinished = self.change(topic, |core, _, wakes| {
-            self.pause_as_ordered(topic, core, &created, wakes);
+            self.apply_channel_pauses(topic, core, &created, wakes);
             core.unfinished_in(chapter.name())
         });
         wakes.wake();
@@ -125,16 +125,16 @@ impl<H: Host> Executor<'_, H> {
 
     /// Pauses a topic that was created for the messages of another node, and its channels, as the
     /// last requests in the cluster say.
-    pub(crate) fn follow_orders(self, topic: &Arc<H::Topic>) {
+    pub(crate) fn apply_pauses(self, topic: &Arc<H::Topic>) {
         let is_paused = self.is_paused(&Subject::Topic(topic.name().clone()));
         self.host().with_topic(topic, |core, now, wakes| {
             core.set_paused(is_paused, now, wakes);
             let channels = Vec::from_iter(core.channel_names().cloned());
-            self.pause_as_ordered(topic, core, &channels, wakes);
+            self.apply_channel_pauses(topic, core, &channels, wakes);
         });
     }
 
-    fn pause_as_ordered(
+    fn apply_channel_pauses(
         self,
         topic: &H::Topic,
         core: &mut Topic<DiskOf<H>>,
@@ -153,7 +153,7 @@ impl<H: Host> Executor<'_, H> {
         let Some(topic) = self.places().topic_of(chapter) else { return };
         let created = self.change(&topic, |core, now, wakes| {
             let created = core.hear(chapter.name(), done, now, wakes);
-            self.pause_as_ordered(&topic, core, &created, wakes);
+            self.apply_channel_pauses(&topic, core, &created, wakes);
             created
         });
         self.host().channels_created(&topic, &created);
@@ -172,7 +172,7 @@ impl<H: Host> Executor<'_, H> {
                 // After a power cut these may be this node's own, and `in_order` sorts by id.
                 self.host().ids().raise(log.highest_found_id());
             }
-            appended.inspect(|(_, created)| self.pause_as_ordered(topic, core, created, wakes))
+            appended.inspect(|(_, created)| self.apply_channel_pauses(topic, core, created, wakes))
         })?;
         topic.stored().appended(records.1.end.seq - records.1.first.seq);
         self.host().channels_created(topic, &created);
@@ -227,7 +227,7 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         if !topic.name().is_ephemeral() {
-            self.order(&Subject::Deletion(topic.name().clone()), false);
+            self.change_setting(&Subject::Deletion(topic.name().clone()), false);
             self.tell(Input::Deleted(topic.name()));
         }
     }

@@ -74,7 +74,7 @@ impl<H: Host> Executor<'_, H> {
     fn is_withheld(self, chapter: &Chapter) -> io::Result<bool> {
         let deleted = self.state().deleted();
         let topic = &chapter.topic;
-        let deleted_at = self.host().replicator().orders().deleted_at(topic);
+        let deleted_at = self.host().replicator().settings().deleted_at(topic);
         if deleted_at == 0 || self.host().topic(topic).is_some() {
             return Ok(false);
         }
@@ -94,7 +94,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     fn give(self, chapter: &Chapter, mut known: KnownPart) -> io::Result<()> {
-        let topic = self.host().create_topic(&chapter.topic, |new| self.follow_orders(new))?;
+        let topic = self.host().create_topic(&chapter.topic, |new| self.apply_pauses(new))?;
         let mut awaited = self.host().replicator().expected_before(chapter);
         mutant!(FailoverIgnoresChapterOrder, awaited.clear());
         self.await_parts(&topic, &awaited);

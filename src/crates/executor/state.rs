@@ -9,10 +9,10 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{Chapter, Config};
 use parking_lot::Mutex;
 
-use crate::orders::UnsavedOrders;
 use crate::places::Places;
 use crate::scrub::Scrubber;
 use crate::serve::Deleted;
+use crate::settings::UnsavedSettings;
 use crate::{HostedTopic, ScrubFigures};
 
 /// Gossip declares no node dead that has stood still for a shorter time.
@@ -27,7 +27,7 @@ pub struct ExecutorState<T: HostedTopic> {
     deleted: Mutex<BTreeMap<Chapter, Deleted>>,
     /// Topics that wait for parts which they do not deliver yet.
     expecting: Mutex<BTreeMap<TopicName, Arc<T>>>,
-    unsaved_orders: UnsavedOrders,
+    unsaved_settings: UnsavedSettings,
     scrubber: Scrubber,
     /// When this process last ran, and how often it has stood still.
     awake: Mutex<(Option<Moment>, u64)>,
@@ -42,7 +42,7 @@ impl<T: HostedTopic> ExecutorState<T> {
             places: Places::default(),
             deleted: Mutex::default(),
             expecting: Mutex::default(),
-            unsaved_orders: UnsavedOrders::default(),
+            unsaved_settings: UnsavedSettings::default(),
             scrubber: Scrubber::default(),
             awake: Mutex::default(),
         }
@@ -64,8 +64,8 @@ impl<T: HostedTopic> ExecutorState<T> {
         &self.deleted
     }
 
-    pub(crate) const fn unsaved_orders(&self) -> &UnsavedOrders {
-        &self.unsaved_orders
+    pub(crate) const fn unsaved_settings(&self) -> &UnsavedSettings {
+        &self.unsaved_settings
     }
 
     pub(crate) const fn scrubber(&self) -> &Scrubber {

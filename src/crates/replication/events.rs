@@ -9,7 +9,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{Cursor, DamagedSpan, Fingerprint, PriorAttempts, Ranges, Span};
 
 use crate::chapter::{Chapter, ChapterState};
-use crate::replicator::order::{FactorSetting, Order, Subject};
+use crate::replicator::settings::{FactorSetting, Setting, Subject};
 use crate::salvage::{SalvageJob, Salvaged};
 
 /// Periods and limits.
@@ -264,7 +264,7 @@ pub enum Input<'a> {
     /// The state of a chapter has something that nothing else here remembers. It is saved at once.
     Keep(&'a Chapter),
     /// An operator has paused, resumed or deleted something here, perhaps before this start.
-    Order(&'a Subject, Order),
+    Setting(&'a Subject, Setting),
     /// An operator has set the number of copies of a topic, perhaps before this start.
     FactorSetting {
         /// The topic.
@@ -437,7 +437,7 @@ pub enum Output {
         factor: u8,
     },
     /// There is a new order. Store all [orders](crate::Replicator::orders) for the next start.
-    Ordered,
+    SettingChanged,
     /// Answer the publishers of records below `through`.
     Acknowledge {
         /// The chapter.

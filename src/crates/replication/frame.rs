@@ -63,8 +63,8 @@ pub(crate) enum Word<'a> {
     FactorSetting { at: u64, node: NodeId, factor: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
     Tried { channel: &'a str, prior_attempts: Vec<SentTry> },
-    /// An [`Order`](crate::Order) about the topic. Only for members that speak version 3.
-    Order { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
+    /// An [`Setting`](crate::Order) about the topic. Only for members that speak version 3.
+    Setting { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
     // All further kinds are only for nodes that have announced [`REVISION`].
     /// The last record of the sender's copy.
     LastRecord { at: WireCursor, checksum: u32 },

@@ -36,7 +36,7 @@
 //! | `colocate` | keeping the chapters of an ordered topic on the same replicas |
 //! | `handover` | passing chapters to another node, once consumers have answered |
 //! | `leave` | what a node that leaves must still hand over |
-//! | `order` | numbers of copies, pauses and deletions, which all nodes know |
+//! | `setting` | numbers of copies, pauses and deletions, which all nodes know |
 //! | `report` | figures for operators |
 
 mod chapter;
@@ -46,11 +46,11 @@ mod replicator;
 mod salvage;
 
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
-pub use self::replicator::order::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICAS_MAX};
-pub use self::replicator::order::{ORDERS_MAX, Order, Orders, Subject};
 pub use self::replicator::publish::{ReplicaTarget, TooFew};
 pub use self::replicator::replica::Role;
 pub use self::replicator::report::{DamageSummary, Figures, RemoteReplica, Report, Summary};
+pub use self::replicator::settings::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICAS_MAX};
+pub use self::replicator::settings::{SETTINGS_MAX, Setting, Settings, Subject};
 pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use chapter::{Chapter, ChapterState, Term};
 pub use events::{Config, Input, Leaving, Member, Output};

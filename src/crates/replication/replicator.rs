@@ -16,7 +16,6 @@ pub(crate) mod io_batch;
 pub(crate) mod leave;
 #[cfg(test)]
 mod model_tests;
-pub(crate) mod order;
 pub(crate) mod publish;
 pub(crate) mod repair;
 pub(crate) mod replica;
@@ -25,6 +24,7 @@ pub(crate) mod report;
 pub(crate) mod saving;
 pub(crate) mod say;
 pub(crate) mod serve;
+pub(crate) mod settings;
 pub(crate) mod ship;
 pub(crate) mod stream;
 pub(crate) mod tend;
@@ -40,11 +40,11 @@ use grapevine_storage::{BACKLOG, Cursor, Ranges};
 use self::diverge::Diverged;
 use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
-use self::order::{FactorSetting, Orders};
 use self::replica::{Replica, Role};
 use self::replica_map::ReplicaMap;
 use self::report::Figures;
 use self::saving::Saving;
+use self::settings::{FactorSetting, Settings};
 use self::ship::Allowance;
 use self::stream::Stream;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
@@ -75,7 +75,7 @@ pub struct Replicator {
     unsettled: BTreeSet<Chapter>,
     /// The copies that rounds visit.
     active: ActiveSet,
-    orders: Orders,
+    settings: Settings,
     /// The numbers of copies that operators have set, by topic.
     factor_settings: BTreeMap<TopicName, FactorSetting>,
     /// The topics with `in_order`.
@@ -120,7 +120,7 @@ impl Replicator {
             open: BTreeSet::new(),
             unsettled: BTreeSet::new(),
             active: ActiveSet::default(),
-            orders: Orders::default(),
+            settings: Settings::default(),
             factor_settings: BTreeMap::new(),
             ordered_topics: BTreeSet::new(),
             untold: BTreeSet::new(),
@@ -180,9 +180,9 @@ impl Replicator {
             }
             Input::Deleted(topic) => self.deleted(now, topic),
             Input::Keep(chapter) => self.save(chapter, true),
-            Input::Order(subject, order) => self.take_order(subject, order, None),
+            Input::Setting(subject, setting) => self.apply_setting(subject, setting, None),
             Input::FactorSetting { topic, factor_setting } => {
-                self.take_factor_setting(now, topic, factor_setting, None)
+                self.apply_factor_setting(now, topic, factor_setting, None)
             }
             Input::Dead(node) => self.fail_over_from(now, node),
             Input::Forget(node) => {
@@ -267,7 +267,7 @@ impl Replicator {
         }
         self.members = Some(members);
         self.since.get_or_insert(now);
-        self.tell_orders();
+        self.send_all_settings();
     }
 
     /// Whether this node has given up waiting for `node`, which may still have copies of finished
@@ -285,8 +285,8 @@ impl Replicator {
         self.given_up.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
         self.announce_revision(node);
-        self.tell_factor_settings(node);
-        self.tell_orders();
+        self.send_all_factor_settings(node);
+        self.send_all_settings();
         let concerned = |replica: &Replica| {
             replica.role == Role::Candidate
                 || replica.state.term.primary == node

@@ -147,7 +147,7 @@ impl Driver {
         if self.look_at <= now {
             let is_draining = self.registry.drain.is_on();
             self.look_at = now + if is_draining { members::DRAIN_PERIOD } else { MEMBERS_PERIOD };
-            self.registry.executor().save_orders();
+            self.registry.executor().save_settings();
             if self.is_in_cluster {
                 members::look(&self.registry);
             }

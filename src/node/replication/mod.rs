@@ -209,9 +209,9 @@ impl Registry {
     }
 
     /// Tells all nodes with copies of a pause, of its end, or of a deletion.
-    pub(crate) fn order(&self, subject: &Subject, is_paused: bool) {
+    pub(crate) fn change_setting(&self, subject: &Subject, is_paused: bool) {
         if self.replication.is_active() {
-            self.executor().order(subject, is_paused);
+            self.executor().change_setting(subject, is_paused);
         }
     }
 

@@ -12,8 +12,8 @@ use grapevine_storage::{Attempt, BACKLOG, Cursor, PriorAttempts, Ranges, Span};
 use super::ship::Allowance;
 use crate::frame::{Frame, Kind, Word};
 use crate::{
-    Chapter, ChapterState, Config, FactorSetting, Input, Member, Order, Output, ReplicaTarget,
-    Replicator, Subject,
+    Chapter, ChapterState, Config, FactorSetting, Input, Member, Output, ReplicaTarget, Replicator,
+    Setting, Subject,
 };
 
 const NOW: Moment = Moment(1_000_000_000);
@@ -501,15 +501,15 @@ fn an_older_build_gets_no_order_no_backlog_and_no_joining_channel() {
         let done = &Ranges::below(1);
         writer.handle(NOW, Input::Finished { chapter: &chapter, channel: &backlog, done });
         assert_eq!(writer.finished(&chapter).unwrap().contains_key(&backlog), is_new);
-        let order = Order { at: 1, node: WRITER, is_paused: true };
-        writer.handle(NOW, Input::Order(&Subject::Topic(chapter.topic.clone()), order));
-        let is_order = |output| match output {
+        let setting = Setting { at: 1, node: WRITER, is_paused: true };
+        writer.handle(NOW, Input::Setting(&Subject::Topic(chapter.topic.clone()), setting));
+        let is_setting = |output| match output {
             Output::Send { frame, .. } => {
-                matches!(Frame::decode(&frame).unwrap().word, Word::Order { .. })
+                matches!(Frame::decode(&frame).unwrap().word, Word::Setting { .. })
             }
             _ => false,
         };
-        assert_eq!(std::iter::from_fn(|| writer.poll()).any(is_order), is_new);
+        assert_eq!(std::iter::from_fn(|| writer.poll()).any(is_setting), is_new);
     }
 }
 

@@ -5,8 +5,8 @@ use grapevine_protocol::Moment;
 use grapevine_storage::{Cursor, Fingerprint, Span};
 
 use super::Replicator;
-use super::order::{FactorSetting, Order, REPLICAS_MAX, Subject};
 use super::replica::{Replica, Role};
+use super::settings::{FactorSetting, REPLICAS_MAX, Setting, Subject};
 use super::ship::SPAN_BYTES_MAX;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
@@ -124,16 +124,16 @@ impl Replicator {
             Word::Tried { channel, prior_attempts } => {
                 self.hear_attempts(&chapter, channel, prior_attempts)?
             }
-            Word::Order { at, node, subject, is_paused } => {
+            Word::Setting { at, node, subject, is_paused } => {
                 let subject = Subject::of(chapter.topic, subject).ok_or(FrameError::Name)?;
-                self.take_order(&subject, Order { at, node, is_paused }, Some(from));
+                self.apply_setting(&subject, Setting { at, node, is_paused }, Some(from));
             }
             Word::FactorSetting { factor, .. } if factor > REPLICAS_MAX => {
                 return Err(FrameError::TooLong);
             }
             Word::FactorSetting { at, node, factor } => {
                 let setting = FactorSetting { at, node, factor };
-                self.take_factor_setting(now, &chapter.topic, setting, Some(from));
+                self.apply_factor_setting(now, &chapter.topic, setting, Some(from));
             }
             Word::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: cursor(at), checksum });
@@ -355,14 +355,14 @@ impl Replicator {
     /// Whether to drop this copy, as its server asks. The server must lack nothing that is here.
     fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Cursor) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
-        let is_order = updates.term >= replica.state.term || mutant!(ObeysAnyDropRequest);
+        let is_current_term = updates.term >= replica.state.term || mutant!(ObeysAnyDropRequest);
         let has_more = replica.state.needs_any(end.seq, replica.end_with_salvage());
         let is_listed = replica.assumed.iter().all(|name| updates.channels.contains_key(name));
         let is_known = updates.covers(&replica.state) && is_listed && !has_more;
         let is_at_rest =
             replica.role == Role::Secondary && !replica.is_written && replica.next == replica.end;
         let is_at_rest = is_at_rest && replica.wanted_since.is_none();
-        is_order
+        is_current_term
             && is_at_rest
             && self.is_quiet(replica)
             && (is_known || mutant!(DropsReplicaAheadOfPrimary))

@@ -100,7 +100,7 @@ impl Replicator {
             | Input::Fetched { .. }
             | Input::Diverged { .. }
             | Input::Deleted(_)
-            | Input::Order(..)
+            | Input::Setting(..)
             | Input::FactorSetting { .. }
             | Input::Wake => {}
         }

@@ -56,7 +56,7 @@ impl Output {
             | Self::Close { .. }
             | Self::HangUp(_)
             | Self::FactorChanged { .. }
-            | Self::Ordered => None,
+            | Self::SettingChanged => None,
         }
     }
 }

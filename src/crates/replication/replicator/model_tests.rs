@@ -30,12 +30,12 @@ use self::world::World;
 const RUNS: u64 = 400;
 
 #[allow(clippy::disallowed_methods, reason = "the tests, not the core")]
-fn setting(name: &str) -> Option<String> {
+fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
 fn number(name: &str) -> Option<u64> {
-    setting(name)?.parse().ok()
+    variable(name)?.parse().ok()
 }
 
 /// Runs seeds until a rule is broken. Returns the seed and the rule.
@@ -88,7 +88,7 @@ fn each_planted_bug_breaks_its_rule() {
     // break no rule while the others hold.
     let runs = number("GRAPEVINE_COPIES_RUNS").unwrap_or(RUNS);
     let mut missed = Vec::new();
-    let one = setting("GRAPEVINE_COPIES_BUG");
+    let one = variable("GRAPEVINE_COPIES_BUG");
     let is_wanted = |mutant: &Mutant| one.as_ref().is_none_or(|id| id == mutant.id());
     for mutant in Mutant::on(Set::Copies).filter(is_wanted) {
         let found = first_broken(1..=runs, Some(mutant));

@@ -18,7 +18,7 @@ pub(super) struct Stream {
     /// Whether the node was late with records, and has said nothing since. No topic waits for it.
     pub(super) is_silent: bool,
     /// Whether the node was sent all orders.
-    pub(super) knows_orders: bool,
+    pub(super) knows_settings: bool,
     /// The [revision](crate::frame::REVISION) of frames that the node has announced.
     pub(super) revision: u32,
     /// The other node's epoch.
@@ -89,7 +89,7 @@ impl Stream {
             full_at: None,
             heard_at: Moment::default(),
             is_silent: false,
-            knows_orders: false,
+            knows_settings: false,
             heard: 0,
             updates: None,
             run: None,

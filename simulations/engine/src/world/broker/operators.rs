@@ -130,7 +130,7 @@ impl World<'_> {
             let name = names::channel(channel);
             executor.change(topic, |core, _, _| core.delete_channel(&name));
             topic.save_channel(&name, machine.now(), &NoLog);
-            executor.order(&Subject::Channel(names::topic(topic.number()), name), false);
+            executor.change_setting(&Subject::Channel(names::topic(topic.number()), name), false);
         });
         b.replica_ledger.deleted(index, &chapters, |it| it == channel);
         b.replica_ledger.deleted_in(&chapters, channel);
@@ -175,6 +175,6 @@ fn set_paused(machine: &Machine<'_>, topic: u32, channel: Option<ChannelName>, i
         None => core.set_paused(is_paused, now, wakes),
     });
     let subject = channel.map_or(Subject::Topic(name.clone()), |it| Subject::Channel(name, it));
-    executor.order(&subject, is_paused);
+    executor.change_setting(&subject, is_paused);
     topic.save(machine.now(), &NoLog);
 }

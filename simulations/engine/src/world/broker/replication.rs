@@ -68,7 +68,7 @@ impl World<'_> {
         }
         let loaded = self.on_machine(b, index, |machine| {
             let executor = Executor::new(machine);
-            executor.load_orders().and_then(|()| executor.load_chapters())
+            executor.load_settings().and_then(|()| executor.load_chapters())
         });
         match loaded {
             Some(Ok(_)) => {
@@ -120,7 +120,7 @@ impl World<'_> {
             self.tidy_up(b, index);
             self.on_machine(b, index, |machine| {
                 let executor = Executor::new(machine);
-                executor.save_orders();
+                executor.save_settings();
                 if !has_io_batch && !machine.replicator().has_work() {
                     for it in executor.background_jobs(&machine.topics()) {
                         executor.run_background_job(it);

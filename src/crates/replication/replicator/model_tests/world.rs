@@ -221,7 +221,7 @@ impl World {
             | Output::Resume(_)
             | Output::HangUp(_)
             | Output::FactorChanged { .. }
-            | Output::Ordered
+            | Output::SettingChanged
             | Output::Salvage(_) => Ok(()),
         }
     }

@@ -12,7 +12,7 @@ use crate::events::Output;
 use crate::frame::Word;
 
 /// Most orders that a node remembers. The oldest one goes first.
-pub const ORDERS_MAX: usize = 10_000;
+pub const SETTINGS_MAX: usize = 10_000;
 
 /// What an order is about.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -33,7 +33,7 @@ impl Subject {
     }
 
     /// One word that tells it from the other subjects of its topic.
-    pub fn word(&self) -> &str {
+    pub fn key(&self) -> &str {
         match self {
             Self::Topic(_) => "+pause",
             Self::Channel(_, channel) => channel,
@@ -41,9 +41,9 @@ impl Subject {
         }
     }
 
-    /// The subject with this [`word`](Self::word).
-    pub fn of(topic: TopicName, word: &str) -> Option<Self> {
-        match word {
+    /// The subject with this [`key`](Self::key).
+    pub fn of(topic: TopicName, key: &str) -> Option<Self> {
+        match key {
             "+pause" => Some(Self::Topic(topic)),
             "+deletion" => Some(Self::Deletion(topic)),
             channel => ChannelName::new(channel).ok().map(|name| Self::Channel(topic, name)),
@@ -53,7 +53,7 @@ impl Subject {
 
 /// A request of an operator at one node. Of two about one subject the greater counts.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Order {
+pub struct Setting {
     /// Time of the request in milliseconds since 1970, but later than that of the order before.
     pub at: u64,
     /// The node that got the request.
@@ -64,25 +64,25 @@ pub struct Order {
 
 /// The last order about each subject.
 #[derive(Debug, Default)]
-pub struct Orders {
-    by_subject: BTreeMap<Subject, Order>,
-    by_age: BTreeSet<(Order, Subject)>,
+pub struct Settings {
+    by_subject: BTreeMap<Subject, Setting>,
+    by_age: BTreeSet<(Setting, Subject)>,
 }
 
-impl Orders {
+impl Settings {
     /// The last order about a subject.
-    pub fn get(&self, subject: &Subject) -> Option<Order> {
+    pub fn get(&self, subject: &Subject) -> Option<Setting> {
         self.by_subject.get(subject).copied()
     }
 
     /// All orders.
-    pub fn iter(&self) -> impl Iterator<Item = (&Subject, &Order)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Subject, &Setting)> {
         self.by_subject.iter()
     }
 
     /// When a topic was last deleted, in milliseconds since 1970; 0: never.
     pub fn deleted_at(&self, topic: &TopicName) -> u64 {
-        self.get(&Subject::Deletion(topic.clone())).map_or(0, |order| order.at)
+        self.get(&Subject::Deletion(topic.clone())).map_or(0, |setting| setting.at)
     }
 
     /// Whether the last word about a topic or channel is a pause.
@@ -91,17 +91,17 @@ impl Orders {
     }
 
     /// Returns whether the order is new, and not older than all of a full list.
-    fn insert(&mut self, subject: &Subject, order: Order) -> bool {
+    fn insert(&mut self, subject: &Subject, setting: Setting) -> bool {
         let known = self.get(subject);
-        if known >= Some(order) {
+        if known >= Some(setting) {
             return false;
         }
         if let Some(known) = known {
             drop(self.by_age.take(&(known, subject.clone())));
         }
-        self.by_subject.insert(subject.clone(), order);
-        self.by_age.insert((order, subject.clone()));
-        if self.by_age.len() > ORDERS_MAX
+        self.by_subject.insert(subject.clone(), setting);
+        self.by_age.insert((setting, subject.clone()));
+        if self.by_age.len() > SETTINGS_MAX
             && let Some((_, oldest)) = self.by_age.pop_first()
         {
             self.by_subject.remove(&oldest);
@@ -112,41 +112,47 @@ impl Orders {
 
 impl Replicator {
     /// The last pauses and deletions that this node knows.
-    pub const fn orders(&self) -> &Orders {
-        &self.orders
+    pub const fn settings(&self) -> &Settings {
+        &self.settings
     }
 
     /// Takes an order and passes it on, unless a greater one is known.
-    pub(super) fn take_order(&mut self, subject: &Subject, order: Order, from: Option<NodeId>) {
-        if !self.orders.insert(subject, order) {
+    pub(super) fn apply_setting(
+        &mut self,
+        subject: &Subject,
+        setting: Setting,
+        from: Option<NodeId>,
+    ) {
+        if !self.settings.insert(subject, setting) {
             return;
         }
-        let told = self.streams.iter().filter(|(node, it)| it.knows_orders && Some(**node) != from);
+        let told =
+            self.streams.iter().filter(|(node, it)| it.knows_settings && Some(**node) != from);
         for node in Vec::from_iter(told.map(|(&node, _)| node)) {
-            self.send_order(node, subject, order);
+            self.send_setting(node, subject, setting);
         }
-        self.outputs.push_back(Output::Ordered);
+        self.outputs.push_back(Output::SettingChanged);
     }
 
     /// Sends all orders on new streams. Older builds would take them for a broken frame.
-    pub(super) fn tell_orders(&mut self) {
+    pub(super) fn send_all_settings(&mut self) {
         let members = self.members.iter().flatten().filter(|(_, member)| member.knows_parts());
         let untold = members.filter(|(node, member)| {
             let stream = self.streams.get_mut(node).filter(|it| it.epoch == member.epoch);
-            stream.is_some_and(|stream| !std::mem::replace(&mut stream.knows_orders, true))
+            stream.is_some_and(|stream| !std::mem::replace(&mut stream.knows_settings, true))
         });
         for node in Vec::from_iter(untold.map(|(&node, _)| node)) {
-            for (subject, order) in self.orders.by_subject.clone() {
-                self.send_order(node, &subject, order);
+            for (subject, setting) in self.settings.by_subject.clone() {
+                self.send_setting(node, &subject, setting);
             }
         }
     }
 
-    fn send_order(&mut self, to: NodeId, subject: &Subject, order: Order) {
-        let Order { at, node, is_paused } = order;
+    fn send_setting(&mut self, to: NodeId, subject: &Subject, setting: Setting) {
+        let Setting { at, node, is_paused } = setting;
         // Each frame names a chapter. Here only its topic counts.
         let chapter = Chapter { topic: subject.topic().clone(), writer: node, epoch: 0, number: 0 };
-        self.send(to, &chapter, Word::Order { at, node, subject: subject.word(), is_paused });
+        self.send(to, &chapter, Word::Setting { at, node, subject: subject.key(), is_paused });
     }
 }
 
@@ -182,7 +188,7 @@ impl Replicator {
 
     /// Takes a replication factor and passes it on, unless a greater one is known or there are too
     /// many.
-    pub(super) fn take_factor_setting(
+    pub(super) fn apply_factor_setting(
         &mut self,
         now: Moment,
         topic: &TopicName,
@@ -215,7 +221,7 @@ impl Replicator {
     }
 
     /// Sends all replication factors to a node that may have been away.
-    pub(super) fn tell_factor_settings(&mut self, to: NodeId) {
+    pub(super) fn send_all_factor_settings(&mut self, to: NodeId) {
         let factor_settings = self
             .factor_settings
             .iter()
@@ -257,31 +263,37 @@ mod tests {
         TopicName::new(format!("t{number}")).unwrap()
     }
 
-    fn order(at: u64, is_paused: bool) -> Order {
-        Order { at, node: NodeId(1), is_paused }
+    fn setting(at: u64, is_paused: bool) -> Setting {
+        Setting { at, node: NodeId(1), is_paused }
     }
 
     #[test]
     fn the_later_order_counts_and_a_deletion_ends_earlier_pauses() {
-        let mut orders = Orders::default();
+        let mut settings = Settings::default();
         let channel = Subject::of(topic(0), "c").unwrap();
         assert!(
-            orders.insert(&channel, order(5, true)) && !orders.insert(&channel, order(4, false))
+            settings.insert(&channel, setting(5, true))
+                && !settings.insert(&channel, setting(4, false))
         );
-        assert!(orders.is_paused(&channel) && !orders.is_paused(&Subject::Topic(topic(0))));
-        orders.insert(&Subject::Deletion(topic(0)), order(6, false));
-        assert!(!orders.is_paused(&channel));
-        orders.insert(&channel, order(7, true));
-        assert!(orders.is_paused(&channel));
+        assert!(settings.is_paused(&channel) && !settings.is_paused(&Subject::Topic(topic(0))));
+        settings.insert(&Subject::Deletion(topic(0)), setting(6, false));
+        assert!(!settings.is_paused(&channel));
+        settings.insert(&channel, setting(7, true));
+        assert!(settings.is_paused(&channel));
     }
 
     #[test]
     fn the_oldest_order_makes_room() {
-        let mut orders = Orders::default();
-        for number in 0..=ORDERS_MAX {
-            assert!(orders.insert(&Subject::Topic(topic(number)), order(number as u64 + 1, true)));
+        let mut settings = Settings::default();
+        for number in 0..=SETTINGS_MAX {
+            assert!(
+                settings.insert(&Subject::Topic(topic(number)), setting(number as u64 + 1, true))
+            );
         }
-        assert_eq!(orders.iter().count(), ORDERS_MAX);
-        assert!(!orders.insert(&Subject::Topic(topic(0)), order(1, true)), "or it would circle");
+        assert_eq!(settings.iter().count(), SETTINGS_MAX);
+        assert!(
+            !settings.insert(&Subject::Topic(topic(0)), setting(1, true)),
+            "or it would circle"
+        );
     }
 }

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::TopicName;
-use grapevine_replication::{FactorSetting, Input, Order, REPLICAS_MAX, Subject};
+use grapevine_replication::{FactorSetting, Input, REPLICAS_MAX, Setting, Subject};
 use tracing::{debug, error, warn};
 
 use crate::{Executor, Host};
 
 /// File with one line for each order: topic, subject, time, node, whether it pauses.
-const ORDERS_FILE: &str = "pauses-and-deletions";
+const SETTINGS_FILE: &str = "pauses-and-deletions";
 
 /// File with one line for each replication factor: topic, time, node, number of copies.
 const FACTORS_FILE: &str = "replicas-of-topics";
@@ -22,14 +22,14 @@ const NS_PER_MS: i64 = 1_000_000;
 
 /// Which of the two files lack something.
 #[derive(Debug, Default)]
-pub(crate) struct UnsavedOrders {
-    has_orders: AtomicBool,
+pub(crate) struct UnsavedSettings {
+    has_settings: AtomicBool,
     has_factors: AtomicBool,
 }
 
-impl UnsavedOrders {
-    pub(crate) fn note_order(&self) {
-        self.has_orders.store(true, Ordering::Relaxed);
+impl UnsavedSettings {
+    pub(crate) fn note_setting(&self) {
+        self.has_settings.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn note_factor(&self) {
@@ -40,21 +40,21 @@ impl UnsavedOrders {
 impl<H: Host> Executor<'_, H> {
     /// Whether the last word in the cluster about a topic or channel is a pause.
     pub(crate) fn is_paused(self, subject: &Subject) -> bool {
-        self.host().replicator().orders().is_paused(subject)
+        self.host().replicator().settings().is_paused(subject)
     }
 
     /// Tells all nodes of a pause, of its end, or of a deletion.
-    pub fn order(self, subject: &Subject, is_paused: bool) {
+    pub fn change_setting(self, subject: &Subject, is_paused: bool) {
         let now = self.host().now();
         let node = self.state().me();
         let mut replicator = self.host().replicator();
-        let before = replicator.orders().get(subject);
-        let deleted_at = replicator.orders().deleted_at(subject.topic());
+        let before = replicator.settings().get(subject);
+        let deleted_at = replicator.settings().deleted_at(subject.topic());
         // Most channels are deleted without ever having been paused.
         if is_paused || before.is_some() || matches!(subject, Subject::Deletion(_)) {
-            let earliest = before.map_or(0, |order| order.at).max(deleted_at).saturating_add(1);
+            let earliest = before.map_or(0, |setting| setting.at).max(deleted_at).saturating_add(1);
             let at = u64::try_from(now.wall / NS_PER_MS).unwrap_or(0).max(earliest);
-            replicator.handle(now.mono, Input::Order(subject, Order { at, node, is_paused }));
+            replicator.handle(now.mono, Input::Setting(subject, Setting { at, node, is_paused }));
             self.host().wake_driver();
         }
     }
@@ -74,16 +74,17 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Writes the files that lack new orders or replication factors.
-    pub fn save_orders(self) {
+    pub fn save_settings(self) {
         let host = self.host();
-        let unsaved = self.state().unsaved_orders();
-        if unsaved.has_orders.swap(false, Ordering::Relaxed) {
-            let text = String::from_iter(host.replicator().orders().iter().map(|(of, order)| {
-                let Order { at, node, is_paused } = order;
-                format!("{} {} {at} {node} {is_paused}\n", of.topic(), of.word())
-            }));
-            if let Err(error) = host.replace_file(ORDERS_FILE, text.as_bytes(), false) {
-                unsaved.note_order();
+        let unsaved = self.state().unsaved_settings();
+        if unsaved.has_settings.swap(false, Ordering::Relaxed) {
+            let text =
+                String::from_iter(host.replicator().settings().iter().map(|(of, setting)| {
+                    let Setting { at, node, is_paused } = setting;
+                    format!("{} {} {at} {node} {is_paused}\n", of.topic(), of.key())
+                }));
+            if let Err(error) = host.replace_file(SETTINGS_FILE, text.as_bytes(), false) {
+                unsaved.note_setting();
                 debug!(%error, "cannot store the latest pauses and deletions on this node");
             }
         }
@@ -108,7 +109,7 @@ impl<H: Host> Executor<'_, H> {
     /// # Errors
     ///
     /// A file cannot be read.
-    pub fn load_orders(self) -> io::Result<()> {
+    pub fn load_settings(self) -> io::Result<()> {
         let read = |file| self.host().read_file(file).map(Option::unwrap_or_default);
         for line in String::from_utf8_lossy(&read(FACTORS_FILE)?).lines() {
             match parse_factor(line) {
@@ -121,10 +122,12 @@ impl<H: Host> Executor<'_, H> {
                 ),
             }
         }
-        for line in String::from_utf8_lossy(&read(ORDERS_FILE)?).lines() {
+        for line in String::from_utf8_lossy(&read(SETTINGS_FILE)?).lines() {
             match parse(line) {
-                Some((subject, order)) => self.tell(Input::Order(&subject, order)),
-                None => warn!(file = ORDERS_FILE, line, "not a pause or a deletion; line skipped"),
+                Some((subject, setting)) => self.tell(Input::Setting(&subject, setting)),
+                None => {
+                    warn!(file = SETTINGS_FILE, line, "not a pause or a deletion; line skipped")
+                }
             }
         }
         Ok(())
@@ -138,13 +141,13 @@ fn parse_factor(line: &str) -> Option<(TopicName, FactorSetting)> {
     Some((TopicName::new(topic).ok()?, FactorSetting { at: at.parse().ok()?, node, factor }))
 }
 
-fn parse(line: &str) -> Option<(Subject, Order)> {
-    let [topic, word, at, node, is_paused] = *line.split(' ').collect::<Vec<_>>() else {
+fn parse(line: &str) -> Option<(Subject, Setting)> {
+    let [topic, key, at, node, is_paused] = *line.split(' ').collect::<Vec<_>>() else {
         return None;
     };
     let node = NodeId(u64::from_str_radix(node, 16).ok()?);
-    let order = Order { at: at.parse().ok()?, node, is_paused: is_paused.parse().ok()? };
-    Some((Subject::of(TopicName::new(topic).ok()?, word)?, order))
+    let setting = Setting { at: at.parse().ok()?, node, is_paused: is_paused.parse().ok()? };
+    Some((Subject::of(TopicName::new(topic).ok()?, key)?, setting))
 }
 
 #[cfg(test)]
@@ -153,9 +156,9 @@ mod tests {
 
     #[test]
     fn a_line_that_was_not_written_by_a_node_is_skipped() {
-        let (subject, order) = parse("orders +pause 17 00000000000000a1 true").unwrap();
+        let (subject, setting) = parse("orders +pause 17 00000000000000a1 true").unwrap();
         assert_eq!(subject, Subject::Topic(TopicName::new("orders").unwrap()));
-        assert_eq!(order, Order { at: 17, node: NodeId(0xa1), is_paused: true });
+        assert_eq!(setting, Setting { at: 17, node: NodeId(0xa1), is_paused: true });
         for line in ["", "orders c 17 a1", "orders +other 17 a1 true", "orders c 17 a1 true 1"] {
             assert_eq!(parse(line), None, "{line}");
         }
