@@ -310,7 +310,7 @@ impl Topic {
             }
         });
         if self.registry.replication.is_active() {
-            self.registry.executor().delete_parts(self);
+            self.registry.executor().delete_chapters(self);
         }
         self.registry.health.forget(&self.name);
         close_all(deleted);

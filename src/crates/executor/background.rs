@@ -66,11 +66,11 @@ impl<H: Host> Executor<'_, H> {
             let replicator = self.host().replicator();
             let is_served = replicator.state(&chapter).is_some_and(|(_, it)| it == Role::Primary);
             let is_expected = replicator.is_expected(&chapter);
-            let is_over = replicator.is_over(&chapter);
+            let is_finished = replicator.is_finished(&chapter);
             drop(replicator);
             if !is_expected {
                 self.host().with_topic(topic, |core, _, _| core.drop_resting(name));
-            } else if is_served && is_over {
+            } else if is_served && is_finished {
                 jobs.push(BackgroundJob(Work::Wake(chapter)));
             }
         }

@@ -65,7 +65,7 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
         let name = self.topic.name();
         let target = host.replica_target(name);
         let begun =
-            host.replicator().begin(self.now.mono, name, (&part.listed, part.is_early), target);
+            host.replicator().begin(self.now.mono, name, &part.listed, part.is_early, target);
         host.wake_driver();
         let chapter = begun.map_err(|TooFew| PublishError::TooFew)?;
         let options = host.file_options(name);
@@ -81,7 +81,7 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
     fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool {
         let host = self.executor.host();
         let chapter = Chapter::of(self.topic.name(), part);
-        let is_listed = host.replicator().list(self.now.mono, &chapter, channel, first);
+        let is_listed = host.replicator().add_channel(self.now.mono, &chapter, channel, first);
         host.wake_driver();
         is_listed
     }

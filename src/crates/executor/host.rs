@@ -120,7 +120,7 @@ pub trait Host {
     fn replace_file(&self, name: &str, bytes: &[u8], is_durable: bool) -> io::Result<()>;
 
     /// Fails while the disk is too full for the records of other nodes.
-    fn check_room(&self) -> io::Result<()>;
+    fn check_disk_space(&self) -> io::Result<()>;
 
     /// Reports the result of a write to a replica of `topic`, for the node's health.
     fn report_write(&self, topic: &TopicName, error: Option<&io::Error>);

@@ -27,7 +27,7 @@ impl<H: Host> Executor<'_, H> {
     pub fn begin_stop(self) {
         for topic in self.places().topics() {
             // The next server must not deliver again what was finished a moment ago.
-            self.end_parts(&topic);
+            self.end_chapters(&topic);
         }
         self.save_settings();
         self.tell(Input::Leaving(Leaving::Stops));

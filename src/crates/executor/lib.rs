@@ -52,5 +52,5 @@ pub use host::{Host, HostedTopic, TopicFlags};
 pub use leave::HAND_OVER_MAX;
 pub use load::ALIVE_PERIOD;
 pub use repeats::Originals;
-pub use scrub::{SCRUB_PERIOD, ScrubFigures};
+pub use scrub::{SCRUB_PERIOD, ScrubMetrics};
 pub use state::ExecutorState;

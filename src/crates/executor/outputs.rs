@@ -43,13 +43,13 @@ impl<H: Host> Executor<'_, H> {
             Output::Salvage(job) => self.salvage(&job),
             Output::Remove(chapter) => self.remove(&chapter),
             Output::Forget(chapter) => self.forget(&chapter),
-            Output::Serve { chapter, channels, is_early, prior_attempts } => {
+            Output::StartDelivery { chapter, channels, is_early, prior_attempts } => {
                 self.serve(&chapter, KnownPart { channels, is_early, prior_attempts });
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
             Output::Resume(chapter) => self.set_suspended(&chapter, false),
-            Output::Cease(chapter) => self.cease(&chapter),
-            Output::Learned { chapter, channels } => self.hear(&chapter, &channels),
+            Output::StopDelivery(chapter) => self.cease(&chapter),
+            Output::Updated { chapter, channels } => self.hear(&chapter, &channels),
             Output::End(chapter) => self.end(&chapter),
             Output::FactorChanged { topic, factor: _ } => {
                 self.state().unsaved_settings().note_factor();
@@ -139,7 +139,7 @@ impl<H: Host> Executor<'_, H> {
         span: Span,
         bytes: &[u8],
     ) -> io::Result<Cursor> {
-        self.host().check_room()?;
+        self.host().check_disk_space()?;
         let place = self.place(chapter)?;
         let end = match &place {
             Place::Kept(kept) => {

@@ -43,16 +43,17 @@ impl<H: Host> Executor<'_, H> {
                 replicator.handle(now, Input::Finished { chapter, channel, done });
             }
             for (channel, prior_attempts) in tried {
-                replicator.handle(now, Input::Tried { chapter, channel: &channel, prior_attempts });
+                replicator
+                    .handle(now, Input::Attempts { chapter, channel: &channel, prior_attempts });
             }
             if must_save {
-                replicator.handle(now, Input::Keep(chapter));
+                replicator.handle(now, Input::MustSave(chapter));
             }
             if let Some(spans) = damage {
                 replicator.handle(now, Input::Damaged { chapter, spans });
             }
             if is_answered {
-                replicator.handle(now, Input::Answered(chapter));
+                replicator.handle(now, Input::Suspended(chapter));
             }
             drop(replicator);
             self.host().wake_driver();
@@ -60,7 +61,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Ends the open chapters of a topic. The next message begins another one.
-    pub fn end_parts(self, topic: &Arc<H::Topic>) {
+    pub fn end_chapters(self, topic: &Arc<H::Topic>) {
         self.change(topic, |core, _, _| core.end_parts());
     }
 
@@ -191,7 +192,7 @@ impl<H: Host> Executor<'_, H> {
             })
         });
         if is_suspended && !is_delivered {
-            self.answer(Input::Answered(chapter));
+            self.answer(Input::Suspended(chapter));
         }
     }
 
@@ -215,7 +216,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Gives up the chapters of a topic that is deleted, here and on other nodes.
-    pub fn delete_parts(self, topic: &H::Topic) {
+    pub fn delete_chapters(self, topic: &H::Topic) {
         let names = topic.stored().lock().part_names();
         for chapter in names.into_iter().map(|name| Chapter::of(topic.name(), name)) {
             drop(self.close_part(&chapter, topic, false));

@@ -112,7 +112,7 @@ impl<T: HostedTopic> Places<T> {
     }
 
     /// Whether a replica of this topic has data that a failed sync may have lost.
-    pub(crate) fn has_doubt(&self, topic: &str) -> bool {
+    pub(crate) fn has_failed_sync(&self, topic: &str) -> bool {
         let places = self.all.lock();
         let of_topic = places.iter().filter(|(chapter, _)| *chapter.topic == *topic);
         let of_topic = Vec::from_iter(of_topic.map(|(_, place)| place.clone()));

@@ -12,11 +12,11 @@ use crate::{Executor, Host, HostedTopic, Waiters as _};
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Originals {
     /// They have their replicas, or are finished. Only a sync of this place may be missing.
-    Safe(Stored),
+    Durable(Stored),
     /// The log is being searched for them. Ask again at once.
     Searching,
     /// Some lack replicas. Ask again later.
-    Unsafe,
+    AwaitingDurability,
 }
 
 impl<H: Host> Executor<'_, H> {
@@ -27,7 +27,7 @@ impl<H: Host> Executor<'_, H> {
     ///
     /// The log cannot be read.
     pub fn originals(self, topic: &H::Topic, first: Stored, ids: &[u128]) -> io::Result<Originals> {
-        let Some(name) = first.name else { return Ok(Originals::Safe(first)) };
+        let Some(name) = first.name else { return Ok(Originals::Durable(first)) };
         let chapter = Chapter::of(topic.name(), name);
         let min = usize::from(self.host().replica_target(topic.name()).min);
         let waiters = self.places().waiters(&chapter);
@@ -37,20 +37,20 @@ impl<H: Host> Executor<'_, H> {
         let firsts = topic.stored().lock().firsts_of_repeats();
         // Otherwise the part is finished, or another node has it.
         let Some(now) = firsts.into_iter().find(|it| it.name == Some(name)) else {
-            return Ok(Originals::Safe(Stored { end: Cursor::default(), ..first }));
+            return Ok(Originals::Durable(Stored { end: Cursor::default(), ..first }));
         };
         if !now.part.has_copies() {
-            return Ok(Originals::Unsafe); // the topic still waits for the part
+            return Ok(Originals::AwaitingDurability); // the topic still waits for the part
         }
         if is_durable(0..first.end.seq) {
-            return Ok(Originals::Safe(now));
+            return Ok(Originals::Durable(now));
         }
         // Other messages of the chapter may never get their replicas.
         let Some(seqs) = topic.stored().lock().find_originals(name, now.end, ids)? else {
             return Ok(Originals::Searching);
         };
-        let are_safe =
+        let are_durable =
             seqs.into_iter().all(|seq| is_durable(seq..seq + 1) || was_acknowledged(seq + 1));
-        Ok(if are_safe { Originals::Safe(now) } else { Originals::Unsafe })
+        Ok(if are_durable { Originals::Durable(now) } else { Originals::AwaitingDurability })
     }
 }

@@ -27,7 +27,7 @@ const CHAPTER_COST: u64 = 256 * 1024;
 
 /// What the scrub has done since the start of the process.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct ScrubFigures {
+pub struct ScrubMetrics {
     /// Bytes that were checked.
     pub bytes: u64,
     /// Complete passes over all replicas.
@@ -41,7 +41,7 @@ pub(crate) struct Scrubber {
     progress: Mutex<Progress>,
     /// The chapters that the replicator waits for.
     wanted: Mutex<VecDeque<Chapter>>,
-    figures: Mutex<ScrubFigures>,
+    metrics: Mutex<ScrubMetrics>,
 }
 
 #[derive(Debug, Default)]
@@ -60,8 +60,8 @@ impl Scrubber {
         self.wanted.lock().push_back(chapter);
     }
 
-    pub(crate) fn figures(&self) -> ScrubFigures {
-        *self.figures.lock()
+    pub(crate) fn metrics(&self) -> ScrubMetrics {
+        *self.metrics.lock()
     }
 }
 
@@ -106,7 +106,7 @@ impl<H: Host> Executor<'_, H> {
                     .chapter_after(Some(&chapter))
                     .map(|it| (it, Cursor::default())),
             };
-            scrubber.figures.lock().passes += u64::from(progress.regular.is_none());
+            scrubber.metrics.lock().passes += u64::from(progress.regular.is_none());
         }
         progress.debt = spent.saturating_sub(config.scrub_rate);
     }
@@ -120,10 +120,10 @@ impl<H: Host> Executor<'_, H> {
             Ok(Some(bytes)) if ChapterState::decode(&bytes).is_some() => {}
             Ok(Some(_)) => {
                 warn!(%chapter, "the state of a replica is damaged; it is written again");
-                self.tell(Input::Keep(chapter));
+                self.tell(Input::MustSave(chapter));
             }
             // It may be about to be written for the first time.
-            Ok(None) => self.tell(Input::Keep(chapter)),
+            Ok(None) => self.tell(Input::MustSave(chapter)),
             Err(error) => debug!(%chapter, %error, "cannot scrub the state of a replica"),
         }
     }
@@ -155,7 +155,7 @@ impl<H: Host> Executor<'_, H> {
         };
         let found = step.run(STEP_BYTES_MAX)?;
         *spent += found.bytes();
-        self.state().scrubber().figures.lock().bytes += found.bytes();
+        self.state().scrubber().metrics.lock().bytes += found.bytes();
         let next = self.with_log(chapter, place, |log| log.end_scrub(found))?;
         if found.has_bad_header() {
             warn!(%chapter, "a damaged file header of a replica was repaired; check this disk");

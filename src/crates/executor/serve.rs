@@ -40,7 +40,7 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         for chapter in wanted.iter() {
-            self.tell(Input::ServeAgain(chapter));
+            self.tell(Input::RetryDelivery(chapter));
         }
         count + wanted.len()
     }
@@ -65,7 +65,7 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         if !matches!(served, Ok(true)) {
-            self.answer(Input::NotServed(chapter));
+            self.answer(Input::DeliveryFailed(chapter));
         }
     }
 
@@ -135,7 +135,7 @@ impl<H: Host> Executor<'_, H> {
     /// Asks for the chapters that this node has written for a topic with `in_order`. If another
     /// node went on delivering them, the new messages of this node would pass the old ones.
     pub(crate) fn take_back(self, topic: &Arc<H::Topic>) {
-        let mut chapters = self.host().replicator().own_chapters_elsewhere(topic.name());
+        let mut chapters = self.host().replicator().own_chapters_for_failback(topic.name());
         chapters.retain(|chapter| self.wants_back(chapter, topic));
         self.await_parts(topic, &chapters);
     }
@@ -145,9 +145,9 @@ impl<H: Host> Executor<'_, H> {
         if chapter.writer != self.state().me() || !topic.stored().lock().may_be_ordered() {
             return false;
         }
-        self.tell(Input::WantedBack(chapter));
+        self.tell(Input::Failback(chapter));
         let replicator = self.host().replicator();
-        replicator.needs_back(chapter) && replicator.is_expected(chapter)
+        replicator.needs_failback(chapter) && replicator.is_expected(chapter)
     }
 
     /// Takes a chapter out of its topic, if it is in one. All its records are synced then.
@@ -195,14 +195,14 @@ impl<H: Host> Executor<'_, H> {
             }
             core.channel_names().map(|name| (name.clone(), Ranges::all())).collect()
         };
-        self.tell(Input::Served(chapter));
+        self.tell(Input::DeliveryStarted(chapter));
         let finished = self.host().replicator().finished(chapter).cloned();
         let known = KnownPart::finished(finished.unwrap_or(channels));
         if let Err(error) = self.close(chapter).and_then(|()| self.add_part(chapter, &topic, known))
         {
             warn!(%chapter, %error, "finished messages cannot be replayed");
             self.host().with_topic(&topic, |core, _, _| core.drop_resting(chapter.name()));
-            self.tell(Input::NotServed(chapter));
+            self.tell(Input::DeliveryFailed(chapter));
         }
     }
 }

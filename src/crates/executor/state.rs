@@ -13,7 +13,7 @@ use crate::places::Places;
 use crate::scrub::Scrubber;
 use crate::serve::Deleted;
 use crate::settings::UnsavedSettings;
-use crate::{HostedTopic, ScrubFigures};
+use crate::{HostedTopic, ScrubMetrics};
 
 /// Gossip declares no node dead that has stood still for a shorter time.
 const STALL_MIN: Duration = Duration::from_secs(2);
@@ -106,12 +106,12 @@ impl<T: HostedTopic> ExecutorState<T> {
     }
 
     /// Whether a replica of this topic has data that a failed sync may have lost.
-    pub fn has_doubt(&self, topic: &str) -> bool {
-        self.places.has_doubt(topic)
+    pub fn has_failed_sync(&self, topic: &str) -> bool {
+        self.places.has_failed_sync(topic)
     }
 
     /// What the scrub has done since the start.
-    pub fn scrub_figures(&self) -> ScrubFigures {
-        self.scrubber.figures()
+    pub fn scrub_metrics(&self) -> ScrubMetrics {
+        self.scrubber.metrics()
     }
 }

@@ -175,7 +175,7 @@ impl ChapterState {
     }
 
     /// The first record from `from` on that a copy must have, or `end`.
-    pub fn first_kept(&self, from: u64, end: u64) -> u64 {
+    pub fn first_retained(&self, from: u64, end: u64) -> u64 {
         if self.is_early && !self.is_deleted {
             return from.min(end);
         }
@@ -184,7 +184,7 @@ impl ChapterState {
 
     /// Whether a copy needs any of the records from `from` to `to`.
     pub fn needs_any(&self, from: u64, to: u64) -> bool {
-        self.first_kept(from, to) < to
+        self.first_retained(from, to) < to
     }
 
     /// Whether all records that are finished in `other` are finished here too.

@@ -64,14 +64,14 @@ pub struct Member {
     /// Whether it has missed a probe of gossip. A slow disk does not cause that.
     pub is_suspect: bool,
     /// Whether the node is in this node's zone.
-    pub is_near: bool,
+    pub is_same_zone: bool,
     /// The newest version of gossip that it speaks; 0: not known yet.
     pub wire: u8,
 }
 
 impl Member {
     /// Whether the node knows orders, the origins of dead letters, and the backlog of a part.
-    pub const fn knows_parts(&self) -> bool {
+    pub const fn speaks_version_3(&self) -> bool {
         self.wire >= 3
     }
 }
@@ -94,14 +94,14 @@ pub enum Input<'a> {
     /// All other members that gossip reports as alive. Before this input no chapter is claimed.
     Members(Vec<Member>),
     /// A stream to a node has opened. It replaces any earlier stream, whose unread frames are lost.
-    Opened {
+    StreamOpened {
         /// The node.
         node: NodeId,
         /// The epoch that the node itself has reported.
         epoch: u64,
     },
     /// The stream to a node has ended.
-    Lost(NodeId),
+    StreamLost(NodeId),
     /// A frame has arrived.
     Frame {
         /// The sender.
@@ -178,7 +178,7 @@ pub enum Input<'a> {
         from: NodeId,
     },
     /// The answer to [`Output::Suspend`]: no consumer has a message of the chapter.
-    Answered(&'a Chapter),
+    Suspended(&'a Chapter),
     /// The answer to [`Output::Salvage`].
     Salvaged {
         /// The chapter.
@@ -233,13 +233,13 @@ pub enum Input<'a> {
         is_saved: bool,
     },
     /// A chapter could not be given to consumers, for example because its files cannot be read or
-    /// the disk is full. [`Output::Serve`] comes again after a while.
-    NotServed(&'a Chapter),
+    /// the disk is full. [`Output::StartDelivery`] comes again after a while.
+    DeliveryFailed(&'a Chapter),
     /// Such a chapter can be given to consumers at once.
-    ServeAgain(&'a Chapter),
+    RetryDelivery(&'a Chapter),
     /// The caller is about to give a finished chapter to consumers, for replays. It then needs
-    /// [`Output::Cease`] as for any other: more records may come.
-    Served(&'a Chapter),
+    /// [`Output::StopDelivery`] as for any other: more records may come.
+    DeliveryStarted(&'a Chapter),
     /// What a channel has finished of a chapter that this node serves, or has served. A channel
     /// that is new gets the chapter from here on.
     Finished {
@@ -251,7 +251,7 @@ pub enum Input<'a> {
         done: &'a Ranges,
     },
     /// Earlier deliveries in a chapter that this node serves. They add to those of earlier inputs.
-    Tried {
+    Attempts {
         /// The chapter.
         chapter: &'a Chapter,
         /// The channel.
@@ -262,7 +262,7 @@ pub enum Input<'a> {
     /// A topic was deleted here, with the chapters of it that this node serves.
     Deleted(&'a TopicName),
     /// The state of a chapter has something that nothing else here remembers. It is saved at once.
-    Keep(&'a Chapter),
+    MustSave(&'a Chapter),
     /// An operator has paused, resumed or deleted something here, perhaps before this start.
     Setting(&'a Subject, Setting),
     /// An operator has set the number of copies of a topic, perhaps before this start.
@@ -274,7 +274,7 @@ pub enum Input<'a> {
     },
     /// This node must deliver the chapter itself, before the messages that it stores from now on.
     /// It asks another server to hand the chapter over.
-    WantedBack(&'a Chapter),
+    Failback(&'a Chapter),
     /// An operator has reported that a node never returns. Its chapters are claimed at once.
     Dead(NodeId),
     /// An operator has reported that a node never returns. Its chapters are claimed at once, and
@@ -402,7 +402,7 @@ pub enum Output {
     /// stay, for this node alone.
     Forget(Chapter),
     /// Start delivering a chapter to consumers.
-    Serve {
+    StartDelivery {
         /// The chapter.
         chapter: Chapter,
         /// Its channels, each with its finished records.
@@ -412,15 +412,15 @@ pub enum Output {
         /// Earlier deliveries of unfinished messages.
         prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
     },
-    /// Deliver no more of a chapter, before a handover. Answer with [`Input::Answered`] when
+    /// Deliver no more of a chapter, before a handover. Answer with [`Input::Suspended`] when
     /// consumers have answered all its messages.
     Suspend(Chapter),
     /// Deliver a suspended chapter again, because the handover is off.
     Resume(Chapter),
     /// Stop delivering a chapter. Consumers may still finish messages in flight.
-    Cease(Chapter),
+    StopDelivery(Chapter),
     /// A chapter that this node serves has new channels, or more finished records.
-    Learned {
+    Updated {
         /// The chapter.
         chapter: Chapter,
         /// What is new. A new channel gets the whole chapter.

@@ -42,7 +42,7 @@ use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
 use self::replica::{Replica, Role};
 use self::replica_map::ReplicaMap;
-use self::report::Figures;
+use self::report::Metrics;
 use self::saving::Saving;
 use self::settings::{FactorSetting, Settings};
 use self::ship::Allowance;
@@ -89,7 +89,7 @@ pub struct Replicator {
     leaving_since: Moment,
     chapters_begun: u32,
     outputs: VecDeque<Output>,
-    figures: Figures,
+    metrics: Metrics,
     next_tend: Moment,
 }
 
@@ -129,7 +129,7 @@ impl Replicator {
             leaving_since: Moment::default(),
             chapters_begun: 0,
             outputs: VecDeque::new(),
-            figures: Figures::default(),
+            metrics: Metrics::default(),
             next_tend: Moment::default(),
         }
     }
@@ -139,8 +139,8 @@ impl Replicator {
         self.activate_for(&input);
         match input {
             Input::Members(members) => self.see(now, members),
-            Input::Opened { node, epoch } => self.opened(now, node, epoch),
-            Input::Lost(node) => self.lost(now, node),
+            Input::StreamOpened { node, epoch } => self.opened(now, node, epoch),
+            Input::StreamLost(node) => self.lost(now, node),
             Input::Frame { from, bytes } => self.hear(now, from, bytes),
             Input::Found { chapter, state, end, is_stale } => {
                 self.found(now, chapter.clone(), state, end);
@@ -148,7 +148,7 @@ impl Replicator {
                     replica.is_stale = is_stale;
                 }
             }
-            Input::WantedBack(chapter) => self.want_back(now, chapter),
+            Input::Failback(chapter) => self.want_back(now, chapter),
             Input::LastRecord { chapter, fingerprint } => self.note_last(chapter, fingerprint),
             Input::Damaged { chapter, spans } => self.damaged(now, chapter, spans),
             Input::Fetched { chapter, to, from, records } => {
@@ -157,7 +157,7 @@ impl Replicator {
             Input::Repaired { chapter, messages } => self.repaired(now, chapter, messages),
             Input::Verified(chapter) => self.verified(now, chapter),
             Input::Diverged { chapter, from } => self.diverge(now, chapter, Some(from)),
-            Input::Answered(chapter) => self.answered(now, chapter),
+            Input::Suspended(chapter) => self.answered(now, chapter),
             Input::SetAside { chapter, end } => self.set_aside(now, chapter, end),
             Input::Assumed { chapter, channels } => self.assume(chapter, channels),
             Input::Salvaged { chapter, salvaged } => self.salvaged(now, chapter, salvaged),
@@ -171,15 +171,15 @@ impl Replicator {
             }
             Input::Saved { chapter, version, is_saved: true } => self.saved(now, chapter, version),
             Input::Saved { chapter, is_saved: false, .. } => self.not_saved(now, chapter),
-            Input::NotServed(chapter) => self.not_served(now, chapter),
-            Input::ServeAgain(chapter) => self.serve_again(now, chapter),
-            Input::Served(chapter) => self.served(chapter),
+            Input::DeliveryFailed(chapter) => self.not_served(now, chapter),
+            Input::RetryDelivery(chapter) => self.serve_again(now, chapter),
+            Input::DeliveryStarted(chapter) => self.served(chapter),
             Input::Finished { chapter, channel, done } => self.finish(now, chapter, channel, done),
-            Input::Tried { chapter, channel, prior_attempts } => {
+            Input::Attempts { chapter, channel, prior_attempts } => {
                 self.tried(chapter, channel, prior_attempts)
             }
             Input::Deleted(topic) => self.deleted(now, topic),
-            Input::Keep(chapter) => self.save(chapter, true),
+            Input::MustSave(chapter) => self.save(chapter, true),
             Input::Setting(subject, setting) => self.apply_setting(subject, setting, None),
             Input::FactorSetting { topic, factor_setting } => {
                 self.apply_factor_setting(now, topic, factor_setting, None)
@@ -335,7 +335,7 @@ impl Replicator {
         }
         if mutant!(ReopensChapterOnRestart) && chapter.writer == self.me {
             replica.role = Role::Primary;
-            replica.is_written = true;
+            replica.is_open = true;
             self.open.insert(chapter.clone());
         }
         self.active.insert(&chapter);
@@ -346,8 +346,8 @@ impl Replicator {
         let Some(replica) = self.replicas.get(chapter) else { return };
         if **channel == *BACKLOG && !replica.state.channels.contains_key(BACKLOG) {
             // An older build would take the backlog for a real channel, and give messages to it.
-            let is_over = !replica.is_written && done.first_missing(0) >= replica.end.seq;
-            if !(self.all_know_parts() || is_over && replica.state.channels.is_empty()) {
+            let is_finished = !replica.is_open && done.first_missing(0) >= replica.end.seq;
+            if !(self.all_speak_version_3() || is_finished && replica.state.channels.is_empty()) {
                 return;
             }
         }
@@ -425,7 +425,7 @@ impl Replicator {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         self.untold.insert(chapter.clone());
         if replica.role == Role::Primary && from.is_some() && !channels.is_empty() {
-            self.outputs.push_back(Output::Learned { chapter: chapter.clone(), channels });
+            self.outputs.push_back(Output::Updated { chapter: chapter.clone(), channels });
         }
         self.clear_if_over(chapter);
     }
@@ -475,11 +475,11 @@ impl Replicator {
         let free_max = replica.unacknowledged.values().copied().fold(replica.end.seq, u64::min);
         replica.saving.begin(replica.version, |freed| match keeps_files {
             true => freed,
-            false => replica.state.first_kept(freed, free_max.max(freed)),
+            false => replica.state.first_retained(freed, free_max.max(freed)),
         });
         let mut state = replica.state.encode();
         let version = replica.version;
-        if mutant!(SavesNewReplicaLate) && replica.role == Role::Primary && !replica.is_over() {
+        if mutant!(SavesNewReplicaLate) && replica.role == Role::Primary && !replica.is_finished() {
             let replica_nodes = std::iter::once(self.me).collect();
             state = ChapterState { replica_nodes, ..replica.state.clone() }.encode();
         }

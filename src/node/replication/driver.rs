@@ -237,6 +237,6 @@ impl Driver {
     /// told.
     fn close(&self, state: &mut super::Locked, node: NodeId) {
         state.streams.close(node);
-        state.core.handle(self.registry.clock.moment(), Input::Lost(node));
+        state.core.handle(self.registry.clock.moment(), Input::StreamLost(node));
     }
 }

@@ -112,7 +112,7 @@ impl Host for Registry {
         self.data_path().replace_file(name, bytes, is_durable)
     }
 
-    fn check_room(&self) -> io::Result<()> {
+    fn check_disk_space(&self) -> io::Result<()> {
         if self.reserve.is_given_up() { Err(full()) } else { Ok(()) }
     }
 

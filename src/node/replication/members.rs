@@ -37,7 +37,7 @@ pub(super) fn look(registry: &Arc<Registry>) {
         let present = Ends::of(own_address, member);
         let mut state = replication.state.lock();
         if state.streams.close_if_outdated(member.node, &present) {
-            state.core.handle(registry.clock.moment(), Input::Lost(member.node));
+            state.core.handle(registry.clock.moment(), Input::StreamLost(member.node));
         }
     }
     let members = others.iter().map(|member| Member {
@@ -45,7 +45,7 @@ pub(super) fn look(registry: &Arc<Registry>) {
         epoch: replication.state.lock().streams.start_epoch(member),
         accepts_replicas: member.record.as_ref().is_some_and(|record| !record.draining),
         is_suspect: member.state == MemberState::Suspect,
-        is_near: !own_zone.is_empty() && zone(member) == own_zone,
+        is_same_zone: !own_zone.is_empty() && zone(member) == own_zone,
         wire: member.record.as_ref().map_or(0, |record| record.wire),
     });
     let members = members.collect();

@@ -20,7 +20,7 @@ use grapevine_gossip::NodeId;
 use grapevine_protocol::documents::MemberState;
 use grapevine_protocol::{Moment, TopicName, is_ephemeral};
 use grapevine_replication::{
-    Config, DamageSummary, Figures, Input, ReplicaTarget, Replicator, Report, Subject, Summary,
+    Config, DamageSummary, Input, Metrics, ReplicaTarget, Replicator, Report, Subject, Summary,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -114,7 +114,7 @@ impl Replication {
     /// Whether too few nodes are in reach for `-min-replicas`.
     pub(crate) fn lacks_nodes(&self, now: Moment) -> bool {
         let min = usize::from(self.options.min_replicas);
-        min > 1 && self.state.lock().core.candidates(now).len() + 1 < min
+        min > 1 && self.state.lock().core.available_nodes(now).len() + 1 < min
     }
 
     /// The state of the executor.
@@ -134,8 +134,8 @@ impl Replication {
     }
 
     /// Whether all members can read the records of dead letters.
-    pub(crate) fn all_know_parts(&self) -> bool {
-        self.state.lock().core.all_know_parts()
+    pub(crate) fn all_speak_version_3(&self) -> bool {
+        self.state.lock().core.all_speak_version_3()
     }
 
     /// See [`Replicator::has_older_member`].
@@ -169,9 +169,9 @@ impl Replication {
     }
 
     /// Counters since the start, and the bytes that each other node lacks.
-    pub(crate) fn figures(&self) -> (Figures, BTreeMap<NodeId, u64>) {
+    pub(crate) fn metrics(&self) -> (Metrics, BTreeMap<NodeId, u64>) {
         let core = &self.state.lock().core;
-        (core.figures(), core.behind_bytes())
+        (core.metrics(), core.behind_bytes())
     }
 
     /// Number of messages served here that have fewer copies than wanted.

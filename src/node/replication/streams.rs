@@ -214,7 +214,7 @@ impl Registry {
         state.streams.count += 1;
         let number = state.streams.count;
         state.streams.open.insert(node, Open { number, opener, ends, frames });
-        state.core.handle(self.clock.moment(), Input::Opened { node, epoch });
+        state.core.handle(self.clock.moment(), Input::StreamOpened { node, epoch });
         drop(state);
         self.activate_replication();
         replication.has_work.notify_one();
@@ -237,7 +237,7 @@ impl Registry {
         let mut state = self.replication.state.lock();
         if state.streams.open.get(&node).is_some_and(|open| open.number == number) {
             state.streams.open.remove(&node);
-            state.core.handle(self.clock.moment(), Input::Lost(node));
+            state.core.handle(self.clock.moment(), Input::StreamLost(node));
             info!(%node, "replication stream lost");
         }
         drop(state);

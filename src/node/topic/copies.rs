@@ -108,7 +108,7 @@ impl Topic {
         if !self.name.is_ephemeral() && is_new() {
             let topic = &self.name;
             info!(%topic, replicas, "replication factor changed");
-            self.registry.executor().end_parts(self);
+            self.registry.executor().end_chapters(self);
         }
     }
 

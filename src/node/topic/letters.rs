@@ -69,7 +69,8 @@ impl Topic {
         self: &Arc<Self>,
         letters: &mut Batch,
     ) -> Result<(), StoreError> {
-        let with_copies = self.copies.are_wanted() && self.registry.replication.all_know_parts();
+        let with_copies =
+            self.copies.are_wanted() && self.registry.replication.all_speak_version_3();
         let stored = match self.store(Source::Topic, with_copies, letters, self.now()) {
             Err(StoreError::Publish(PublishError::TooFew)) => {
                 self.store(Source::Topic, false, letters, self.now())

@@ -154,9 +154,9 @@ impl Topic {
                 .originals(self, first, ids)
                 .map_err(PublishError::Disk)?
             {
-                Originals::Safe(place) => return Ok(place),
+                Originals::Durable(place) => return Ok(place),
                 Originals::Searching => tokio::task::yield_now().await,
-                Originals::Unsafe => {
+                Originals::AwaitingDurability => {
                     looks += 1;
                     tokio::time::sleep(COPIES_LOOKS.1).await;
                 }

@@ -107,7 +107,7 @@ fn see_what_is_over(registry: &Registry) {
         let Some(topic) = topic else { continue };
         let can_try = match task {
             Task::Create | Task::Write => true,
-            Task::Copy => !registry.replication.executor_state().has_doubt(&topic),
+            Task::Copy => !registry.replication.executor_state().has_failed_sync(&topic),
             Task::Sync | Task::Checkpoint | Task::Move | Task::Ids => false,
         };
         if can_try {

@@ -350,7 +350,7 @@ pub(crate) fn are_in_order(
     for (_, report) in all() {
         let is_primary = report.role == Role::Primary;
         *primaries.entry(&report.chapter).or_default() += usize::from(is_primary);
-        written.extend(report.is_written.then_some(&report.chapter));
+        written.extend(report.is_open.then_some(&report.chapter));
     }
     for (&node, report) in all() {
         let Report { chapter, finished, records, holders, .. } = report;

@@ -26,7 +26,14 @@ fn cursor(seq: u64) -> Cursor {
 }
 
 fn member(node: NodeId) -> Member {
-    Member { node, epoch: 1, accepts_replicas: true, is_suspect: false, is_near: false, wire: 3 }
+    Member {
+        node,
+        epoch: 1,
+        accepts_replicas: true,
+        is_suspect: false,
+        is_same_zone: false,
+        wire: 3,
+    }
 }
 
 /// The first output but the frame with which each stream begins.
@@ -52,7 +59,7 @@ impl Pair {
         let core = |me, other| {
             let mut core = Replicator::new(me, 1, Config::default());
             core.handle(NOW, Input::Members(vec![Member { wire, ..member(other) }]));
-            core.handle(NOW, Input::Opened { node: other, epoch: 1 });
+            core.handle(NOW, Input::StreamOpened { node: other, epoch: 1 });
             core
         };
         let mut writer = core(WRITER, REPLICA);
@@ -60,8 +67,7 @@ impl Pair {
         let topic = TopicName::new("t").unwrap();
         let channel = ChannelName::new("c").unwrap();
         let target = ReplicaTarget { factor: 2, min: 1 };
-        let chapter =
-            writer.begin(NOW, &topic, (&BTreeSet::from([channel]), false), target).unwrap();
+        let chapter = writer.begin(NOW, &topic, &BTreeSet::from([channel]), false, target).unwrap();
         Self { writer, replica, chapter }
     }
 
@@ -174,7 +180,7 @@ fn a_publisher_without_any_copy_is_refused() {
     };
     pair.writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(1) });
     pair.writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
-    pair.writer.handle(NOW + Duration::from_secs(2), Input::Lost(REPLICA));
+    pair.writer.handle(NOW + Duration::from_secs(2), Input::StreamLost(REPLICA));
     let settled = std::iter::from_fn(|| pair.writer.poll()).find_map(|output| match output {
         Output::Acknowledge { replicas, .. } => Some(replicas),
         _ => None,
@@ -187,16 +193,17 @@ fn a_chapter_that_could_not_be_served_is_served_later() {
     let mut pair = Pair::with_records(3);
     let serves = |core: &mut Replicator, at: Moment| {
         core.handle(at, Input::Wake);
-        std::iter::from_fn(|| core.poll()).any(|output| matches!(output, Output::Serve { .. }))
+        std::iter::from_fn(|| core.poll())
+            .any(|output| matches!(output, Output::StartDelivery { .. }))
     };
-    pair.replica.handle(NOW, Input::Lost(WRITER));
+    pair.replica.handle(NOW, Input::StreamLost(WRITER));
     pair.replica.handle(NOW, Input::Members(Vec::new()));
     let mut now = NOW;
     while !serves(&mut pair.replica, now) {
         now = now + Duration::from_secs(1);
         assert!(now < NOW + Duration::from_secs(60), "nobody else has a copy");
     }
-    pair.replica.handle(now, Input::NotServed(&pair.chapter));
+    pair.replica.handle(now, Input::DeliveryFailed(&pair.chapter));
     assert!(!serves(&mut pair.replica, now + Duration::from_secs(1)));
     assert!(serves(&mut pair.replica, now + Duration::from_secs(11)));
 }
@@ -226,7 +233,7 @@ fn the_chapters_of_a_host_without_power_are_served_although_its_stream_looks_ope
         for output in std::iter::from_fn(|| pair.replica.poll()) {
             match output {
                 Output::HangUp(node) => seen.push((second, node)),
-                Output::Serve { .. } => seen.push((second, REPLICA)),
+                Output::StartDelivery { .. } => seen.push((second, REPLICA)),
                 _ => {}
             }
         }
@@ -248,7 +255,8 @@ fn an_old_copy_is_served_only_if_an_operator_says_so() {
     core.handle(NOW, Input::Members(Vec::new()));
     let serves = |core: &mut Replicator, second: u64| {
         core.handle(NOW + Duration::from_secs(second), Input::Wake);
-        std::iter::from_fn(|| core.poll()).any(|output| matches!(output, Output::Serve { .. }))
+        std::iter::from_fn(|| core.poll())
+            .any(|output| matches!(output, Output::StartDelivery { .. }))
     };
     assert!((0..100).all(|second| !serves(&mut core, second)));
     assert!(core.report()[0].is_stale);
@@ -263,16 +271,16 @@ fn the_next_server_knows_how_often_messages_were_tried() {
     let prior_attempts = PriorAttempts::from([(1, Attempt { attempts: 4, due: 0 })]);
     let chapter = &pair.chapter;
     let told = prior_attempts.clone();
-    pair.writer.handle(NOW, Input::Tried { chapter, channel: &channel, prior_attempts: told });
+    pair.writer.handle(NOW, Input::Attempts { chapter, channel: &channel, prior_attempts: told });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::Wake);
     pair.append(3);
 
-    pair.replica.handle(NOW, Input::Lost(WRITER));
+    pair.replica.handle(NOW, Input::StreamLost(WRITER));
     pair.replica.handle(NOW, Input::Members(Vec::new()));
     let served = (0..60).find_map(|second| {
         pair.replica.handle(NOW + Duration::from_secs(second), Input::Wake);
         std::iter::from_fn(|| pair.replica.poll()).find_map(|output| match output {
-            Output::Serve { prior_attempts, .. } => Some(prior_attempts),
+            Output::StartDelivery { prior_attempts, .. } => Some(prior_attempts),
             _ => None,
         })
     });
@@ -296,8 +304,8 @@ fn every_node_follows_the_greatest_factor_also_one_that_was_away() {
         assert_eq!(pair.writer.report()[0].factor, usize::from(follows));
     }
     pair.replica = Replicator::new(REPLICA, 2, Config::default());
-    pair.replica.handle(NOW, Input::Opened { node: WRITER, epoch: 1 });
-    pair.writer.handle(NOW, Input::Opened { node: REPLICA, epoch: 2 });
+    pair.replica.handle(NOW, Input::StreamOpened { node: WRITER, epoch: 1 });
+    pair.writer.handle(NOW, Input::StreamOpened { node: REPLICA, epoch: 2 });
     pair.append(0);
     assert_eq!(pair.replica.factor_setting(&topic), Some(factor_setting(8, 1)));
 }
@@ -369,7 +377,7 @@ fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
         pair.writer.handle(NOW, Input::Ended { chapter: &pair.chapter, end: cursor(3) });
         pair.append(3);
         let asker = NodeId(3);
-        pair.writer.handle(NOW, Input::Opened { node: asker, epoch: 1 });
+        pair.writer.handle(NOW, Input::StreamOpened { node: asker, epoch: 1 });
         let word = Word::Note { kind: Kind::Ask, end: (0, 0), clear: 0 };
         let bytes = Frame::new(0, &pair.chapter, word).encode();
         pair.writer.handle(NOW, Input::Frame { from: asker, bytes: &bytes });
@@ -396,7 +404,7 @@ fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() 
     let replica = member(REPLICA);
     let third = member(THIRD);
     writer.handle(NOW, Input::Members(vec![replica, third]));
-    writer.handle(NOW, Input::Opened { node: THIRD, epoch: 1 });
+    writer.handle(NOW, Input::StreamOpened { node: THIRD, epoch: 1 });
     let mut settled = Vec::new();
     let mut carry_out = |writer: &mut Replicator, now: Moment| {
         while let Some(output) = writer.poll() {
@@ -422,7 +430,7 @@ fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() 
     writer.handle(now, Input::Wake);
     carry_out(writer, now);
     let now = now + Duration::from_millis(300);
-    writer.handle(now, Input::Lost(REPLICA));
+    writer.handle(now, Input::StreamLost(REPLICA));
     carry_out(writer, now);
     for tenth in 1..100 {
         let now = now + Duration::from_millis(100 * tenth);
@@ -442,14 +450,14 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
     let first = pair.chapter.clone();
     let topic = TopicName::new("other").unwrap();
     let target = ReplicaTarget { factor: 2, min: 1 };
-    let second = writer.begin(NOW, &topic, (&Default::default(), true), target).unwrap();
+    let second = writer.begin(NOW, &topic, &Default::default(), true, target).unwrap();
     let members = |is_suspect| {
         Input::Members(
             [REPLICA, NodeId(3)].map(|node| Member { is_suspect, ..member(node) }).to_vec(),
         )
     };
     writer.handle(NOW, members(false));
-    writer.handle(NOW, Input::Opened { node: NodeId(3), epoch: 1 });
+    writer.handle(NOW, Input::StreamOpened { node: NodeId(3), epoch: 1 });
     // Returns how many chapters were settled, and how many ended.
     let mut at = |seconds, input: Input<'_>| {
         let now = NOW + Duration::from_secs(seconds);
@@ -483,7 +491,7 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
 fn a_replica_syncs_a_new_channel_before_it_writes_later_records() {
     let mut pair = Pair::with_records(2);
     let new = ChannelName::new("new").unwrap();
-    assert!(pair.writer.list(NOW, &pair.chapter, &new, 2));
+    assert!(pair.writer.add_channel(NOW, &pair.chapter, &new, 2));
     pair.append(3);
     let Some(Output::Save { state, is_durable: true, .. }) = pair.replica.poll() else {
         panic!("the state comes first");
@@ -497,7 +505,7 @@ fn an_older_build_gets_no_order_no_backlog_and_no_joining_channel() {
     for (wire, is_new) in [(2, false), (3, true)] {
         let Pair { mut writer, chapter, .. } = Pair::speaking(wire);
         let [new, backlog] = ["new", BACKLOG].map(|name| ChannelName::new(name).unwrap());
-        assert_eq!(writer.list(NOW, &chapter, &new, 0), is_new);
+        assert_eq!(writer.add_channel(NOW, &chapter, &new, 0), is_new);
         let done = &Ranges::below(1);
         writer.handle(NOW, Input::Finished { chapter: &chapter, channel: &backlog, done });
         assert_eq!(writer.finished(&chapter).unwrap().contains_key(&backlog), is_new);

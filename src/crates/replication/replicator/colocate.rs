@@ -40,7 +40,7 @@ impl Replicator {
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
         let oldest =
-            earlier.find(|(_, replica)| replica.role == Role::Primary && !replica.is_over());
+            earlier.find(|(_, replica)| replica.role == Role::Primary && !replica.is_finished());
         let Some((_, oldest)) = oldest else { return Vec::new() };
         let is_healthy = |node: &NodeId| {
             let member = self.members.as_ref().and_then(|members| members.get(node));

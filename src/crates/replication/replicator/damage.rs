@@ -206,7 +206,7 @@ impl Replicator {
         }
         if must_finish {
             if !std::mem::replace(&mut search.is_reported_lost, true) {
-                self.figures.lost_messages += needed;
+                self.metrics.lost_messages += needed;
                 self.outputs.push_back(Output::Lost { chapter: chapter.clone(), messages: needed });
             }
             self.finish_lost(now, chapter, span);
@@ -223,7 +223,7 @@ impl Replicator {
         let channels = BTreeMap::from_iter(names.map(|name| (name.clone(), lost.clone())));
         let updates = ChapterState { channels: channels.clone(), ..ChapterState::default() };
         self.learn(now, chapter, &updates, None);
-        self.outputs.push_back(Output::Learned { chapter: chapter.clone(), channels });
+        self.outputs.push_back(Output::Updated { chapter: chapter.clone(), channels });
     }
 
     /// Handles the question of another node for records that it has damaged.
@@ -292,7 +292,7 @@ impl Replicator {
     }
 
     pub(super) fn repaired(&mut self, now: Moment, chapter: &Chapter, messages: u64) {
-        self.figures.repaired_messages += messages;
+        self.metrics.repaired_messages += messages;
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.damage.question = None;
             // Readers wait for the other spans as long as the repair makes progress.

@@ -179,7 +179,7 @@ impl Replicator {
             let through = replica.end.seq.max(replica.settled);
             self.outputs.push_back(Output::Acknowledge { chapter, through, replicas: 1 });
         }
-        self.figures.diverged += 1;
+        self.metrics.diverged += 1;
         self.diverged.insert(chapter.clone(), Diverged { state: replica.state, next_at: now });
         self.rename_diverged(now);
     }

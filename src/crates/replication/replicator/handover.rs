@@ -69,9 +69,10 @@ impl Replicator {
     }
 
     /// The unfinished chapters that this node has written for a topic, and does not serve.
-    pub fn own_chapters_elsewhere(&self, topic: &TopicName) -> Vec<Chapter> {
+    pub fn own_chapters_for_failback(&self, topic: &TopicName) -> Vec<Chapter> {
         let all = self.written_by(topic, self.me);
-        let all = all.filter(|(_, it)| it.role != Role::Primary && !it.is_stale && !it.is_over());
+        let all =
+            all.filter(|(_, it)| it.role != Role::Primary && !it.is_stale && !it.is_finished());
         all.map(|(chapter, _)| chapter.clone()).collect()
     }
 
@@ -80,32 +81,32 @@ impl Replicator {
     pub fn expected_before(&self, chapter: &Chapter) -> Vec<Chapter> {
         let older =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        let expected = older.filter(|(it, replica)| !replica.is_over() && self.is_expected(it));
+        let expected = older.filter(|(it, replica)| !replica.is_finished() && self.is_expected(it));
         expected.map(|(chapter, _)| chapter.clone()).collect()
     }
 
     /// Whether this node serves a chapter, or may be about to.
     pub fn is_expected(&self, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
-        let is_wanted = replica.wanted_since.is_some() && self.needs_back(chapter);
+        let is_wanted = replica.wanted_since.is_some() && self.needs_failback(chapter);
         let lacks_primary = self.members.is_some() && !self.has_other_primary(replica);
         replica.state.term.primary == self.me
-            || (is_wanted || lacks_primary) && !replica.is_stale && !replica.is_over()
+            || (is_wanted || lacks_primary) && !replica.is_stale && !replica.is_finished()
     }
 
     /// Whether later messages here would pass those of an own chapter that another node serves. A
     /// node that leaves gets no new ones, but it may still serve some.
-    pub fn needs_back(&self, chapter: &Chapter) -> bool {
+    pub fn needs_failback(&self, chapter: &Chapter) -> bool {
         let mut later =
             self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
         self.leaving == Leaving::No
-            || later.any(|(_, it)| it.role != Role::Secondary && !it.is_over())
+            || later.any(|(_, it)| it.role != Role::Secondary && !it.is_finished())
     }
 
     pub(super) fn want_back(&mut self, now: Moment, chapter: &Chapter) {
         let replica = self.replicas.get_mut(chapter);
         if let Some(replica) =
-            replica.filter(|it| it.role != Role::Primary && !it.is_stale && !it.is_over())
+            replica.filter(|it| it.role != Role::Primary && !it.is_stale && !it.is_finished())
             && replica.wanted_since.is_none()
         {
             replica.wanted_since = Some(now);
@@ -116,9 +117,9 @@ impl Replicator {
     /// Asks the server for a chapter that this node wants back. Returns `true` if there is no
     /// server to ask, so that this node must claim it.
     pub(super) fn takes_back(&mut self, now: Moment, chapter: &Chapter) -> bool {
-        let is_leaving = self.leaving == Leaving::Stops || !self.needs_back(chapter);
+        let is_leaving = self.leaving == Leaving::Stops || !self.needs_failback(chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return false };
-        if replica.is_over() {
+        if replica.is_finished() {
             replica.wanted_since = None;
         }
         // A node that drains keeps its copy for the end of the drain.
@@ -210,7 +211,7 @@ impl Replicator {
             |node: &&NodeId| moving().all(|(_, nodes)| nodes.is_empty() || nodes.contains(node));
         // The node that has earlier chapters of the writer can keep the order.
         let elsewhere =
-            self.written_by(&chapter.topic, chapter.writer).filter(|(_, it)| !it.is_over());
+            self.written_by(&chapter.topic, chapter.writer).filter(|(_, it)| !it.is_finished());
         let primaries = Vec::from_iter(elsewhere.map(|(_, replica)| replica.state.term.primary));
         let candidates = || moving().flat_map(|(_, nodes)| nodes).filter(has_all);
         let common =
@@ -224,7 +225,7 @@ impl Replicator {
 
     /// The nodes that can take a served chapter now. `None`: it stays here.
     fn successors(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> Option<Vec<NodeId>> {
-        if replica.is_over() {
+        if replica.is_finished() {
             return None;
         }
         let mut nodes = match self.leaving {
@@ -245,14 +246,14 @@ impl Replicator {
             }
             Leaving::Drains => Vec::new(),
         };
-        nodes.retain(|node| !replica.is_written && self.streams.contains_key(node));
+        nodes.retain(|node| !replica.is_open && self.streams.contains_key(node));
         Some(nodes)
     }
 
     fn wants_earlier(&self, chapter: &Chapter) -> bool {
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        earlier.any(|(_, replica)| replica.wanted_since.is_some() && !replica.is_over())
+        earlier.any(|(_, replica)| replica.wanted_since.is_some() && !replica.is_finished())
     }
 
     fn set_suspended(&mut self, chapter: &Chapter, is_suspended: bool) {

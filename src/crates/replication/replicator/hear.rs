@@ -226,7 +226,8 @@ impl Replicator {
         }
         let next = replica.next;
         let is_gap = span.first.seq > next.seq && span.first.offset >= next.offset;
-        let is_left_out = || replica.state.first_kept(next.seq, span.first.seq) == span.first.seq;
+        let is_left_out =
+            || replica.state.first_retained(next.seq, span.first.seq) == span.first.seq;
         if span.first != next && !(is_gap && is_left_out()) {
             let end = place(replica.end);
             self.send_last_record(heard.from, &chapter);
@@ -344,7 +345,7 @@ impl Replicator {
         let term = replica.state.term;
         if term > before && !(mutant!(IgnoresGreaterTerm) && replica.role != Role::Secondary) {
             let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
-            self.figures.handovers += u64::from(is_mine);
+            self.metrics.handovers += u64::from(is_mine);
             if is_mine {
                 self.save(chapter, false); // see `pass_on`
             }
@@ -360,7 +361,7 @@ impl Replicator {
         let is_listed = replica.assumed.iter().all(|name| updates.channels.contains_key(name));
         let is_known = updates.covers(&replica.state) && is_listed && !has_more;
         let is_at_rest =
-            replica.role == Role::Secondary && !replica.is_written && replica.next == replica.end;
+            replica.role == Role::Secondary && !replica.is_open && replica.next == replica.end;
         let is_at_rest = is_at_rest && replica.wanted_since.is_none();
         is_current_term
             && is_at_rest

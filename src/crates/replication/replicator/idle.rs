@@ -74,7 +74,7 @@ impl Replicator {
             | Input::Damaged { chapter, .. }
             | Input::Repaired { chapter, .. }
             | Input::Verified(chapter)
-            | Input::Answered(chapter)
+            | Input::Suspended(chapter)
             | Input::Salvaged { chapter, .. }
             | Input::Appended { chapter, .. }
             | Input::Ended { chapter, .. }
@@ -82,18 +82,18 @@ impl Replicator {
             | Input::Written { chapter, .. }
             | Input::Saved { chapter, .. }
             | Input::Finished { chapter, .. }
-            | Input::Tried { chapter, .. }
-            | Input::NotServed(chapter)
-            | Input::ServeAgain(chapter)
-            | Input::Served(chapter)
-            | Input::Keep(chapter)
-            | Input::WantedBack(chapter) => self.active.insert(chapter),
-            Input::Opened { .. } | Input::Dead(_) | Input::Forget(_) | Input::Leaving(_) => {
+            | Input::Attempts { chapter, .. }
+            | Input::DeliveryFailed(chapter)
+            | Input::RetryDelivery(chapter)
+            | Input::DeliveryStarted(chapter)
+            | Input::MustSave(chapter)
+            | Input::Failback(chapter) => self.active.insert(chapter),
+            Input::StreamOpened { .. } | Input::Dead(_) | Input::Forget(_) | Input::Leaving(_) => {
                 self.active.insert_all();
             }
             // These may change nothing, or name their chapters in other ways.
             Input::Members(_)
-            | Input::Lost(_)
+            | Input::StreamLost(_)
             | Input::Frame { .. }
             | Input::Found { .. }
             | Input::LastRecord { .. }
@@ -140,7 +140,7 @@ impl Replicator {
         let is_due = replica.ask_at <= now
             || replica.is_stale
             || replica.wanted_since.is_some()
-            || replica.is_over();
+            || replica.is_finished();
         if !is_stored || is_due || self.members.is_none() || self.leaving != Leaving::No {
             return false;
         }
@@ -154,11 +154,11 @@ impl Replicator {
                     // A server that gossip has lost must be asked often, to notice its silence.
                     && self.members.as_ref().is_some_and(|all| all.contains_key(&term.primary))
                     && self.is_alive(term.primary, term.epoch);
-                is_served && !replica.is_written && replica.is_in_step_with_peers()
+                is_served && !replica.is_open && replica.is_in_step_with_peers()
             }
             Role::Primary => {
-                let candidates = self.candidates(now);
-                let is_replica = |node| candidates.contains(node) && replica.has_all_at(*node);
+                let available_nodes = self.available_nodes(now);
+                let is_replica = |node| available_nodes.contains(node) && replica.has_all_at(*node);
                 replica.is_given
                     && replica.settled >= replica.end.seq
                     && replica.in_sync.len() + 1 >= self.factor_of(chapter, replica)

@@ -22,7 +22,7 @@ impl Output {
                 | Self::Fetch { .. }
                 | Self::Repair { .. }
                 | Self::Compare { .. }
-                | Self::Serve { .. }
+                | Self::StartDelivery { .. }
                 | Self::Salvage(_)
                 | Self::Remove(_)
                 | Self::Forget(_)
@@ -36,8 +36,8 @@ impl Output {
             | Self::Save { chapter, .. }
             | Self::Write { chapter, .. }
             | Self::Free { chapter, .. }
-            | Self::Serve { chapter, .. }
-            | Self::Learned { chapter, .. }
+            | Self::StartDelivery { chapter, .. }
+            | Self::Updated { chapter, .. }
             | Self::Acknowledge { chapter, .. }
             | Self::Fetch { chapter, .. }
             | Self::Repair { chapter, .. }
@@ -49,7 +49,7 @@ impl Output {
             | Self::Resume(chapter)
             | Self::Remove(chapter)
             | Self::Forget(chapter)
-            | Self::Cease(chapter)
+            | Self::StopDelivery(chapter)
             | Self::End(chapter) => Some(chapter),
             Self::Salvage(job) => Some(job.chapter()),
             Self::Send { .. }
@@ -88,7 +88,7 @@ impl Replicator {
                 }
                 None => {
                     jobs.len() < jobs_max
-                        && (output.is_file_work() || matches!(output, Output::Cease(_)))
+                        && (output.is_file_work() || matches!(output, Output::StopDelivery(_)))
                 }
             };
             if may_join {

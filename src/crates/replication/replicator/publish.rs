@@ -47,11 +47,12 @@ impl Replicator {
         &mut self,
         now: Moment,
         topic: &TopicName,
-        (channels, is_early): (&BTreeSet<ChannelName>, bool),
+        channels: &BTreeSet<ChannelName>,
+        is_early: bool,
         target: ReplicaTarget,
     ) -> Result<Chapter, TooFew> {
         let others = usize::from(target.factor.saturating_sub(1));
-        let mut in_sync = self.candidates(now);
+        let mut in_sync = self.available_nodes(now);
         if in_sync.len().min(others) + 1 < usize::from(target.min) {
             return Err(TooFew);
         }
@@ -60,7 +61,7 @@ impl Replicator {
         let followed = self.replicas_to_follow(now, &chapter, target.factor.into());
         in_sync.sort_by_key(|&node| {
             let rank = self.rank_of_topic(topic, node);
-            (self.is_silent(node), !followed.contains(&node), self.is_near(node), rank)
+            (self.is_silent(node), !followed.contains(&node), self.is_same_zone(node), rank)
         });
         in_sync.truncate(others);
         let state = ChapterState {
@@ -73,7 +74,7 @@ impl Replicator {
         };
         let mut replica = Replica::new(state, Cursor::default(), now);
         replica.role = Role::Primary;
-        replica.is_written = true;
+        replica.is_open = true;
         replica.is_given = true;
         replica.min = target.min;
         replica.shipped = Some(0);
@@ -102,9 +103,15 @@ impl Replicator {
 
     /// Adds a channel to a chapter that this node writes, for the records from `first` on. Returns
     /// `false` while a member is an older build, which may store records before a new channel.
-    pub fn list(&mut self, now: Moment, of: &Chapter, channel: &ChannelName, first: u64) -> bool {
-        let is_safe = self.all_know_parts();
-        let is_open = |replica: &&mut Replica| replica.is_written && replica.role == Role::Primary;
+    pub fn add_channel(
+        &mut self,
+        now: Moment,
+        of: &Chapter,
+        channel: &ChannelName,
+        first: u64,
+    ) -> bool {
+        let is_safe = self.all_speak_version_3();
+        let is_open = |replica: &&mut Replica| replica.is_open && replica.role == Role::Primary;
         let Some(replica) = self.replicas.get_mut(of).filter(is_open) else { return false };
         if !is_safe || replica.state.channels.contains_key(channel) {
             return false;
@@ -117,18 +124,18 @@ impl Replicator {
     }
 
     /// The chapters to which this node writes.
-    pub fn written_chapters(&self) -> impl Iterator<Item = &Chapter> {
+    pub fn open_chapters(&self) -> impl Iterator<Item = &Chapter> {
         self.open.iter()
     }
 
-    /// Whether all members [know parts](crate::Member::knows_parts).
-    pub fn all_know_parts(&self) -> bool {
-        self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::knows_parts))
+    /// Whether all members [know parts](crate::Member::speaks_version_3).
+    pub fn all_speak_version_3(&self) -> bool {
+        self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::speaks_version_3))
     }
 
     /// Whether a member is known to be a build without parts. None is before the first list.
     pub fn has_older_member(&self) -> bool {
-        self.members.iter().flatten().any(|(_, member)| !member.knows_parts())
+        self.members.iter().flatten().any(|(_, member)| !member.speaks_version_3())
     }
 
     /// Whether the records of a chapter in `seqs` are as safe as an `OK` promises: `min` nodes have
@@ -141,7 +148,7 @@ impl Replicator {
     }
 
     /// Nodes that can take copies now.
-    pub fn candidates(&self, now: Moment) -> Vec<NodeId> {
+    pub fn available_nodes(&self, now: Moment) -> Vec<NodeId> {
         let members = self.members.iter().flatten();
         let taking = members.filter(|(_, member)| member.accepts_replicas).map(|(&node, _)| node);
         taking.filter(|node| !self.is_lost(now, *node)).collect()
@@ -152,9 +159,9 @@ impl Replicator {
         self.streams.get(&node).is_none_or(|stream| stream.is_full(now))
     }
 
-    pub(super) fn is_near(&self, node: NodeId) -> bool {
+    pub(super) fn is_same_zone(&self, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
-        member.is_some_and(|member| member.is_near)
+        member.is_some_and(|member| member.is_same_zone)
     }
 
     pub(super) fn appended(&mut self, now: Moment, chapter: &Chapter, end: Cursor) {
@@ -172,7 +179,7 @@ impl Replicator {
     pub(super) fn ended(&mut self, now: Moment, chapter: &Chapter, end: Cursor) {
         self.appended(now, chapter, end);
         if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.is_written = false;
+            replica.is_open = false;
             replica.hurry(now);
         }
         self.open.remove(chapter);
@@ -233,7 +240,7 @@ impl Replicator {
         let Some(replica) = self.replicas.get(chapter) else { return };
         // Its state is being saved.
         let is_beginning = !replica.saving.is_on_disk() && !replica.saving.is_refused();
-        if replica.settled >= replica.end.seq && !replica.is_written || is_beginning {
+        if replica.settled >= replica.end.seq && !replica.is_open || is_beginning {
             return;
         }
         let timeout = self.config.replication_timeout;
@@ -256,16 +263,16 @@ impl Replicator {
         let own = usize::from(replica.saving.is_on_disk());
         // What is finished needs no copies.
         let replicas =
-            if replica.is_over() { usize::from(replica.state.factor) } else { own + stored };
+            if replica.is_finished() { usize::from(replica.state.factor) } else { own + stored };
         let late = lost.iter().filter(|node| self.is_only_late(now, replica, **node)).count();
         let is_short = there.len() + late + 1 < self.factor_of(chapter, replica);
-        let takers = self.candidates(now);
+        let takers = self.available_nodes(now);
         let is_left = replica.in_sync.iter().any(|node| !takers.contains(node));
         let has_better = takers.iter().any(|node| !replica.in_sync.contains(node));
         let is_due = now.since(replica.began) >= LIFE_MIN && has_better
             || there.len() + 1 < usize::from(replica.min)
             || self.leaving != Leaving::No;
-        let ends = replica.is_written
+        let ends = replica.is_open
             && !replica.is_ending
             && is_due
             && (is_short
@@ -273,7 +280,7 @@ impl Replicator {
                 || self.is_apart(now, chapter, replica)
                 || lost.len() > late
                 || there.len() + 1 < usize::from(replica.min));
-        let ends = ends || replica.is_written && !replica.is_ending && self.leaving != Leaving::No;
+        let ends = ends || replica.is_open && !replica.is_ending && self.leaving != Leaving::No;
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         if through > replica.settled {
             replica.settled = through;

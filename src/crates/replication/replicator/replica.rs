@@ -60,7 +60,7 @@ pub(super) struct Replica {
     pub(super) heard_end: u64,
     pub(super) role: Role,
     /// Whether this node still writes new messages to the chapter.
-    pub(super) is_written: bool,
+    pub(super) is_open: bool,
     /// Whether consumers get it, and the earliest time for giving it to them.
     pub(super) is_given: bool,
     pub(super) give_at: Moment,
@@ -149,7 +149,7 @@ impl Replica {
             next: end,
             heard_end: 0,
             role: Role::Secondary,
-            is_written: false,
+            is_open: false,
             is_given: false,
             give_at: now,
             is_stale: false,
@@ -269,15 +269,15 @@ impl Replica {
     }
 
     /// Whether all records are finished, and no more are being written here.
-    pub(super) fn is_over(&self) -> bool {
-        let is_at_rest = !self.is_written && self.next == self.end && self.repair.is_none();
+    pub(super) fn is_finished(&self) -> bool {
+        let is_at_rest = !self.is_open && self.next == self.end && self.repair.is_none();
         is_at_rest && self.state.is_finished(self.last())
     }
 
     /// The `clear` of a note: 1 + the end up to which this node needs nothing, even after a crash.
     /// `is_quiet`: no records are on their way to other nodes.
     pub(super) fn clear(&self, is_quiet: bool) -> u64 {
-        let is_clear = self.is_over() && is_quiet;
+        let is_clear = self.is_finished() && is_quiet;
         mutant!(ReleasesBeforeCheckpoint && is_clear, return self.last() + 1);
         if is_clear && self.saving.is_cleared(self.last()) { self.last() + 1 } else { 0 }
     }
@@ -285,14 +285,14 @@ impl Replica {
     /// Returns whether the caller must sync the state now, so that this copy can be forgotten.
     pub(super) fn begins_clearing(&mut self) -> bool {
         mutant!(ReleasesBeforeCheckpoint, return false);
-        self.is_over() && self.saving.begin_clearing(self.version, self.last())
+        self.is_finished() && self.saving.begin_clearing(self.version, self.last())
     }
 
     /// Checks what holds for a copy between two inputs. `is_mine`: this node began it.
     pub(super) fn assert_sound(&self, is_mine: bool) {
         debug_assert!(self.end <= self.next, "writes only add records");
         debug_assert!(self.settled <= self.end.seq, "no publisher hears of records to come");
-        debug_assert!(is_mine || !self.is_written, "a chapter has one writer");
+        debug_assert!(is_mine || !self.is_open, "a chapter has one writer");
         debug_assert!(is_mine || self.shipped.is_none(), "only the writer has the original");
         debug_assert!(self.role == Role::Primary || self.handover == Handover::default());
         debug_assert!(self.in_sync.iter().all(|node| self.state.replica_nodes.contains(node)));
@@ -300,7 +300,7 @@ impl Replica {
 
     /// Whether this copy can go, as its state's file says.
     pub(super) fn is_needless(&self) -> bool {
-        self.is_over() && self.saving.is_cleared(self.last())
+        self.is_finished() && self.saving.is_cleared(self.last())
     }
 
     /// Sets the role that follows from a new claim, and forgets earlier answers.

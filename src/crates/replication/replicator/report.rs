@@ -21,7 +21,7 @@ pub struct Report {
     /// The claim of the node that serves it.
     pub term: Term,
     /// Whether this node still writes into it.
-    pub is_written: bool,
+    pub is_open: bool,
     /// Whether this node was away for so long that other nodes may have forgotten the chapter. Then
     /// an operator must ask for its delivery.
     pub is_stale: bool,
@@ -61,7 +61,7 @@ pub struct Summary {
 
 /// Counters of a node since its start.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Figures {
+pub struct Metrics {
     /// Chapters claimed because the node that served them was gone.
     pub failovers: u64,
     /// Chapters claimed because an operator asked for it.
@@ -89,8 +89,8 @@ pub struct DamageSummary {
 
 impl Replicator {
     /// Counters since the start.
-    pub const fn figures(&self) -> Figures {
-        self.figures
+    pub const fn metrics(&self) -> Metrics {
+        self.metrics
     }
 
     /// The copies of all messages that this node serves, by topic. Topics without unfinished
@@ -161,7 +161,7 @@ impl Replicator {
                 chapter: chapter.clone(),
                 role: replica.role,
                 term: replica.state.term,
-                is_written: replica.is_written,
+                is_open: replica.is_open,
                 is_stale: replica.is_stale,
                 is_suspended: replica.handover.is_suspended(),
                 records: replica.end.seq,
@@ -192,8 +192,8 @@ impl Replicator {
     }
 
     /// Whether no channel needs a record of this node's copy.
-    pub fn is_over(&self, chapter: &Chapter) -> bool {
-        self.replicas.get(chapter).is_some_and(Replica::is_over)
+    pub fn is_finished(&self, chapter: &Chapter) -> bool {
+        self.replicas.get(chapter).is_some_and(Replica::is_finished)
     }
 
     /// The known finished records of a chapter, by channel; `None` without a copy.
@@ -218,7 +218,7 @@ impl Replicator {
             wanted => have.get(wanted - 1).copied().unwrap_or(0),
         };
         // Copies for which a publisher still waits are not missing.
-        let end = if replica.is_written { replica.settled } else { replica.end.seq };
+        let end = if replica.is_open { replica.settled } else { replica.end.seq };
         end - replica.state.first_needed(stored.min(end), end)
     }
 }
@@ -226,7 +226,7 @@ impl Replicator {
 impl Replica {
     /// Number of nodes that have all messages, except those whose publishers still wait.
     fn complete_replicas(&self) -> usize {
-        let end = if self.is_written { self.settled } else { self.end.seq };
+        let end = if self.is_open { self.settled } else { self.end.seq };
         let is_whole = |node: &&NodeId| {
             let has = self.peers.get(*node).and_then(|peer| peer.has);
             has.is_some_and(|has| self.state.first_needed(has.seq.min(end), end) == end)

@@ -42,10 +42,10 @@ impl Saving {
         self.cleared == Some(end)
     }
 
-    /// Notes that `version` is on its way. `first_kept` finds the first record that it needs.
-    pub(super) fn begin(&mut self, version: u64, first_kept: impl FnOnce(u64) -> u64) {
+    /// Notes that `version` is on its way. `first_retained` finds the first record that it needs.
+    pub(super) fn begin(&mut self, version: u64, first_retained: impl FnOnce(u64) -> u64) {
         self.version = version;
-        self.kept = first_kept(self.freed);
+        self.kept = first_retained(self.freed);
     }
 
     /// Returns whether a durable save must begin, because `version` has finished all below `end`.

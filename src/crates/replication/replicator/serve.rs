@@ -22,7 +22,7 @@ impl Replica {
         let peer = self.peers.get(&node);
         let has = peer.and_then(|peer| peer.has).unwrap_or_default().seq;
         let has_peer = peer.is_some_and(|peer| peer.has.is_some());
-        has_peer && self.state.first_kept(has, self.end.seq) == self.end.seq
+        has_peer && self.state.first_retained(has, self.end.seq) == self.end.seq
             || mutant!(CountsIncompleteReplicas)
     }
 }
@@ -40,8 +40,7 @@ impl Replicator {
         let is_safe =
             self.leaving == Leaving::No || in_sync.iter().any(|it| replica.is_whole_at(*it));
         replica.successor = in_sync.first().copied().filter(|_| !is_safe);
-        if replica.is_written && !replica.is_ending && replica.state.range_count() > OPEN_RANGES_MAX
-        {
+        if replica.is_open && !replica.is_ending && replica.state.range_count() > OPEN_RANGES_MAX {
             replica.is_ending = true;
             self.outputs.push_back(Output::End(chapter.clone()));
         }
@@ -70,7 +69,7 @@ impl Replicator {
     /// chapter is gone.
     pub(super) fn forget_if_clear(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return true };
-        if !replica.is_over() {
+        if !replica.is_finished() {
             return false;
         }
         let is_clear = |node: &NodeId| {
@@ -134,16 +133,16 @@ impl Replicator {
     /// Chooses the other nodes that should have a copy. Nodes that have most of it come first.
     fn choose_in_sync_replicas(&self, now: Moment, chapter: &Chapter) -> Vec<NodeId> {
         let Some(replica) = self.replicas.get(chapter) else { return Vec::new() };
-        if replica.is_written {
+        if replica.is_open {
             return replica.in_sync.clone(); // only a new chapter gets other in-sync replicas
         }
-        if replica.is_over() {
+        if replica.is_finished() {
             return Vec::new();
         }
         let drains = self.leaving == Leaving::Drains;
         let wanted = self.factor_of(chapter, replica).saturating_sub(usize::from(!drains));
         let replica_nodes = &replica.state.replica_nodes;
-        let mut all = self.candidates(now);
+        let mut all = self.available_nodes(now);
         all.retain(|node| replica.peers.get(node).is_none_or(|peer| !peer.is_leaving));
         let missing = |node: NodeId| {
             let has = replica.peers.get(&node).and_then(|peer| peer.has).unwrap_or_default();
@@ -154,7 +153,13 @@ impl Replicator {
         all.sort_by_key(|&node| {
             let place = rank(writer_seed(chapter), node);
             let is_apart = !followed.contains(&node);
-            (missing(node), is_apart, !replica_nodes.contains(&node), self.is_near(node), place)
+            (
+                missing(node),
+                is_apart,
+                !replica_nodes.contains(&node),
+                self.is_same_zone(node),
+                place,
+            )
         });
         // A holder that was lost a short time ago may return, so it is not replaced yet.
         let is_expected = |node: &&NodeId| {
@@ -187,7 +192,7 @@ impl Replicator {
     /// Tells all other holders to drop their copies, once the in-sync replicas have complete ones.
     fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
-        let may_drop = replica.role == Role::Primary && !replica.is_written && !replica.is_over();
+        let may_drop = replica.role == Role::Primary && !replica.is_open && !replica.is_finished();
         if !may_drop || self.leaving != Leaving::No || !self.is_whole(chapter, replica) {
             return;
         }

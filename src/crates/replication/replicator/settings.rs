@@ -136,7 +136,7 @@ impl Replicator {
 
     /// Sends all orders on new streams. Older builds would take them for a broken frame.
     pub(super) fn send_all_settings(&mut self) {
-        let members = self.members.iter().flatten().filter(|(_, member)| member.knows_parts());
+        let members = self.members.iter().flatten().filter(|(_, member)| member.speaks_version_3());
         let untold = members.filter(|(node, member)| {
             let stream = self.streams.get_mut(node).filter(|it| it.epoch == member.epoch);
             stream.is_some_and(|stream| !std::mem::replace(&mut stream.knows_settings, true))

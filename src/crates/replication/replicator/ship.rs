@@ -53,7 +53,7 @@ impl Replica {
     /// Whether records for `to` make a new copy, which neither publishers nor consumers wait for.
     fn is_repair_at(&self, to: NodeId) -> bool {
         let has_publishers = self.state.term.number == 0 && self.settled < self.end.seq;
-        let is_at_rest = !self.is_written && !has_publishers;
+        let is_at_rest = !self.is_open && !has_publishers;
         let is_awaited = to == self.state.term.primary || self.successor == Some(to);
         self.role == Role::Primary && is_at_rest && !is_awaited && !self.handover.is_wanted_by(to)
     }
@@ -75,7 +75,7 @@ impl Replica {
         let peer = self.peers.get(&to).filter(|peer| !peer.is_reading && !peer.is_leaving)?;
         let is_behind =
             !self.saving.is_refused() && peer.has.is_some() && peer.sent.seq < self.end.seq;
-        let is_needed = || self.state.first_kept(peer.sent.seq, self.end.seq) < self.end.seq;
+        let is_needed = || self.state.first_retained(peer.sent.seq, self.end.seq) < self.end.seq;
         (is_behind && self.is_wanted_at(to) && is_needed()).then_some(peer.sent)
     }
 }
@@ -203,7 +203,7 @@ impl Replicator {
         let has_more = replica.lacks(to).is_some();
         if is_repair {
             self.repairs.spend(bytes.len());
-            self.figures.repair_bytes += bytes.len() as u64;
+            self.metrics.repair_bytes += bytes.len() as u64;
         }
         if has_more {
             self.line_up(chapter, to);

@@ -72,7 +72,7 @@ impl Replicator {
 
     fn hold(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
-        if replica.is_written {
+        if replica.is_open {
             return; // the caller has not ended it yet
         }
         if replica.is_stale {
@@ -115,7 +115,7 @@ impl Replicator {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let since = *replica.gone_since.get_or_insert(now);
         if now.since(since) >= patience {
-            self.figures.failovers += u64::from(term.primary != self.me);
+            self.metrics.failovers += u64::from(term.primary != self.me);
             self.begin_term(now, chapter);
         }
     }
@@ -137,11 +137,11 @@ impl Replicator {
         self.yield_to(now, chapter, Role::Candidate);
     }
 
-    /// Notes that the caller gives a chapter to consumers without an [`Output::Serve`].
+    /// Notes that the caller gives a chapter to consumers without an [`Output::StartDelivery`].
     pub(super) fn served(&mut self, chapter: &Chapter) {
         match self.replicas.get_mut(chapter) {
             Some(replica) if replica.role == Role::Primary => replica.is_given = true,
-            Some(_) => self.outputs.push_back(Output::Cease(chapter.clone())),
+            Some(_) => self.outputs.push_back(Output::StopDelivery(chapter.clone())),
             None => {}
         }
     }
@@ -155,11 +155,11 @@ impl Replicator {
         if role == Role::Secondary {
             replica.in_sync = vec![primary]; // publishers wait for the server's copy
         }
-        if replica.is_written && !std::mem::replace(&mut replica.is_ending, true) {
+        if replica.is_open && !std::mem::replace(&mut replica.is_ending, true) {
             self.outputs.push_back(Output::End(chapter.clone()));
         }
         if before == Role::Primary && std::mem::take(&mut replica.is_given) {
-            self.outputs.push_back(Output::Cease(chapter.clone()));
+            self.outputs.push_back(Output::StopDelivery(chapter.clone()));
         }
         if role == Role::Candidate {
             for node in self.asked(chapter) {
@@ -191,7 +191,7 @@ impl Replicator {
         let asked = self.asked(chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let is_late = now.since(replica.role_since) >= self.config.asking_max;
-        let is_written_to = replica.next != replica.end || replica.is_written;
+        let is_written_to = replica.next != replica.end || replica.is_open;
         if is_written_to
             || !(is_late || asked.is_subset(&replica.answered) || mutant!(FailsOverWithoutAnswers))
         {
@@ -213,14 +213,19 @@ impl Replicator {
         };
         if let Some(replica) = replica
             .filter(is_due)
-            .filter(|replica| !replica.is_over() && !replica.handover.is_suspended())
+            .filter(|replica| !replica.is_finished() && !replica.handover.is_suspended())
         {
             replica.is_given = true;
             let channels = replica.state.channels.clone();
             let is_early = replica.state.is_early;
             let chapter = chapter.clone();
             let prior_attempts = replica.prior_attempts.clone();
-            self.outputs.push_back(Output::Serve { chapter, channels, is_early, prior_attempts });
+            self.outputs.push_back(Output::StartDelivery {
+                chapter,
+                channels,
+                is_early,
+                prior_attempts,
+            });
         }
     }
 
@@ -242,11 +247,11 @@ impl Replicator {
         let me = self.me;
         let is_waiting = |replica: &Replica| {
             let is_of_node = replica.state.term.primary == node || node == me && replica.is_stale;
-            replica.role == Role::Secondary && !replica.is_written && is_of_node
+            replica.role == Role::Secondary && !replica.is_open && is_of_node
         };
         let of_node = self.replicas.iter().filter(|(_, replica)| is_waiting(replica));
         for chapter in Vec::from_iter(of_node.map(|(chapter, _)| chapter.clone())) {
-            self.figures.requested_failovers += 1;
+            self.metrics.requested_failovers += 1;
             self.begin_term(now, &chapter);
         }
     }

@@ -17,7 +17,7 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     let help = "Under-replicated messages that this node serves.";
     let missing = replication.under_replicated_messages();
     page.metric("grapevine_replica_copies_missing", help).add(&[], missing);
-    let (figures, behind) = replication.figures();
+    let (figures, behind) = replication.metrics();
     let help = "Replication lag: bytes served by this node that a member still has to receive.";
     let mut behind_bytes = page.metric("grapevine_replica_behind_bytes", help);
     for (member, bytes) in behind {
@@ -34,7 +34,7 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     page.metric("grapevine_replica_lost_messages_total", help).add(&[], figures.lost_messages);
     let help = "Replicas that differed from another one, as after the restore of a snapshot.";
     page.metric("grapevine_replica_diverged_total", help).add(&[], figures.diverged);
-    let scrub = replication.executor_state().scrub_figures();
+    let scrub = replication.executor_state().scrub_metrics();
     let help = "Bytes of replicas that the scrub has checked.";
     page.metric("grapevine_replica_scrubbed_bytes_total", help).add(&[], scrub.bytes);
     let help = "Complete passes of the scrub over all replicas of this node.";

@@ -85,7 +85,7 @@ impl Host for Machine<'_> {
 
     fn factor_changed(&self, topic: &TopicName) {
         if let Some(topic) = self.topic(topic) {
-            grapevine_executor::Executor::new(self).end_parts(&topic);
+            grapevine_executor::Executor::new(self).end_chapters(&topic);
         }
     }
 
@@ -130,7 +130,7 @@ impl Host for Machine<'_> {
     }
 
     /// A simulated disk has no reserve: it takes what fits.
-    fn check_room(&self) -> io::Result<()> {
+    fn check_disk_space(&self) -> io::Result<()> {
         Ok(())
     }
 

@@ -148,7 +148,7 @@ impl World<'_> {
             reports.retain(|it| it.chapter.topic == name && it.role == Role::Primary);
             executor.change(topic, |core, _, _| drop(core.exit()));
             topic.delete(|| ());
-            executor.delete_parts(topic);
+            executor.delete_chapters(topic);
             Vec::from_iter(reports.into_iter().map(|report| report.chapter))
         });
         let Some(mut chapters) = chapters else { return };

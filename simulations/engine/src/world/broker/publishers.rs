@@ -127,12 +127,12 @@ impl World<'_> {
         self.on_topic(b, index, publish.topic, |machine, topic| {
             publish.originals.retain(|first| {
                 match Executor::new(machine).originals(topic, *first, &publish.repeated_ids) {
-                    Ok(Originals::Safe(place)) => {
+                    Ok(Originals::Durable(place)) => {
                         let is_synced =
                             !machine.is_fsync() || topic.lock().is_synced(place.part, place.end);
                         !is_synced && topic.sync(place.part, &NoLog).is_err()
                     }
-                    Ok(Originals::Searching | Originals::Unsafe) | Err(_) => true,
+                    Ok(Originals::Searching | Originals::AwaitingDurability) | Err(_) => true,
                 }
             });
         });

@@ -211,14 +211,14 @@ impl World<'_> {
                 }
             }
             &(Output::Close { node, .. } | Output::HangUp(node)) => {
-                self.tell_replicator(b, index, Input::Lost(node));
+                self.tell_replicator(b, index, Input::StreamLost(node));
                 if let Some(other) = self.index_of_id(node).filter(|&it| b.streams.close(index, it))
                 {
                     self.tell_of_end(index, other);
                 }
             }
             _ => {
-                let promotion = matches!(first, Output::Serve { .. }).then(|| first.clone());
+                let promotion = matches!(first, Output::StartDelivery { .. }).then(|| first.clone());
                 self.on_machine(b, index, |machine| Executor::new(machine).do_job(job));
                 let host = &mut b.hosts[index];
                 let salvaged =
@@ -234,14 +234,14 @@ impl World<'_> {
     /// Tells the ledger of an output that is about to be carried out.
     fn note_output(&self, b: &mut Brokers, index: usize, output: &Output) {
         let host = &mut b.hosts[index];
-        if matches!(output, Output::Resume(_) | Output::Cease(_) | Output::Learned { .. }) {
+        if matches!(output, Output::Resume(_) | Output::StopDelivery(_) | Output::Updated { .. }) {
             // Messages in flight stay, and may be touched. Held ones try again after a second.
             let busy_for = b.plan.msg_timeout * 3 + Duration::from_secs(2);
             host.keys_busy_until = self.now + nanos(busy_for);
         }
         let Some((process, chapter)) = host.process.as_ref().zip(output.chapter()) else { return };
         let changes_primary = match output {
-            Output::Serve { .. } | Output::Cease(_) | Output::Remove(_) => true,
+            Output::StartDelivery { .. } | Output::StopDelivery(_) | Output::Remove(_) => true,
             Output::Salvage(job) => job.is_diverged(),
             // Another node has brought a forgotten chapter back. Its folder begins anew.
             Output::Save { .. } => process.role_of(chapter) == Some(Role::Alone),

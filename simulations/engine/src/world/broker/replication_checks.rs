@@ -92,7 +92,7 @@ impl World<'_> {
             }
             let Some(replicator) = process.replicator() else { return false };
             let is_here =
-                replicator.replica_count(chapter, 0).is_some() && !replicator.is_over(chapter);
+                replicator.replica_count(chapter, 0).is_some() && !replicator.is_finished(chapter);
             let is_own = writer == index && host.leaving == Leaving::No && !host.has_lost_data;
             is_here && (is_own || b.is_planned && replicator.is_expected(chapter))
         })
@@ -137,7 +137,7 @@ impl World<'_> {
         index: usize,
         promotion: &Output,
     ) -> Result {
-        let (Output::Serve { chapter, prior_attempts, is_early: false, .. }, Some(process)) =
+        let (Output::StartDelivery { chapter, prior_attempts, is_early: false, .. }, Some(process)) =
             (promotion, &b.hosts[index].process)
         else {
             return Ok(());

@@ -50,7 +50,7 @@ impl World<'_> {
                 is_suspect: states
                     .iter()
                     .any(|it| it.identity == *identity && it.liveness == Liveness::Suspect),
-                is_near: zones > 0 && index % zones == other % zones,
+                is_same_zone: zones > 0 && index % zones == other % zones,
                 wire: WIRE_VERSION,
             });
             let is_up = self.nodes[other].is_up() && b.hosts[other].process.is_some();
@@ -64,7 +64,7 @@ impl World<'_> {
             for (at, to) in [(index, other), (other, index)] {
                 let node = self.nodes[to].id;
                 let epoch = self.nodes[to].epoch;
-                self.tell_replicator(b, at, Input::Opened { node, epoch });
+                self.tell_replicator(b, at, Input::StreamOpened { node, epoch });
                 self.run_replicator(b, at)?;
             }
         }
@@ -136,7 +136,7 @@ impl World<'_> {
         if b.streams.is_open(index, other) {
             return Ok(());
         }
-        self.tell_replicator(b, index, Input::Lost(self.nodes[other].id));
+        self.tell_replicator(b, index, Input::StreamLost(self.nodes[other].id));
         self.run_replicator(b, index)
     }
 

@@ -123,7 +123,7 @@ impl Nodes {
                 epoch: self.nodes[other].epoch,
                 accepts_replicas: self.nodes[other].leaving == Leaving::No,
                 is_suspect: false,
-                is_near: false,
+                is_same_zone: false,
                 wire: 3,
             });
             let members = members.collect();
@@ -154,8 +154,8 @@ impl Nodes {
         self.tell_members();
         for other in others {
             let node = NodeId(other as u64);
-            self.tell(index, Input::Opened { node, epoch: self.nodes[other].epoch });
-            self.tell(other, Input::Opened { node: me, epoch });
+            self.tell(index, Input::StreamOpened { node, epoch: self.nodes[other].epoch });
+            self.tell(other, Input::StreamOpened { node: me, epoch });
         }
     }
 
@@ -163,7 +163,7 @@ impl Nodes {
         self.nodes[index].core = None;
         self.nodes[index].files.logs.clear();
         for other in self.running() {
-            self.tell(other, Input::Lost(NodeId(index as u64)));
+            self.tell(other, Input::StreamLost(NodeId(index as u64)));
         }
         self.tell_members();
     }
@@ -186,7 +186,7 @@ impl Nodes {
         let target = ReplicaTarget { factor: 2, min: 2 };
         let core = self.nodes[0].core.as_mut().unwrap();
         let channels = BTreeSet::from([channel()]);
-        let chapter = core.begin(self.now, &topic, (&channels, false), target).unwrap();
+        let chapter = core.begin(self.now, &topic, &channels, false, target).unwrap();
         let mut batch = Batch::new();
         for _ in 0..count {
             batch.push(&vec![b'x'; body_bytes], 0);
@@ -205,8 +205,7 @@ impl Nodes {
         let topic = TopicName::new(topic).unwrap();
         let channels = BTreeSet::from([channel()]);
         let core = self.nodes[0].core.as_mut().unwrap();
-        core.begin(self.now, &topic, (&channels, false), ReplicaTarget { factor: 2, min: 1 })
-            .unwrap()
+        core.begin(self.now, &topic, &channels, false, ReplicaTarget { factor: 2, min: 1 }).unwrap()
     }
 
     /// Node 0 adds a message to an open chapter, and all nodes do what follows from it.

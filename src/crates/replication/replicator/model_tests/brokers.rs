@@ -166,7 +166,7 @@ impl World {
             let is_served = machine.served.get(chapter).is_some_and(|served| served.is_served);
             let remembered = file.remembered();
             for seq in 0..if is_served { file.log.len() as u64 } else { 0 } {
-                if remembered.first_kept(seq, seq + 1) == seq + 1 {
+                if remembered.first_retained(seq, seq + 1) == seq + 1 {
                     file.log[seq as usize] = None;
                 }
             }

@@ -118,7 +118,7 @@ impl World {
     }
 
     /// Checks R2 and R8 after all messages were consumed.
-    pub(super) fn is_over(&self) -> Checked {
+    pub(super) fn is_all_consumed(&self) -> Checked {
         let promised = self.messages.iter().filter(|m| m.promised > 0 && !m.is_gone);
         for message in promised {
             check(self.owed[&message.chapter].is_subset(&message.got), || {

@@ -54,7 +54,7 @@ impl World {
             let node = self.machines[y].node();
             let goes = |output: &Output| matches!(output, Output::Send { to, .. } if *to == node);
             self.machines[x].work.retain(|output| !goes(output));
-            self.tell(x, Input::Lost(node))?;
+            self.tell(x, Input::StreamLost(node))?;
         }
         Ok(())
     }

@@ -131,7 +131,7 @@ impl World {
         let new: Vec<Output> = std::iter::from_fn(|| core.poll()).collect();
         for output in &new {
             match output {
-                Output::Serve { chapter, .. } => self.serves(x, chapter)?,
+                Output::StartDelivery { chapter, .. } => self.serves(x, chapter)?,
                 Output::Forget(chapter) => self.forgets(x, chapter)?,
                 Output::Close { reason, .. } => return Err(format!("{x} closes: {reason}")),
                 _ => {}
@@ -179,7 +179,7 @@ impl World {
             }
             Output::Free { chapter, below } => self.free(x, &chapter, below),
             Output::Remove(chapter) | Output::Forget(chapter) => self.removed(x, &chapter),
-            Output::Serve { chapter, channels, .. } => {
+            Output::StartDelivery { chapter, channels, .. } => {
                 self.log(|| format!("{x} serves {}", chapter.folder()));
                 let remembered = self.machines[x].disk.get(&chapter).map(|file| file.done.clone());
                 if !channels.is_empty() {
@@ -191,13 +191,13 @@ impl World {
                 join(&mut served.done, &remembered.unwrap_or_default());
                 self.release(x)
             }
-            Output::Cease(chapter) => {
+            Output::StopDelivery(chapter) => {
                 if let Some(served) = self.machines[x].served.get_mut(&chapter) {
                     served.is_served = false;
                 }
                 Ok(())
             }
-            Output::Learned { chapter, channels } => {
+            Output::Updated { chapter, channels } => {
                 if let Some(served) = self.machines[x].served.get_mut(&chapter) {
                     join(&mut served.done, &channels);
                 }
@@ -209,7 +209,7 @@ impl World {
                 self.answer(x, &chapter, through, replicas);
                 Ok(())
             }
-            Output::Suspend(chapter) => self.tell(x, Input::Answered(&chapter)),
+            Output::Suspend(chapter) => self.tell(x, Input::Suspended(&chapter)),
             Output::Verify(chapter) => self.tell(x, Input::Verified(&chapter)),
             // The disks of this model do not rot. Those of the simulator do.
             Output::Fetch { .. }
@@ -284,7 +284,7 @@ impl World {
                 let target = ReplicaTarget { factor: self.factor, min: self.factor_min };
                 let Some(core) = &mut self.machines[x].core else { return Ok(()) };
                 let Ok(chapter) =
-                    core.begin(self.now, &topic, (&channels, channels.is_empty()), target)
+                    core.begin(self.now, &topic, &channels, channels.is_empty(), target)
                 else {
                     self.count("refused");
                     return Ok(());
@@ -401,7 +401,7 @@ impl World {
             for (x, y) in [(x, y), (y, x)] {
                 let node = self.machines[y].node();
                 let epoch = self.machines[y].epoch;
-                self.tell(x, Input::Opened { node, epoch }).expect("no rule is about that");
+                self.tell(x, Input::StreamOpened { node, epoch }).expect("no rule is about that");
             }
         }
         self.tell_members(x);
@@ -420,7 +420,7 @@ impl World {
             epoch,
             accepts_replicas: self.machines[slot(node)].leaving == Leaving::No,
             is_suspect: false,
-            is_near: false,
+            is_same_zone: false,
             wire: 3,
         });
         let members = Vec::from_iter(members);
@@ -454,11 +454,11 @@ impl World {
             let found = Input::Found { chapter: chapter.clone(), state, end, is_stale: false };
             core.handle(self.now, found);
             if chapter.writer == machine.node() && machine.epoch.is_multiple_of(3) {
-                core.handle(self.now, Input::WantedBack(&chapter));
+                core.handle(self.now, Input::Failback(&chapter));
             }
         }
         // There is one only with the bug `ReopensChapterOnRestart`.
-        machine.writes = core.written_chapters().next().cloned();
+        machine.writes = core.open_chapters().next().cloned();
         if let Some(chapter) = machine.writes.clone() {
             machine.served.insert(chapter, Served { is_served: true, ..Served::default() });
         }
@@ -564,6 +564,6 @@ impl World {
             }
         }
         self.settle(80, true)?;
-        self.is_over()
+        self.is_all_consumed()
     }
 }
