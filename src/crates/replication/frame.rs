@@ -7,7 +7,7 @@ use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::Cursor;
 
 use crate::chapter::{Chapter, ChapterState, Term};
-use crate::replicator::tried::SentTry;
+use crate::replicator::attempts::WireAttempt;
 
 /// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
 pub const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - 512;
@@ -29,13 +29,13 @@ const PART_CHANNELS_MAX: usize = 200;
 #[derive(Clone, Debug, Eq, PartialEq, BorrowDecode, Encode)]
 pub(crate) struct Frame<'a> {
     pub(crate) seen: u64,
-    pub(crate) chapter: Name<'a>,
-    pub(crate) word: Word<'a>,
+    pub(crate) chapter: WireChapter<'a>,
+    pub(crate) payload: Payload<'a>,
 }
 
 /// A [`Chapter`] in a frame.
 #[derive(Clone, Debug, Eq, PartialEq, BorrowDecode, Encode)]
-pub(crate) struct Name<'a> {
+pub(crate) struct WireChapter<'a> {
     topic: &'a str,
     writer: NodeId,
     epoch: u64,
@@ -44,13 +44,13 @@ pub(crate) struct Name<'a> {
 
 /// The content of a frame.
 #[derive(Clone, Debug, Eq, PartialEq, BorrowDecode, Encode)]
-pub(crate) enum Word<'a> {
+pub(crate) enum Payload<'a> {
     /// A part of the sender's state. The next frame of another kind completes it.
-    State(Part),
-    /// The end of the sender's copy. Up to `clear - 1` it needs nothing, even after a crash.
-    Note { kind: Kind, end: WireCursor, clear: u64 },
+    State(StatePart),
+    /// The end of the sender's copy. Up to `finished_mark - 1` it needs nothing, even after a crash.
+    Status { kind: StatusKind, end: WireCursor, finished_mark: u64 },
     /// The sender has no copy.
-    Nothing,
+    NoReplica,
     /// Consecutive records. `More` has the bytes that do not fit this frame.
     Records { index_base: u64, first: WireCursor, end: WireCursor, bytes: &'a [u8] },
     /// More bytes of the same records.
@@ -62,7 +62,7 @@ pub(crate) enum Word<'a> {
     /// A [`FactorSetting`](crate::FactorSetting) for the topic.
     FactorSetting { at: u64, node: NodeId, factor: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
-    Tried { channel: &'a str, prior_attempts: Vec<SentTry> },
+    Attempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },
     /// An [`Setting`](crate::Order) about the topic. Only for members that speak version 3.
     Setting { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
     // All further kinds are only for nodes that have announced [`REVISION`].
@@ -76,25 +76,25 @@ pub(crate) enum Word<'a> {
     /// An answer to `Fetch`, with some of these records. `More` has the bytes that do not fit.
     Repair { index_base: u64, first: WireCursor, end: WireCursor, bytes: &'a [u8] },
     /// The other answer: the sender can read none of the records of the range at `first`.
-    Lacks { first: WireCursor },
+    Missing { first: WireCursor },
     /// In place of `Records` that the sender cannot read, so that the later ones get a replica.
     Unreadable { index_base: u64, first: WireCursor, end: WireCursor },
     /// The sender wrote the chapter, and asks the server to hand it back.
-    Want,
+    FailbackRequest,
 }
 
 /// The revision of the frames that this build knows. Builds that announce none have 0.
 pub(crate) const REVISION: u32 = 1;
 
-/// The topic of the first frame on a stream: a `Nothing` whose chapter number is the sender's
+/// The topic of the first frame on a stream: a `NoReplica` whose chapter number is the sender's
 /// [`REVISION`]. No replica has an ephemeral topic, so older builds ignore that frame.
 pub(crate) const REVISION_TOPIC: &str = "revision#ephemeral";
 
 /// The purpose of a note.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
-pub(crate) enum Kind {
+pub(crate) enum StatusKind {
     /// Updates.
-    Tell,
+    Update,
     /// Updates, and a request for an answer.
     Ask,
     /// The answer to `Ask`.
@@ -126,7 +126,7 @@ pub(crate) struct Updates {
 
 /// A part of [`Updates`] that fits a frame.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Decode, Encode)]
-pub(crate) struct Part {
+pub(crate) struct StatePart {
     is_whole: bool,
     is_early: bool,
     is_deleted: bool,
@@ -151,14 +151,14 @@ pub enum FrameError {
     TooLong,
     /// The frame is not valid after the previous one.
     #[error("out of sequence")]
-    Turn,
+    OutOfSequence,
 }
 
 impl<'a> Frame<'a> {
-    pub(crate) fn new(seen: u64, chapter: &'a Chapter, word: Word<'a>) -> Self {
+    pub(crate) fn new(seen: u64, chapter: &'a Chapter, payload: Payload<'a>) -> Self {
         let Chapter { topic, writer, epoch, number } = chapter;
-        let chapter = Name { topic, writer: *writer, epoch: *epoch, number: *number };
-        Self { seen, chapter, word }
+        let chapter = WireChapter { topic, writer: *writer, epoch: *epoch, number: *number };
+        Self { seen, chapter, payload }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -173,18 +173,19 @@ impl<'a> Frame<'a> {
 /// The chapter of a frame that answers a question; `None` for other frames. The simulator uses it
 /// to check takeovers.
 pub fn answered_chapter(frame: &[u8]) -> Option<Chapter> {
-    let Frame { chapter, word, .. } = Frame::decode(frame).ok()?;
-    matches!(word, Word::Note { kind: Kind::Answer, .. }).then(|| chapter.chapter().ok())?
+    let Frame { chapter, payload, .. } = Frame::decode(frame).ok()?;
+    matches!(payload, Payload::Status { kind: StatusKind::Answer, .. })
+        .then(|| chapter.chapter().ok())?
 }
 
-impl Name<'_> {
+impl WireChapter<'_> {
     pub(crate) fn chapter(&self) -> Result<Chapter, FrameError> {
         let topic = TopicName::new(self.topic).map_err(|_| FrameError::Name)?;
         Ok(Chapter { topic, writer: self.writer, epoch: self.epoch, number: self.number })
     }
 }
 
-impl Part {
+impl StatePart {
     /// Adds this part to `updates`.
     pub(crate) fn join_to(self, updates: &mut Updates) -> Result<(), FrameError> {
         updates.is_whole = self.is_whole;
@@ -207,19 +208,19 @@ impl Part {
 
 impl Updates {
     /// Splits the updates into parts that fit a frame. There is at least one.
-    pub(crate) fn parts(&self) -> Vec<Part> {
+    pub(crate) fn parts(&self) -> Vec<StatePart> {
         self.parts_within(RANGES_MAX)
     }
 
     /// The same with at most `ranges_max` ranges. Each channel keeps its first ones.
-    fn parts_within(&self, ranges_max: usize) -> Vec<Part> {
+    fn parts_within(&self, ranges_max: usize) -> Vec<StatePart> {
         let Self { state, is_whole } = self;
         let is_too_long = state.range_count() > ranges_max;
         let of_channel_max =
             if is_too_long { ranges_max / state.channels.len() } else { ranges_max };
         let Term { number, primary, epoch } = state.term;
         let term = (number, primary, epoch);
-        let head = Part {
+        let head = StatePart {
             is_whole: *is_whole,
             is_early: state.is_early,
             is_deleted: state.is_deleted,
@@ -234,9 +235,9 @@ impl Updates {
             let all: Vec<(u64, u64)> = done.iter().take(of_channel_max).collect();
             let mut rest = &all[..];
             loop {
-                let is_full = |part: &Part| part.channels.len() == PART_CHANNELS_MAX;
+                let is_full = |part: &StatePart| part.channels.len() == PART_CHANNELS_MAX;
                 if left == 0 || parts.last().is_none_or(is_full) {
-                    parts.push(Part { is_whole: *is_whole, term, ..Part::default() });
+                    parts.push(StatePart { is_whole: *is_whole, term, ..StatePart::default() });
                     left = PART_RANGES_MAX;
                 }
                 let (some, others) = rest.split_at(rest.len().min(left));
@@ -280,7 +281,7 @@ impl ChapterState {
         while is_good && !rest.is_empty() {
             let (length, after) = rest.split_first_chunk()?;
             let (part, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-            codec::decode_frame::<Part>(part).ok()?.join_to(&mut updates).ok()?;
+            codec::decode_frame::<StatePart>(part).ok()?.join_to(&mut updates).ok()?;
             rest = after;
         }
         is_good.then_some(updates.state)
@@ -324,7 +325,7 @@ mod tests {
             let state = state(channels, ranges);
             let mut joined = Updates::default();
             for part in (Updates { state: state.clone(), is_whole: true }).parts() {
-                let frame = Frame::new(u64::MAX, &chapter, Word::State(part)).encode();
+                let frame = Frame::new(u64::MAX, &chapter, Payload::State(part)).encode();
                 assert!(
                     frame.len() + 64 <= FRAME_BYTES_MAX,
                     "{channels} {ranges}: {}",
@@ -332,7 +333,7 @@ mod tests {
                 );
                 let frame = Frame::decode(&frame).unwrap();
                 assert_eq!(frame.chapter.chapter().unwrap(), chapter);
-                let Word::State(part) = frame.word else { panic!("{frame:?}") };
+                let Payload::State(part) = frame.payload else { panic!("{frame:?}") };
                 part.join_to(&mut joined).unwrap();
             }
             assert_eq!(joined, Updates { state: state.clone(), is_whole: true });
@@ -341,8 +342,8 @@ mod tests {
         let bytes = [7; PIECE_BYTES_MAX];
         let first = (u64::MAX, u64::MAX);
         let end = (u64::MAX, u64::MAX);
-        let word = Word::Records { index_base: u64::MAX, first, end, bytes: &bytes };
-        assert!(Frame::new(u64::MAX, &chapter, word).encode().len() + 64 <= FRAME_BYTES_MAX);
+        let payload = Payload::Records { index_base: u64::MAX, first, end, bytes: &bytes };
+        assert!(Frame::new(u64::MAX, &chapter, payload).encode().len() + 64 <= FRAME_BYTES_MAX);
     }
 
     #[test]
@@ -373,10 +374,13 @@ mod tests {
             assert_eq!(ChapterState::decode(&bytes[..at]), None, "cut at {at}");
         }
         assert!(Frame::decode(&bytes).is_err());
-        let part = Part { channels: vec![("no name".to_owned(), Vec::new())], ..Part::default() };
+        let part = StatePart {
+            channels: vec![("no name".to_owned(), Vec::new())],
+            ..StatePart::default()
+        };
         assert!(matches!(part.join_to(&mut Updates::default()), Err(FrameError::Name)));
         let replica_nodes = (0..=REPLICA_NODES_MAX as u64).map(NodeId).collect();
-        let part = Part { replica_nodes, ..Part::default() };
+        let part = StatePart { replica_nodes, ..StatePart::default() };
         assert!(matches!(part.join_to(&mut Updates::default()), Err(FrameError::TooLong)));
     }
 }

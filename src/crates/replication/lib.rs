@@ -15,8 +15,8 @@
 //! ```
 //!
 //! [`Replicator`] is a state machine without I/O, clock or randomness. Its caller passes in every
-//! [`Input`] and carries out each [`Output`] in order. Start reading at [`Replicator`], then `hear`
-//! and `tend`.
+//! [`Input`] and carries out each [`Output`] in order. Start reading at [`Replicator`], then `receive`
+//! and `reconcile`.
 //!
 //! | file | holds |
 //! |---|---|
@@ -26,10 +26,10 @@
 //! | `replicator` | [`Replicator`] |
 //! | `events` | its inputs and outputs, and its settings |
 //! | `publish` | begins chapters, and tells publishers how many copies there are |
-//! | `hear`, `say` | handling and sending frames |
-//! | `ship` | sending records to other nodes |
-//! | `tend` | which node serves a chapter |
-//! | `serve` | which nodes have copies of it, and when it is forgotten |
+//! | `receive`, `send_status` | handling and sending frames |
+//! | `replicate` | sending records to other nodes |
+//! | `reconcile` | which node serves a chapter |
+//! | `reconcile_primary` | which nodes have copies of it, and when it is forgotten |
 //! | `salvage`, `repair` | records behind a hole in a log: [`SalvageJob`], and when it runs |
 //! | `damage` | fetching damaged records from other replicas |
 //! | `diverge` | noticing two histories under one chapter's name |
@@ -48,10 +48,10 @@ mod salvage;
 pub use self::replicator::io_batch::IO_BATCH_JOBS_MAX;
 pub use self::replicator::publish::{ReplicaTarget, TooFew};
 pub use self::replicator::replica::Role;
+pub use self::replicator::replicate::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use self::replicator::report::{DamageSummary, Metrics, RemoteReplica, Report, Summary};
 pub use self::replicator::settings::{FACTOR_SETTINGS_MAX, FactorSetting, REPLICAS_MAX};
 pub use self::replicator::settings::{SETTINGS_MAX, Setting, Settings, Subject};
-pub use self::replicator::ship::{BYTES_UNDER_WAY_MAX, SPAN_BYTES_MAX};
 pub use chapter::{Chapter, ChapterState, Term};
 pub use events::{Config, Input, Leaving, Member, Output};
 pub use frame::{FrameError, PIECE_BYTES_MAX, RANGES_MAX, REPLICA_NODES_MAX, answered_chapter};

@@ -1,5 +1,6 @@
 //! The state machine.
 
+pub(crate) mod attempts;
 #[cfg(test)]
 mod case_tests;
 pub(crate) mod colocate;
@@ -7,8 +8,8 @@ pub(crate) mod damage;
 #[cfg(test)]
 mod disk_tests;
 pub(crate) mod diverge;
+pub(crate) mod failover;
 pub(crate) mod handover;
-pub(crate) mod hear;
 pub(crate) mod idle;
 #[cfg(test)]
 mod idle_tests;
@@ -16,19 +17,18 @@ pub(crate) mod io_batch;
 pub(crate) mod leave;
 #[cfg(test)]
 mod model_tests;
+pub(crate) mod primary;
 pub(crate) mod publish;
+pub(crate) mod receive;
 pub(crate) mod repair;
 pub(crate) mod replica;
 pub(crate) mod replica_map;
+pub(crate) mod replicate;
 pub(crate) mod report;
-pub(crate) mod saving;
-pub(crate) mod say;
-pub(crate) mod serve;
+pub(crate) mod send;
 pub(crate) mod settings;
-pub(crate) mod ship;
+pub(crate) mod state_file;
 pub(crate) mod stream;
-pub(crate) mod tend;
-pub(crate) mod tried;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -42,10 +42,10 @@ use self::idle::ActiveSet;
 use self::io_batch::IO_BATCH_JOBS_MAX;
 use self::replica::{Replica, Role};
 use self::replica_map::ReplicaMap;
+use self::replicate::RateLimiter;
 use self::report::Metrics;
-use self::saving::Saving;
 use self::settings::{FactorSetting, Settings};
-use self::ship::Allowance;
+use self::state_file::StateFile;
 use self::stream::Stream;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
@@ -61,10 +61,10 @@ pub struct Replicator {
     /// Nodes that are gone, and since when.
     gone: BTreeMap<NodeId, Moment>,
     /// When this node first got a list of members.
-    since: Option<Moment>,
+    members_since: Option<Moment>,
     /// Nodes that never return, according to an operator.
-    given_up: BTreeSet<NodeId>,
-    repairs: Allowance,
+    forgotten_nodes: BTreeSet<NodeId>,
+    repair_limiter: RateLimiter,
     streams: BTreeMap<NodeId, Stream>,
     /// Number of unfinished writes of records from closed streams, by sender.
     lost_writes: BTreeMap<NodeId, usize>,
@@ -72,7 +72,7 @@ pub struct Replicator {
     /// The chapters that this node writes.
     open: BTreeSet<Chapter>,
     /// Chapters whose publishers may wait for their copies.
-    unsettled: BTreeSet<Chapter>,
+    awaiting_durability: BTreeSet<Chapter>,
     /// The copies that rounds visit.
     active: ActiveSet,
     settings: Settings,
@@ -81,7 +81,7 @@ pub struct Replicator {
     /// The topics with `in_order`.
     ordered_topics: BTreeSet<TopicName>,
     /// Chapters with changes that other nodes may not know yet.
-    untold: BTreeSet<Chapter>,
+    unsent_updates: BTreeSet<Chapter>,
     /// Copies that are being given another name. They take part in nothing else.
     diverged: BTreeMap<Chapter, Diverged>,
     leaving: Leaving,
@@ -90,17 +90,17 @@ pub struct Replicator {
     chapters_begun: u32,
     outputs: VecDeque<Output>,
     metrics: Metrics,
-    next_tend: Moment,
+    next_round: Moment,
 }
 
 /// Time between two rounds over the active copies.
-const TEND_PERIOD: Duration = Duration::from_secs(1);
+const ROUND_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time after which changes are sent to other nodes, and late in-sync replicas are noticed.
-const TELL_PERIOD: Duration = Duration::from_millis(100);
+const UPDATE_PERIOD: Duration = Duration::from_millis(100);
 
 /// Time after which a chapter is given to consumers again, if that has failed.
-const SERVE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const DELIVERY_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 impl Replicator {
     /// Creates the replicator of node `me` in this epoch, without any copy.
@@ -111,26 +111,26 @@ impl Replicator {
             config,
             members: None,
             gone: BTreeMap::new(),
-            since: None,
-            given_up: BTreeSet::new(),
-            repairs: Allowance::new(config.repair_rate),
+            members_since: None,
+            forgotten_nodes: BTreeSet::new(),
+            repair_limiter: RateLimiter::new(config.repair_rate),
             streams: BTreeMap::new(),
             lost_writes: BTreeMap::new(),
             replicas: ReplicaMap::default(),
             open: BTreeSet::new(),
-            unsettled: BTreeSet::new(),
+            awaiting_durability: BTreeSet::new(),
             active: ActiveSet::default(),
             settings: Settings::default(),
             factor_settings: BTreeMap::new(),
             ordered_topics: BTreeSet::new(),
-            untold: BTreeSet::new(),
+            unsent_updates: BTreeSet::new(),
             diverged: BTreeMap::new(),
             leaving: Leaving::No,
             leaving_since: Moment::default(),
             chapters_begun: 0,
             outputs: VecDeque::new(),
             metrics: Metrics::default(),
-            next_tend: Moment::default(),
+            next_round: Moment::default(),
         }
     }
 
@@ -138,17 +138,17 @@ impl Replicator {
     pub fn handle(&mut self, now: Moment, input: Input<'_>) {
         self.activate_for(&input);
         match input {
-            Input::Members(members) => self.see(now, members),
-            Input::StreamOpened { node, epoch } => self.opened(now, node, epoch),
-            Input::StreamLost(node) => self.lost(now, node),
-            Input::Frame { from, bytes } => self.hear(now, from, bytes),
+            Input::Members(members) => self.set_members(now, members),
+            Input::StreamOpened { node, epoch } => self.stream_opened(now, node, epoch),
+            Input::StreamLost(node) => self.stream_lost(now, node),
+            Input::Frame { from, bytes } => self.receive(now, from, bytes),
             Input::Found { chapter, state, end, is_stale } => {
                 self.found(now, chapter.clone(), state, end);
                 if let Some(replica) = self.replicas.get_mut(&chapter) {
                     replica.is_stale = is_stale;
                 }
             }
-            Input::Failback(chapter) => self.want_back(now, chapter),
+            Input::Failback(chapter) => self.begin_failback(now, chapter),
             Input::LastRecord { chapter, fingerprint } => self.note_last(chapter, fingerprint),
             Input::Damaged { chapter, spans } => self.damaged(now, chapter, spans),
             Input::Fetched { chapter, to, from, records } => {
@@ -157,7 +157,7 @@ impl Replicator {
             Input::Repaired { chapter, messages } => self.repaired(now, chapter, messages),
             Input::Verified(chapter) => self.verified(now, chapter),
             Input::Diverged { chapter, from } => self.diverge(now, chapter, Some(from)),
-            Input::Suspended(chapter) => self.answered(now, chapter),
+            Input::Suspended(chapter) => self.suspended(now, chapter),
             Input::SetAside { chapter, end } => self.set_aside(now, chapter, end),
             Input::Assumed { chapter, channels } => self.assume(chapter, channels),
             Input::Salvaged { chapter, salvaged } => self.salvaged(now, chapter, salvaged),
@@ -171,12 +171,12 @@ impl Replicator {
             }
             Input::Saved { chapter, version, is_saved: true } => self.saved(now, chapter, version),
             Input::Saved { chapter, is_saved: false, .. } => self.not_saved(now, chapter),
-            Input::DeliveryFailed(chapter) => self.not_served(now, chapter),
-            Input::RetryDelivery(chapter) => self.serve_again(now, chapter),
-            Input::DeliveryStarted(chapter) => self.served(chapter),
+            Input::DeliveryFailed(chapter) => self.delivery_failed(now, chapter),
+            Input::RetryDelivery(chapter) => self.retry_delivery(now, chapter),
+            Input::DeliveryStarted(chapter) => self.delivery_started(chapter),
             Input::Finished { chapter, channel, done } => self.finish(now, chapter, channel, done),
             Input::Attempts { chapter, channel, prior_attempts } => {
-                self.tried(chapter, channel, prior_attempts)
+                self.add_attempts(chapter, channel, prior_attempts)
             }
             Input::Deleted(topic) => self.deleted(now, topic),
             Input::MustSave(chapter) => self.save(chapter, true),
@@ -186,31 +186,31 @@ impl Replicator {
             }
             Input::Dead(node) => self.fail_over_from(now, node),
             Input::Forget(node) => {
-                self.given_up.insert(node);
+                self.forgotten_nodes.insert(node);
                 self.fail_over_from(now, node);
-                self.next_tend = now;
+                self.next_round = now;
             }
             Input::Leaving(leaving) => {
                 self.leaving = leaving;
                 self.leaving_since = now;
-                self.next_tend = now;
+                self.next_round = now;
             }
             Input::Wake => self.wake(now),
         }
     }
 
-    fn not_served(&mut self, now: Moment, chapter: &Chapter) {
+    fn delivery_failed(&mut self, now: Moment, chapter: &Chapter) {
         if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.is_given = false;
-            replica.give_at = now + SERVE_AGAIN_AFTER;
+            replica.is_delivering = false;
+            replica.retry_delivery_at = now + DELIVERY_RETRY_AFTER;
         }
     }
 
-    fn serve_again(&mut self, now: Moment, chapter: &Chapter) {
+    fn retry_delivery(&mut self, now: Moment, chapter: &Chapter) {
         if let Some(replica) = self.replicas.get_mut(chapter) {
-            replica.give_at = now;
+            replica.retry_delivery_at = now;
         }
-        self.give(now, chapter);
+        self.start_delivery(now, chapter);
     }
 
     /// The next piece of work, if there is any.
@@ -221,13 +221,16 @@ impl Replicator {
     /// When to pass in [`Input::Wake`]; `None`: there is nothing to wait for.
     pub fn next_wake(&self, now: Moment) -> Option<Moment> {
         let is_waiting = |chapter: &Chapter| {
-            self.replicas.get(chapter).is_some_and(|replica| replica.settled < replica.end.seq)
+            self.replicas.get(chapter).is_some_and(|replica| replica.acknowledged < replica.end.seq)
         };
         let has_repairs = self.streams.values().any(|stream| !stream.repairs.is_empty());
-        if has_repairs || !self.untold.is_empty() || self.unsettled.iter().any(is_waiting) {
-            return Some((now + TELL_PERIOD).min(self.next_tend));
+        if has_repairs
+            || !self.unsent_updates.is_empty()
+            || self.awaiting_durability.iter().any(is_waiting)
+        {
+            return Some((now + UPDATE_PERIOD).min(self.next_round));
         }
-        (!self.replicas.is_empty() || !self.diverged.is_empty()).then_some(self.next_tend)
+        (!self.replicas.is_empty() || !self.diverged.is_empty()).then_some(self.next_round)
     }
 
     /// Whether `node` seems to run in this epoch. A node with an open stream is alive, even if
@@ -240,17 +243,17 @@ impl Replicator {
         member.is_some_and(|member| member.epoch == epoch)
     }
 
-    fn see(&mut self, now: Moment, members: Vec<Member>) {
+    fn set_members(&mut self, now: Moment, members: Vec<Member>) {
         let members: BTreeMap<_, _> =
             members.into_iter().map(|member| (member.node, member)).collect();
         for &node in self.members.iter().flat_map(|members| members.keys()) {
             if !members.contains_key(&node) {
                 self.gone.entry(node).or_insert(now);
                 // Its stream may be open still. Ask soon, to know.
-                let served =
+                let affected =
                     self.replicas.values_mut().filter(|replica| replica.state.term.primary == node);
-                for replica in served {
-                    replica.hurry(now);
+                for replica in affected {
+                    replica.ask_soon(now);
                 }
             }
         }
@@ -258,48 +261,48 @@ impl Replicator {
         let streams = &self.streams;
         let is_back = |node: &NodeId| members.contains_key(node) && streams.contains_key(node);
         // After that it makes no difference that they were here.
-        let kept = self.config.repair_after.max(self.config.forget_after);
-        let is_recent = |since: Moment| now.since(since) < kept;
+        let horizon = self.config.repair_after.max(self.config.forget_after);
+        let is_recent = |since: Moment| now.since(since) < horizon;
         self.gone.retain(|node, since| !is_back(node) && is_recent(*since));
         self.lost_writes.retain(|_, writes| *writes > 0);
         if self.members.as_ref() != Some(&members) {
             self.active.insert_all();
         }
         self.members = Some(members);
-        self.since.get_or_insert(now);
+        self.members_since.get_or_insert(now);
         self.send_all_settings();
     }
 
     /// Whether this node has given up waiting for `node`, which may still have copies of finished
     /// chapters.
-    fn is_given_up(&self, now: Moment, node: NodeId) -> bool {
-        let since = self.gone.get(&node).copied().or(self.since);
+    fn is_forgotten(&self, now: Moment, node: NodeId) -> bool {
+        let since = self.gone.get(&node).copied().or(self.members_since);
         let is_there = self.streams.contains_key(&node);
         let is_long = since.is_some_and(|since| now.since(since) >= self.config.forget_after);
-        !is_there && (is_long || self.given_up.contains(&node))
+        !is_there && (is_long || self.forgotten_nodes.contains(&node))
     }
 
-    fn opened(&mut self, now: Moment, node: NodeId, epoch: u64) {
-        self.lost(now, node);
+    fn stream_opened(&mut self, now: Moment, node: NodeId, epoch: u64) {
+        self.stream_lost(now, node);
         self.gone.remove(&node);
-        self.given_up.remove(&node);
+        self.forgotten_nodes.remove(&node);
         self.streams.insert(node, Stream::new(epoch));
         self.announce_revision(node);
         self.send_all_factor_settings(node);
         self.send_all_settings();
-        let concerned = |replica: &Replica| {
+        let is_concerned = |replica: &Replica| {
             replica.role == Role::Candidate
                 || replica.state.term.primary == node
                 || replica.role == Role::Primary && replica.state.replica_nodes.contains(&node)
         };
-        let chapters = self.replicas.iter().filter(|(_, replica)| concerned(replica));
+        let chapters = self.replicas.iter().filter(|(_, replica)| is_concerned(replica));
         let chapters: Vec<Chapter> = chapters.map(|(chapter, _)| chapter.clone()).collect();
         for chapter in &chapters {
-            self.say(now, node, chapter, crate::frame::Kind::Ask);
+            self.send_status(now, node, chapter, crate::frame::StatusKind::Ask);
         }
     }
 
-    fn lost(&mut self, now: Moment, node: NodeId) {
+    fn stream_lost(&mut self, now: Moment, node: NodeId) {
         let Some(stream) = self.streams.remove(&node) else { return };
         self.active.insert_all();
         *self.lost_writes.entry(node).or_default() += stream.writes();
@@ -309,7 +312,7 @@ impl Replicator {
         for replica in self.replicas.values_mut() {
             replica.hang_up(node, now);
         }
-        self.settle_all(now);
+        self.acknowledge_all(now);
         self.review_replicas(now);
     }
 
@@ -322,16 +325,16 @@ impl Replicator {
         let gone = self.streams.iter().filter(|(node, _)| !members.contains_key(node));
         let silent = gone.filter(|(_, stream)| is_silent(stream)).map(|(&node, _)| node);
         for node in Vec::from_iter(silent) {
-            self.lost(now, node);
+            self.stream_lost(now, node);
             self.outputs.push_back(Output::HangUp(node));
         }
     }
 
     fn found(&mut self, now: Moment, chapter: Chapter, state: ChapterState, end: Cursor) {
         let mut replica = Replica::new(state, end, now);
-        replica.saving = Saving::found(replica.version);
+        replica.state_file = StateFile::found(replica.version);
         if chapter.writer == self.me {
-            replica.assume_unacknowledged(self.me);
+            replica.assume_unconfirmed(self.me);
         }
         if mutant!(ReopensChapterOnRestart) && chapter.writer == self.me {
             replica.role = Role::Primary;
@@ -355,27 +358,32 @@ impl Replicator {
         if replica.state.lacks_channels() {
             channels.extend(ChannelName::new(ASSUMED).map(|name| (name, Ranges::all())));
         }
-        self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
+        self.apply_updates(
+            now,
+            chapter,
+            &ChapterState { channels, ..ChapterState::default() },
+            None,
+        );
     }
 
     fn deleted(&mut self, now: Moment, topic: &TopicName) {
         self.set_ordered(topic, false);
         let first = Chapter { topic: topic.clone(), writer: NodeId(0), epoch: 0, number: 0 };
         let of_topic = self.replicas.range(first..).take_while(|(it, _)| it.topic == *topic);
-        let served = of_topic.filter(|(_, replica)| replica.role == Role::Primary);
-        for chapter in Vec::from_iter(served.map(|(chapter, _)| chapter.clone())) {
+        let affected = of_topic.filter(|(_, replica)| replica.role == Role::Primary);
+        for chapter in Vec::from_iter(affected.map(|(chapter, _)| chapter.clone())) {
             self.active.insert(&chapter);
-            self.give_up(now, &chapter);
+            self.delete_chapter(now, &chapter);
         }
     }
 
     /// Deletes a chapter that this node serves, with all copies. The deletion covers only the
     /// records that this node has: the writer may have accepted more (rule K4).
-    fn give_up(&mut self, now: Moment, chapter: &Chapter) {
+    fn delete_chapter(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.is_given = false;
+        replica.is_delivering = false;
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch) {
-            self.learn(
+            self.apply_updates(
                 now,
                 chapter,
                 &ChapterState { is_deleted: true, ..ChapterState::default() },
@@ -386,9 +394,14 @@ impl Replicator {
                 ChannelName::new(BACKLOG).ok().filter(|_| replica.state.channels.is_empty());
             let names = replica.state.channels.keys().cloned().chain(backlog);
             let channels = names.map(|name| (name, Ranges::below(replica.end.seq))).collect();
-            self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
+            self.apply_updates(
+                now,
+                chapter,
+                &ChapterState { channels, ..ChapterState::default() },
+                None,
+            );
         }
-        self.tend(now, chapter);
+        self.reconcile(now, chapter);
     }
 
     /// Whether this node stops or drains.
@@ -402,7 +415,7 @@ impl Replicator {
     }
 
     /// Joins `updates` into a chapter's state. Changes are sent to other nodes later.
-    fn learn(
+    fn apply_updates(
         &mut self,
         now: Moment,
         chapter: &Chapter,
@@ -411,8 +424,8 @@ impl Replicator {
     ) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let before = (replica.state.replica_nodes.len(), replica.state.channels.len());
-        let Some(channels) = replica.learn(updates, from) else { return };
-        replica.hurry(now);
+        let Some(channels) = replica.apply_updates(updates, from) else { return };
+        replica.ask_soon(now);
         replica.forget_attempts(&channels);
         // A forgotten holder would bring the chapter back, and a deleted channel its messages. A
         // forgotten channel would lose its messages.
@@ -423,16 +436,16 @@ impl Replicator {
             self.save(chapter, true);
         }
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        self.untold.insert(chapter.clone());
+        self.unsent_updates.insert(chapter.clone());
         if replica.role == Role::Primary && from.is_some() && !channels.is_empty() {
             self.outputs.push_back(Output::Updated { chapter: chapter.clone(), channels });
         }
-        self.clear_if_over(chapter);
+        self.sync_if_finished(chapter);
     }
 
     /// Syncs the state once all records are finished, so that the copy can be forgotten.
-    fn clear_if_over(&mut self, chapter: &Chapter) {
-        if self.replicas.get_mut(chapter).is_some_and(Replica::begins_clearing) {
+    fn sync_if_finished(&mut self, chapter: &Chapter) {
+        if self.replicas.get_mut(chapter).is_some_and(Replica::begins_final_save) {
             self.save(chapter, true);
         }
     }
@@ -444,7 +457,9 @@ impl Replicator {
         let is_due = |replica: &Replica| {
             let is_left_out = replica.is_stale
                 || mutant!(SkipsRecordsBeforeCheckpoint) && replica.role == Role::Secondary;
-            !replica.saving.has(replica.version) && !replica.saving.is_refused() && !is_left_out
+            !replica.state_file.has(replica.version)
+                && !replica.state_file.is_refused()
+                && !is_left_out
         };
         let due = self.active_replicas().filter(|(_, replica)| is_due(replica));
         let mut due =
@@ -471,9 +486,9 @@ impl Replicator {
             is_durable |= was_durable;
         }
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let keeps_files = replica.state.may_lack_channels() || replica.doubted_until.is_some();
-        let free_max = replica.unacknowledged.values().copied().fold(replica.end.seq, u64::min);
-        replica.saving.begin(replica.version, |freed| match keeps_files {
+        let keeps_files = replica.state.may_lack_channels() || replica.retain_files_until.is_some();
+        let free_max = replica.unconfirmed.values().copied().fold(replica.end.seq, u64::min);
+        replica.state_file.begin(replica.version, |freed| match keeps_files {
             true => freed,
             false => replica.state.first_retained(freed, free_max.max(freed)),
         });
@@ -495,7 +510,7 @@ impl Replicator {
     /// none are sent.
     fn not_saved(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.saving.refused();
+        replica.state_file.refused();
         let relies_on_it = |output: &Output| match output {
             Output::Read { chapter: of, .. } | Output::Write { chapter: of, .. } => of == chapter,
             _ => false,
@@ -517,38 +532,38 @@ impl Replicator {
 
     fn saved(&mut self, now: Moment, chapter: &Chapter, version: u64) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if replica.saving.set_on_disk(true) {
+        if replica.state_file.set_on_disk(true) {
             self.acknowledge(now, chapter);
         }
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        let (is_clear, below) = replica.saving.done(version);
+        let (is_finished, below) = replica.state_file.done(version);
         if let Some(below) = below {
             self.outputs.push_back(Output::Free { chapter: chapter.clone(), below });
         }
-        self.clear_if_over(chapter); // the log may have grown meanwhile
-        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| is_clear) else { return };
+        self.sync_if_finished(chapter); // the log may have grown meanwhile
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| is_finished) else { return };
         match replica.role {
-            Role::Primary => self.tend(now, chapter),
+            Role::Primary => self.reconcile(now, chapter),
             Role::Secondary | Role::Candidate => {
                 let primary = replica.state.term.primary;
-                self.say(now, primary, chapter, crate::frame::Kind::Tell);
+                self.send_status(now, primary, chapter, crate::frame::StatusKind::Update);
             }
         }
     }
 
     fn wake(&mut self, now: Moment) {
-        self.tell_updates(now);
+        self.send_pending_updates(now);
         for node in Vec::from_iter(self.streams.keys().copied()) {
-            self.pump(now, node);
+            self.send_queued(now, node);
         }
-        self.settle_all(now);
-        if self.active.takes_change_of_nodes() {
+        self.acknowledge_all(now);
+        if self.active.take_change_of_nodes() {
             self.review_replicas(now);
         }
-        if now < self.next_tend {
+        if now < self.next_round {
             return;
         }
-        self.next_tend = now + TEND_PERIOD;
+        self.next_round = now + ROUND_PERIOD;
         self.hang_up_on_silent(now);
         self.rename_diverged(now);
         let chapters = self.active.begin_round(&self.replicas);
@@ -557,7 +572,7 @@ impl Replicator {
                 if self.open.contains(chapter) {
                     self.acknowledge(now, chapter); // other replicas may be better by now
                 }
-                self.tend(now, chapter);
+                self.reconcile(now, chapter);
             }
             self.save_progress(now);
         }

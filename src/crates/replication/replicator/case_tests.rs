@@ -9,8 +9,8 @@ use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, plant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{Attempt, BACKLOG, Cursor, PriorAttempts, Ranges, Span};
 
-use super::ship::Allowance;
-use crate::frame::{Frame, Kind, Word};
+use super::replicate::RateLimiter;
+use crate::frame::{Frame, Payload, StatusKind};
 use crate::{
     Chapter, ChapterState, Config, FactorSetting, Input, Member, Output, ReplicaTarget, Replicator,
     Setting, Subject,
@@ -181,11 +181,11 @@ fn a_publisher_without_any_copy_is_refused() {
     pair.writer.handle(NOW, Input::Appended { chapter: &chapter, end: cursor(1) });
     pair.writer.handle(NOW, Input::Saved { chapter: &chapter, version, is_saved: false });
     pair.writer.handle(NOW + Duration::from_secs(2), Input::StreamLost(REPLICA));
-    let settled = std::iter::from_fn(|| pair.writer.poll()).find_map(|output| match output {
+    let acknowledged = std::iter::from_fn(|| pair.writer.poll()).find_map(|output| match output {
         Output::Acknowledge { replicas, .. } => Some(replicas),
         _ => None,
     });
-    assert_eq!(settled, Some(0));
+    assert_eq!(acknowledged, Some(0));
 }
 
 #[test]
@@ -312,12 +312,12 @@ fn every_node_follows_the_greatest_factor_also_one_that_was_away() {
 
 #[test]
 fn repairs_keep_to_their_rate() {
-    let mut allowance = Allowance::new(1_000);
-    assert!(allowance.may_go(NOW));
-    allowance.spend(5_000);
-    assert!(!allowance.may_go(NOW));
-    assert!(!allowance.may_go(NOW + Duration::from_secs(3)));
-    assert!(allowance.may_go(NOW + Duration::from_secs(5)));
+    let mut limiter = RateLimiter::new(1_000);
+    assert!(limiter.allows(NOW));
+    limiter.spend(5_000);
+    assert!(!limiter.allows(NOW));
+    assert!(!limiter.allows(NOW + Duration::from_secs(3)));
+    assert!(limiter.allows(NOW + Duration::from_secs(5)));
 }
 
 /// Checks that `is_kept` holds, and that it does not with this bug.
@@ -339,7 +339,7 @@ fn a_copy_stays_while_only_it_knows_what_is_finished() {
         let mut pair = Pair::with_records(3);
         // The in-sync replica has served before, and a consumer finishes what it still had in hand.
         finish(&mut pair.replica, &pair.chapter, 0..1);
-        pair.writer.say(NOW, REPLICA, &pair.chapter, Kind::Drop);
+        pair.writer.send_status(NOW, REPLICA, &pair.chapter, StatusKind::Drop);
         pair.append(3);
         !std::iter::from_fn(|| pair.replica.poll()).any(|it| matches!(it, Output::Remove(_)))
     };
@@ -378,13 +378,15 @@ fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
         pair.append(3);
         let asker = NodeId(3);
         pair.writer.handle(NOW, Input::StreamOpened { node: asker, epoch: 1 });
-        let word = Word::Note { kind: Kind::Ask, end: (0, 0), clear: 0 };
-        let bytes = Frame::new(0, &pair.chapter, word).encode();
+        let payload = Payload::Status { kind: StatusKind::Ask, end: (0, 0), finished_mark: 0 };
+        let bytes = Frame::new(0, &pair.chapter, payload).encode();
         pair.writer.handle(NOW, Input::Frame { from: asker, bytes: &bytes });
         let answers = std::iter::from_fn(|| pair.writer.poll()).filter_map(|output| match output {
             Output::Send { to, frame } if to == asker => {
-                match Frame::decode(&frame).unwrap().word {
-                    Word::Note { kind: Kind::Answer, clear, .. } => Some(clear),
+                match Frame::decode(&frame).unwrap().payload {
+                    Payload::Status { kind: StatusKind::Answer, finished_mark, .. } => {
+                        Some(finished_mark)
+                    }
                     _ => None,
                 }
             }
@@ -405,7 +407,7 @@ fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() 
     let third = member(THIRD);
     writer.handle(NOW, Input::Members(vec![replica, third]));
     writer.handle(NOW, Input::StreamOpened { node: THIRD, epoch: 1 });
-    let mut settled = Vec::new();
+    let mut acknowledged = Vec::new();
     let mut carry_out = |writer: &mut Replicator, now: Moment| {
         while let Some(output) = writer.poll() {
             match output {
@@ -415,11 +417,11 @@ fn publishers_do_not_wait_for_a_replica_that_goes_after_the_chapter_has_ended() 
                 Output::End(chapter) => {
                     writer.handle(now, Input::Ended { chapter: &chapter, end: cursor(1) });
                 }
-                Output::Acknowledge { through, .. } => settled.push((now, through)),
+                Output::Acknowledge { through, .. } => acknowledged.push((now, through)),
                 _ => {}
             }
         }
-        settled.len()
+        acknowledged.len()
     };
     carry_out(writer, NOW);
     // A message on its way to the in-sync replica, which says goodbye. Then its stream ends.
@@ -513,7 +515,7 @@ fn an_older_build_gets_no_order_no_backlog_and_no_joining_channel() {
         writer.handle(NOW, Input::Setting(&Subject::Topic(chapter.topic.clone()), setting));
         let is_setting = |output| match output {
             Output::Send { frame, .. } => {
-                matches!(Frame::decode(&frame).unwrap().word, Word::Setting { .. })
+                matches!(Frame::decode(&frame).unwrap().payload, Payload::Setting { .. })
             }
             _ => false,
         };

@@ -47,14 +47,19 @@ impl Replicator {
             member.is_some_and(|member| member.accepts_replicas && !member.is_suspect)
                 && !self.is_lost(now, *node)
                 && !self.is_silent(*node)
-                && oldest.is_whole_at(*node)
+                && oldest.is_complete_at(*node)
         };
         let healthy = oldest.in_sync.iter().copied().filter(is_healthy);
         healthy.take(factor.saturating_sub(1)).collect()
     }
 
     /// Whether the in-sync replicas of a chapter lack one that it should follow.
-    pub(super) fn is_apart(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> bool {
+    pub(super) fn breaks_colocation(
+        &self,
+        now: Moment,
+        chapter: &Chapter,
+        replica: &Replica,
+    ) -> bool {
         let followed = self.replicas_to_follow(now, chapter, self.factor_of(chapter, replica));
         followed.iter().any(|node| !replica.in_sync.contains(node))
     }

@@ -18,7 +18,7 @@ use super::report::DamageSummary;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
-use crate::frame::{Kind, Word, place};
+use crate::frame::{Payload, StatusKind, place};
 
 /// Longest wait for the answer of one node, before the next one is asked.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
@@ -129,7 +129,7 @@ impl Replicator {
         firsts.sort_unstable();
         for (_, first) in firsts {
             self.ask_for_records(now, chapter, first, &others);
-            self.give_up_records(now, chapter, first, &others);
+            self.skip_records(now, chapter, first, &others);
         }
     }
 
@@ -141,7 +141,7 @@ impl Replicator {
         others: &[NodeId],
     ) {
         mutant!(GivesUpWithoutAsking, return);
-        let in_reach = Vec::from_iter(others.iter().copied().filter(|it| self.is_up_to_date(*it)));
+        let in_reach = Vec::from_iter(others.iter().copied().filter(|it| self.knows_revision(*it)));
         let Some(replica) =
             self.replicas.get_mut(chapter).filter(|it| it.damage.question.is_none())
         else {
@@ -161,37 +161,31 @@ impl Replicator {
             return;
         };
         replica.damage.question = Some((node, first, now));
-        let word = Word::Fetch { first: place(first), end: place(search.span.end) };
-        self.send(node, chapter, word);
+        let payload = Payload::Fetch { first: place(first), end: place(search.span.end) };
+        self.send(node, chapter, payload);
     }
 
     /// Lets readers skip a span that is not going to be repaired soon, and finishes its messages
     /// if it never will.
-    fn give_up_records(
-        &mut self,
-        now: Moment,
-        chapter: &Chapter,
-        first: Cursor,
-        others: &[NodeId],
-    ) {
-        let patience = self.repair_patience();
+    fn skip_records(&mut self, now: Moment, chapter: &Chapter, first: Cursor, others: &[NodeId]) {
+        let timeout = self.repair_timeout();
         let Some(replica) = self.replicas.get(chapter).filter(|_| self.members.is_some()) else {
             return;
         };
         let Some(search) = replica.damage.spans.get(&first) else { return };
         let mut unknown = others.iter().filter(|node| !search.lacking.contains(node));
         let is_gone_for_long = |node: &NodeId| {
-            let since = self.gone.get(node).copied().or(self.since);
-            !self.streams.contains_key(node) && since.is_some_and(|it| now.since(it) >= patience)
+            let since = self.gone.get(node).copied().or(self.members_since);
+            !self.streams.contains_key(node) && since.is_some_and(|it| now.since(it) >= timeout)
         };
         let is_out_of_reach = unknown.clone().all(is_gone_for_long);
-        let is_lost = unknown.all(|node| self.is_given_up(now, *node))
+        let is_lost = unknown.all(|node| self.is_forgotten(now, *node))
             || mutant!(GivesUpWhileReplicaAway) && is_out_of_reach;
         // The records that this node has set aside may have them.
         let is_lost = is_lost && replica.repair.is_none() || mutant!(GivesUpWithoutAsking);
         let span = search.span;
         let needed = search.needed(&replica.state);
-        let is_overdue = now.since(search.waits_since) >= patience;
+        let is_overdue = now.since(search.waits_since) >= timeout;
         let must_skip =
             !search.is_skipped && (is_lost || is_out_of_reach || is_overdue || needed == 0);
         let must_finish = is_lost && needed > 0 && replica.role == Role::Primary;
@@ -222,15 +216,15 @@ impl Replicator {
         let names = replica.state.channels.keys();
         let channels = BTreeMap::from_iter(names.map(|name| (name.clone(), lost.clone())));
         let updates = ChapterState { channels: channels.clone(), ..ChapterState::default() };
-        self.learn(now, chapter, &updates, None);
+        self.apply_updates(now, chapter, &updates, None);
         self.outputs.push_back(Output::Updated { chapter: chapter.clone(), channels });
     }
 
     /// Handles the question of another node for records that it has damaged.
-    pub(super) fn fetch_for(&mut self, to: NodeId, chapter: Chapter, range: Range<Cursor>) {
+    pub(super) fn receive_fetch(&mut self, to: NodeId, chapter: Chapter, range: Range<Cursor>) {
         match self.replicas.get(&chapter) {
             None if self.diverged.contains_key(&chapter) => {}
-            None => self.send(to, &chapter, Word::Lacks { first: place(range.start) }),
+            None => self.send(to, &chapter, Payload::Missing { first: place(range.start) }),
             Some(_) => self.outputs.push_back(Output::Fetch { chapter, to, range }),
         }
     }
@@ -244,13 +238,13 @@ impl Replicator {
         records: Option<(Span, &[u8])>,
     ) {
         // The stream may be another one by now.
-        if !self.is_up_to_date(to) {
+        if !self.knows_revision(to) {
             return;
         }
         if let Some((Span { index_base, first, end }, bytes)) = records {
             let first = place(first);
             let end = place(end);
-            self.send_in_pieces(to, chapter, bytes, |bytes| Word::Repair {
+            self.send_in_pieces(to, chapter, bytes, |bytes| Payload::Repair {
                 index_base,
                 first,
                 end,
@@ -261,12 +255,12 @@ impl Replicator {
         // Otherwise they may be among the records that are set aside.
         if self.replicas.get(chapter).is_none_or(|replica| replica.repair.is_none()) {
             // The asking node must know all holders before it calls the records lost.
-            self.say(now, to, chapter, Kind::Tell);
-            self.send(to, chapter, Word::Lacks { first: place(from) });
+            self.send_status(now, to, chapter, StatusKind::Update);
+            self.send(to, chapter, Payload::Missing { first: place(from) });
         }
     }
 
-    pub(super) fn lacks_too(
+    pub(super) fn receive_missing(
         &mut self,
         now: Moment,
         node: NodeId,
@@ -283,7 +277,7 @@ impl Replicator {
         self.fetch_damaged(now, chapter);
     }
 
-    pub(super) fn take_repair(&mut self, from: NodeId, run: Run) {
+    pub(super) fn receive_repair(&mut self, from: NodeId, run: Run) {
         let Run { chapter, span, bytes, .. } = run;
         let Some(replica) = self.replicas.get(&chapter) else { return };
         if replica.damage.spans.values().any(|search| search.asked.contains(&from)) {
@@ -302,7 +296,7 @@ impl Replicator {
             }
         }
         self.fetch_damaged(now, chapter);
-        self.ship_to_all(now, chapter);
+        self.replicate_to_all(now, chapter);
     }
 
     /// Whether a scrub has just found all needed records of a copy whole. If not, asks for one.

@@ -16,7 +16,7 @@ use super::repair::RETRY_AFTER;
 use super::replica::Replica;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
-use crate::frame::{Word, place};
+use crate::frame::{Payload, place};
 use crate::salvage::{SalvageJob, Salvaged};
 
 /// How long no file is freed while another node compares the last record of this one.
@@ -26,7 +26,7 @@ const COMPARISON_WAIT: Duration = Duration::from_secs(2);
 const NUMBERS_SKIPPED: u32 = 1 << 20;
 
 /// Records that a start keeps for comparisons, at the end of each chapter that this node wrote.
-const UNACKNOWLEDGED_ASSUMED: u64 = 1024;
+const UNCONFIRMED_ASSUMED: u64 = 1024;
 
 /// A copy whose records are being moved into a new chapter.
 #[derive(Debug)]
@@ -39,10 +39,10 @@ pub(super) struct Diverged {
 impl Replica {
     /// Keeps the last records of a chapter that an earlier process of this node has written, until
     /// each holder has compared its log. No file says what they had acknowledged.
-    pub(super) fn assume_unacknowledged(&mut self, me: NodeId) {
-        let first = self.end.seq.saturating_sub(UNACKNOWLEDGED_ASSUMED);
+    pub(super) fn assume_unconfirmed(&mut self, me: NodeId) {
+        let first = self.end.seq.saturating_sub(UNCONFIRMED_ASSUMED);
         let others = self.state.replica_nodes.iter().filter(|node| **node != me);
-        self.unacknowledged.extend(others.map(|&node| (node, first)));
+        self.unconfirmed.extend(others.map(|&node| (node, first)));
     }
 }
 
@@ -62,24 +62,24 @@ impl Replicator {
 
     /// Sends the last record of a copy, once on each stream.
     pub(super) fn send_last_record(&mut self, to: NodeId, chapter: &Chapter) {
-        let is_up_to_date = self.is_up_to_date(to);
-        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| is_up_to_date) else {
+        let knows_revision = self.knows_revision(to);
+        let Some(replica) = self.replicas.get_mut(chapter).filter(|_| knows_revision) else {
             return;
         };
         if let Some(Fingerprint { at, checksum }) = replica.last_record
             && !std::mem::replace(&mut replica.peer(to).is_compared, true)
         {
-            self.send(to, chapter, Word::LastRecord { at: place(at), checksum });
+            self.send(to, chapter, Payload::LastRecord { at: place(at), checksum });
         }
     }
 
     /// Keeps the files of a copy for a while, if `node` has not compared it yet. What that node
     /// calls finished may be other messages.
-    pub(super) fn doubt(&mut self, now: Moment, node: NodeId, chapter: &Chapter) {
+    pub(super) fn await_comparison(&mut self, now: Moment, node: NodeId, chapter: &Chapter) {
         if let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.last_record.is_some())
             && !replica.peers.get(&node).is_some_and(|peer| peer.is_compared)
         {
-            replica.doubted_until = Some(now + COMPARISON_WAIT);
+            replica.retain_files_until = Some(now + COMPARISON_WAIT);
         }
     }
 
@@ -94,18 +94,18 @@ impl Replicator {
         mutant!(ComparesOnlyLengths, return);
         self.send_last_record(with, chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.unacknowledged.remove(&with);
+        replica.unconfirmed.remove(&with);
         match replica.last_record {
             Some(own) if own == other => {}
             Some(own) if own.at.seq == other.at.seq => self.diverge(now, chapter, Some(with)),
-            _ if replica.shipped.is_some_and(|shipped| other.at.seq >= shipped) => {
+            _ if replica.sent_end.is_some_and(|sent_end| other.at.seq >= sent_end) => {
                 self.diverge(now, chapter, Some(with));
             }
             _ if other.at.seq < replica.next.seq => {
                 let chapter = chapter.clone();
                 self.outputs.push_back(Output::Compare { chapter, with, fingerprint: other });
             }
-            Some(_) => replica.doubted_until = Some(now + COMPARISON_WAIT),
+            Some(_) => replica.retain_files_until = Some(now + COMPARISON_WAIT),
             None => {}
         }
     }
@@ -119,8 +119,8 @@ impl Replicator {
         chapter: &Chapter,
         end: Cursor,
     ) -> bool {
-        let shipped = self.replicas.get(chapter).and_then(|replica| replica.shipped);
-        if shipped.is_some_and(|shipped| end.seq > shipped) && !mutant!(ComparesOnlyLengths) {
+        let sent_end = self.replicas.get(chapter).and_then(|replica| replica.sent_end);
+        if sent_end.is_some_and(|sent_end| end.seq > sent_end) && !mutant!(ComparesOnlyLengths) {
             self.diverge(now, chapter, Some(node));
         }
         self.diverged.contains_key(chapter)
@@ -135,7 +135,7 @@ impl Replicator {
         updates: &ChapterState,
         end: Cursor,
     ) -> bool {
-        let Some(replica) = self.replicas.get(chapter).filter(|it| it.shipped.is_some()) else {
+        let Some(replica) = self.replicas.get(chapter).filter(|it| it.sent_end.is_some()) else {
             return false;
         };
         let is_only_primary = replica.state.term.number == 0 && updates.term <= replica.state.term;
@@ -151,12 +151,12 @@ impl Replicator {
     /// Takes a copy out of its chapter. `other`: a node with another history, to be told.
     pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
         let Some(replica) = self.replicas.remove(chapter) else { return };
-        if let Some(other) = other.filter(|other| self.is_up_to_date(*other)) {
-            self.send(other, chapter, Word::Diverged);
+        if let Some(other) = other.filter(|other| self.knows_revision(*other)) {
+            self.send(other, chapter, Payload::Diverged);
         }
         // Idle holders would take minutes to notice that their server has given the chapter up.
         for &node in replica.state.replica_nodes.iter().filter(|node| Some(**node) != other) {
-            self.send(node, chapter, Word::Nothing);
+            self.send(node, chapter, Payload::NoReplica);
         }
         // If this process was restored, other nodes have chapters with its next numbers too.
         if (chapter.writer, chapter.epoch) == (self.me, self.epoch)
@@ -165,7 +165,7 @@ impl Replicator {
             self.chapters_begun = self.chapters_begun.saturating_add(NUMBERS_SKIPPED);
         }
         self.open.remove(chapter);
-        self.untold.remove(chapter);
+        self.unsent_updates.remove(chapter);
         // What other nodes have stored under this name may be other messages.
         for output in &mut self.outputs {
             if let Output::Acknowledge { chapter: of, replicas, .. } = output
@@ -174,9 +174,9 @@ impl Replicator {
                 *replicas = 1;
             }
         }
-        if replica.shipped.is_some() {
+        if replica.sent_end.is_some() {
             let chapter = chapter.clone();
-            let through = replica.end.seq.max(replica.settled);
+            let through = replica.end.seq.max(replica.acknowledged);
             self.outputs.push_back(Output::Acknowledge { chapter, through, replicas: 1 });
         }
         self.metrics.diverged += 1;

@@ -12,13 +12,13 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
-use crate::frame::{Kind, Word};
+use crate::frame::{Payload, StatusKind};
 
 /// How long a node that stops waits for consumers, and for replicas that are not complete.
-const STOP_PATIENCE: Duration = Duration::from_millis(500);
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a writer's request counts. The writer repeats it in each round.
-const WANT_LASTS: Duration = Duration::from_secs(3);
+const REQUEST_LIFETIME: Duration = Duration::from_secs(3);
 
 /// How long a writer waits before it claims a chapter from a server that it cannot ask.
 const ASKING_WAIT: Duration = Duration::from_secs(2);
@@ -27,20 +27,20 @@ const ASKING_WAIT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct Handover {
     step: Step,
-    want: Option<Want>,
+    failback: Option<FailbackRequest>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum Step {
     #[default]
     Delivering,
+    Suspending,
     Suspended,
-    Answered,
 }
 
 /// The request of a chapter's writer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-struct Want {
+struct FailbackRequest {
     writer: NodeId,
     first_at: Moment,
     last_at: Moment,
@@ -51,8 +51,8 @@ impl Handover {
         self.step != Step::Delivering
     }
 
-    pub(super) fn is_wanted_by(&self, node: NodeId) -> bool {
-        self.want.is_some_and(|want| want.writer == node)
+    pub(super) fn is_requested_by(&self, node: NodeId) -> bool {
+        self.failback.is_some_and(|failback| failback.writer == node)
     }
 }
 
@@ -88,7 +88,7 @@ impl Replicator {
     /// Whether this node serves a chapter, or may be about to.
     pub fn is_expected(&self, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
-        let is_wanted = replica.wanted_since.is_some() && self.needs_failback(chapter);
+        let is_wanted = replica.failback_since.is_some() && self.needs_failback(chapter);
         let lacks_primary = self.members.is_some() && !self.has_other_primary(replica);
         replica.state.term.primary == self.me
             || (is_wanted || lacks_primary) && !replica.is_stale && !replica.is_finished()
@@ -103,66 +103,71 @@ impl Replicator {
             || later.any(|(_, it)| it.role != Role::Secondary && !it.is_finished())
     }
 
-    pub(super) fn want_back(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn begin_failback(&mut self, now: Moment, chapter: &Chapter) {
         let replica = self.replicas.get_mut(chapter);
         if let Some(replica) =
             replica.filter(|it| it.role != Role::Primary && !it.is_stale && !it.is_finished())
-            && replica.wanted_since.is_none()
+            && replica.failback_since.is_none()
         {
-            replica.wanted_since = Some(now);
-            self.next_tend = now;
+            replica.failback_since = Some(now);
+            self.next_round = now;
         }
     }
 
     /// Asks the server for a chapter that this node wants back. Returns `true` if there is no
     /// server to ask, so that this node must claim it.
-    pub(super) fn takes_back(&mut self, now: Moment, chapter: &Chapter) -> bool {
+    pub(super) fn request_failback(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let is_leaving = self.leaving == Leaving::Stops || !self.needs_failback(chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return false };
         if replica.is_finished() {
-            replica.wanted_since = None;
+            replica.failback_since = None;
         }
         // A node that drains keeps its copy for the end of the drain.
-        let Some(since) = replica.wanted_since.filter(|_| !is_leaving) else { return false };
-        replica.hurry(now); // the server may be another node by now
+        let Some(since) = replica.failback_since.filter(|_| !is_leaving) else { return false };
+        replica.ask_soon(now); // the server may be another node by now
         let primary = replica.state.term.primary;
         if self.replicas.get(chapter).is_none_or(|replica| !self.has_other_primary(replica)) {
             return true;
         }
-        if !self.is_up_to_date(primary) {
+        if !self.knows_revision(primary) {
             return now.since(since) >= ASKING_WAIT;
         }
-        self.send(primary, chapter, Word::Want);
+        self.send(primary, chapter, Payload::FailbackRequest);
         false
     }
 
     /// Notes the request of a writer. The next round acts on it, when those for its other chapters
     /// have arrived too.
-    pub(super) fn hear_want(&mut self, now: Moment, writer: NodeId, chapter: &Chapter) {
+    pub(super) fn receive_failback_request(
+        &mut self,
+        now: Moment,
+        writer: NodeId,
+        chapter: &Chapter,
+    ) {
         let replica = self.replicas.get_mut(chapter).filter(|_| chapter.writer == writer);
         let Some(replica) = replica.filter(|replica| replica.role == Role::Primary) else { return };
-        if replica.handover.want.is_none() {
-            self.next_tend = self.next_tend.min(now + super::TELL_PERIOD);
+        if replica.handover.failback.is_none() {
+            self.next_round = self.next_round.min(now + super::UPDATE_PERIOD);
         }
-        let first_at = replica.handover.want.map_or(now, |want| want.first_at);
-        replica.handover.want = Some(Want { writer, first_at, last_at: now });
+        let first_at = replica.handover.failback.map_or(now, |failback| failback.first_at);
+        replica.handover.failback = Some(FailbackRequest { writer, first_at, last_at: now });
     }
 
     /// Forgets the requests of a writer, because this node has got another of its chapters. A
     /// writer that has not left asks again, for all of them.
-    pub(super) fn forget_wants(&mut self, chapter: &Chapter) {
+    pub(super) fn forget_failback_requests(&mut self, chapter: &Chapter) {
         let all = self
             .written_by(&chapter.topic, chapter.writer)
-            .filter(|(_, it)| it.handover.want.is_some());
+            .filter(|(_, it)| it.handover.failback.is_some());
         for chapter in Vec::from_iter(all.map(|(chapter, _)| chapter.clone())) {
-            self.replicas.entry(chapter).and_modify(|replica| replica.handover.want = None);
+            self.replicas.entry(chapter).and_modify(|replica| replica.handover.failback = None);
         }
     }
 
-    pub(super) fn answered(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn suspended(&mut self, now: Moment, chapter: &Chapter) {
         let replica = self.replicas.get_mut(chapter);
-        if let Some(replica) = replica.filter(|replica| replica.handover.step == Step::Suspended) {
-            replica.handover.step = Step::Answered;
+        if let Some(replica) = replica.filter(|replica| replica.handover.step == Step::Suspending) {
+            replica.handover.step = Step::Suspended;
             self.hand_over(now, chapter);
         }
     }
@@ -177,16 +182,20 @@ impl Replicator {
             return;
         }
         let has_stream = self.streams.contains_key(&chapter.writer);
-        replica.handover.want.take_if(|want| !has_stream || now.since(want.last_at) >= WANT_LASTS);
-        let is_new_want = |want: Want| now.since(want.first_at) < super::TELL_PERIOD;
-        if self.leaving == Leaving::No && replica.handover.want.is_some_and(is_new_want) {
+        replica
+            .handover
+            .failback
+            .take_if(|failback| !has_stream || now.since(failback.last_at) >= REQUEST_LIFETIME);
+        let is_new_request =
+            |failback: FailbackRequest| now.since(failback.first_at) < super::UPDATE_PERIOD;
+        if self.leaving == Leaving::No && replica.handover.failback.is_some_and(is_new_request) {
             return;
         }
-        let served = self
+        let delivered = self
             .written_by(&chapter.topic, chapter.writer)
             .filter(|(_, it)| it.role == Role::Primary);
         let all = Vec::from_iter(
-            served.map(|(it, replica)| (it.clone(), self.successors(now, it, replica))),
+            delivered.map(|(it, replica)| (it.clone(), self.successors(now, it, replica))),
         );
         let moving = || all.iter().filter_map(|(chapter, nodes)| Some((chapter, nodes.as_ref()?)));
         let is_ready = match self.leaving {
@@ -196,29 +205,29 @@ impl Replicator {
         for (chapter, nodes) in &all {
             self.set_suspended(chapter, is_ready && nodes.is_some());
         }
-        let is_answered = |chapter| {
-            self.replicas.get(chapter).is_some_and(|it| it.handover.step == Step::Answered)
+        let has_suspended = |chapter| {
+            self.replicas.get(chapter).is_some_and(|it| it.handover.step == Step::Suspended)
         };
         let is_done = moving().all(|(chapter, nodes)| {
-            !nodes.is_empty() && (is_answered(chapter) || mutant!(HandsOverWithInFlight))
+            !nodes.is_empty() && (has_suspended(chapter) || mutant!(HandsOverWithInFlight))
         });
-        let deadline = (self.leaving == Leaving::Stops).then(|| self.leaving_since + STOP_PATIENCE);
+        let deadline = (self.leaving == Leaving::Stops).then(|| self.leaving_since + STOP_TIMEOUT);
         if !is_done && deadline.is_none_or(|deadline| now < deadline) {
-            self.next_tend = deadline.map_or(self.next_tend, |it| it.min(self.next_tend));
+            self.next_round = deadline.map_or(self.next_round, |it| it.min(self.next_round));
             return;
         }
         let has_all =
             |node: &&NodeId| moving().all(|(_, nodes)| nodes.is_empty() || nodes.contains(node));
         // The node that has earlier chapters of the writer can keep the order.
-        let elsewhere =
+        let unfinished =
             self.written_by(&chapter.topic, chapter.writer).filter(|(_, it)| !it.is_finished());
-        let primaries = Vec::from_iter(elsewhere.map(|(_, replica)| replica.state.term.primary));
+        let primaries = Vec::from_iter(unfinished.map(|(_, replica)| replica.state.term.primary));
         let candidates = || moving().flat_map(|(_, nodes)| nodes).filter(has_all);
         let common =
             candidates().find(|node| primaries.contains(node)).or_else(|| candidates().next());
         for (chapter, nodes) in moving() {
             if let Some(&node) = nodes.first().map(|first| common.unwrap_or(first)) {
-                self.pass_on(now, chapter, node);
+                self.hand_over_to(now, chapter, node);
             }
         }
     }
@@ -230,18 +239,22 @@ impl Replicator {
         }
         let mut nodes = match self.leaving {
             Leaving::No => {
-                let want = replica.handover.want?;
+                let failback = replica.handover.failback?;
                 // Its disk may refuse the records that it lacks.
-                let is_overdue = now.since(want.first_at) >= self.repair_patience();
+                let is_overdue = now.since(failback.first_at) >= self.repair_timeout();
                 Vec::from_iter(
-                    (replica.is_whole_at(want.writer) || is_overdue).then_some(want.writer),
+                    (replica.is_complete_at(failback.writer) || is_overdue)
+                        .then_some(failback.writer),
                 )
             }
             Leaving::Stops => {
-                replica.in_sync.iter().copied().filter(|it| replica.is_whole_at(*it)).collect()
+                replica.in_sync.iter().copied().filter(|it| replica.is_complete_at(*it)).collect()
             }
             // Earlier chapters that are on their way back must go together with this one.
-            Leaving::Drains if self.is_whole(chapter, replica) && !self.wants_earlier(chapter) => {
+            Leaving::Drains
+                if self.is_fully_replicated(chapter, replica)
+                    && !self.awaits_earlier_failback(chapter) =>
+            {
                 replica.in_sync.clone()
             }
             Leaving::Drains => Vec::new(),
@@ -250,10 +263,10 @@ impl Replicator {
         Some(nodes)
     }
 
-    fn wants_earlier(&self, chapter: &Chapter) -> bool {
+    fn awaits_earlier_failback(&self, chapter: &Chapter) -> bool {
         let mut earlier =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
-        earlier.any(|(_, replica)| replica.wanted_since.is_some() && !replica.is_finished())
+        earlier.any(|(_, replica)| replica.failback_since.is_some() && !replica.is_finished())
     }
 
     fn set_suspended(&mut self, chapter: &Chapter, is_suspended: bool) {
@@ -263,23 +276,23 @@ impl Replicator {
         else {
             return;
         };
-        replica.handover.step = if is_suspended { Step::Suspended } else { Step::Delivering };
+        replica.handover.step = if is_suspended { Step::Suspending } else { Step::Delivering };
         let output = if is_suspended { Output::Suspend } else { Output::Resume };
         self.outputs.push_back(output(chapter.clone()));
     }
 
     /// Makes `node` the server of a chapter.
-    fn pass_on(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
+    fn hand_over_to(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
         let Some((replica, stream)) = self.replicas.get(chapter).zip(self.streams.get(&node))
         else {
             return;
         };
         let term =
             Term { number: replica.state.term.number + 1, primary: node, epoch: stream.epoch };
-        self.tell_attempts(chapter);
-        self.learn(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
-        self.yield_to(now, chapter, Role::Secondary);
-        self.say(now, node, chapter, Kind::Tell);
+        self.send_all_attempts(chapter);
+        self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
+        self.change_role(now, chapter, Role::Secondary);
+        self.send_status(now, node, chapter, StatusKind::Update);
         // If both nodes stop now, the new server must go on: only its journal has the attempts.
         self.save(chapter, false);
     }

@@ -46,7 +46,7 @@ impl ActiveSet {
     }
 
     /// Returns `true` once after [`insert_all`](Self::insert_all).
-    pub(super) const fn takes_change_of_nodes(&mut self) -> bool {
+    pub(super) const fn take_change_of_nodes(&mut self) -> bool {
         std::mem::replace(&mut self.have_nodes_changed, false)
     }
 
@@ -118,7 +118,7 @@ impl Replicator {
     pub(super) fn end_round(&mut self, now: Moment, chapters: &[Chapter]) {
         for chapter in chapters {
             if let Some(replica) = self.replicas.get(chapter) {
-                replica.assert_sound(chapter.writer == self.me);
+                replica.assert_invariants(chapter.writer == self.me);
                 if !self.is_idle(now, chapter, replica) {
                     continue;
                 }
@@ -131,15 +131,15 @@ impl Replicator {
     }
 
     fn is_idle(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> bool {
-        let is_stored = replica.saving.has(replica.version)
-            && replica.saving.is_on_disk()
+        let is_stored = replica.state_file.has(replica.version)
+            && replica.state_file.is_on_disk()
             && replica.next == replica.end
             && replica.repair.is_none()
             && replica.damage.is_settled(&replica.state)
             && replica.handover == Handover::default();
         let is_due = replica.ask_at <= now
             || replica.is_stale
-            || replica.wanted_since.is_some()
+            || replica.failback_since.is_some()
             || replica.is_finished();
         if !is_stored || is_due || self.members.is_none() || self.leaving != Leaving::No {
             return false;
@@ -159,11 +159,11 @@ impl Replicator {
             Role::Primary => {
                 let available_nodes = self.available_nodes(now);
                 let is_replica = |node| available_nodes.contains(node) && replica.has_all_at(*node);
-                replica.is_given
-                    && replica.settled >= replica.end.seq
+                replica.is_delivering
+                    && replica.acknowledged >= replica.end.seq
                     && replica.in_sync.len() + 1 >= self.factor_of(chapter, replica)
                     && replica.in_sync.iter().all(is_replica)
-                    && !self.is_apart(now, chapter, replica)
+                    && !self.breaks_colocation(now, chapter, replica)
                     && replica.is_in_step_with_peers()
             }
         }

@@ -75,9 +75,9 @@ impl Replicator {
         let mut replica = Replica::new(state, Cursor::default(), now);
         replica.role = Role::Primary;
         replica.is_open = true;
-        replica.is_given = true;
+        replica.is_delivering = true;
         replica.min = target.min;
-        replica.shipped = Some(0);
+        replica.sent_end = Some(0);
         for &node in &in_sync {
             let peer = replica.peer(node);
             peer.has = Some(Cursor::default());
@@ -117,9 +117,9 @@ impl Replicator {
             return false;
         }
         self.active.insert(of);
-        replica.saving.set_on_disk(false); // this copy counts again when its file has the channel
+        replica.state_file.set_on_disk(false); // this copy counts again when its file has the channel
         let channels = [(channel.clone(), Ranges::below(first))].into();
-        self.learn(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
+        self.apply_updates(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
         true
     }
 
@@ -168,10 +168,10 @@ impl Replicator {
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.end = replica.end.max(end);
             replica.next = replica.end;
-            if !self.unsettled.contains(chapter) {
-                self.unsettled.insert(chapter.clone());
+            if !self.awaiting_durability.contains(chapter) {
+                self.awaiting_durability.insert(chapter.clone());
             }
-            self.ship_to_all(now, chapter);
+            self.replicate_to_all(now, chapter);
             self.acknowledge(now, chapter);
         }
     }
@@ -180,27 +180,27 @@ impl Replicator {
         self.appended(now, chapter, end);
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.is_open = false;
-            replica.hurry(now);
+            replica.ask_soon(now);
         }
         self.open.remove(chapter);
-        self.clear_if_over(chapter);
-        self.tend(now, chapter);
+        self.sync_if_finished(chapter);
+        self.reconcile(now, chapter);
     }
 
     /// Settles all chapters for which publishers may wait.
-    pub(super) fn settle_all(&mut self, now: Moment) {
+    pub(super) fn acknowledge_all(&mut self, now: Moment) {
         let replicas = &self.replicas;
-        self.unsettled.retain(|chapter| {
-            replicas.get(chapter).is_some_and(|replica| replica.settled < replica.end.seq)
+        self.awaiting_durability.retain(|chapter| {
+            replicas.get(chapter).is_some_and(|replica| replica.acknowledged < replica.end.seq)
         });
-        let chapters = Vec::from_iter(self.unsettled.iter().cloned());
+        let chapters = Vec::from_iter(self.awaiting_durability.iter().cloned());
         let peers =
             chapters.iter().filter_map(|chapter| replicas.get(chapter)).flat_map(|it| &it.peers);
         for (node, peer) in peers {
             if let (Some(since), Some(stream)) = (peer.late_since, self.streams.get_mut(node))
                 && peer.has.is_some_and(|has| has < peer.sent)
             {
-                let waited = now.since(since.max(stream.heard_at));
+                let waited = now.since(since.max(stream.received_at));
                 if !stream.is_silent && waited >= self.config.replication_timeout {
                     stream.is_silent = true;
                     self.active.insert_all();
@@ -226,12 +226,12 @@ impl Replicator {
     /// Whether an in-sync replica that publishers do not wait for is worth keeping all the same.
     fn is_only_late(&self, now: Moment, replica: &Replica, node: NodeId) -> bool {
         let member = self.members.as_ref().and_then(|members| members.get(&node));
-        let patience = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
+        let timeout = self.config.replication_timeout * LATE_TIMEOUTS_MAX;
         let peer = replica.peers.get(&node).filter(|peer| peer.has.is_some() && !peer.has_refused);
         !self.is_lost(now, node)
             && member.is_some_and(|member| !member.is_suspect)
             && peer
-                .is_some_and(|peer| peer.late_since.is_none_or(|since| now.since(since) < patience))
+                .is_some_and(|peer| peer.late_since.is_none_or(|since| now.since(since) < timeout))
     }
 
     /// Tells publishers how many copies there are, without waiting for lost or late in-sync
@@ -239,8 +239,8 @@ impl Replicator {
     pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         // Its state is being saved.
-        let is_beginning = !replica.saving.is_on_disk() && !replica.saving.is_refused();
-        if replica.settled >= replica.end.seq && !replica.is_open || is_beginning {
+        let is_beginning = !replica.state_file.is_on_disk() && !replica.state_file.is_refused();
+        if replica.acknowledged >= replica.end.seq && !replica.is_open || is_beginning {
             return;
         }
         let timeout = self.config.replication_timeout;
@@ -260,15 +260,15 @@ impl Replicator {
             .partition(|node| self.is_lost(now, **node) || is_late(node) || self.is_silent(**node));
         let through = there.iter().map(has).fold(replica.end.seq, u64::min);
         let stored = replica.in_sync.iter().filter(|node| has(node) >= through).count();
-        let own = usize::from(replica.saving.is_on_disk());
+        let own = usize::from(replica.state_file.is_on_disk());
         // What is finished needs no copies.
         let replicas =
             if replica.is_finished() { usize::from(replica.state.factor) } else { own + stored };
         let late = lost.iter().filter(|node| self.is_only_late(now, replica, **node)).count();
         let is_short = there.len() + late + 1 < self.factor_of(chapter, replica);
-        let takers = self.available_nodes(now);
-        let is_left = replica.in_sync.iter().any(|node| !takers.contains(node));
-        let has_better = takers.iter().any(|node| !replica.in_sync.contains(node));
+        let available = self.available_nodes(now);
+        let is_left = replica.in_sync.iter().any(|node| !available.contains(node));
+        let has_better = available.iter().any(|node| !replica.in_sync.contains(node));
         let is_due = now.since(replica.began) >= LIFE_MIN && has_better
             || there.len() + 1 < usize::from(replica.min)
             || self.leaving != Leaving::No;
@@ -277,13 +277,13 @@ impl Replicator {
             && is_due
             && (is_short
                 || is_left
-                || self.is_apart(now, chapter, replica)
+                || self.breaks_colocation(now, chapter, replica)
                 || lost.len() > late
                 || there.len() + 1 < usize::from(replica.min));
         let ends = ends || replica.is_open && !replica.is_ending && self.leaving != Leaving::No;
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if through > replica.settled {
-            replica.settled = through;
+        if through > replica.acknowledged {
+            replica.acknowledged = through;
             self.outputs.push_back(Output::Acknowledge {
                 chapter: chapter.clone(),
                 through,

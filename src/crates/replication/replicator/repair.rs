@@ -16,11 +16,11 @@ use crate::salvage::{SalvageJob, SalvageRest, Salvaged};
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Shortest wait for the records of a hole. Streams to other nodes open within a second.
-const PATIENCE_MIN: Duration = Duration::from_secs(2);
+const REPAIR_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// How much longer to wait if another node has a longer log. It may be busy with other repairs,
 /// but it may also have the same hole without knowing.
-const OFFER_WAIT: Duration = Duration::from_secs(60);
+const LONGER_LOG_WAIT: Duration = Duration::from_secs(60);
 
 /// The repair of one copy whose log ends before a hole.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub(super) struct Repair {
     /// Where the log ends, and since when it has waited there.
     stalled: (u64, Moment),
     /// Where the log ended after the last job.
-    tried_at: Option<u64>,
+    last_job_end: Option<u64>,
     /// The earliest time for the next job. `Moment::MAX` while one runs.
     next_at: Moment,
 }
@@ -42,7 +42,7 @@ impl Replica {
     }
 
     /// Whether the log is at rest, and the nodes that could continue it have reported their ends.
-    fn knows_offers(&self) -> bool {
+    fn knows_remote_ends(&self) -> bool {
         let primary = self.peers.get(&self.state.term.primary);
         let has_heard = match self.role {
             Role::Primary => true,
@@ -53,7 +53,7 @@ impl Replica {
     }
 
     /// Whether another node seems to have needed records that follow the log's end.
-    fn has_offer(&self) -> bool {
+    fn has_longer_remote(&self) -> bool {
         let mut ends = self.peers.values().filter_map(|peer| peer.has);
         ends.any(|end| self.state.needs_any(self.end.seq, end.seq))
     }
@@ -82,11 +82,21 @@ impl Replicator {
             updates.channels.keys().filter(|name| !replica.state.channels.contains_key(*name));
         let real = unlisted.filter(|name| !name.is_ephemeral());
         let channels = real.map(|name| (name.clone(), done.clone())).collect();
-        self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
+        self.apply_updates(
+            now,
+            chapter,
+            &ChapterState { channels, ..ChapterState::default() },
+            None,
+        );
     }
 
     /// Lists the assumed channels, before `updates` of another node end the lack of a list.
-    pub(super) fn list_assumed(&mut self, now: Moment, chapter: &Chapter, updates: &ChapterState) {
+    pub(super) fn add_assumed_channels(
+        &mut self,
+        now: Moment,
+        chapter: &Chapter,
+        updates: &ChapterState,
+    ) {
         let Some(replica) = self.replicas.get_mut(chapter).filter(|_| !updates.lacks_channels())
         else {
             return;
@@ -96,46 +106,51 @@ impl Replicator {
         if replica.state.lacks_channels() && !updates.is_early {
             let unlisted = assumed.into_iter().filter(|name| !updates.channels.contains_key(name));
             let channels = unlisted.map(|name| (name, Ranges::new())).collect();
-            self.learn(now, chapter, &ChapterState { channels, ..ChapterState::default() }, None);
+            self.apply_updates(
+                now,
+                chapter,
+                &ChapterState { channels, ..ChapterState::default() },
+                None,
+            );
         }
     }
 
     pub(super) fn set_aside(&mut self, now: Moment, chapter: &Chapter, end: u64) {
         if let Some(replica) = self.replicas.get_mut(chapter) {
             let stalled = (replica.end.seq, now);
-            replica.repair = Some(Repair { end, stalled, tried_at: None, next_at: now });
+            replica.repair = Some(Repair { end, stalled, last_job_end: None, next_at: now });
         }
     }
 
     /// How long good messages wait for a node that may have the damaged ones before them.
-    pub(super) fn repair_patience(&self) -> Duration {
+    pub(super) fn repair_timeout(&self) -> Duration {
         match self.leaving {
-            Leaving::No => self.config.takeover_after.max(PATIENCE_MIN),
-            Leaving::Stops | Leaving::Drains => PATIENCE_MIN,
+            Leaving::No => self.config.takeover_after.max(REPAIR_TIMEOUT_MIN),
+            Leaving::Stops | Leaving::Drains => REPAIR_TIMEOUT_MIN,
         }
     }
 
     /// Starts a job when the log has stopped growing. If that leaves records behind the hole, they
     /// wait for a missing node as long as a failover would, and then get a chapter of their own.
     pub(super) fn repair(&mut self, now: Moment, chapter: &Chapter) {
-        let patience = self.repair_patience();
+        let timeout = self.repair_timeout();
         let Some(replica) =
             self.replicas.get_mut(chapter).filter(|replica| replica.repair.is_some())
         else {
             return;
         };
-        let knows_offers = replica.knows_offers();
-        let has_offer = replica.has_offer();
+        let knows_remote_ends = replica.knows_remote_ends();
+        let has_longer_remote = replica.has_longer_remote();
         let Some(repair) = replica.repair.as_mut().filter(|repair| repair.next_at <= now) else {
             return;
         };
-        if !knows_offers || repair.stalled.0 != replica.end.seq {
+        if !knows_remote_ends || repair.stalled.0 != replica.end.seq {
             repair.stalled = (replica.end.seq, now);
         }
-        let patience = if has_offer { patience + OFFER_WAIT } else { patience };
-        let is_overdue = now.since(repair.stalled.1) >= patience;
+        let timeout = if has_longer_remote { timeout + LONGER_LOG_WAIT } else { timeout };
+        let is_overdue = now.since(repair.stalled.1) >= timeout;
         let has_stopped_growing =
-            knows_offers && !has_offer && repair.tried_at != Some(replica.end.seq);
+            knows_remote_ends && !has_longer_remote && repair.last_job_end != Some(replica.end.seq);
         if !is_overdue && !has_stopped_growing {
             return;
         }
@@ -152,10 +167,10 @@ impl Replicator {
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.end = replica.end.max(salvaged.end);
             replica.next = replica.next.max(replica.end);
-            replica.hurry(now);
+            replica.ask_soon(now);
             match (&salvaged.rest, &mut replica.repair) {
                 (Ok(SalvageRest::Waiting), Some(repair)) => {
-                    repair.tried_at = Some(salvaged.end.seq);
+                    repair.last_job_end = Some(salvaged.end.seq);
                     repair.next_at = now;
                 }
                 (Err(_), Some(repair)) => repair.next_at = now + RETRY_AFTER,
@@ -163,8 +178,8 @@ impl Replicator {
                     replica.repair = None;
                 }
             }
-            self.ship_to_all(now, chapter);
-            self.clear_if_over(chapter);
+            self.replicate_to_all(now, chapter);
+            self.sync_if_finished(chapter);
         }
         if let Ok(SalvageRest::Moved { chapter, state, end }) = salvaged.rest {
             self.found(now, chapter.clone(), *state, end);

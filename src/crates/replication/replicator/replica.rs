@@ -10,7 +10,7 @@ use grapevine_storage::{Cursor, Fingerprint, PriorAttempts, Ranges};
 use super::damage::Damage;
 use super::handover::Handover;
 use super::repair::Repair;
-use super::saving::Saving;
+use super::state_file::StateFile;
 use crate::chapter::{ChapterState, Term};
 use crate::frame::{RANGES_MAX, Updates};
 
@@ -35,7 +35,7 @@ pub(super) struct Replica {
     /// Records finished after version `recent_from`, which most other nodes know.
     recent: BTreeMap<ChannelName, Ranges>,
     recent_from: u64,
-    pub(super) saving: Saving,
+    pub(super) state_file: StateFile,
     /// When the regular round last saved the state.
     pub(super) progress_saved: Moment,
     /// Channels to add once another node has sent a list. See [`Input::Assumed`](crate::Input).
@@ -46,29 +46,29 @@ pub(super) struct Replica {
     /// The last record that this node has received or sent.
     pub(super) last_record: Option<Fingerprint>,
     /// Until then another node may report that it has another history.
-    pub(super) doubted_until: Option<Moment>,
+    pub(super) retain_files_until: Option<Moment>,
     /// If this process has written the chapter: the end of all records that it has sent.
-    pub(super) shipped: Option<u64>,
+    pub(super) sent_end: Option<u64>,
     /// For each in-sync replica that was lost: the first record that it was sent, and has not
     /// acknowledged. The files stay from there on, so that the two logs can be compared.
-    pub(super) unacknowledged: BTreeMap<NodeId, u64>,
+    pub(super) unconfirmed: BTreeMap<NodeId, u64>,
     pub(super) handover: Handover,
     /// The end of the log, and its end after the writes in progress.
     pub(super) end: Cursor,
     pub(super) next: Cursor,
     /// The greatest end that another node has reported for its copy.
-    pub(super) heard_end: u64,
+    pub(super) remote_end: u64,
     pub(super) role: Role,
     /// Whether this node still writes new messages to the chapter.
     pub(super) is_open: bool,
     /// Whether consumers get it, and the earliest time for giving it to them.
-    pub(super) is_given: bool,
-    pub(super) give_at: Moment,
+    pub(super) is_delivering: bool,
+    pub(super) retry_delivery_at: Moment,
     /// Whether other nodes may have finished and forgotten the chapter. This node does not claim
     /// such a copy.
     pub(super) is_stale: bool,
     /// Since when this node wants to serve the chapter although its server is alive.
-    pub(super) wanted_since: Option<Moment>,
+    pub(super) failback_since: Option<Moment>,
     /// Whether the caller was asked to write no more.
     pub(super) is_ending: bool,
     /// `-min-factor`: with fewer copies a publish fails.
@@ -80,7 +80,7 @@ pub(super) struct Replica {
     /// While this node leaves and no replica is complete: the one exempt from `-repair-rate`.
     pub(super) successor: Option<NodeId>,
     /// Publishers of records below this one know the number of copies.
-    pub(super) settled: u64,
+    pub(super) acknowledged: u64,
     /// When this node last took a role because of a claim.
     pub(super) role_since: Moment,
     pub(super) answered: BTreeSet<NodeId>,
@@ -106,14 +106,14 @@ pub(super) struct Peer {
     /// Records below this position were sent.
     pub(super) sent: Cursor,
     /// 1 + the end up to which the node needs no records, even after a crash. 0: not reported.
-    pub(super) clear: u64,
+    pub(super) finished_mark: u64,
     /// Number of the last frame that may have changed what the node needs: records, or a question.
     /// 0 once the node has processed it.
-    pub(super) given: u64,
+    pub(super) pending_frame: u64,
     /// Whether the node was told to drop its copy. Until it answers, the copy does not count.
     pub(super) is_leaving: bool,
     /// The last version of the state that was sent to the node.
-    told: u64,
+    sent_version: u64,
     /// Whether records for the node are being read.
     pub(super) is_reading: bool,
     /// Since when the node has lacked records without storing any.
@@ -135,31 +135,31 @@ impl Replica {
             version: 1,
             recent: BTreeMap::new(),
             recent_from: 1,
-            saving: Saving::default(),
+            state_file: StateFile::default(),
             progress_saved: now,
             assumed: Vec::new(),
             repair: None,
             damage: Damage::default(),
             last_record: None,
-            doubted_until: None,
-            shipped: None,
-            unacknowledged: BTreeMap::new(),
+            retain_files_until: None,
+            sent_end: None,
+            unconfirmed: BTreeMap::new(),
             handover: Handover::default(),
             end,
             next: end,
-            heard_end: 0,
+            remote_end: 0,
             role: Role::Secondary,
             is_open: false,
-            is_given: false,
-            give_at: now,
+            is_delivering: false,
+            retry_delivery_at: now,
             is_stale: false,
-            wanted_since: None,
+            failback_since: None,
             is_ending: false,
             min: 1,
             began: now,
             in_sync: Vec::new(),
             successor: None,
-            settled: end.seq,
+            acknowledged: end.seq,
             role_since: now,
             answered: BTreeSet::new(),
             vacant_term: None,
@@ -178,7 +178,7 @@ impl Replica {
 
     /// Joins `updates`, sent by `from`. Returns new channels and newly finished records, or `None`
     /// if nothing has changed.
-    pub(super) fn learn(
+    pub(super) fn apply_updates(
         &mut self,
         updates: &ChapterState,
         from: Option<NodeId>,
@@ -193,7 +193,7 @@ impl Replica {
                     }
                 }
                 None => {
-                    self.saving.lacks_a_channel();
+                    self.state_file.lacks_a_channel();
                     fresh.insert(channel.clone(), done.clone());
                 }
             }
@@ -223,9 +223,9 @@ impl Replica {
         self.is_asked_again = false;
         let before = self.version - 1;
         if let Some(peer) = from.and_then(|from| self.peers.get_mut(&from))
-            && peer.told == before
+            && peer.sent_version == before
         {
-            peer.told = self.version; // `from` knows its own updates
+            peer.sent_version = self.version; // `from` knows its own updates
         }
         Some(fresh)
     }
@@ -243,20 +243,20 @@ impl Replica {
     pub(super) fn updates_for(&mut self, to: NodeId, is_whole: bool) -> Option<Updates> {
         let version = self.version;
         let recent_from = self.recent_from;
-        let told = std::mem::replace(&mut self.peer(to).told, version);
-        if is_whole || told < recent_from {
+        let sent_version = std::mem::replace(&mut self.peer(to).sent_version, version);
+        if is_whole || sent_version < recent_from {
             if self.state.range_count() > RANGES_MAX {
-                self.peer(to).told = 0; // it gets only a part of them
+                self.peer(to).sent_version = 0; // it gets only a part of them
             }
             return Some(Updates { state: self.state.clone(), is_whole: true });
         }
         let recent =
             || ChapterState { channels: self.recent.clone(), ..self.state.without_channels() };
-        (told < version).then(|| Updates { state: recent(), is_whole: false })
+        (sent_version < version).then(|| Updates { state: recent(), is_whole: false })
     }
 
     /// Clears the recent changes, after all connected nodes were sent them.
-    pub(super) fn all_told(&mut self) {
+    pub(super) fn clear_recent(&mut self) {
         self.recent.clear();
         self.recent_from = self.version;
     }
@@ -264,8 +264,8 @@ impl Replica {
     /// The end of the chapter. Finished records past this copy's end count too: they need no copy.
     pub(super) fn last(&self) -> u64 {
         let end = self.end.seq;
-        let heard = self.end.seq.max(self.heard_end);
-        if self.state.first_needed(end, heard) == heard { heard } else { end }
+        let highest = self.end.seq.max(self.remote_end);
+        if self.state.first_needed(end, highest) == highest { highest } else { end }
     }
 
     /// Whether all records are finished, and no more are being written here.
@@ -274,33 +274,37 @@ impl Replica {
         is_at_rest && self.state.is_finished(self.last())
     }
 
-    /// The `clear` of a note: 1 + the end up to which this node needs nothing, even after a crash.
-    /// `is_quiet`: no records are on their way to other nodes.
-    pub(super) fn clear(&self, is_quiet: bool) -> u64 {
-        let is_clear = self.is_finished() && is_quiet;
-        mutant!(ReleasesBeforeCheckpoint && is_clear, return self.last() + 1);
-        if is_clear && self.saving.is_cleared(self.last()) { self.last() + 1 } else { 0 }
+    /// The `finished_mark` of a note: 1 + the end up to which this node needs nothing, even after a crash.
+    /// `is_all_confirmed`: no records are on their way to other nodes.
+    pub(super) fn finished_mark(&self, is_all_confirmed: bool) -> u64 {
+        let is_done = self.is_finished() && is_all_confirmed;
+        mutant!(ReleasesBeforeCheckpoint && is_done, return self.last() + 1);
+        if is_done && self.state_file.is_durably_finished(self.last()) {
+            self.last() + 1
+        } else {
+            0
+        }
     }
 
     /// Returns whether the caller must sync the state now, so that this copy can be forgotten.
-    pub(super) fn begins_clearing(&mut self) -> bool {
+    pub(super) fn begins_final_save(&mut self) -> bool {
         mutant!(ReleasesBeforeCheckpoint, return false);
-        self.is_finished() && self.saving.begin_clearing(self.version, self.last())
+        self.is_finished() && self.state_file.begin_final_save(self.version, self.last())
     }
 
     /// Checks what holds for a copy between two inputs. `is_mine`: this node began it.
-    pub(super) fn assert_sound(&self, is_mine: bool) {
+    pub(super) fn assert_invariants(&self, is_mine: bool) {
         debug_assert!(self.end <= self.next, "writes only add records");
-        debug_assert!(self.settled <= self.end.seq, "no publisher hears of records to come");
+        debug_assert!(self.acknowledged <= self.end.seq, "no publisher hears of records to come");
         debug_assert!(is_mine || !self.is_open, "a chapter has one writer");
-        debug_assert!(is_mine || self.shipped.is_none(), "only the writer has the original");
+        debug_assert!(is_mine || self.sent_end.is_none(), "only the writer has the original");
         debug_assert!(self.role == Role::Primary || self.handover == Handover::default());
         debug_assert!(self.in_sync.iter().all(|node| self.state.replica_nodes.contains(node)));
     }
 
     /// Whether this copy can go, as its state's file says.
-    pub(super) fn is_needless(&self) -> bool {
-        self.is_finished() && self.saving.is_cleared(self.last())
+    pub(super) fn is_removable(&self) -> bool {
+        self.is_finished() && self.state_file.is_durably_finished(self.last())
     }
 
     /// Sets the role that follows from a new claim, and forgets earlier answers.
@@ -310,11 +314,11 @@ impl Replica {
         self.answered.clear();
         self.handover = Handover::default();
         self.gone_since = None;
-        self.hurry(now);
+        self.ask_soon(now);
     }
 
     /// Lets this node ask others at once, because something has changed.
-    pub(super) const fn hurry(&mut self, now: Moment) {
+    pub(super) const fn ask_soon(&mut self, now: Moment) {
         self.ask_at = now;
         self.ask_every = Duration::ZERO;
     }
@@ -323,28 +327,28 @@ impl Replica {
     pub(super) fn hang_up(&mut self, node: NodeId, now: Moment) {
         self.damage.hang_up(node);
         let Some(peer) = self.peers.remove(&node) else { return };
-        self.hurry(now);
+        self.ask_soon(now);
         if let Some(has) = peer.has.filter(|has| peer.is_from_start && has.seq < peer.sent.seq) {
-            self.unacknowledged.insert(node, has.seq);
+            self.unconfirmed.insert(node, has.seq);
         }
     }
 }
 
 impl Peer {
     /// Notes that the node has no copy, so that the next frame for it has the whole state.
-    pub(super) fn has_nothing(&mut self, seen: u64, now: Moment) {
-        self.heard(seen, u64::MAX);
+    pub(super) fn note_no_replica(&mut self, seen: u64, now: Moment) {
+        self.note_finished_mark(seen, u64::MAX);
         self.ends_at(Cursor::default(), now);
         self.is_leaving = false;
         self.is_compared = false;
-        self.told = 0;
+        self.sent_version = 0;
     }
 
     /// Notes the end of the node's copy. Records that were sent but not stored are sent again.
     pub(super) fn ends_at(&mut self, end: Cursor, now: Moment) {
         let has_grown = self.has.is_none_or(|before| before.seq < end.seq);
         self.has = Some(end);
-        if self.given == 0 || self.sent.seq < end.seq {
+        if self.pending_frame == 0 || self.sent.seq < end.seq {
             self.sent = end;
         }
         if has_grown && self.late_since.is_some() {
@@ -362,13 +366,13 @@ impl Peer {
 
     /// Notes up to where the node needs nothing. This counts only if the node has processed all
     /// records that were sent to it.
-    pub(super) fn heard(&mut self, seen: u64, clear: u64) {
-        let is_after = seen >= self.given || mutant!(AcceptsStaleAnswer);
+    pub(super) fn note_finished_mark(&mut self, seen: u64, finished_mark: u64) {
+        let is_after = seen >= self.pending_frame || mutant!(AcceptsStaleAnswer);
         if is_after {
-            self.clear = clear;
-            self.given = 0;
+            self.finished_mark = finished_mark;
+            self.pending_frame = 0;
         } else {
-            self.clear = 0;
+            self.finished_mark = 0;
         }
     }
 }

@@ -97,9 +97,9 @@ impl Replicator {
     /// messages are left out.
     pub fn summaries(&self) -> BTreeMap<TopicName, Summary> {
         let mut all = BTreeMap::new();
-        let served = self.replicas.iter().filter(|(_, replica)| replica.role == Role::Primary);
+        let delivered = self.replicas.iter().filter(|(_, replica)| replica.role == Role::Primary);
         for (chapter, replica) in
-            served.filter(|(_, replica)| !replica.state.is_finished(replica.last()))
+            delivered.filter(|(_, replica)| !replica.state.is_finished(replica.last()))
         {
             let replicas = replica.complete_replicas();
             let behind = self.under_replicated(chapter, replica);
@@ -183,7 +183,10 @@ impl Replicator {
     pub fn replica_count(&self, chapter: &Chapter, end: u64) -> Option<usize> {
         let replica = self.replicas.get(chapter)?;
         let others = replica.peers.values().filter_map(|peer| peer.has);
-        Some(usize::from(replica.saving.is_on_disk()) + others.filter(|has| has.seq >= end).count())
+        Some(
+            usize::from(replica.state_file.is_on_disk())
+                + others.filter(|has| has.seq >= end).count(),
+        )
     }
 
     /// The state of a chapter, and what this node does with it; `None` without a copy.
@@ -203,8 +206,8 @@ impl Replicator {
 
     /// Number of messages with fewer copies than wanted, in chapters that this node serves.
     pub fn under_replicated_messages(&self) -> u64 {
-        let served = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
-        served.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
+        let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
+        delivered.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
     }
 
     fn under_replicated(&self, chapter: &Chapter, replica: &Replica) -> u64 {
@@ -218,7 +221,7 @@ impl Replicator {
             wanted => have.get(wanted - 1).copied().unwrap_or(0),
         };
         // Copies for which a publisher still waits are not missing.
-        let end = if replica.is_open { replica.settled } else { replica.end.seq };
+        let end = if replica.is_open { replica.acknowledged } else { replica.end.seq };
         end - replica.state.first_needed(stored.min(end), end)
     }
 }
@@ -226,11 +229,11 @@ impl Replicator {
 impl Replica {
     /// Number of nodes that have all messages, except those whose publishers still wait.
     fn complete_replicas(&self) -> usize {
-        let end = if self.is_open { self.settled } else { self.end.seq };
-        let is_whole = |node: &&NodeId| {
+        let end = if self.is_open { self.acknowledged } else { self.end.seq };
+        let is_complete = |node: &&NodeId| {
             let has = self.peers.get(*node).and_then(|peer| peer.has);
             has.is_some_and(|has| self.state.first_needed(has.seq.min(end), end) == end)
         };
-        usize::from(self.saving.is_on_disk()) + self.in_sync.iter().filter(is_whole).count()
+        usize::from(self.state_file.is_on_disk()) + self.in_sync.iter().filter(is_complete).count()
     }
 }

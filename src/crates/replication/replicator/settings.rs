@@ -9,7 +9,7 @@ use super::Replicator;
 use super::replica::Replica;
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::Word;
+use crate::frame::Payload;
 
 /// Most orders that a node remembers. The oldest one goes first.
 pub const SETTINGS_MAX: usize = 10_000;
@@ -126,9 +126,9 @@ impl Replicator {
         if !self.settings.insert(subject, setting) {
             return;
         }
-        let told =
+        let informed =
             self.streams.iter().filter(|(node, it)| it.knows_settings && Some(**node) != from);
-        for node in Vec::from_iter(told.map(|(&node, _)| node)) {
+        for node in Vec::from_iter(informed.map(|(&node, _)| node)) {
             self.send_setting(node, subject, setting);
         }
         self.outputs.push_back(Output::SettingChanged);
@@ -137,11 +137,11 @@ impl Replicator {
     /// Sends all orders on new streams. Older builds would take them for a broken frame.
     pub(super) fn send_all_settings(&mut self) {
         let members = self.members.iter().flatten().filter(|(_, member)| member.speaks_version_3());
-        let untold = members.filter(|(node, member)| {
+        let uninformed = members.filter(|(node, member)| {
             let stream = self.streams.get_mut(node).filter(|it| it.epoch == member.epoch);
             stream.is_some_and(|stream| !std::mem::replace(&mut stream.knows_settings, true))
         });
-        for node in Vec::from_iter(untold.map(|(&node, _)| node)) {
+        for node in Vec::from_iter(uninformed.map(|(&node, _)| node)) {
             for (subject, setting) in self.settings.by_subject.clone() {
                 self.send_setting(node, &subject, setting);
             }
@@ -152,7 +152,7 @@ impl Replicator {
         let Setting { at, node, is_paused } = setting;
         // Each frame names a chapter. Here only its topic counts.
         let chapter = Chapter { topic: subject.topic().clone(), writer: node, epoch: 0, number: 0 };
-        self.send(to, &chapter, Word::Setting { at, node, subject: subject.key(), is_paused });
+        self.send(to, &chapter, Payload::Setting { at, node, subject: subject.key(), is_paused });
     }
 }
 
@@ -215,7 +215,7 @@ impl Replicator {
         // The number of existing copies changes too.
         let of_topic = self.replicas.iter_mut().filter(|(chapter, _)| chapter.topic == *topic);
         for (chapter, replica) in of_topic {
-            replica.hurry(now);
+            replica.ask_soon(now);
             self.active.insert(chapter);
         }
     }
@@ -240,7 +240,7 @@ impl Replicator {
         let FactorSetting { at, node, factor } = factor_setting;
         // Each frame names a chapter. Here only its topic counts.
         let chapter = Chapter { topic: topic.clone(), writer: node, epoch: 0, number: 0 };
-        self.send(to, &chapter, Word::FactorSetting { at, node, factor });
+        self.send(to, &chapter, Payload::FactorSetting { at, node, factor });
     }
 
     /// Number of nodes that should have a chapter.

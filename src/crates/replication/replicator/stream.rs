@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_protocol::Moment;
 use grapevine_storage::Span;
 
-use super::ship::BYTES_UNDER_WAY_MAX;
+use super::replicate::BYTES_UNDER_WAY_MAX;
 use crate::chapter::Chapter;
 use crate::frame::Updates;
 
@@ -14,7 +14,7 @@ use crate::frame::Updates;
 #[derive(Debug)]
 pub(super) struct Stream {
     /// When the last frame came.
-    pub(super) heard_at: Moment,
+    pub(super) received_at: Moment,
     /// Whether the node was late with records, and has said nothing since. No topic waits for it.
     pub(super) is_silent: bool,
     /// Whether the node was sent all orders.
@@ -29,13 +29,13 @@ pub(super) struct Stream {
     /// Since when a question waits for any frame of the other node.
     pub(super) asked_since: Option<Moment>,
     /// Frames that were dealt with: before this one, all records are written.
-    pub(super) settled: u64,
+    pub(super) processed: u64,
     /// Number of unfinished writes of records from this stream.
     writing: usize,
     /// When the other node last reported that it cannot write.
     pub(super) full_at: Option<Moment>,
     /// Number of this node's frames that the other node has processed.
-    pub(super) heard: u64,
+    pub(super) peer_processed: u64,
     /// Received parts of a state, which belong to the next frame.
     pub(super) updates: Option<(Chapter, Updates)>,
     /// Records that have arrived only in part.
@@ -84,13 +84,13 @@ impl Stream {
             sent: 0,
             read: 0,
             asked_since: None,
-            settled: 0,
+            processed: 0,
             writing: 0,
             full_at: None,
-            heard_at: Moment::default(),
+            received_at: Moment::default(),
             is_silent: false,
             knows_settings: false,
-            heard: 0,
+            peer_processed: 0,
             updates: None,
             run: None,
             waiting: BTreeSet::new(),
@@ -100,8 +100,11 @@ impl Stream {
     }
 
     /// Whether another group may be sent.
-    pub(super) fn has_room(&mut self) -> bool {
-        while self.groups.front().is_some_and(|group| group.reads == 0 && group.last <= self.heard)
+    pub(super) fn has_capacity(&mut self) -> bool {
+        while self
+            .groups
+            .front()
+            .is_some_and(|group| group.reads == 0 && group.last <= self.peer_processed)
         {
             self.groups.pop_front();
         }
@@ -140,7 +143,7 @@ impl Stream {
     pub(super) const fn begin_write(&mut self) {
         // The frame with these records counts as processed only after the write.
         if self.writing == 0 {
-            self.settled = self.read - 1;
+            self.processed = self.read - 1;
         }
         self.writing += 1;
     }
@@ -154,7 +157,7 @@ impl Stream {
     /// Counts all frames read as processed, unless a write is unfinished.
     pub(super) const fn count_as_processed(&mut self) {
         if self.writing == 0 {
-            self.settled = self.read;
+            self.processed = self.read;
         }
     }
 }

@@ -8,7 +8,7 @@ use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::Span;
 
 use super::machine::{Done, File, Machine, RECORD_BYTES, Served, cursor};
-use crate::frame::{Frame, Kind, Updates, Word};
+use crate::frame::{Frame, Payload, StatusKind, Updates};
 use crate::{
     Chapter, ChapterState, Config, Input, Leaving, Member, Output, ReplicaTarget, Replicator,
 };
@@ -347,7 +347,7 @@ impl World {
     }
 
     /// Machine `y` reads the next frame from `x`.
-    fn hear(&mut self, y: usize, x: usize) -> Checked {
+    fn receive(&mut self, y: usize, x: usize) -> Checked {
         let count = self.streams[x][y].len();
         let at = if mutant!(ReordersFrames) { self.draw(count) } else { 0 };
         let Some(bytes) = self.streams[x][y].remove(at) else { return Ok(()) };
@@ -367,10 +367,10 @@ impl World {
     /// Notes which records the receiver of a frame now knows as finished. Checks R3 if the receiver
     /// has dropped its copy: the sender must know all that was finished there.
     fn note_told(&mut self, x: usize, y: usize, bytes: &[u8]) -> Checked {
-        let Ok(Frame { chapter, word, .. }) = Frame::decode(bytes) else { return Ok(()) };
+        let Ok(Frame { chapter, payload, .. }) = Frame::decode(bytes) else { return Ok(()) };
         let Ok(chapter) = chapter.chapter() else { return Ok(()) };
         let mut updates = self.parts.remove(&(x, y)).unwrap_or_default();
-        if let Word::State(part) = word {
+        if let Payload::State(part) = payload {
             part.join_to(&mut updates).expect("a good part");
             self.parts.insert((x, y), updates);
             return Ok(());
@@ -379,7 +379,7 @@ impl World {
         let has_replica = |core: &Replicator| core.replicas.contains_key(&chapter);
         if self.machines[y].core.as_ref().is_some_and(has_replica) {
             join(self.told.entry(receiver).or_default(), &updates.state.channels);
-        } else if matches!(word, Word::Note { kind: Kind::Drop, .. }) {
+        } else if matches!(payload, Payload::Status { kind: StatusKind::Drop, .. }) {
             let known = |node| self.told.get(&(chapter.clone(), node)).cloned().unwrap_or_default();
             let [sender, receiver] = [self.machines[x].id, receiver.1]
                 .map(|node| ChapterState { channels: known(node), ..ChapterState::default() });
@@ -482,7 +482,7 @@ impl World {
         match what {
             0..60 => self.publish(x),
             60..420 if !self.streams[y][x].is_empty() && self.draw(self.slowness) == 0 => {
-                self.hear(x, y)
+                self.receive(x, y)
             }
             420..600 => {
                 let most = 1 + self.draw(6);
@@ -527,7 +527,7 @@ impl World {
                 for (x, y) in (0..SLOTS * SLOTS).map(|i| (i / SLOTS, i % SLOTS)) {
                     while !self.streams[x][y].is_empty() {
                         is_busy = true;
-                        self.hear(y, x)?;
+                        self.receive(y, x)?;
                     }
                 }
             }

@@ -7,14 +7,14 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{Frame, Kind, REVISION, REVISION_TOPIC, Word, place};
+use crate::frame::{Frame, Payload, REVISION, REVISION_TOPIC, StatusKind, place};
 
 impl Replicator {
     /// Sends one frame, if there is a stream.
-    pub(super) fn send(&mut self, to: NodeId, chapter: &Chapter, word: Word<'_>) {
+    pub(super) fn send(&mut self, to: NodeId, chapter: &Chapter, payload: Payload<'_>) {
         let Some(stream) = self.streams.get_mut(&to) else { return };
         stream.sent += 1;
-        let frame = Frame::new(stream.settled, chapter, word).encode();
+        let frame = Frame::new(stream.processed, chapter, payload).encode();
         self.outputs.push_back(Output::Send { to, frame });
     }
 
@@ -22,12 +22,12 @@ impl Replicator {
     pub(super) fn announce_revision(&mut self, to: NodeId) {
         if let Ok(topic) = TopicName::new(REVISION_TOPIC) {
             let revision = Chapter { topic, writer: self.me, epoch: 0, number: REVISION };
-            self.send(to, &revision, Word::Nothing);
+            self.send(to, &revision, Payload::NoReplica);
         }
     }
 
     /// Whether there is a stream to `node`, and it knows the frames for repairs and handovers.
-    pub(super) fn is_up_to_date(&self, node: NodeId) -> bool {
+    pub(super) fn knows_revision(&self, node: NodeId) -> bool {
         self.streams.get(&node).is_some_and(|stream| stream.revision >= REVISION)
     }
 
@@ -36,45 +36,51 @@ impl Replicator {
         let replica = self.replicas.get_mut(chapter).filter(|_| self.streams.contains_key(&to));
         let updates = replica.and_then(|replica| replica.updates_for(to, is_whole));
         for part in updates.iter().flat_map(|updates| updates.parts()) {
-            self.send(to, chapter, Word::State(part));
+            self.send(to, chapter, Payload::State(part));
         }
     }
 
     /// Sends updates of a chapter and the end of this copy, then records that `to` should have and
     /// lacks.
-    pub(super) fn say(&mut self, now: Moment, to: NodeId, chapter: &Chapter, kind: Kind) {
+    pub(super) fn send_status(
+        &mut self,
+        now: Moment,
+        to: NodeId,
+        chapter: &Chapter,
+        kind: StatusKind,
+    ) {
         if to == self.me || !self.streams.contains_key(&to) {
             return;
         }
         if !self.replicas.contains_key(chapter) {
-            return self.send(to, chapter, Word::Nothing);
+            return self.send(to, chapter, Payload::NoReplica);
         }
         self.send_last_record(to, chapter);
         // A holder drops its copy only if it sees that the server's state has all of its own.
-        self.send_updates(to, chapter, kind == Kind::Drop);
+        self.send_updates(to, chapter, kind == StatusKind::Drop);
         let Some(replica) = self.replicas.get(chapter) else { return };
-        let clear = replica.clear(self.is_quiet(replica));
-        let note = Word::Note { kind, end: place(replica.end), clear };
+        let finished_mark = replica.finished_mark(self.is_all_confirmed(replica));
+        let note = Payload::Status { kind, end: place(replica.end), finished_mark };
         self.send(to, chapter, note);
-        if kind == Kind::Ask
+        if kind == StatusKind::Ask
             && let Some(stream) = self.streams.get_mut(&to)
         {
             stream.asked_since.get_or_insert(now);
         }
-        self.ship(now, chapter, to);
+        self.replicate(now, chapter, to);
     }
 
     /// Whether no records of this copy are on their way to other nodes.
-    pub(super) fn is_quiet(&self, replica: &Replica) -> bool {
+    pub(super) fn is_all_confirmed(&self, replica: &Replica) -> bool {
         mutant!(ReleasesWhileShipping, return true);
         replica.peers.iter().all(|(node, peer)| {
-            self.streams.get(node).is_none_or(|stream| stream.heard >= peer.given)
+            self.streams.get(node).is_none_or(|stream| stream.peer_processed >= peer.pending_frame)
         })
     }
 
     /// Sends changes to other nodes: a server to all holders, a holder to its server.
-    pub(super) fn tell_updates(&mut self, now: Moment) {
-        for chapter in std::mem::take(&mut self.untold) {
+    pub(super) fn send_pending_updates(&mut self, now: Moment) {
+        for chapter in std::mem::take(&mut self.unsent_updates) {
             let Some(replica) = self.replicas.get(&chapter) else { continue };
             let term = replica.state.term;
             let to = match replica.role {
@@ -82,10 +88,10 @@ impl Replicator {
                 Role::Secondary | Role::Candidate => vec![term.primary],
             };
             for node in to {
-                self.say(now, node, &chapter, Kind::Tell);
+                self.send_status(now, node, &chapter, StatusKind::Update);
             }
             if let Some(replica) = self.replicas.get_mut(&chapter) {
-                replica.all_told();
+                replica.clear_recent();
             }
         }
     }

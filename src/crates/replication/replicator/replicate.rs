@@ -8,7 +8,7 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{PIECE_BYTES_MAX, Word, place};
+use crate::frame::{PIECE_BYTES_MAX, Payload, place};
 
 /// Most bytes of records that are read and sent at a time, unless one record is longer.
 pub const SPAN_BYTES_MAX: usize = 256 * 1024;
@@ -18,7 +18,7 @@ pub const BYTES_UNDER_WAY_MAX: usize = 4 * 1024 * 1024;
 
 /// Limits the bytes that repairs send.
 #[derive(Debug)]
-pub(super) struct Allowance {
+pub(super) struct RateLimiter {
     /// Bytes a second.
     rate: u64,
     /// Bytes that may be sent now. Below 0: the bytes sent beyond the rate.
@@ -26,14 +26,14 @@ pub(super) struct Allowance {
     at: Moment,
 }
 
-impl Allowance {
+impl RateLimiter {
     pub(super) fn new(rate: u64) -> Self {
         Self { rate, left: i64::try_from(rate).unwrap_or(i64::MAX), at: Moment::default() }
     }
 
     /// Whether a repair may begin. It may send more than is left, and the next ones then wait
     /// longer.
-    pub(super) fn may_go(&mut self, now: Moment) -> bool {
+    pub(super) fn allows(&mut self, now: Moment) -> bool {
         let ms = u64::try_from(now.since(self.at).as_millis()).unwrap_or(u64::MAX);
         let more = i64::try_from(self.rate.saturating_mul(ms) / 1000).unwrap_or(i64::MAX);
         if more > 0 {
@@ -52,10 +52,13 @@ impl Allowance {
 impl Replica {
     /// Whether records for `to` make a new copy, which neither publishers nor consumers wait for.
     fn is_repair_at(&self, to: NodeId) -> bool {
-        let has_publishers = self.state.term.number == 0 && self.settled < self.end.seq;
+        let has_publishers = self.state.term.number == 0 && self.acknowledged < self.end.seq;
         let is_at_rest = !self.is_open && !has_publishers;
         let is_awaited = to == self.state.term.primary || self.successor == Some(to);
-        self.role == Role::Primary && is_at_rest && !is_awaited && !self.handover.is_wanted_by(to)
+        self.role == Role::Primary
+            && is_at_rest
+            && !is_awaited
+            && !self.handover.is_requested_by(to)
     }
 
     /// Whether `to` has no records, as far as this node knows.
@@ -66,15 +69,15 @@ impl Replica {
     /// Whether `to` should have all records: it is the server, an in-sync replica, or wants the
     /// chapter back.
     fn is_wanted_at(&self, to: NodeId) -> bool {
-        let is_taker = self.in_sync.contains(&to) || self.handover.is_wanted_by(to);
-        to == self.state.term.primary || self.role == Role::Primary && is_taker
+        let is_target = self.in_sync.contains(&to) || self.handover.is_requested_by(to);
+        to == self.state.term.primary || self.role == Role::Primary && is_target
     }
 
     /// Where to start reading for `to`; `None` if that node needs no records now.
     fn lacks(&self, to: NodeId) -> Option<Cursor> {
         let peer = self.peers.get(&to).filter(|peer| !peer.is_reading && !peer.is_leaving)?;
         let is_behind =
-            !self.saving.is_refused() && peer.has.is_some() && peer.sent.seq < self.end.seq;
+            !self.state_file.is_refused() && peer.has.is_some() && peer.sent.seq < self.end.seq;
         let is_needed = || self.state.first_retained(peer.sent.seq, self.end.seq) < self.end.seq;
         (is_behind && self.is_wanted_at(to) && is_needed()).then_some(peer.sent)
     }
@@ -82,47 +85,47 @@ impl Replica {
 
 impl Replicator {
     /// Schedules records for `to`, if that node lacks any that it should have.
-    pub(super) fn ship(&mut self, now: Moment, chapter: &Chapter, to: NodeId) {
+    pub(super) fn replicate(&mut self, now: Moment, chapter: &Chapter, to: NodeId) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         if replica.lacks(to).is_none() || replica.peer(to).has_refused {
             return;
         }
         let late_since = &mut replica.peer(to).late_since;
         *late_since = late_since.or(Some(now));
-        self.line_up(chapter, to);
-        self.pump(now, to);
+        self.enqueue(chapter, to);
+        self.send_queued(now, to);
     }
 
-    fn line_up(&mut self, chapter: &Chapter, to: NodeId) {
+    fn enqueue(&mut self, chapter: &Chapter, to: NodeId) {
         let is_repair = self.replicas.get(chapter).is_some_and(|replica| replica.is_repair_at(to));
         if let Some(stream) = self.streams.get_mut(&to) {
-            let line = if is_repair { &mut stream.repairs } else { &mut stream.waiting };
-            line.insert(chapter.clone());
+            let queue = if is_repair { &mut stream.repairs } else { &mut stream.waiting };
+            queue.insert(chapter.clone());
         }
     }
 
     /// Schedules records for every node that should have all of them.
-    pub(super) fn ship_to_all(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn replicate_to_all(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         let to: Vec<NodeId> = match replica.role {
             Role::Primary => replica.in_sync.clone(),
             Role::Secondary | Role::Candidate => vec![replica.state.term.primary],
         };
         for to in to {
-            self.ship(now, chapter, to);
+            self.replicate(now, chapter, to);
         }
     }
 
     /// Sends the waiting records of all chapters to `to`, unless too much is on its way already.
     /// Repairs go one chapter at a time, when nothing else waits.
-    pub(super) fn pump(&mut self, now: Moment, to: NodeId) {
+    pub(super) fn send_queued(&mut self, now: Moment, to: NodeId) {
         let Some(stream) = self.streams.get_mut(&to) else { return };
         let is_idle = stream.waiting.is_empty() && stream.repairs.is_empty();
-        if is_idle || !stream.has_room() {
+        if is_idle || !stream.has_capacity() {
             return;
         }
         let mut chapters = std::mem::take(&mut stream.waiting);
-        if chapters.is_empty() && self.repairs.may_go(now) {
+        if chapters.is_empty() && self.repair_limiter.allows(now) {
             chapters.extend(stream.repairs.pop_first());
         }
         let mut reads = 0;
@@ -163,7 +166,7 @@ impl Replicator {
         if let Some(stream) = self.streams.get_mut(&to) {
             stream.sent_in_group(bytes);
         }
-        self.pump(now, to);
+        self.send_queued(now, to);
     }
 
     /// Lets the records behind damage go to `to`, although the damage is not repaired.
@@ -171,8 +174,8 @@ impl Replicator {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         if !replica.state.needs_any(span.first.seq, span.end.seq) {
             replica.peer(to).sent = span.end;
-            self.line_up(chapter, to);
-        } else if self.is_up_to_date(to) {
+            self.enqueue(chapter, to);
+        } else if self.knows_revision(to) {
             self.send_records(chapter, to, span, &[]);
         }
     }
@@ -185,28 +188,30 @@ impl Replicator {
         let first = place(first);
         let end = place(end);
         self.send_in_pieces(to, chapter, bytes, |bytes| match bytes {
-            [] => Word::Unreadable { index_base, first, end },
-            bytes => Word::Records { index_base, first, end, bytes },
+            [] => Payload::Unreadable { index_base, first, end },
+            bytes => Payload::Records { index_base, first, end, bytes },
         });
         let sent = self.streams.get(&to).map_or(0, |stream| stream.sent);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        if let Some(shipped) = replica.shipped.as_mut().filter(|shipped| **shipped < span.end.seq) {
-            *shipped = span.end.seq;
+        if let Some(sent_end) =
+            replica.sent_end.as_mut().filter(|sent_end| **sent_end < span.end.seq)
+        {
+            *sent_end = span.end.seq;
             replica.last_record = span.fingerprint(bytes).or(replica.last_record);
         }
         let peer = replica.peer(to);
         peer.sent = span.end;
-        peer.given = sent;
-        peer.clear = 0;
+        peer.pending_frame = sent;
+        peer.finished_mark = 0;
         mutant!(CountsSentAsStored, peer.has = Some(span.end));
         let is_repair = replica.is_repair_at(to);
         let has_more = replica.lacks(to).is_some();
         if is_repair {
-            self.repairs.spend(bytes.len());
+            self.repair_limiter.spend(bytes.len());
             self.metrics.repair_bytes += bytes.len() as u64;
         }
         if has_more {
-            self.line_up(chapter, to);
+            self.enqueue(chapter, to);
         }
     }
 
@@ -216,12 +221,12 @@ impl Replicator {
         to: NodeId,
         chapter: &Chapter,
         bytes: &'a [u8],
-        head: impl FnOnce(&'a [u8]) -> Word<'a>,
+        head: impl FnOnce(&'a [u8]) -> Payload<'a>,
     ) {
         let (first, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES_MAX));
         self.send(to, chapter, head(first));
         for bytes in rest.chunks(PIECE_BYTES_MAX) {
-            self.send(to, chapter, Word::More { bytes });
+            self.send(to, chapter, Payload::More { bytes });
         }
     }
 }

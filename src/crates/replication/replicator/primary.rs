@@ -6,11 +6,11 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
 
 use super::Replicator;
+use super::failover::{rank, writer_seed};
 use super::replica::{Replica, Role};
-use super::tend::{rank, writer_seed};
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::{Leaving, Output};
-use crate::frame::Kind;
+use crate::frame::StatusKind;
 
 /// A chapter ends when its state has more ranges of finished records, because each save writes all
 /// of them. Builds that read at most 2^20 ranges can then follow as long as consumers keep up.
@@ -18,7 +18,7 @@ const OPEN_RANGES_MAX: usize = 1 << 18;
 
 impl Replica {
     /// Whether `node` has all records that a copy must have.
-    pub(super) fn is_whole_at(&self, node: NodeId) -> bool {
+    pub(super) fn is_complete_at(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
         let has = peer.and_then(|peer| peer.has).unwrap_or_default().seq;
         let has_peer = peer.is_some_and(|peer| peer.has.is_some());
@@ -29,16 +29,16 @@ impl Replica {
 
 impl Replicator {
     /// Does the regular work for a chapter that this node serves.
-    pub(super) fn serve(&mut self, now: Moment, chapter: &Chapter) {
-        if self.forget_if_clear(now, chapter) {
+    pub(super) fn reconcile_primary(&mut self, now: Moment, chapter: &Chapter) {
+        if self.forget_if_finished(now, chapter) {
             return;
         }
-        self.give(now, chapter); // records may have come from another copy
+        self.start_delivery(now, chapter); // records may have come from another copy
         let in_sync = self.choose_in_sync_replicas(now, chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.in_sync.clone_from(&in_sync);
         let is_safe =
-            self.leaving == Leaving::No || in_sync.iter().any(|it| replica.is_whole_at(*it));
+            self.leaving == Leaving::No || in_sync.iter().any(|it| replica.is_complete_at(*it));
         replica.successor = in_sync.first().copied().filter(|_| !is_safe);
         if replica.is_open && !replica.is_ending && replica.state.range_count() > OPEN_RANGES_MAX {
             replica.is_ending = true;
@@ -48,7 +48,7 @@ impl Replicator {
         if !in_sync.is_subset(&replica.state.replica_nodes) {
             let replica_nodes = in_sync.clone();
             // Saves the new in-sync replicas before they get records.
-            self.learn(
+            self.apply_updates(
                 now,
                 chapter,
                 &ChapterState { replica_nodes, ..ChapterState::default() },
@@ -59,33 +59,33 @@ impl Replicator {
         let others =
             replica.state.replica_nodes.iter().copied().filter(|&node| node != self.me).collect();
         self.ask(now, chapter, &others);
-        self.ship_to_all(now, chapter);
-        self.tell_attempts(chapter);
+        self.replicate_to_all(now, chapter);
+        self.send_all_attempts(chapter);
         self.hand_over(now, chapter);
         self.drop_others(now, chapter);
     }
 
     /// Forgets a finished chapter once no node can return with an older copy. Returns whether the
     /// chapter is gone.
-    pub(super) fn forget_if_clear(&mut self, now: Moment, chapter: &Chapter) -> bool {
+    pub(super) fn forget_if_finished(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return true };
         if !replica.is_finished() {
             return false;
         }
-        let is_clear = |node: &NodeId| {
-            let clear = replica.peers.get(node).map_or(0, |peer| peer.clear);
-            clear > replica.end.seq
-                || self.is_given_up(now, *node)
+        let has_finished = |node: &NodeId| {
+            let finished_mark = replica.peers.get(node).map_or(0, |peer| peer.finished_mark);
+            finished_mark > replica.end.seq
+                || self.is_forgotten(now, *node)
                 || mutant!(ForgetsChapterTooEarly) && !self.streams.contains_key(node)
         };
         let others = replica.state.replica_nodes.iter().copied().filter(|&node| node != self.me);
         let others: Vec<NodeId> = others.collect();
-        if !others.iter().all(is_clear) || self.asks_again(now, chapter, &others) {
+        if !others.iter().all(has_finished) || self.asks_again(now, chapter, &others) {
             return false;
         }
         self.remove(chapter);
         for node in others {
-            self.send(node, chapter, crate::frame::Word::Nothing);
+            self.send(node, chapter, crate::frame::Payload::NoReplica);
         }
         true
     }
@@ -101,12 +101,12 @@ impl Replicator {
         let in_reach = replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let in_reach: Vec<NodeId> = in_reach.copied().collect();
         for &node in &in_reach {
-            self.say(now, node, chapter, Kind::Ask);
+            self.send_status(now, node, chapter, StatusKind::Ask);
             let sent = self.streams.get(&node).map_or(0, |stream| stream.sent);
             if let Some(replica) = self.replicas.get_mut(chapter) {
                 let peer = replica.peer(node);
-                peer.given = sent;
-                peer.clear = 0;
+                peer.pending_frame = sent;
+                peer.finished_mark = 0;
             }
         }
         !in_reach.is_empty()
@@ -114,7 +114,7 @@ impl Replicator {
 
     pub(super) fn remove(&mut self, chapter: &Chapter) {
         let Some(replica) = self.replicas.remove(chapter) else { return };
-        if replica.settled < replica.end.seq {
+        if replica.acknowledged < replica.end.seq {
             // All records are finished, so publishers need no copies.
             let through = replica.end.seq;
             let replicas = usize::from(replica.state.factor);
@@ -124,7 +124,7 @@ impl Replicator {
                 replicas,
             });
         }
-        self.untold.remove(chapter);
+        self.unsent_updates.remove(chapter);
         let is_history = replica.role == Role::Primary && !replica.state.is_deleted;
         let output = if is_history { Output::Forget } else { Output::Remove };
         self.outputs.push_back(output(chapter.clone()));
@@ -152,10 +152,10 @@ impl Replicator {
         followed.retain(|node| all.contains(node));
         all.sort_by_key(|&node| {
             let place = rank(writer_seed(chapter), node);
-            let is_apart = !followed.contains(&node);
+            let breaks_colocation = !followed.contains(&node);
             (
                 missing(node),
-                is_apart,
+                breaks_colocation,
                 !replica_nodes.contains(&node),
                 self.is_same_zone(node),
                 place,
@@ -183,32 +183,32 @@ impl Replicator {
     }
 
     /// Whether there are enough copies, and all of them are complete.
-    pub(super) fn is_whole(&self, chapter: &Chapter, replica: &Replica) -> bool {
+    pub(super) fn is_fully_replicated(&self, chapter: &Chapter, replica: &Replica) -> bool {
         let own = usize::from(self.leaving != Leaving::Drains);
         replica.in_sync.len() + own >= self.factor_of(chapter, replica)
-            && replica.in_sync.iter().all(|&node| replica.is_whole_at(node))
+            && replica.in_sync.iter().all(|&node| replica.is_complete_at(node))
     }
 
     /// Tells all other holders to drop their copies, once the in-sync replicas have complete ones.
     fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         let may_drop = replica.role == Role::Primary && !replica.is_open && !replica.is_finished();
-        if !may_drop || self.leaving != Leaving::No || !self.is_whole(chapter, replica) {
+        if !may_drop || self.leaving != Leaving::No || !self.is_fully_replicated(chapter, replica) {
             return;
         }
-        let is_needless = |node: &&NodeId| {
+        let is_surplus = |node: &&NodeId| {
             let peer = replica.peers.get(node).filter(|peer| !peer.is_leaving);
             let has_some = peer.and_then(|peer| peer.has).is_some_and(|end| end.seq > 0);
             has_some && !replica.in_sync.contains(node)
         };
-        let needless =
-            Vec::from_iter(replica.state.replica_nodes.iter().filter(is_needless).copied());
+        let surplus =
+            Vec::from_iter(replica.state.replica_nodes.iter().filter(is_surplus).copied());
         // One of them may have the last good bytes of a record.
-        if needless.is_empty() || !self.is_verified(now, chapter) {
+        if surplus.is_empty() || !self.is_verified(now, chapter) {
             return;
         }
-        for node in needless {
-            self.say(now, node, chapter, Kind::Drop);
+        for node in surplus {
+            self.send_status(now, node, chapter, StatusKind::Drop);
             if let Some(replica) = self.replicas.get_mut(chapter) {
                 replica.peer(node).is_leaving = true; // its copy does not count any more
             }

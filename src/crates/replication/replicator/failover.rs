@@ -10,7 +10,7 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
-use crate::frame::Kind;
+use crate::frame::StatusKind;
 
 /// How much longer the next holder in order waits before it claims a chapter.
 const FAILOVER_STEP: Duration = Duration::from_secs(1);
@@ -31,31 +31,32 @@ impl Replica {
 
 impl Replicator {
     /// Does the regular work for a copy.
-    pub(super) fn tend(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn reconcile(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         for peer in replica.peers.values_mut() {
             peer.has_refused = false;
         }
         let role = replica.role;
-        let was_refused = replica.saving.is_refused();
-        let is_doubt_over = replica.doubted_until.take_if(|until| *until <= now).is_some();
-        if was_refused || is_doubt_over {
+        let was_refused = replica.state_file.is_refused();
+        let is_comparison_over =
+            replica.retain_files_until.take_if(|until| *until <= now).is_some();
+        if was_refused || is_comparison_over {
             self.save(chapter, was_refused);
         }
         self.repair(now, chapter);
         self.fetch_damaged(now, chapter);
         match role {
-            Role::Secondary => self.hold(now, chapter),
-            Role::Candidate => self.decide(now, chapter),
-            Role::Primary => self.serve(now, chapter),
+            Role::Secondary => self.reconcile_secondary(now, chapter),
+            Role::Candidate => self.act_on_answers(now, chapter),
+            Role::Primary => self.reconcile_primary(now, chapter),
         }
     }
 
     /// Acts on the answers that have arrived.
-    pub(super) fn decide(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn act_on_answers(&mut self, now: Moment, chapter: &Chapter) {
         match self.replicas.get(chapter).map(|replica| replica.role) {
-            Some(Role::Candidate) => self.serve_if_answered(now, chapter),
-            Some(Role::Primary) if !self.forget_if_clear(now, chapter) => {
+            Some(Role::Candidate) => self.promote_if_answered(now, chapter),
+            Some(Role::Primary) if !self.forget_if_finished(now, chapter) => {
                 self.hand_over(now, chapter)
             }
             Some(Role::Primary | Role::Secondary) | None => {}
@@ -70,7 +71,7 @@ impl Replicator {
             && self.is_alive(term.primary, term.epoch)
     }
 
-    fn hold(&mut self, now: Moment, chapter: &Chapter) {
+    fn reconcile_secondary(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         if replica.is_open {
             return; // the caller has not ended it yet
@@ -79,7 +80,7 @@ impl Replicator {
             let others = self.streams.keys().copied().collect();
             return self.ask(now, chapter, &others);
         }
-        if self.takes_back(now, chapter) {
+        if self.request_failback(now, chapter) {
             return self.begin_term(now, chapter);
         }
         let Some(replica) = self.replicas.get(chapter) else { return };
@@ -93,7 +94,7 @@ impl Replicator {
                 replica.gone_since = None;
                 if is_needed {
                     asked.extend(&replica.state.replica_nodes);
-                    replica.hurry(now);
+                    replica.ask_soon(now);
                 }
             }
             return self.ask(now, chapter, &asked);
@@ -103,7 +104,7 @@ impl Replicator {
             replica.state.replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
         let before = in_reach.filter(|&&node| rank(node) < rank(self.me)).count();
-        let patience = match term.primary == self.me {
+        let timeout = match term.primary == self.me {
             true if !is_vacant => Duration::ZERO,
             _ if is_vacant => FAILOVER_STEP * before as u32,
             // This copy may be the last one, and only a server can pass it on.
@@ -114,7 +115,7 @@ impl Replicator {
         };
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let since = *replica.gone_since.get_or_insert(now);
-        if now.since(since) >= patience {
+        if now.since(since) >= timeout {
             self.metrics.failovers += u64::from(term.primary != self.me);
             self.begin_term(now, chapter);
         }
@@ -133,21 +134,21 @@ impl Replicator {
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.is_stale = false;
         }
-        self.learn(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
-        self.yield_to(now, chapter, Role::Candidate);
+        self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
+        self.change_role(now, chapter, Role::Candidate);
     }
 
     /// Notes that the caller gives a chapter to consumers without an [`Output::StartDelivery`].
-    pub(super) fn served(&mut self, chapter: &Chapter) {
+    pub(super) fn delivery_started(&mut self, chapter: &Chapter) {
         match self.replicas.get_mut(chapter) {
-            Some(replica) if replica.role == Role::Primary => replica.is_given = true,
+            Some(replica) if replica.role == Role::Primary => replica.is_delivering = true,
             Some(_) => self.outputs.push_back(Output::StopDelivery(chapter.clone())),
             None => {}
         }
     }
 
     /// Changes this node's role after a new claim.
-    pub(super) fn yield_to(&mut self, now: Moment, chapter: &Chapter, role: Role) {
+    pub(super) fn change_role(&mut self, now: Moment, chapter: &Chapter, role: Role) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let before = replica.role;
         let primary = replica.state.term.primary;
@@ -158,20 +159,20 @@ impl Replicator {
         if replica.is_open && !std::mem::replace(&mut replica.is_ending, true) {
             self.outputs.push_back(Output::End(chapter.clone()));
         }
-        if before == Role::Primary && std::mem::take(&mut replica.is_given) {
+        if before == Role::Primary && std::mem::take(&mut replica.is_delivering) {
             self.outputs.push_back(Output::StopDelivery(chapter.clone()));
         }
         if role == Role::Candidate {
-            for node in self.asked(chapter) {
-                self.say(now, node, chapter, Kind::Ask);
+            for node in self.nodes_to_ask(chapter) {
+                self.send_status(now, node, chapter, StatusKind::Ask);
             }
-            self.decide(now, chapter);
+            self.act_on_answers(now, chapter);
         }
     }
 
     /// The nodes to ask after claiming a chapter: all of them. The last server may have made
     /// holders that this node does not know.
-    fn asked(&self, chapter: &Chapter) -> BTreeSet<NodeId> {
+    fn nodes_to_ask(&self, chapter: &Chapter) -> BTreeSet<NodeId> {
         let members = self.members.iter().flatten().map(|(&node, _)| node);
         let mut asked: BTreeSet<NodeId> = members.chain(self.streams.keys().copied()).collect();
         let replica_nodes = self.replicas.get(chapter).map(|replica| &replica.state.replica_nodes);
@@ -187,35 +188,37 @@ impl Replicator {
     }
 
     /// Serves a chapter that this node has claimed, once all others have answered or are late.
-    fn serve_if_answered(&mut self, now: Moment, chapter: &Chapter) {
-        let asked = self.asked(chapter);
+    fn promote_if_answered(&mut self, now: Moment, chapter: &Chapter) {
+        let asked = self.nodes_to_ask(chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let is_late = now.since(replica.role_since) >= self.config.asking_max;
-        let is_written_to = replica.next != replica.end || replica.is_open;
-        if is_written_to
+        let is_being_written = replica.next != replica.end || replica.is_open;
+        if is_being_written
             || !(is_late || asked.is_subset(&replica.answered) || mutant!(FailsOverWithoutAnswers))
         {
             return;
         }
         replica.role = Role::Primary;
-        replica.wanted_since = None;
-        replica.hurry(now);
-        self.forget_wants(chapter);
-        self.give(now, chapter);
-        self.tend(now, chapter);
+        replica.failback_since = None;
+        replica.ask_soon(now);
+        self.forget_failback_requests(chapter);
+        self.start_delivery(now, chapter);
+        self.reconcile(now, chapter);
     }
 
     /// Gives a chapter that this node serves to consumers, if it has anything for them.
-    pub(super) fn give(&mut self, now: Moment, chapter: &Chapter) {
+    pub(super) fn start_delivery(&mut self, now: Moment, chapter: &Chapter) {
         let replica = self.replicas.get_mut(chapter);
         let is_due = |replica: &&mut Replica| {
-            replica.role == Role::Primary && !replica.is_given && replica.give_at <= now
+            replica.role == Role::Primary
+                && !replica.is_delivering
+                && replica.retry_delivery_at <= now
         };
         if let Some(replica) = replica
             .filter(is_due)
             .filter(|replica| !replica.is_finished() && !replica.handover.is_suspended())
         {
-            replica.is_given = true;
+            replica.is_delivering = true;
             let channels = replica.state.channels.clone();
             let is_early = replica.state.is_early;
             let chapter = chapter.clone();
@@ -238,7 +241,7 @@ impl Replicator {
         replica.ask_every = (replica.ask_every * 2).clamp(ASK_PERIOD_MIN, ASK_PERIOD_MAX);
         replica.ask_at = now + replica.ask_every;
         for &node in nodes {
-            self.say(now, node, chapter, Kind::Ask);
+            self.send_status(now, node, chapter, StatusKind::Ask);
         }
     }
 

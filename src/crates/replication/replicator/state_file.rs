@@ -2,23 +2,23 @@
 
 /// The state file of one copy. Versions are those of [`Replica`](super::replica::Replica).
 #[derive(Clone, Debug, Default)]
-pub(super) struct Saving {
+pub(super) struct StateFile {
     /// The version in the file, or on its way there. 0: the disk has refused it.
     version: u64,
     /// The first record that a copy must have, as that version says.
-    kept: u64,
+    first_retained: u64,
     /// The caller was told to free records below this one.
     freed: u64,
     /// Whether there is a file, with all channels that this node has listed. Without a file the
     /// next start can only guess them.
     is_on_disk: bool,
     /// The version and the end for which a durable save was asked, with all records finished.
-    clearing: Option<(u64, u64)>,
+    final_save: Option<(u64, u64)>,
     /// The chapter's end, if the synced file shows all records as finished.
-    cleared: Option<u64>,
+    durably_finished: Option<u64>,
 }
 
-impl Saving {
+impl StateFile {
     /// The file of a copy that was found on the disk.
     pub(super) fn found(version: u64) -> Self {
         Self { version, is_on_disk: true, ..Self::default() }
@@ -38,28 +38,29 @@ impl Saving {
     }
 
     /// Whether the synced file shows all records below `end` as finished.
-    pub(super) fn is_cleared(&self, end: u64) -> bool {
-        self.cleared == Some(end)
+    pub(super) fn is_durably_finished(&self, end: u64) -> bool {
+        self.durably_finished == Some(end)
     }
 
-    /// Notes that `version` is on its way. `first_retained` finds the first record that it needs.
-    pub(super) fn begin(&mut self, version: u64, first_retained: impl FnOnce(u64) -> u64) {
+    /// Notes that `version` is on its way. `find_first_retained` finds the first record that it needs.
+    pub(super) fn begin(&mut self, version: u64, find_first_retained: impl FnOnce(u64) -> u64) {
         self.version = version;
-        self.kept = first_retained(self.freed);
+        self.first_retained = find_first_retained(self.freed);
     }
 
     /// Returns whether a durable save must begin, because `version` has finished all below `end`.
-    pub(super) fn begin_clearing(&mut self, version: u64, end: u64) -> bool {
+    pub(super) fn begin_final_save(&mut self, version: u64, end: u64) -> bool {
         // The next round saves a state again that the disk has refused.
-        let is_due = !self.is_refused() && self.clearing.is_none() && !self.is_cleared(end);
-        self.clearing = self.clearing.or(is_due.then_some((version, end)));
+        let is_due =
+            !self.is_refused() && self.final_save.is_none() && !self.is_durably_finished(end);
+        self.final_save = self.final_save.or(is_due.then_some((version, end)));
         is_due
     }
 
     /// Notes that the state has a channel which the file lacks.
     pub(super) const fn lacks_a_channel(&mut self) {
-        self.cleared = None;
-        self.clearing = None;
+        self.durably_finished = None;
+        self.final_save = None;
     }
 
     /// Lets this copy count, or not. Returns whether that is a change.
@@ -70,16 +71,18 @@ impl Saving {
     /// Notes that `version` is saved. Returns whether the file now shows all records as finished,
     /// and the record below which files may go.
     pub(super) fn done(&mut self, version: u64) -> (bool, Option<u64>) {
-        let cleared = self.clearing.take_if(|(wanted, _)| *wanted <= version).map(|(_, end)| end);
-        let below = (self.version == version && self.kept > self.freed).then_some(self.kept);
-        self.cleared = cleared.or(self.cleared);
+        let durably_finished =
+            self.final_save.take_if(|(wanted, _)| *wanted <= version).map(|(_, end)| end);
+        let below = (self.version == version && self.first_retained > self.freed)
+            .then_some(self.first_retained);
+        self.durably_finished = durably_finished.or(self.durably_finished);
         self.freed = below.unwrap_or(self.freed);
-        (cleared.is_some(), below)
+        (durably_finished.is_some(), below)
     }
 
     /// The disk has refused the state. The next round saves it again.
     pub(super) const fn refused(&mut self) {
         self.version = 0;
-        self.clearing = None;
+        self.final_save = None;
     }
 }

@@ -12,10 +12,10 @@ use grapevine_storage::{Attempt, PRIOR_ATTEMPTS_MAX, PriorAttempts, Ranges};
 use super::Replicator;
 use super::replica::{Peer, Replica, Role};
 use crate::chapter::Chapter;
-use crate::frame::{FrameError, Word};
+use crate::frame::{FrameError, Payload};
 
 /// An [`Attempt`] as it is sent: number of the record, attempts, due time.
-pub(crate) type SentTry = (u64, u16, i64);
+pub(crate) type WireAttempt = (u64, u16, i64);
 
 /// Most attempts in one frame. Older builds refuse more.
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
@@ -29,12 +29,12 @@ impl Replica {
     ) -> PriorAttempts {
         let Some(done) = self.state.channels.get(channel) else { return PriorAttempts::new() };
         let known = self.prior_attempts.entry(channel.clone()).or_default();
-        prior_attempts.retain(|&seq, tried| {
+        prior_attempts.retain(|&seq, attempt| {
             let before = known.get(&seq);
-            let has_room = before.is_some() || known.len() < PRIOR_ATTEMPTS_MAX;
-            let is_new = has_room && !done.contains(seq) && tried.is_after(before);
+            let has_capacity = before.is_some() || known.len() < PRIOR_ATTEMPTS_MAX;
+            let is_new = has_capacity && !done.contains(seq) && attempt.is_after(before);
             if is_new {
-                known.insert(seq, *tried);
+                known.insert(seq, *attempt);
             }
             is_new
         });
@@ -54,7 +54,7 @@ impl Replica {
 
 impl Replicator {
     /// Takes the attempts of this node's consumers, and sends new ones to the holders.
-    pub(super) fn tried(
+    pub(super) fn add_attempts(
         &mut self,
         chapter: &Chapter,
         channel: &ChannelName,
@@ -66,31 +66,31 @@ impl Replicator {
         let updates =
             BTreeMap::from([(channel.clone(), replica.join_attempts(channel, prior_attempts))]);
         // Holders that know no attempts yet get all of them in the next round.
-        let told =
+        let informed =
             replica.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node);
-        for node in Vec::from_iter(told) {
+        for node in Vec::from_iter(informed) {
             self.send_attempts(node, chapter, &updates);
         }
     }
 
     /// Sends all attempts to holders that have got none on their present stream.
-    pub(super) fn tell_attempts(&mut self, chapter: &Chapter) {
+    pub(super) fn send_all_attempts(&mut self, chapter: &Chapter) {
         let Some(replica) =
             self.replicas.get_mut(chapter).filter(|replica| !replica.prior_attempts.is_empty())
         else {
             return;
         };
         let holds = |peer: &Peer| peer.has.is_some_and(|end| end.seq > 0);
-        let untold =
+        let uninformed =
             replica.peers.iter_mut().filter(|(_, peer)| holds(peer) && !peer.knows_attempts);
-        let untold = untold.map(|(&node, peer)| {
+        let uninformed = uninformed.map(|(&node, peer)| {
             peer.knows_attempts = true;
             node
         });
-        let untold = Vec::from_iter(untold);
+        let uninformed = Vec::from_iter(uninformed);
         let prior_attempts =
-            if untold.is_empty() { BTreeMap::new() } else { replica.prior_attempts.clone() };
-        for node in untold {
+            if uninformed.is_empty() { BTreeMap::new() } else { replica.prior_attempts.clone() };
+        for node in uninformed {
             self.send_attempts(node, chapter, &prior_attempts);
         }
     }
@@ -105,19 +105,23 @@ impl Replicator {
             all.iter().filter(|(_, prior_attempts)| !prior_attempts.is_empty())
         {
             let prior_attempts =
-                prior_attempts.iter().map(|(&seq, tried)| (seq, tried.attempts, tried.due));
+                prior_attempts.iter().map(|(&seq, attempt)| (seq, attempt.attempts, attempt.due));
             for some in Vec::from_iter(prior_attempts).chunks(FRAME_ATTEMPTS_MAX) {
-                self.send(to, chapter, Word::Tried { channel, prior_attempts: some.to_vec() });
+                self.send(
+                    to,
+                    chapter,
+                    Payload::Attempts { channel, prior_attempts: some.to_vec() },
+                );
             }
         }
     }
 
     /// Handles a frame with the attempts of another node.
-    pub(super) fn hear_attempts(
+    pub(super) fn receive_attempts(
         &mut self,
         chapter: &Chapter,
         channel: &str,
-        prior_attempts: Vec<SentTry>,
+        prior_attempts: Vec<WireAttempt>,
     ) -> Result<(), FrameError> {
         let channel = ChannelName::new(channel).map_err(|_| FrameError::Name)?;
         if prior_attempts.len() > FRAME_ATTEMPTS_MAX {

@@ -6,13 +6,13 @@ use grapevine_storage::{Cursor, Fingerprint, Span};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
+use super::replicate::SPAN_BYTES_MAX;
 use super::settings::{FactorSetting, REPLICAS_MAX, Setting, Subject};
-use super::ship::SPAN_BYTES_MAX;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
 use crate::frame::{
-    Frame, FrameError, Kind, REVISION_TOPIC, Updates, WireCursor, Word, cursor, place,
+    Frame, FrameError, Payload, REVISION_TOPIC, StatusKind, Updates, WireCursor, cursor, place,
 };
 
 /// Bytes of a record besides its body.
@@ -35,31 +35,31 @@ struct FrameSender {
 
 impl Replicator {
     /// Handles a frame. An invalid frame ends the stream.
-    pub(super) fn hear(&mut self, now: Moment, from: NodeId, bytes: &[u8]) {
+    pub(super) fn receive(&mut self, now: Moment, from: NodeId, bytes: &[u8]) {
         let Some(stream) = self.streams.get_mut(&from) else { return };
-        stream.heard_at = now;
+        stream.received_at = now;
         stream.is_silent = false;
-        if let Err(error) = self.take(now, from, bytes) {
-            self.lost(now, from);
+        if let Err(error) = self.handle_frame(now, from, bytes) {
+            self.stream_lost(now, from);
             self.outputs.push_back(Output::Close { node: from, reason: error.to_string() });
         }
     }
 
-    fn take(&mut self, now: Moment, from: NodeId, bytes: &[u8]) -> Result<(), FrameError> {
-        let Frame { seen, chapter, word } = Frame::decode(bytes)?;
+    fn handle_frame(&mut self, now: Moment, from: NodeId, bytes: &[u8]) -> Result<(), FrameError> {
+        let Frame { seen, chapter, payload } = Frame::decode(bytes)?;
         let chapter = chapter.chapter()?;
         let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
         self.active.insert(&chapter);
         stream.read += 1;
         stream.asked_since = None;
         stream.count_as_processed();
-        stream.heard = stream.heard.max(seen);
-        if stream.run.is_some() && !matches!(word, Word::More { .. }) {
-            return Err(FrameError::Turn);
+        stream.peer_processed = stream.peer_processed.max(seen);
+        if stream.run.is_some() && !matches!(payload, Payload::More { .. }) {
+            return Err(FrameError::OutOfSequence);
         }
         let updates = match stream.updates.take() {
             Some((of, updates)) if of == chapter => Some(updates),
-            Some(_) => return Err(FrameError::Turn),
+            Some(_) => return Err(FrameError::OutOfSequence),
             None => None,
         };
         if *chapter.topic == *REVISION_TOPIC {
@@ -68,80 +68,82 @@ impl Replicator {
         }
         self.note_name(&chapter);
         if updates.is_some() {
-            self.doubt(now, from, &chapter);
+            self.await_comparison(now, from, &chapter);
         }
-        self.take_word(now, FrameSender { from, seen }, (chapter, updates), word)?;
-        self.pump(now, from);
+        self.handle_payload(now, FrameSender { from, seen }, (chapter, updates), payload)?;
+        self.send_queued(now, from);
         Ok(())
     }
 
     /// `updates`: the state that earlier frames have brought for this one.
-    fn take_word(
+    fn handle_payload(
         &mut self,
         now: Moment,
-        heard: FrameSender,
+        sender: FrameSender,
         (chapter, updates): (Chapter, Option<Updates>),
-        word: Word<'_>,
+        payload: Payload<'_>,
     ) -> Result<(), FrameError> {
-        let from = heard.from;
+        let from = sender.from;
         let Some(stream) = self.streams.get_mut(&from) else { return Ok(()) };
-        let is_repair = matches!(word, Word::Repair { .. });
-        match word {
-            Word::State(part) => {
+        let is_repair = matches!(payload, Payload::Repair { .. });
+        match payload {
+            Payload::State(part) => {
                 let mut updates = updates.unwrap_or_default();
                 part.join_to(&mut updates)?;
                 stream.updates = Some((chapter, updates));
             }
-            Word::Records { index_base, first, end, bytes }
-            | Word::Repair { index_base, first, end, bytes } => {
+            Payload::Records { index_base, first, end, bytes }
+            | Payload::Repair { index_base, first, end, bytes } => {
                 let span = Span { index_base, first: cursor(first), end: cursor(end) };
                 Self::check(&span)?;
                 let run = Run { chapter, updates, span, bytes: Vec::new(), is_repair };
-                self.take_piece(now, heard, run, bytes)?;
+                self.receive_piece(now, sender, run, bytes)?;
             }
-            Word::Unreadable { index_base, first, end } => {
+            Payload::Unreadable { index_base, first, end } => {
                 let span = Span { index_base, first: cursor(first), end: cursor(end) };
                 Self::check_unreadable(&span)?;
                 let run = Run { chapter, updates, span, bytes: Vec::new(), is_repair };
-                self.take_records(now, heard, run);
+                self.receive_records(now, sender, run);
             }
-            Word::More { bytes } => {
+            Payload::More { bytes } => {
                 let run = stream.run.take().filter(|run| run.chapter == chapter);
-                self.take_piece(now, heard, run.ok_or(FrameError::Turn)?, bytes)?;
+                self.receive_piece(now, sender, run.ok_or(FrameError::OutOfSequence)?, bytes)?;
             }
-            Word::Note { kind, end, clear } => {
-                self.take_note(now, heard, &chapter, updates, (kind, end, clear));
+            Payload::Status { kind, end, finished_mark } => {
+                self.receive_status(now, sender, &chapter, updates, (kind, end, finished_mark));
             }
-            Word::Nothing => self.has_nothing(now, heard, &chapter),
-            Word::Stored { end } => self.has_stored(now, heard, &chapter, end),
-            Word::Full { end } => {
+            Payload::NoReplica => self.receive_no_replica(now, sender, &chapter),
+            Payload::Stored { end } => self.receive_stored(now, sender, &chapter, end),
+            Payload::Full { end } => {
                 if !stream.is_full(now) {
                     self.active.insert_all();
                 }
                 stream.full_at = Some(now);
-                self.has_stored(now, heard, &chapter, end);
+                self.receive_stored(now, sender, &chapter, end);
             }
-            Word::Tried { channel, prior_attempts } => {
-                self.hear_attempts(&chapter, channel, prior_attempts)?
+            Payload::Attempts { channel, prior_attempts } => {
+                self.receive_attempts(&chapter, channel, prior_attempts)?
             }
-            Word::Setting { at, node, subject, is_paused } => {
+            Payload::Setting { at, node, subject, is_paused } => {
                 let subject = Subject::of(chapter.topic, subject).ok_or(FrameError::Name)?;
                 self.apply_setting(&subject, Setting { at, node, is_paused }, Some(from));
             }
-            Word::FactorSetting { factor, .. } if factor > REPLICAS_MAX => {
+            Payload::FactorSetting { factor, .. } if factor > REPLICAS_MAX => {
                 return Err(FrameError::TooLong);
             }
-            Word::FactorSetting { at, node, factor } => {
+            Payload::FactorSetting { at, node, factor } => {
                 let setting = FactorSetting { at, node, factor };
                 self.apply_factor_setting(now, &chapter.topic, setting, Some(from));
             }
-            Word::LastRecord { at, checksum } => {
+            Payload::LastRecord { at, checksum } => {
                 self.compare(now, from, &chapter, Fingerprint { at: cursor(at), checksum });
             }
-            Word::Diverged => self.diverge(now, &chapter, None),
-            Word::Fetch { first, end } => self.fetch_for(from, chapter, cursor(first)..cursor(end)),
-            Word::Lacks { first } => self.lacks_too(now, from, &chapter, cursor(first)),
-            Word::Want => self.hear_want(now, from, &chapter),
+            Payload::Diverged => self.diverge(now, &chapter, None),
+            Payload::Fetch { first, end } => {
+                self.receive_fetch(from, chapter, cursor(first)..cursor(end))
+            }
+            Payload::Missing { first } => self.receive_missing(now, from, &chapter, cursor(first)),
+            Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
         }
         Ok(())
     }
@@ -150,7 +152,7 @@ impl Replicator {
     const fn check_unreadable(span: &Span) -> Result<(), FrameError> {
         let Span { index_base, first, end } = *span;
         if index_base > first.seq || first.seq >= end.seq || first.offset >= end.offset {
-            return Err(FrameError::Turn);
+            return Err(FrameError::OutOfSequence);
         }
         if end.offset > OFFSET_MAX { Err(FrameError::TooLong) } else { Ok(()) }
     }
@@ -160,19 +162,21 @@ impl Replicator {
         let Span { index_base, first, end } = *span;
         let count = end.seq.checked_sub(first.seq).filter(|&count| count > 0);
         let bytes = end.offset.checked_sub(first.offset);
-        let (Some(count), Some(bytes)) = (count, bytes) else { return Err(FrameError::Turn) };
+        let (Some(count), Some(bytes)) = (count, bytes) else {
+            return Err(FrameError::OutOfSequence);
+        };
         let longest = if count == 1 { RECORD_BYTES_MAX } else { SPAN_BYTES_MAX as u64 };
         if bytes > longest || bytes / RECORD_HEAD_BYTES < count {
             return Err(FrameError::TooLong);
         }
-        if index_base > first.seq { Err(FrameError::Turn) } else { Ok(()) }
+        if index_base > first.seq { Err(FrameError::OutOfSequence) } else { Ok(()) }
     }
 
     /// Adds bytes to a run of records. Handles the run once it is complete.
-    fn take_piece(
+    fn receive_piece(
         &mut self,
         now: Moment,
-        heard: FrameSender,
+        sender: FrameSender,
         mut run: Run,
         bytes: &[u8],
     ) -> Result<(), FrameError> {
@@ -182,47 +186,51 @@ impl Replicator {
         }
         run.bytes.extend_from_slice(bytes);
         if run.bytes.len() == whole && run.is_repair {
-            self.take_repair(heard.from, run);
+            self.receive_repair(sender.from, run);
         } else if run.bytes.len() == whole {
-            self.take_records(now, heard, run);
-        } else if let Some(stream) = self.streams.get_mut(&heard.from) {
+            self.receive_records(now, sender, run);
+        } else if let Some(stream) = self.streams.get_mut(&sender.from) {
             stream.run = Some(run);
         }
         Ok(())
     }
 
-    fn take_records(&mut self, now: Moment, heard: FrameSender, run: Run) {
+    fn receive_records(&mut self, now: Moment, sender: FrameSender, run: Run) {
         let Run { chapter, updates, span, bytes, .. } = run;
-        if self.has_diverged(now, heard.from, &chapter, span.end) {
-            return self.send(heard.from, &chapter, Word::Full { end: place(Cursor::default()) });
+        if self.has_diverged(now, sender.from, &chapter, span.end) {
+            return self.send(
+                sender.from,
+                &chapter,
+                Payload::Full { end: place(Cursor::default()) },
+            );
         }
         if let Some(replica) = self.replicas.get(&chapter) {
             // Most records come without updates, from a node that is known.
             let is_known =
-                [heard.from, self.me].iter().all(|it| replica.state.replica_nodes.contains(it));
+                [sender.from, self.me].iter().all(|it| replica.state.replica_nodes.contains(it));
             if updates.is_some() || !is_known || replica.is_stale {
-                self.join(now, heard.from, &chapter, updates.map(|updates| updates.state));
+                self.join(now, sender.from, &chapter, updates.map(|updates| updates.state));
             }
         } else {
             let whole = updates.filter(|updates| updates.is_whole);
             let Some(Updates { mut state, .. }) = whole else {
-                return self.send(heard.from, &chapter, Word::Nothing);
+                return self.send(sender.from, &chapter, Payload::NoReplica);
             };
-            state.replica_nodes.extend([heard.from, self.me]);
+            state.replica_nodes.extend([sender.from, self.me]);
             mutant!(ReplicaOmitsChannel, state.channels.pop_first());
             let mut replica = Replica::new(state, Cursor::default(), now);
-            replica.peer(heard.from).is_compared = true;
+            replica.peer(sender.from).is_compared = true;
             self.replicas.insert(chapter.clone(), replica);
             // Saved before the records, so that a start knows which channels they are for.
             self.save(&chapter, true);
         }
         let Some(replica) = self.replicas.get_mut(&chapter) else { return };
-        let sender = replica.peer(heard.from);
-        sender.heard(heard.seen, 0);
-        sender.has_sent(span.end);
-        if replica.saving.is_refused() {
+        let peer = replica.peer(sender.from);
+        peer.note_finished_mark(sender.seen, 0);
+        peer.has_sent(span.end);
+        if replica.state_file.is_refused() {
             let end = place(replica.end);
-            return self.send(heard.from, &chapter, Word::Full { end });
+            return self.send(sender.from, &chapter, Payload::Full { end });
         }
         let next = replica.next;
         let is_gap = span.first.seq > next.seq && span.first.offset >= next.offset;
@@ -230,8 +238,8 @@ impl Replicator {
             || replica.state.first_retained(next.seq, span.first.seq) == span.first.seq;
         if span.first != next && !(is_gap && is_left_out()) {
             let end = place(replica.end);
-            self.send_last_record(heard.from, &chapter);
-            return self.send(heard.from, &chapter, Word::Stored { end });
+            self.send_last_record(sender.from, &chapter);
+            return self.send(sender.from, &chapter, Payload::Stored { end });
         }
         replica.last_record = span.fingerprint(&bytes).or(replica.last_record);
         let after = std::mem::replace(&mut replica.next, span.end);
@@ -239,10 +247,10 @@ impl Replicator {
             // After a crash the state file must show the skipped records as finished.
             self.save(&chapter, true);
         }
-        if let Some(stream) = self.streams.get_mut(&heard.from) {
+        if let Some(stream) = self.streams.get_mut(&sender.from) {
             stream.begin_write();
         }
-        let from = heard.from;
+        let from = sender.from;
         self.outputs.push_back(Output::Write { chapter, from, after, span, bytes });
     }
 
@@ -263,22 +271,22 @@ impl Replicator {
             replica.end = replica.end.max(end);
             replica.next = if is_written { replica.next.max(replica.end) } else { replica.end };
             let end = place(replica.end);
-            let word = if is_written { Word::Stored { end } } else { Word::Full { end } };
-            self.send(from, chapter, word);
-            self.ship_to_all(now, chapter);
-            self.clear_if_over(chapter);
+            let payload = if is_written { Payload::Stored { end } } else { Payload::Full { end } };
+            self.send(from, chapter, payload);
+            self.replicate_to_all(now, chapter);
+            self.sync_if_finished(chapter);
         }
     }
 
-    fn take_note(
+    fn receive_status(
         &mut self,
         now: Moment,
-        heard: FrameSender,
+        sender: FrameSender,
         chapter: &Chapter,
         updates: Option<Updates>,
-        (kind, end, clear): (Kind, WireCursor, u64),
+        (kind, end, finished_mark): (StatusKind, WireCursor, u64),
     ) {
-        let FrameSender { from, seen } = heard;
+        let FrameSender { from, seen } = sender;
         if let Some(Updates { state, .. }) = &updates
             && self.has_forgotten_records(chapter, state, cursor(end))
         {
@@ -287,38 +295,40 @@ impl Replicator {
         if self.has_diverged(now, from, chapter, cursor(end))
             || !self.replicas.contains_key(chapter)
         {
-            if kind != Kind::Drop {
-                self.send(from, chapter, Word::Nothing);
+            if kind != StatusKind::Drop {
+                self.send(from, chapter, Payload::NoReplica);
             }
             return;
         }
         let updates = updates.map(|updates| updates.state);
-        if kind == Kind::Drop {
+        if kind == StatusKind::Drop {
             let updates = updates.unwrap_or_default();
             if self.may_drop(chapter, &updates, cursor(end)) {
                 self.remove(chapter);
-                return self.send(from, chapter, Word::Nothing);
+                return self.send(from, chapter, Payload::NoReplica);
             }
             self.join(now, from, chapter, Some(updates));
-            return self.say(now, from, chapter, Kind::Keep);
+            return self.send_status(now, from, chapter, StatusKind::Keep);
         }
         self.join(now, from, chapter, updates);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let peer = replica.peer(from);
-        peer.heard(seen, clear);
+        peer.note_finished_mark(seen, finished_mark);
         peer.ends_at(cursor(end), now);
-        peer.is_leaving &= kind != Kind::Keep;
-        if kind == Kind::Answer {
+        peer.is_leaving &= kind != StatusKind::Keep;
+        if kind == StatusKind::Answer {
             replica.answered.insert(from);
         }
-        replica.heard_end = replica.heard_end.max(end.0);
-        replica.is_asked_again &= clear > 0;
-        self.clear_if_over(chapter);
+        replica.remote_end = replica.remote_end.max(end.0);
+        replica.is_asked_again &= finished_mark > 0;
+        self.sync_if_finished(chapter);
         match kind {
-            Kind::Ask => self.say(now, from, chapter, Kind::Answer),
-            Kind::Tell | Kind::Answer | Kind::Drop | Kind::Keep => self.ship(now, chapter, from),
+            StatusKind::Ask => self.send_status(now, from, chapter, StatusKind::Answer),
+            StatusKind::Update | StatusKind::Answer | StatusKind::Drop | StatusKind::Keep => {
+                self.replicate(now, chapter, from)
+            }
         }
-        self.decide(now, chapter);
+        self.act_on_answers(now, chapter);
     }
 
     /// Joins the state of another node. A greater claim in it changes this node's role.
@@ -339,17 +349,17 @@ impl Replicator {
         }
         mutant!(ReplicaOmitsChannel, updates.channels.pop_first());
         self.limit_assumed(now, chapter, &updates);
-        self.list_assumed(now, chapter, &updates);
-        self.learn(now, chapter, &updates, Some(from));
+        self.add_assumed_channels(now, chapter, &updates);
+        self.apply_updates(now, chapter, &updates, Some(from));
         let Some(replica) = self.replicas.get(chapter) else { return };
         let term = replica.state.term;
         if term > before && !(mutant!(IgnoresGreaterTerm) && replica.role != Role::Secondary) {
             let is_mine = (term.primary, term.epoch) == (self.me, self.epoch);
             self.metrics.handovers += u64::from(is_mine);
             if is_mine {
-                self.save(chapter, false); // see `pass_on`
+                self.save(chapter, false); // see `hand_over_to`
             }
-            self.yield_to(now, chapter, if is_mine { Role::Candidate } else { Role::Secondary });
+            self.change_role(now, chapter, if is_mine { Role::Candidate } else { Role::Secondary });
         }
     }
 
@@ -362,44 +372,50 @@ impl Replicator {
         let is_known = updates.covers(&replica.state) && is_listed && !has_more;
         let is_at_rest =
             replica.role == Role::Secondary && !replica.is_open && replica.next == replica.end;
-        let is_at_rest = is_at_rest && replica.wanted_since.is_none();
+        let is_at_rest = is_at_rest && replica.failback_since.is_none();
         is_current_term
             && is_at_rest
-            && self.is_quiet(replica)
+            && self.is_all_confirmed(replica)
             && (is_known || mutant!(DropsReplicaAheadOfPrimary))
     }
 
-    fn has_nothing(&mut self, now: Moment, heard: FrameSender, chapter: &Chapter) {
+    fn receive_no_replica(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
-        replica.peer(heard.from).has_nothing(heard.seen, now);
-        replica.answered.insert(heard.from);
-        replica.unacknowledged.remove(&heard.from);
-        if replica.state.term.primary == heard.from && replica.role == Role::Secondary {
+        replica.peer(sender.from).note_no_replica(sender.seen, now);
+        replica.answered.insert(sender.from);
+        replica.unconfirmed.remove(&sender.from);
+        if replica.state.term.primary == sender.from && replica.role == Role::Secondary {
             replica.vacant_term = Some(replica.state.term);
-            if replica.is_needless() || mutant!(DropsReplicaPrimaryLacks) {
+            if replica.is_removable() || mutant!(DropsReplicaPrimaryLacks) {
                 return self.remove(chapter);
             }
         }
-        self.ship(now, chapter, heard.from);
-        self.decide(now, chapter);
+        self.replicate(now, chapter, sender.from);
+        self.act_on_answers(now, chapter);
     }
 
-    fn has_stored(&mut self, now: Moment, heard: FrameSender, chapter: &Chapter, end: WireCursor) {
-        if self.has_diverged(now, heard.from, chapter, cursor(end)) {
+    fn receive_stored(
+        &mut self,
+        now: Moment,
+        sender: FrameSender,
+        chapter: &Chapter,
+        end: WireCursor,
+    ) {
+        if self.has_diverged(now, sender.from, chapter, cursor(end)) {
             return;
         }
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let own_end = replica.end.seq;
-        let peer = replica.peer(heard.from);
+        let peer = replica.peer(sender.from);
         // It has dealt with all records that it was sent, and did not take them: others before them
         // are damaged here, or its disk fails.
-        peer.has_refused = heard.seen >= peer.given && end.0 < peer.sent.seq;
-        peer.heard(heard.seen, 0);
+        peer.has_refused = sender.seen >= peer.pending_frame && end.0 < peer.sent.seq;
+        peer.note_finished_mark(sender.seen, 0);
         peer.ends_at(cursor(end), now);
         peer.late_since = (end.0 < own_end).then(|| peer.late_since.unwrap_or(now));
         replica.is_asked_again = false;
         self.acknowledge(now, chapter);
-        self.ship(now, chapter, heard.from);
-        self.decide(now, chapter);
+        self.replicate(now, chapter, sender.from);
+        self.act_on_answers(now, chapter);
     }
 }
