@@ -22,7 +22,7 @@ pub struct BackgroundJob(Work);
 #[derive(Debug)]
 enum Work {
     /// Add a finished part of the last process, which may be history.
-    Wake(Chapter),
+    Restore(Chapter),
     /// Take a part out that its topic does not need.
     Close(Chapter),
     /// The same with its files, because the other nodes have forgotten it.
@@ -39,7 +39,7 @@ impl<H: Host> Executor<'_, H> {
         }
         for topic in topics {
             if !mutant!(ReclaimsOnlyOnStart) {
-                self.take_back(topic);
+                self.fail_back(topic);
             }
             let core = topic.flags().is_replicated().then(|| self.host().try_lock(topic));
             let Some(mut core) = core.flatten() else { continue };
@@ -64,14 +64,14 @@ impl<H: Host> Executor<'_, H> {
         for &(name, _) in &resting {
             let chapter = Chapter::of(topic.name(), name);
             let replicator = self.host().replicator();
-            let is_served = replicator.state(&chapter).is_some_and(|(_, it)| it == Role::Primary);
+            let is_primary = replicator.state(&chapter).is_some_and(|(_, it)| it == Role::Primary);
             let is_expected = replicator.is_expected(&chapter);
             let is_finished = replicator.is_finished(&chapter);
             drop(replicator);
             if !is_expected {
                 self.host().with_topic(topic, |core, _, _| core.drop_resting(name));
-            } else if is_served && is_finished {
-                jobs.push(BackgroundJob(Work::Wake(chapter)));
+            } else if is_primary && is_finished {
+                jobs.push(BackgroundJob(Work::Restore(chapter)));
             }
         }
         if !resting.is_empty() {
@@ -82,7 +82,7 @@ impl<H: Host> Executor<'_, H> {
     /// Runs a background job.
     pub fn run_background_job(self, BackgroundJob(work): BackgroundJob) {
         match work {
-            Work::Wake(chapter) => self.wake(&chapter),
+            Work::Restore(chapter) => self.restore_finished(&chapter),
             Work::Remove(chapter) => self.remove(&chapter),
             Work::Close(chapter) => {
                 if let Err(error) = self.close(&chapter) {
@@ -95,7 +95,7 @@ impl<H: Host> Executor<'_, H> {
 
 impl BackgroundJob {
     const fn chapter(&self) -> &Chapter {
-        let (Work::Wake(chapter) | Work::Close(chapter) | Work::Remove(chapter)) = &self.0;
+        let (Work::Restore(chapter) | Work::Close(chapter) | Work::Remove(chapter)) = &self.0;
         chapter
     }
 }

@@ -38,7 +38,7 @@ impl<'a, H: Host> Executor<'a, H> {
     }
 
     /// Passes an input to the replicator, and has its outputs carried out.
-    pub fn tell(self, input: Input<'_>) {
+    pub fn submit(self, input: Input<'_>) {
         self.answer(input);
         self.host.wake_driver();
     }

@@ -15,10 +15,10 @@ impl<H: Host> Executor<'_, H> {
     /// Begins or ends a drain. End it before publishers are let in again: their messages must wait
     /// for those that were handed over.
     pub fn set_draining(self, is_draining: bool) {
-        self.tell(Input::Leaving(if is_draining { Leaving::Drains } else { Leaving::No }));
+        self.submit(Input::Leaving(if is_draining { Leaving::Drains } else { Leaving::No }));
         if !is_draining && !mutant!(ReclaimsOnlyOnStart) {
             for topic in self.host().topics().iter() {
-                self.take_back(topic);
+                self.fail_back(topic);
             }
         }
     }
@@ -30,20 +30,20 @@ impl<H: Host> Executor<'_, H> {
             self.end_chapters(&topic);
         }
         self.save_settings();
-        self.tell(Input::Leaving(Leaving::Stops));
+        self.submit(Input::Leaving(Leaving::Stops));
     }
 
     /// Whether this node serves no unfinished message that another node could serve, and has said
     /// so. Frames wait behind saves.
     pub fn is_handed_over(self) -> bool {
         let replicator = self.host().replicator();
-        let serves_for_others = replicator.report().iter().any(|report| {
+        let can_hand_over = replicator.report().iter().any(|report| {
             let has_all = |remote: &RemoteReplica| {
                 remote.is_in_reach && remote.records.is_some_and(|has| has >= report.records)
             };
             let is_open = report.finished < report.records;
             report.role == Role::Primary && is_open && report.replica_nodes.values().any(has_all)
         });
-        !serves_for_others && !replicator.has_work()
+        !can_hand_over && !replicator.has_work()
     }
 }

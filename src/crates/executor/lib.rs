@@ -17,7 +17,7 @@
 //! | `executor`, `replicas`, `places` | [`Executor`], and what it remembers |
 //! | `load` | opening the chapters at a start |
 //! | `outputs` | reading, writing, saving and removing replicas |
-//! | `serve`, `parts` | giving chapters to their topics, and taking them out again |
+//! | `start_delivery`, `parts` | giving chapters to their topics, and taking them out again |
 //! | `background` | regular work that no output asks for |
 //! | `copier`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
@@ -28,29 +28,29 @@
 
 mod acknowledged;
 mod background;
-mod copier;
+mod delivery;
 mod executor;
 mod host;
 mod leave;
 mod load;
 mod outputs;
-mod parts;
 mod places;
+mod publish;
 mod repair;
 mod repeats;
 mod salvage;
 mod scrub;
-mod serve;
 mod settings;
 mod state;
+mod topics;
 
 pub use acknowledged::{Acknowledged, Waiters};
 pub use background::{BackgroundJob, MEMBERS_PERIOD, UPDATES_PERIOD};
-pub use copier::TopicCopier;
 pub use executor::Executor;
 pub use host::{Host, HostedTopic, TopicFlags};
 pub use leave::HAND_OVER_MAX;
 pub use load::ALIVE_PERIOD;
+pub use publish::TopicCopier;
 pub use repeats::Originals;
 pub use scrub::{SCRUB_PERIOD, ScrubMetrics};
 pub use state::ExecutorState;

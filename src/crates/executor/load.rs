@@ -27,7 +27,7 @@ impl<H: Host> Executor<'_, H> {
         if let Some(place) = self.places().get(chapter) {
             return Ok(place);
         }
-        let place = Place::Kept(self.open_replica(chapter)?);
+        let place = Place::Replica(self.open_replica(chapter)?);
         self.places().set(chapter, place.clone());
         Ok(place)
     }
@@ -58,7 +58,7 @@ impl<H: Host> Executor<'_, H> {
                 self.load_chapter(chapter, is_stale).map_err(|it| in_chapter(chapter, it))?;
         }
         for topic in host.topics() {
-            self.take_back(&topic);
+            self.fail_back(&topic);
             if !topic.stored().lock().resting_parts().is_empty() {
                 self.state().note_expecting(&topic);
             }
@@ -79,7 +79,7 @@ impl<H: Host> Executor<'_, H> {
         let disk = host.chapter_disk(chapter)?;
         let file = read_chapter_state(&disk)?;
         if file.is_none() {
-            if self.load_alone(chapter)? {
+            if self.load_forgotten(chapter)? {
                 return Ok(true);
             }
             if !has_records(&disk)? {
@@ -101,27 +101,27 @@ impl<H: Host> Executor<'_, H> {
         }
         mutant!(TruncatesAtHole, Salvage::find(disk.clone())?.map(Salvage::remove).transpose()?);
         let set_aside = Salvage::find(disk)?.map(|salvage| salvage.end()).transpose()?;
-        let kept = self.open_replica(chapter)?;
-        let (end, last) = kept.with_log(|log| Ok((log.end(), log.last_found())))?;
+        let replica = self.open_replica(chapter)?;
+        let (end, last) = replica.with_log(|log| Ok((log.end(), log.last_found())))?;
         if chapter.writer == me {
             // A power cut may have taken the mark of the ids, and `in_order` sorts by id.
-            host.ids().raise(kept.with_log(|log| Ok(log.highest_found_id()))?);
+            host.ids().raise(replica.with_log(|log| Ok(log.highest_found_id()))?);
         }
-        self.places().set(chapter, Place::Kept(kept));
+        self.places().set(chapter, Place::Replica(replica));
         // What only this node has, no other can have finished.
         let is_stale = is_stale && state.replica_nodes.iter().any(|&node| node != me);
         let must_assume = state.lacks_channels() && chapter.writer == me;
-        self.tell(Input::Found { chapter: chapter.clone(), state, end, is_stale });
+        self.submit(Input::Found { chapter: chapter.clone(), state, end, is_stale });
         if let Some(fingerprint) = last {
-            self.tell(Input::LastRecord { chapter, fingerprint });
+            self.submit(Input::LastRecord { chapter, fingerprint });
         }
         if must_assume && let Some(topic) = host.topic(&chapter.topic) {
             let mut channels = Vec::from_iter(topic.stored().lock().channel_names().cloned());
             channels.retain(|name| !name.is_ephemeral());
-            self.tell(Input::Assumed { chapter, channels });
+            self.submit(Input::Assumed { chapter, channels });
         }
         if let Some(end) = set_aside {
-            self.tell(Input::SetAside { chapter, end });
+            self.submit(Input::SetAside { chapter, end });
         }
         Ok(true)
     }
@@ -149,14 +149,14 @@ impl<H: Host> Executor<'_, H> {
 
     /// Loads a chapter that the other nodes have forgotten. Returns `false` unless its topic keeps
     /// it as such.
-    fn load_alone(self, chapter: &Chapter) -> io::Result<bool> {
+    fn load_forgotten(self, chapter: &Chapter) -> io::Result<bool> {
         let topic = self.host().topic(&chapter.topic);
-        let is_alone = |topic: &Arc<H::Topic>| {
+        let is_forgotten = |topic: &Arc<H::Topic>| {
             topic.stored().lock().resting_parts().contains(&(chapter.name(), true))
         };
-        let Some(topic) = topic.filter(is_alone) else { return Ok(false) };
-        self.add_part(chapter, &topic, KnownPart::default())?;
-        self.places().set(chapter, Place::Alone(topic));
+        let Some(topic) = topic.filter(is_forgotten) else { return Ok(false) };
+        self.attach(chapter, &topic, KnownPart::default())?;
+        self.places().set(chapter, Place::Forgotten(topic));
         Ok(true)
     }
 

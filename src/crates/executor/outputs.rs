@@ -44,12 +44,12 @@ impl<H: Host> Executor<'_, H> {
             Output::Remove(chapter) => self.remove(&chapter),
             Output::Forget(chapter) => self.forget(&chapter),
             Output::StartDelivery { chapter, channels, is_early, prior_attempts } => {
-                self.serve(&chapter, KnownPart { channels, is_early, prior_attempts });
+                self.start_delivery(&chapter, KnownPart { channels, is_early, prior_attempts });
             }
             Output::Suspend(chapter) => self.set_suspended(&chapter, true),
             Output::Resume(chapter) => self.set_suspended(&chapter, false),
-            Output::StopDelivery(chapter) => self.cease(&chapter),
-            Output::Updated { chapter, channels } => self.hear(&chapter, &channels),
+            Output::StopDelivery(chapter) => self.stop_delivery(&chapter),
+            Output::Updated { chapter, channels } => self.apply_updates(&chapter, &channels),
             Output::End(chapter) => self.end(&chapter),
             Output::FactorChanged { topic, factor: _ } => {
                 self.state().unsaved_settings().note_factor();
@@ -83,8 +83,8 @@ impl<H: Host> Executor<'_, H> {
 
     pub(crate) fn sync(self, chapter: &Chapter, place: &Place<H::Topic>) -> io::Result<()> {
         match place {
-            Place::Kept(kept) => kept.sync(),
-            Place::Served(topic) | Place::Alone(topic) => {
+            Place::Replica(replica) => replica.sync(),
+            Place::Topic(topic) | Place::Forgotten(topic) => {
                 let part = topic.stored().lock().part(chapter.name());
                 part.map_or(Ok(()), |(id, _)| topic.stored().sync(id, &self.host().owner(topic)))
             }
@@ -94,11 +94,11 @@ impl<H: Host> Executor<'_, H> {
     /// The background sync of the replicas for other nodes. Topics sync their own parts.
     pub fn sync_replicas(self) {
         for chapter in self.places().take_unsynced() {
-            let Some(Place::Kept(kept)) = self.places().get(&chapter) else { continue };
-            if !kept.must_sync() {
+            let Some(Place::Replica(replica)) = self.places().get(&chapter) else { continue };
+            if !replica.must_sync() {
                 continue;
             }
-            match kept.sync() {
+            match replica.sync() {
                 Ok(()) => self.host().report_write(&chapter.topic, None),
                 // Removed during its sync.
                 Err(_) if self.places().get(&chapter).is_none() => {}
@@ -142,13 +142,13 @@ impl<H: Host> Executor<'_, H> {
         self.host().check_disk_space()?;
         let place = self.place(chapter)?;
         let end = match &place {
-            Place::Kept(kept) => {
-                let repaired = if kept.is_doubtful() { kept.sync() } else { Ok(()) };
-                let end = repaired.and_then(|()| kept.write(after, span, bytes));
+            Place::Replica(replica) => {
+                let repaired = if replica.is_doubtful() { replica.sync() } else { Ok(()) };
+                let end = repaired.and_then(|()| replica.write(after, span, bytes));
                 self.places().note_unsynced(chapter);
                 end?
             }
-            Place::Served(topic) | Place::Alone(topic) => {
+            Place::Topic(topic) | Place::Forgotten(topic) => {
                 self.append_span(chapter, topic, (after, span, bytes))?
             }
         };
@@ -160,7 +160,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     fn save(self, chapter: &Chapter, state: &[u8], version: u64, is_durable: bool) {
-        if let Some(Place::Alone(_)) = self.places().get(chapter) {
+        if let Some(Place::Forgotten(_)) = self.places().get(chapter) {
             self.remove(chapter); // another node has brought it back, so its folder begins anew
         }
         let host = self.host();
@@ -180,11 +180,11 @@ impl<H: Host> Executor<'_, H> {
     fn free(self, chapter: &Chapter, below: u64) {
         let freed = self.place(chapter).and_then(|place| match place {
             // This node may deliver the chapter later, and then replays it.
-            Place::Kept(_) if self.host().keeps_history(&chapter.topic) => Ok(()),
-            Place::Kept(kept) => kept.free(below, || {
+            Place::Replica(_) if self.host().keeps_history(&chapter.topic) => Ok(()),
+            Place::Replica(replica) => replica.free(below, || {
                 self.host().chapter_disk(chapter)?.sync_replaced(&[CHAPTER_STATE_FILE])
             }),
-            Place::Served(topic) | Place::Alone(topic) => {
+            Place::Topic(topic) | Place::Forgotten(topic) => {
                 topic.stored().lock().free_part(chapter.name(), below);
                 topic.stored().touch();
                 Ok(())
@@ -199,10 +199,10 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn remove(self, chapter: &Chapter) {
         // First end all writes to the folder.
         match self.places().get(chapter) {
-            Some(Place::Served(topic) | Place::Alone(topic)) => {
-                drop(self.close_part(chapter, &topic, false))
+            Some(Place::Topic(topic) | Place::Forgotten(topic)) => {
+                drop(self.detach(chapter, &topic, false))
             }
-            Some(Place::Kept(kept)) => kept.close(),
+            Some(Place::Replica(replica)) => replica.close(),
             None => {}
         }
         self.places().remove(chapter);

@@ -12,19 +12,19 @@ use crate::HostedTopic;
 /// The place of one chapter.
 pub(crate) enum Place<T: HostedTopic> {
     /// A replica that is kept for another node.
-    Kept(Arc<KeptCopy<T::Disk>>),
+    Replica(Arc<KeptCopy<T::Disk>>),
     /// A part of this topic.
-    Served(Arc<T>),
+    Topic(Arc<T>),
     /// A part of this topic that the replicator has forgotten.
-    Alone(Arc<T>),
+    Forgotten(Arc<T>),
 }
 
 impl<T: HostedTopic> Clone for Place<T> {
     fn clone(&self) -> Self {
         match self {
-            Self::Kept(kept) => Self::Kept(Arc::clone(kept)),
-            Self::Served(topic) => Self::Served(Arc::clone(topic)),
-            Self::Alone(topic) => Self::Alone(Arc::clone(topic)),
+            Self::Replica(replica) => Self::Replica(Arc::clone(replica)),
+            Self::Topic(topic) => Self::Topic(Arc::clone(topic)),
+            Self::Forgotten(topic) => Self::Forgotten(Arc::clone(topic)),
         }
     }
 }
@@ -32,8 +32,8 @@ impl<T: HostedTopic> Clone for Place<T> {
 impl<T: HostedTopic> Place<T> {
     const fn topic(&self) -> Option<&Arc<T>> {
         match self {
-            Self::Served(topic) | Self::Alone(topic) => Some(topic),
-            Self::Kept(_) => None,
+            Self::Topic(topic) | Self::Forgotten(topic) => Some(topic),
+            Self::Replica(_) => None,
         }
     }
 }
@@ -64,7 +64,7 @@ impl<T: HostedTopic> Places<T> {
     }
 
     pub(crate) fn set(&self, chapter: &Chapter, place: Place<T>) {
-        let must_sync = matches!(&place, Place::Kept(kept) if kept.must_sync());
+        let must_sync = matches!(&place, Place::Replica(replica) if replica.must_sync());
         self.all.lock().insert(chapter.clone(), place);
         if must_sync {
             self.note_unsynced(chapter);
@@ -78,7 +78,7 @@ impl<T: HostedTopic> Places<T> {
 
     /// Notes a chapter that this process begins.
     pub(crate) fn begin(&self, chapter: &Chapter, topic: &Arc<T>) {
-        self.set(chapter, Place::Served(Arc::clone(topic)));
+        self.set(chapter, Place::Topic(Arc::clone(topic)));
         self.waiters.lock().insert(chapter.clone(), Arc::default());
     }
 
@@ -117,6 +117,8 @@ impl<T: HostedTopic> Places<T> {
         let of_topic = places.iter().filter(|(chapter, _)| *chapter.topic == *topic);
         let of_topic = Vec::from_iter(of_topic.map(|(_, place)| place.clone()));
         drop(places);
-        of_topic.iter().any(|place| matches!(place, Place::Kept(kept) if kept.is_doubtful()))
+        of_topic
+            .iter()
+            .any(|place| matches!(place, Place::Replica(replica) if replica.is_doubtful()))
     }
 }

@@ -24,13 +24,13 @@ impl<H: Host> Executor<'_, H> {
             let result = work(log);
             // Under the log's lock, so that an older list never follows a newer one.
             if let Some(spans) = log.take_unrepaired() {
-                self.tell(Input::Damaged { chapter, spans });
+                self.submit(Input::Damaged { chapter, spans });
             }
             result
         };
         match place {
-            Place::Kept(kept) => kept.with_log(work),
-            Place::Served(topic) | Place::Alone(topic) => {
+            Place::Replica(replica) => replica.with_log(work),
+            Place::Topic(topic) | Place::Forgotten(topic) => {
                 topic.stored().lock().log_of(chapter.name()).and_then(work)
             }
         }
@@ -65,8 +65,10 @@ impl<H: Host> Executor<'_, H> {
         let mut messages = 0;
         let result = self.place(chapter).and_then(|place| {
             let repaired = match &place {
-                Place::Kept(_) => self.with_log(chapter, &place, |log| log.repair(span, bytes))?,
-                Place::Served(topic) | Place::Alone(topic) => {
+                Place::Replica(_) => {
+                    self.with_log(chapter, &place, |log| log.repair(span, bytes))?
+                }
+                Place::Topic(topic) | Place::Forgotten(topic) => {
                     self.change(topic, |core, now, wakes| {
                         self.pass_on_updates(topic, core);
                         let finished = self.host().replicator().finished(chapter).cloned();
@@ -96,12 +98,12 @@ impl<H: Host> Executor<'_, H> {
     /// Lets readers go on behind damage. `needed`: its unfinished messages.
     pub(crate) fn skip(self, chapter: &Chapter, span: Span, needed: u64) {
         match self.places().get(chapter) {
-            Some(Place::Served(topic) | Place::Alone(topic)) => {
+            Some(Place::Topic(topic) | Place::Forgotten(topic)) => {
                 self.change(&topic, |core, _, wakes| {
                     core.skip_damage(chapter.name(), span, needed > 0, wakes)
                 });
             }
-            Some(place @ Place::Kept(_)) => drop(self.with_log(chapter, &place, |log| {
+            Some(place @ Place::Replica(_)) => drop(self.with_log(chapter, &place, |log| {
                 log.skip_damage(span.first);
                 Ok(())
             })),

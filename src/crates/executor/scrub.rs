@@ -78,7 +78,7 @@ impl<H: Host> Executor<'_, H> {
             let Some((chapter, from)) = progress.urgent.take().or_else(next) else { break };
             match self.scrub_step(&chapter, from, &mut spent) {
                 Some(next) => progress.urgent = Some((chapter, next)),
-                None => self.tell(Input::Verified(&chapter)),
+                None => self.submit(Input::Verified(&chapter)),
             }
         }
         mutant!(SkipsScrub, return);
@@ -120,10 +120,10 @@ impl<H: Host> Executor<'_, H> {
             Ok(Some(bytes)) if ChapterState::decode(&bytes).is_some() => {}
             Ok(Some(_)) => {
                 warn!(%chapter, "the state of a replica is damaged; it is written again");
-                self.tell(Input::MustSave(chapter));
+                self.submit(Input::MustSave(chapter));
             }
             // It may be about to be written for the first time.
-            Ok(None) => self.tell(Input::MustSave(chapter)),
+            Ok(None) => self.submit(Input::MustSave(chapter)),
             Err(error) => debug!(%chapter, %error, "cannot scrub the state of a replica"),
         }
     }

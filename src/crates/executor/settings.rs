@@ -114,7 +114,7 @@ impl<H: Host> Executor<'_, H> {
         for line in String::from_utf8_lossy(&read(FACTORS_FILE)?).lines() {
             match parse_factor(line) {
                 Some((topic, factor_setting)) => {
-                    self.tell(Input::FactorSetting { topic: &topic, factor_setting })
+                    self.submit(Input::FactorSetting { topic: &topic, factor_setting })
                 }
                 None => warn!(
                     file = FACTORS_FILE,
@@ -124,7 +124,7 @@ impl<H: Host> Executor<'_, H> {
         }
         for line in String::from_utf8_lossy(&read(SETTINGS_FILE)?).lines() {
             match parse(line) {
-                Some((subject, setting)) => self.tell(Input::Setting(&subject, setting)),
+                Some((subject, setting)) => self.submit(Input::Setting(&subject, setting)),
                 None => {
                     warn!(file = SETTINGS_FILE, line, "not a pause or a deletion; line skipped")
                 }

@@ -9,9 +9,9 @@ use grapevine_protocol::{Moment, TopicName};
 use grapevine_replication::{Chapter, Config};
 use parking_lot::Mutex;
 
+use crate::delivery::Deleted;
 use crate::places::Places;
 use crate::scrub::Scrubber;
-use crate::serve::Deleted;
 use crate::settings::UnsavedSettings;
 use crate::{HostedTopic, ScrubMetrics};
 

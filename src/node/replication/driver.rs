@@ -22,16 +22,16 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
     let cluster = registry.cluster.clone();
     let now = Instant::now();
     let grace = registry.init_grace();
-    let look_at = now;
-    let report_at = now;
-    let note_at = now;
+    let poll_members_at = now;
+    let send_updates_at = now;
+    let note_alive_at = now;
     let mut driver = Driver {
         registry,
-        look_at,
-        report_at,
-        note_at,
+        poll_members_at,
+        send_updates_at,
+        note_alive_at,
         is_in_cluster: false,
-        tends_idle_topics: true,
+        includes_idle_topics: true,
     };
     // The core claims no chapter before the cluster has answered, or `grace` is over.
     let mut joined = Box::pin(async move { cluster.first_sync(grace).await });
@@ -48,7 +48,7 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
         tokio::select! {
             () = &mut joined, if !driver.is_in_cluster => {
                 driver.is_in_cluster = true;
-                driver.look_at = Instant::now();
+                driver.poll_members_at = Instant::now();
             }
             () = driver.registry.replication.has_work.notified() => {}
             Some(stream) = accepted.recv() => {
@@ -69,13 +69,14 @@ pub(crate) async fn hand_over(registry: &Arc<Registry>, deadline: Instant) {
         return;
     }
     registry.executor().begin_stop();
-    let is_given = async {
+    let handed_over = async {
         while !registry.executor().is_handed_over() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     // The node stops even after a timeout.
-    let _ = tokio::time::timeout_at(deadline.min(Instant::now() + HAND_OVER_MAX), is_given).await;
+    let _ =
+        tokio::time::timeout_at(deadline.min(Instant::now() + HAND_OVER_MAX), handed_over).await;
     let messages = registry.replication.messages_to_hand_over();
     if messages > 0 {
         warn!(messages, "messages could not be handed over to a remaining node; keep this disk");
@@ -98,13 +99,13 @@ pub(crate) async fn scrub(registry: Arc<Registry>) {
 struct Driver {
     registry: Arc<Registry>,
     /// When to read the list of members, and when to report finished messages.
-    look_at: Instant,
-    report_at: Instant,
+    poll_members_at: Instant,
+    send_updates_at: Instant,
     /// When to note that this node runs.
-    note_at: Instant,
+    note_alive_at: Instant,
     is_in_cluster: bool,
     /// Whether the next look at the parts of topics includes those of idle ones.
-    tends_idle_topics: bool,
+    includes_idle_topics: bool,
 }
 
 impl Driver {
@@ -120,8 +121,8 @@ impl Driver {
         }
         let clock = self.registry.clock;
         let wake = self.replication().state.lock().core.next_wake(clock.moment());
-        let wake = wake.map_or(self.look_at, |at| clock.instant(at));
-        wake.min(self.look_at).min(self.report_at)
+        let wake = wake.map_or(self.poll_members_at, |at| clock.instant(at));
+        wake.min(self.poll_members_at).min(self.send_updates_at)
     }
 
     async fn wake(&mut self) {
@@ -130,41 +131,42 @@ impl Driver {
         }
         let now = Instant::now();
         self.replication().executor_state.stalls(self.registry.clock.moment());
-        if self.report_at <= now {
-            self.report_at = now + UPDATES_PERIOD;
+        if self.send_updates_at <= now {
+            self.send_updates_at = now + UPDATES_PERIOD;
             let topics_with_updates =
                 std::mem::take(&mut *self.replication().topics_with_updates.lock());
             for topic in topics_with_updates {
                 topic.tell_updates();
             }
         }
-        if self.note_at <= now {
+        if self.note_alive_at <= now {
             // Time alone ends the retention of a part, so idle topics get a look now and then.
-            self.tends_idle_topics = true;
-            self.note_at = now + ALIVE_PERIOD;
+            self.includes_idle_topics = true;
+            self.note_alive_at = now + ALIVE_PERIOD;
             self.registry.executor().note_alive();
         }
-        if self.look_at <= now {
+        if self.poll_members_at <= now {
             let is_draining = self.registry.drain.is_on();
-            self.look_at = now + if is_draining { members::DRAIN_PERIOD } else { MEMBERS_PERIOD };
+            self.poll_members_at =
+                now + if is_draining { members::DRAIN_PERIOD } else { MEMBERS_PERIOD };
             self.registry.executor().save_settings();
             if self.is_in_cluster {
-                members::look(&self.registry);
+                members::poll(&self.registry);
             }
-            self.tend_parts().await;
+            self.run_background_jobs().await;
         }
-        self.replication().tell(self.registry.clock.moment(), Input::Wake);
+        self.replication().submit(self.registry.clock.moment(), Input::Wake);
     }
 
     /// Adds and closes the parts that no output concerns. No output is carried out meanwhile.
-    async fn tend_parts(&mut self) {
-        let topics = match std::mem::take(&mut self.tends_idle_topics) {
+    async fn run_background_jobs(&mut self) {
+        let topics = match std::mem::take(&mut self.includes_idle_topics) {
             true => self.replication().executor_state.topics(),
             false => self.registry.active.list(),
         };
         let mut jobs = self.registry.executor().background_jobs(&topics).into_iter().peekable();
         while jobs.peek().is_some() {
-            self.side_by_side(jobs.by_ref().take(IO_BATCH_JOBS_MAX).collect(), |it, job| {
+            self.run_in_parallel(jobs.by_ref().take(IO_BATCH_JOBS_MAX).collect(), |it, job| {
                 it.run_background_job(job)
             })
             .await;
@@ -214,10 +216,10 @@ impl Driver {
     /// syncs in little more than the time of one.
     async fn carry_out_io_batch(&self, first: Output) {
         let jobs = self.replication().state.lock().core.io_batch(first, IO_BATCH_JOBS_MAX);
-        self.side_by_side(jobs, |it, job| it.do_job(job)).await;
+        self.run_in_parallel(jobs, |it, job| it.do_job(job)).await;
     }
 
-    async fn side_by_side<J: Send + 'static>(
+    async fn run_in_parallel<J: Send + 'static>(
         &self,
         jobs: Vec<J>,
         work: fn(Executor<'_, Registry>, J),

@@ -11,12 +11,12 @@ use grapevine_replication::{Input, Member};
 use super::streams::{self, Ends};
 use crate::node::registry::Registry;
 
-/// Time between two calls of `look` during a drain. A node must see that its partner leaves too,
+/// Time between two calls of `poll` during a drain. A node must see that its partner leaves too,
 /// before it relies on it.
 pub(super) const DRAIN_PERIOD: Duration = Duration::from_millis(200);
 
 /// Tells the core which members are alive, and opens missing streams.
-pub(super) fn look(registry: &Arc<Registry>) {
+pub(super) fn poll(registry: &Arc<Registry>) {
     let replication = &registry.replication;
     let all = registry.cluster.handle().members();
     let zone = |member: &agent::Member| {
@@ -49,7 +49,7 @@ pub(super) fn look(registry: &Arc<Registry>) {
         wire: member.record.as_ref().map_or(0, |record| record.wire),
     });
     let members = members.collect();
-    replication.tell(registry.clock.moment(), Input::Members(members));
+    replication.submit(registry.clock.moment(), Input::Members(members));
     for member in others {
         if replication.state.lock().streams.begin_opening(member.node) {
             task::spawn(streams::open(Arc::clone(registry), member.node, member.address));

@@ -128,7 +128,7 @@ impl Replication {
     }
 
     /// Passes an input to the core, and wakes the driver.
-    pub(crate) fn tell(&self, now: Moment, input: Input<'_>) {
+    pub(crate) fn submit(&self, now: Moment, input: Input<'_>) {
         self.state.lock().core.handle(now, input);
         self.has_work.notify_one();
     }

@@ -126,8 +126,8 @@ impl Streams {
     /// Returns whether to open a stream to `node` now, and notes the attempt.
     pub(super) fn begin_opening(&mut self, node: NodeId) -> bool {
         let now = tokio::time::Instant::now();
-        let is_tried = |at: &tokio::time::Instant| now.duration_since(*at) < GREET_MAX;
-        if self.open.contains_key(&node) || self.opening.get(&node).is_some_and(is_tried) {
+        let is_recent = |at: &tokio::time::Instant| now.duration_since(*at) < GREET_MAX;
+        if self.open.contains_key(&node) || self.opening.get(&node).is_some_and(is_recent) {
             return false;
         }
         self.opening.insert(node, now);
@@ -143,7 +143,7 @@ pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) 
     let outcome = greeted.await.unwrap_or_else(|late| Err(late.into()));
     registry.replication.state.lock().streams.opening.remove(&node);
     match outcome {
-        Ok((stream, side)) if side.node == node => serve(registry, stream, side, true).await,
+        Ok((stream, side)) if side.node == node => run_stream(registry, stream, side, true).await,
         Ok(_) => {}
         Err(error) => debug!(%node, address = %to, %error, "cannot open a replication stream"),
     }
@@ -153,7 +153,7 @@ pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) 
 pub(super) async fn accept(registry: Arc<Registry>, stream: TcpStream) {
     let greeted = tokio::time::timeout(GREET_MAX, greet(&registry, stream, false));
     match greeted.await.unwrap_or_else(|late| Err(late.into())) {
-        Ok((stream, side)) => serve(registry, stream, side, false).await,
+        Ok((stream, side)) => run_stream(registry, stream, side, false).await,
         Err(error) => debug!(%error, "replication stream refused"),
     }
 }
@@ -170,11 +170,11 @@ async fn greet(
     Ok((stream, side))
 }
 
-async fn serve(registry: Arc<Registry>, stream: TcpStream, side: Side, is_opener: bool) {
+async fn run_stream(registry: Arc<Registry>, stream: TcpStream, side: Side, is_opener: bool) {
     let Side { node, epoch, takes, gives } = side;
     let (sender, frames) = mpsc::unbounded_channel();
     let opener = if is_opener { registry.replication.me } else { node };
-    let Some(number) = registry.opened(node, epoch, opener, sender) else { return };
+    let Some(number) = registry.stream_opened(node, epoch, opener, sender) else { return };
     info!(%node, "replication stream open");
     let (reader, writer) = stream.into_split();
     let ended = tokio::select! {
@@ -184,12 +184,12 @@ async fn serve(registry: Arc<Registry>, stream: TcpStream, side: Side, is_opener
     if let Err(error) = ended {
         debug!(%node, %error, "replication stream ended");
     }
-    registry.closed(node, number);
+    registry.stream_closed(node, number);
 }
 
 impl Registry {
     /// Notes a new stream. Returns its number, or `None` if the existing one stays.
-    fn opened(
+    fn stream_opened(
         &self,
         node: NodeId,
         epoch: u64,
@@ -222,7 +222,7 @@ impl Registry {
     }
 
     /// Passes a frame to the core. Returns `false` if another stream has replaced this one.
-    fn heard(&self, node: NodeId, number: u64, frame: &[u8]) -> bool {
+    fn receive_frame(&self, node: NodeId, number: u64, frame: &[u8]) -> bool {
         let mut state = self.replication.state.lock();
         let is_used = state.streams.open.get(&node).is_some_and(|open| open.number == number);
         if is_used {
@@ -233,7 +233,7 @@ impl Registry {
         is_used
     }
 
-    fn closed(&self, node: NodeId, number: u64) {
+    fn stream_closed(&self, node: NodeId, number: u64) {
         let mut state = self.replication.state.lock();
         if state.streams.open.get(&node).is_some_and(|open| open.number == number) {
             state.streams.open.remove(&node);
@@ -263,7 +263,7 @@ async fn read(
         frame.resize(length, 0);
         reader.read_exact(&mut frame).await?;
         let opened = side.open(&frame)?;
-        if !registry.heard(node, number, &opened) {
+        if !registry.receive_frame(node, number, &opened) {
             return Ok(());
         }
     }
@@ -278,9 +278,9 @@ async fn write(
     let mut bytes = BytesMut::new();
     while frames.recv_many(&mut together, FRAMES_TOGETHER_MAX).await > 0 {
         for frame in together.drain(..) {
-            let sealed = side.seal(&frame);
-            bytes.put_u32(sealed.len() as u32);
-            bytes.put_slice(&sealed);
+            let encrypted = side.seal(&frame);
+            bytes.put_u32(encrypted.len() as u32);
+            bytes.put_slice(&encrypted);
         }
         let written = tokio::time::timeout(WRITE_MAX, writer.write_all(&bytes));
         written.await.unwrap_or_else(|late| Err(late.into()))?;

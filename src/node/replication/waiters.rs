@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 /// Longest wait of a publisher for the number of copies. The core reports it earlier, unless the
 /// node stops.
-const SETTLED_MAX: Duration = Duration::from_secs(10);
+const ACKNOWLEDGEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The syncs and the replicas of one chapter.
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl ChapterWaiters {
     pub(crate) async fn replica_count(&self, end: Cursor) -> usize {
         let mut acknowledged = self.acknowledged.subscribe();
         let known = acknowledged.wait_for(|it| it.replica_count(end.seq).is_some());
-        match tokio::time::timeout(SETTLED_MAX, known).await {
+        match tokio::time::timeout(ACKNOWLEDGEMENT_WAIT_MAX, known).await {
             Ok(Ok(acknowledged)) => acknowledged.replica_count(end.seq).unwrap_or(1),
             Ok(Err(_)) | Err(_) => 1,
         }

@@ -72,7 +72,7 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
         let options = if part.is_side { options.side } else { options.log };
         let opened = host.chapter_disk(&chapter).and_then(|disk| Log::open(disk, options));
         let ended = Input::Ended { chapter: &chapter, end: Cursor::default() };
-        let (log, _) = opened.inspect_err(|_| self.executor.tell(ended))?;
+        let (log, _) = opened.inspect_err(|_| self.executor.submit(ended))?;
         self.topic.flags().set_replicated();
         self.executor.places().begin(&chapter, self.topic);
         Ok((chapter.name(), log))

@@ -28,10 +28,10 @@ impl<H: Host> Executor<'_, H> {
     /// all: those that `node` wrote, or all if it is this node. Returns the number of both.
     pub fn fail_over_from(self, node: NodeId) -> usize {
         let me = self.state().me();
-        let is_served =
+        let is_affected =
             |report: &&Report| report.term.primary == node || node == me && report.is_stale;
-        let count = self.host().replicator().report().iter().filter(is_served).count();
-        self.tell(Input::Dead(node));
+        let count = self.host().replicator().report().iter().filter(is_affected).count();
+        self.submit(Input::Dead(node));
         let mut wanted = Vec::new();
         for (chapter, deleted) in self.state().deleted().lock().iter_mut() {
             if node == me || node == chapter.writer {
@@ -40,7 +40,7 @@ impl<H: Host> Executor<'_, H> {
             }
         }
         for chapter in wanted.iter() {
-            self.tell(Input::RetryDelivery(chapter));
+            self.submit(Input::RetryDelivery(chapter));
         }
         count + wanted.len()
     }
@@ -48,23 +48,23 @@ impl<H: Host> Executor<'_, H> {
     /// Forgets a node that never comes back. Returns the known number of chapters that it served.
     pub fn forget_node(self, node: NodeId) -> usize {
         let reports = self.host().replicator().report();
-        self.tell(Input::Forget(node));
+        self.submit(Input::Forget(node));
         reports.iter().filter(|report| report.term.primary == node).count()
     }
 
     /// Gives a chapter to consumers.
-    pub(crate) fn serve(self, chapter: &Chapter, known: KnownPart) {
-        let served = self.is_withheld(chapter).and_then(|is_withheld| {
-            if is_withheld { Ok(false) } else { self.give(chapter, known).map(|()| true) }
+    pub(crate) fn start_delivery(self, chapter: &Chapter, known: KnownPart) {
+        let delivered = self.is_withheld(chapter).and_then(|is_withheld| {
+            if is_withheld { Ok(false) } else { self.deliver(chapter, known).map(|()| true) }
         });
-        match &served {
+        match &delivered {
             Ok(true) => drop(self.state().deleted().lock().remove(chapter)),
             Ok(false) => {}
             Err(error) => {
                 error!(%chapter, %error, "cannot fail over to a replica; trying again later")
             }
         }
-        if !matches!(served, Ok(true)) {
+        if !matches!(delivered, Ok(true)) {
             self.answer(Input::DeliveryFailed(chapter));
         }
     }
@@ -78,26 +78,27 @@ impl<H: Host> Executor<'_, H> {
         if deleted_at == 0 || self.host().topic(topic).is_some() {
             return Ok(false);
         }
-        let Place::Kept(kept) = self.place(chapter)? else { return Ok(false) };
+        let Place::Replica(replica) = self.place(chapter)? else { return Ok(false) };
         match deleted.lock().get(chapter) {
             Some(Deleted::Wanted) => return Ok(false),
-            Some(Deleted::Withheld(end)) if *end == kept.end() => return Ok(true),
+            Some(Deleted::Withheld(end)) if *end == replica.end() => return Ok(true),
             Some(Deleted::Withheld(_)) | None => {}
         }
-        if u64::try_from(kept.last_published()? / NS_PER_MS).is_ok_and(|last| last >= deleted_at) {
+        if u64::try_from(replica.last_published()? / NS_PER_MS).is_ok_and(|last| last >= deleted_at)
+        {
             return Ok(false);
         }
-        deleted.lock().insert(chapter.clone(), Deleted::Withheld(kept.end()));
+        deleted.lock().insert(chapter.clone(), Deleted::Withheld(replica.end()));
         let writer = chapter.writer;
         warn!(%topic, %writer, "messages of a deleted topic are held back (GET /replicas)");
         Ok(true)
     }
 
-    fn give(self, chapter: &Chapter, mut known: KnownPart) -> io::Result<()> {
+    fn deliver(self, chapter: &Chapter, mut known: KnownPart) -> io::Result<()> {
         let topic = self.host().create_topic(&chapter.topic, |new| self.apply_pauses(new))?;
-        let mut awaited = self.host().replicator().expected_before(chapter);
-        mutant!(FailoverIgnoresChapterOrder, awaited.clear());
-        self.await_parts(&topic, &awaited);
+        let mut earlier = self.host().replicator().expected_before(chapter);
+        mutant!(FailoverIgnoresChapterOrder, earlier.clear());
+        self.await_chapters(&topic, &earlier);
         // This node may have served the chapter before, and have finished more since the output.
         self.close(chapter)?;
         if let Some(finished) = self.host().replicator().finished(chapter) {
@@ -107,7 +108,7 @@ impl<H: Host> Executor<'_, H> {
             // New messages must not get only those channels that this chapter happens to create.
             self.host().create_known_channels(&topic);
         }
-        let messages = self.add_part(chapter, &topic, known)?;
+        let messages = self.attach(chapter, &topic, known)?;
         if chapter.writer != self.state().me() && messages > 0 {
             let topic = &chapter.topic;
             let writer = chapter.writer;
@@ -118,7 +119,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Holds up the channels with `in_order` until the topic delivers these chapters, or another
     /// node is going to.
-    fn await_parts(self, topic: &Arc<H::Topic>, chapters: &[Chapter]) {
+    fn await_chapters(self, topic: &Arc<H::Topic>, chapters: &[Chapter]) {
         if chapters.is_empty() {
             return;
         }
@@ -134,18 +135,18 @@ impl<H: Host> Executor<'_, H> {
 
     /// Asks for the chapters that this node has written for a topic with `in_order`. If another
     /// node went on delivering them, the new messages of this node would pass the old ones.
-    pub(crate) fn take_back(self, topic: &Arc<H::Topic>) {
+    pub(crate) fn fail_back(self, topic: &Arc<H::Topic>) {
         let mut chapters = self.host().replicator().own_chapters_for_failback(topic.name());
-        chapters.retain(|chapter| self.wants_back(chapter, topic));
-        self.await_parts(topic, &chapters);
+        chapters.retain(|chapter| self.request_failback(chapter, topic));
+        self.await_chapters(topic, &chapters);
     }
 
     /// Asks for one such chapter. Returns whether the topic must wait for it.
-    pub(crate) fn wants_back(self, chapter: &Chapter, topic: &H::Topic) -> bool {
+    pub(crate) fn request_failback(self, chapter: &Chapter, topic: &H::Topic) -> bool {
         if chapter.writer != self.state().me() || !topic.stored().lock().may_be_ordered() {
             return false;
         }
-        self.tell(Input::Failback(chapter));
+        self.submit(Input::Failback(chapter));
         let replicator = self.host().replicator();
         replicator.needs_failback(chapter) && replicator.is_expected(chapter)
     }
@@ -153,8 +154,8 @@ impl<H: Host> Executor<'_, H> {
     /// Takes a chapter out of its topic, if it is in one. All its records are synced then.
     pub(crate) fn close(self, chapter: &Chapter) -> io::Result<()> {
         let Some(topic) = self.places().topic_of(chapter) else { return Ok(()) };
-        match self.close_part(chapter, &topic, true)? {
-            Some(log) => self.places().set(chapter, Place::Kept(Arc::new(KeptCopy::new(log)))),
+        match self.detach(chapter, &topic, true)? {
+            Some(log) => self.places().set(chapter, Place::Replica(Arc::new(KeptCopy::new(log)))),
             None => drop(self.places().remove(chapter)),
         }
         Ok(())
@@ -162,7 +163,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Forgets a finished chapter. Its log stays if its topic needs it (rule K7).
     pub(crate) fn forget(self, chapter: &Chapter) {
-        self.wake(chapter);
+        self.restore_finished(chapter);
         let host = self.host();
         let name = chapter.name();
         let is_needed = |topic: &Arc<H::Topic>| {
@@ -177,7 +178,7 @@ impl<H: Host> Executor<'_, H> {
         // A start delivers a folder without a state again, unless the journal names it.
         topic.stored().save(host.now(), &host.owner(&topic));
         self.places().end_waiting(chapter);
-        self.places().set(chapter, Place::Alone(topic));
+        self.places().set(chapter, Place::Forgotten(topic));
         if let Err(error) = host.chapter_disk(chapter).and_then(|it| it.remove(CHAPTER_STATE_FILE))
         {
             error!(%chapter, %error, "cannot remove a replica");
@@ -186,7 +187,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Adds a finished chapter to its topic, if it rests there. The replicator does not ask for
     /// that, but retention may keep its messages.
-    pub(crate) fn wake(self, chapter: &Chapter) {
+    pub(crate) fn restore_finished(self, chapter: &Chapter) {
         let Some(topic) = self.host().topic(&chapter.topic) else { return };
         let channels = {
             let core = topic.stored().lock();
@@ -195,14 +196,13 @@ impl<H: Host> Executor<'_, H> {
             }
             core.channel_names().map(|name| (name.clone(), Ranges::all())).collect()
         };
-        self.tell(Input::DeliveryStarted(chapter));
+        self.submit(Input::DeliveryStarted(chapter));
         let finished = self.host().replicator().finished(chapter).cloned();
         let known = KnownPart::finished(finished.unwrap_or(channels));
-        if let Err(error) = self.close(chapter).and_then(|()| self.add_part(chapter, &topic, known))
-        {
+        if let Err(error) = self.close(chapter).and_then(|()| self.attach(chapter, &topic, known)) {
             warn!(%chapter, %error, "finished messages cannot be replayed");
             self.host().with_topic(&topic, |core, _, _| core.drop_resting(chapter.name()));
-            self.tell(Input::DeliveryFailed(chapter));
+            self.submit(Input::DeliveryFailed(chapter));
         }
     }
 }

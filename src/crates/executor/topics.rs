@@ -73,19 +73,19 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Gives a chapter that is no part of a topic to the channels. Returns its unfinished messages.
-    pub(crate) fn add_part(
+    pub(crate) fn attach(
         self,
         chapter: &Chapter,
         topic: &Arc<H::Topic>,
         known: KnownPart,
     ) -> io::Result<u64> {
-        let Place::Kept(kept) = self.place(chapter)? else {
+        let Place::Replica(replica) = self.place(chapter)? else {
             return Err(io::Error::other("a topic has the chapter already"));
         };
-        let log = kept.take_log()?;
+        let log = replica.take_log()?;
         self.host().ids().raise(log.highest_found_id());
         // First, so that a deletion of the topic finds the place of each part.
-        self.places().set(chapter, Place::Served(Arc::clone(topic)));
+        self.places().set(chapter, Place::Topic(Arc::clone(topic)));
         topic.flags().set_replicated();
         let mut wakes = Wakes::default();
         let added =
@@ -100,19 +100,19 @@ impl<H: Host> Executor<'_, H> {
         Ok(unfinished)
     }
 
-    /// Takes a part out of its topic. `is_kept`: its files stay, as a replica for another node.
+    /// Takes a part out of its topic. `keeps_files`: its files stay, as a replica for another node.
     /// Only then this can fail, and the part is still in the topic.
-    pub(crate) fn close_part(
+    pub(crate) fn detach(
         self,
         chapter: &Chapter,
         topic: &H::Topic,
-        is_kept: bool,
+        keeps_files: bool,
     ) -> io::Result<Option<Log<DiskOf<H>>>> {
         self.pass_on_updates(topic, &mut topic.stored().lock());
         let mut wakes = Wakes::default();
         let closed = topic.stored().close_part(
             chapter.name(),
-            is_kept,
+            keeps_files,
             &mut wakes,
             &self.host().owner(topic),
         );
@@ -150,7 +150,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Takes channels that are new to a chapter, and records that were finished at other nodes.
-    pub(crate) fn hear(self, chapter: &Chapter, done: &BTreeMap<ChannelName, Ranges>) {
+    pub(crate) fn apply_updates(self, chapter: &Chapter, done: &BTreeMap<ChannelName, Ranges>) {
         let Some(topic) = self.places().topic_of(chapter) else { return };
         let created = self.change(&topic, |core, now, wakes| {
             let created = core.hear(chapter.name(), done, now, wakes);
@@ -197,10 +197,10 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Stops delivering a chapter, because another node does.
-    pub(crate) fn cease(self, chapter: &Chapter) {
+    pub(crate) fn stop_delivery(self, chapter: &Chapter) {
         self.state().deleted().lock().remove(chapter);
         let Some(topic) = self.places().topic_of(chapter) else { return };
-        let is_wanted = !mutant!(ReclaimsOnlyOnStart) && self.wants_back(chapter, &topic);
+        let is_wanted = !mutant!(ReclaimsOnlyOnStart) && self.request_failback(chapter, &topic);
         self.change(&topic, |core, _, wakes| {
             self.pass_on_updates(&topic, core);
             core.set_handed_over(chapter.name(), None, wakes); // for channels that waited for it
@@ -219,9 +219,9 @@ impl<H: Host> Executor<'_, H> {
     pub fn delete_chapters(self, topic: &H::Topic) {
         let names = topic.stored().lock().part_names();
         for chapter in names.into_iter().map(|name| Chapter::of(topic.name(), name)) {
-            drop(self.close_part(&chapter, topic, false));
+            drop(self.detach(&chapter, topic, false));
             // The replicator removes those that it knows, once all nodes know of the deletion.
-            if let Some(Place::Alone(_)) = self.places().remove(&chapter)
+            if let Some(Place::Forgotten(_)) = self.places().remove(&chapter)
                 && let Err(error) = self.host().remove_chapter(&chapter)
             {
                 error!(%chapter, %error, "cannot remove a replica");
@@ -229,7 +229,7 @@ impl<H: Host> Executor<'_, H> {
         }
         if !topic.name().is_ephemeral() {
             self.change_setting(&Subject::Deletion(topic.name().clone()), false);
-            self.tell(Input::Deleted(topic.name()));
+            self.submit(Input::Deleted(topic.name()));
         }
     }
 }
