@@ -4,10 +4,9 @@ use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{self, BorrowDecode, CodecError, Decode, Encode};
 use grapevine_gossip::message::FRAME_BYTES_MAX;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::Cursor;
+use grapevine_storage::{Cursor, Span};
 
 use crate::chapter::{Chapter, ChapterState, Term};
-use crate::replicator::attempts::WireAttempt;
 
 /// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
 pub const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - 512;
@@ -47,7 +46,8 @@ pub(crate) struct WireChapter<'a> {
 pub(crate) enum Payload<'a> {
     /// A part of the sender's state. The next frame of another kind completes it.
     State(StatePart),
-    /// The end of the sender's copy. Up to `finished_mark - 1` it needs nothing, even after a crash.
+    /// The end of the sender's copy. Up to `finished_mark - 1` it needs nothing, even after a
+    /// crash.
     Status { kind: StatusKind, end: WireCursor, finished_mark: u64 },
     /// The sender has no copy.
     NoReplica,
@@ -106,14 +106,43 @@ pub(crate) enum StatusKind {
 }
 
 /// A [`Cursor`] in a frame: number, then offset.
-pub(crate) type WireCursor = (u64, u64);
-
-pub(crate) const fn place(cursor: Cursor) -> WireCursor {
-    (cursor.seq, cursor.offset)
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Decode, Encode)]
+pub(crate) struct WireCursor {
+    seq: u64,
+    offset: u64,
 }
 
-pub(crate) const fn cursor((seq, offset): WireCursor) -> Cursor {
-    Cursor { seq, offset }
+impl From<Cursor> for WireCursor {
+    fn from(cursor: Cursor) -> Self {
+        Self { seq: cursor.seq, offset: cursor.offset }
+    }
+}
+
+impl From<WireCursor> for Cursor {
+    fn from(cursor: WireCursor) -> Self {
+        Self { seq: cursor.seq, offset: cursor.offset }
+    }
+}
+
+/// Converts the fields of a frame that say where its records lie.
+pub(crate) fn span(index_base: u64, first: WireCursor, end: WireCursor) -> Span {
+    Span { index_base, first: first.into(), end: end.into() }
+}
+
+/// A [`Term`] in a frame or a file.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Decode, Encode)]
+struct WireTerm {
+    number: u32,
+    primary: NodeId,
+    epoch: u64,
+}
+
+/// An [`Attempt`](grapevine_storage::Attempt) in a frame, with the number of its record.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
+pub(crate) struct WireAttempt {
+    pub(crate) seq: u64,
+    pub(crate) attempts: u16,
+    pub(crate) due: i64,
 }
 
 /// A state to send, or the changed part of one.
@@ -131,7 +160,7 @@ pub(crate) struct StatePart {
     is_early: bool,
     is_deleted: bool,
     factor: u8,
-    term: (u32, NodeId, u64),
+    term: WireTerm,
     replica_nodes: Vec<NodeId>,
     /// The next part may have more ranges of the last channel.
     channels: Vec<(String, Vec<(u64, u64)>)>,
@@ -190,7 +219,7 @@ impl StatePart {
     pub(crate) fn join_to(self, updates: &mut Updates) -> Result<(), FrameError> {
         updates.is_whole = self.is_whole;
         let state = &mut updates.state;
-        let (number, primary, epoch) = self.term;
+        let WireTerm { number, primary, epoch } = self.term;
         let mut channels = std::collections::BTreeMap::new();
         for (name, ranges) in self.channels {
             let name = ChannelName::new(name).map_err(|_| FrameError::Name)?;
@@ -219,7 +248,7 @@ impl Updates {
         let of_channel_max =
             if is_too_long { ranges_max / state.channels.len() } else { ranges_max };
         let Term { number, primary, epoch } = state.term;
-        let term = (number, primary, epoch);
+        let term = WireTerm { number, primary, epoch };
         let head = StatePart {
             is_whole: *is_whole,
             is_early: state.is_early,
@@ -340,8 +369,8 @@ mod tests {
             assert_eq!(ChapterState::decode(&state.encode()), Some(state));
         }
         let bytes = [7; PIECE_BYTES_MAX];
-        let first = (u64::MAX, u64::MAX);
-        let end = (u64::MAX, u64::MAX);
+        let first = WireCursor { seq: u64::MAX, offset: u64::MAX };
+        let end = first;
         let payload = Payload::Records { index_base: u64::MAX, first, end, bytes: &bytes };
         assert!(Frame::new(u64::MAX, &chapter, payload).encode().len() + 64 <= FRAME_BYTES_MAX);
     }

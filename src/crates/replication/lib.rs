@@ -3,9 +3,9 @@
 //! This package is internal to Grapevine: any release may change its items.
 //!
 //! A [`Chapter`] is a part of a topic that one node writes between two starts. It has its own log
-//! and a list of channels. Some nodes hold copies of it, byte for byte. All else about a
-//! chapter is its [`ChapterState`], which only grows. Nodes join the states that they receive. So a
-//! late or lost one does no harm, and there is no vote.
+//! and a list of channels. Some nodes hold copies of it, byte for byte. All else about a chapter is
+//! its [`ChapterState`], which only grows. Nodes join the states that they receive. So a late or
+//! lost one does no harm, and there is no vote.
 //!
 //! ```text
 //!  publisher -> Input::Appended -> Output::Read -> Input::Read -> frames -> the in-sync replicas
@@ -15,8 +15,8 @@
 //! ```
 //!
 //! [`Replicator`] is a state machine without I/O, clock or randomness. Its caller passes in every
-//! [`Input`] and carries out each [`Output`] in order. Start reading at [`Replicator`], then `receive`
-//! and `reconcile`.
+//! [`Input`] and carries out each [`Output`] in order. Start reading at [`Replicator`], then
+//! `receive` and `reconcile`.
 //!
 //! | file | holds |
 //! |---|---|

@@ -102,6 +102,7 @@ pub use mend::mend;
 pub use open_files::{OpenFiles, lacks_handles};
 pub use part::{BACKLOG, PartId, PartName};
 pub use ranges::Ranges;
+pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
 pub use record::{Cursor, Fingerprint, Marks, ORIGIN_BYTES_MAX, Record};
 pub use recovery::{Damage, Recovery};
 pub use reserve::{Reserve, lacks_room};

@@ -248,4 +248,4 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 /// Size of the fixed part of a record, in bytes.
-pub(crate) const HEADER_BYTES: usize = 40;
+pub const HEADER_BYTES: usize = 40;

@@ -12,10 +12,7 @@ use grapevine_storage::{Attempt, PRIOR_ATTEMPTS_MAX, PriorAttempts, Ranges};
 use super::Replicator;
 use super::replica::{Peer, Replica, Role};
 use crate::chapter::Chapter;
-use crate::frame::{FrameError, Payload};
-
-/// An [`Attempt`] as it is sent: number of the record, attempts, due time.
-pub(crate) type WireAttempt = (u64, u16, i64);
+use crate::frame::{FrameError, Payload, WireAttempt};
 
 /// Most attempts in one frame. Older builds refuse more.
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
@@ -46,7 +43,7 @@ impl Replica {
         for (channel, done) in finished {
             let Some(known) = self.prior_attempts.get_mut(channel) else { continue };
             for (from, until) in done.iter() {
-                known.extract_if(from..until, |_, _| true).for_each(drop);
+                for _forgotten in known.extract_if(from..until, |_, _| true) {}
             }
         }
     }
@@ -104,8 +101,9 @@ impl Replicator {
         for (channel, prior_attempts) in
             all.iter().filter(|(_, prior_attempts)| !prior_attempts.is_empty())
         {
-            let prior_attempts =
-                prior_attempts.iter().map(|(&seq, attempt)| (seq, attempt.attempts, attempt.due));
+            let prior_attempts = prior_attempts
+                .iter()
+                .map(|(&seq, &Attempt { attempts, due })| WireAttempt { seq, attempts, due });
             for some in Vec::from_iter(prior_attempts).chunks(FRAME_ATTEMPTS_MAX) {
                 self.send(
                     to,
@@ -132,7 +130,7 @@ impl Replicator {
         {
             let prior_attempts = prior_attempts
                 .into_iter()
-                .map(|(seq, attempts, due)| (seq, Attempt { attempts, due }));
+                .map(|WireAttempt { seq, attempts, due }| (seq, Attempt { attempts, due }));
             replica.join_attempts(&channel, prior_attempts.collect());
         }
         Ok(())

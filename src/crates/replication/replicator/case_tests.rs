@@ -378,7 +378,8 @@ fn a_node_needs_its_copy_while_records_from_it_are_on_their_way() {
         pair.append(3);
         let asker = NodeId(3);
         pair.writer.handle(NOW, Input::StreamOpened { node: asker, epoch: 1 });
-        let payload = Payload::Status { kind: StatusKind::Ask, end: (0, 0), finished_mark: 0 };
+        let payload =
+            Payload::Status { kind: StatusKind::Ask, end: cursor(0).into(), finished_mark: 0 };
         let bytes = Frame::new(0, &pair.chapter, payload).encode();
         pair.writer.handle(NOW, Input::Frame { from: asker, bytes: &bytes });
         let answers = std::iter::from_fn(|| pair.writer.poll()).filter_map(|output| match output {

@@ -18,7 +18,7 @@ use super::report::DamageSummary;
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
-use crate::frame::{Payload, StatusKind, place};
+use crate::frame::{Payload, StatusKind};
 
 /// Longest wait for the answer of one node, before the next one is asked.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
@@ -161,7 +161,7 @@ impl Replicator {
             return;
         };
         replica.damage.question = Some((node, first, now));
-        let payload = Payload::Fetch { first: place(first), end: place(search.span.end) };
+        let payload = Payload::Fetch { first: first.into(), end: search.span.end.into() };
         self.send(node, chapter, payload);
     }
 
@@ -224,7 +224,7 @@ impl Replicator {
     pub(super) fn receive_fetch(&mut self, to: NodeId, chapter: Chapter, range: Range<Cursor>) {
         match self.replicas.get(&chapter) {
             None if self.diverged.contains_key(&chapter) => {}
-            None => self.send(to, &chapter, Payload::Missing { first: place(range.start) }),
+            None => self.send(to, &chapter, Payload::Missing { first: range.start.into() }),
             Some(_) => self.outputs.push_back(Output::Fetch { chapter, to, range }),
         }
     }
@@ -242,8 +242,8 @@ impl Replicator {
             return;
         }
         if let Some((Span { index_base, first, end }, bytes)) = records {
-            let first = place(first);
-            let end = place(end);
+            let first = first.into();
+            let end = end.into();
             self.send_in_pieces(to, chapter, bytes, |bytes| Payload::Repair {
                 index_base,
                 first,
@@ -256,7 +256,7 @@ impl Replicator {
         if self.replicas.get(chapter).is_none_or(|replica| replica.repair.is_none()) {
             // The asking node must know all holders before it calls the records lost.
             self.send_status(now, to, chapter, StatusKind::Update);
-            self.send(to, chapter, Payload::Missing { first: place(from) });
+            self.send(to, chapter, Payload::Missing { first: from.into() });
         }
     }
 

@@ -16,7 +16,7 @@ use super::repair::RETRY_AFTER;
 use super::replica::Replica;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
-use crate::frame::{Payload, place};
+use crate::frame::Payload;
 use crate::salvage::{SalvageJob, Salvaged};
 
 /// How long no file is freed while another node compares the last record of this one.
@@ -69,7 +69,7 @@ impl Replicator {
         if let Some(Fingerprint { at, checksum }) = replica.last_record
             && !std::mem::replace(&mut replica.peer(to).is_compared, true)
         {
-            self.send(to, chapter, Payload::LastRecord { at: place(at), checksum });
+            self.send(to, chapter, Payload::LastRecord { at: at.into(), checksum });
         }
     }
 

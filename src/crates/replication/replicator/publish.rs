@@ -117,7 +117,8 @@ impl Replicator {
             return false;
         }
         self.active.insert(of);
-        replica.state_file.set_on_disk(false); // this copy counts again when its file has the channel
+        // This replica counts again when its file has the channel.
+        replica.state_file.set_on_disk(false);
         let channels = [(channel.clone(), Ranges::below(first))].into();
         self.apply_updates(now, of, &ChapterState { channels, ..ChapterState::default() }, None);
         true

@@ -2,7 +2,7 @@
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Fingerprint, Span};
+use grapevine_storage::{Cursor, Fingerprint, RECORD_HEADER_BYTES, Span};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
@@ -11,16 +11,11 @@ use super::settings::{FactorSetting, REPLICAS_MAX, Setting, Subject};
 use super::stream::Run;
 use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
-use crate::frame::{
-    Frame, FrameError, Payload, REVISION_TOPIC, StatusKind, Updates, WireCursor, cursor, place,
-};
-
-/// Bytes of a record besides its body.
-const RECORD_HEAD_BYTES: u64 = 40;
+use crate::frame::{Frame, FrameError, Payload, REVISION_TOPIC, StatusKind, Updates, span};
 
 /// Most bytes of a record: its head, and what the length in it can say. `-max-msg-size` is no limit
 /// here, because it may be higher at the writer, or have been higher when the record was stored.
-const RECORD_BYTES_MAX: u64 = RECORD_HEAD_BYTES + u32::MAX as u64;
+const RECORD_BYTES_MAX: u64 = RECORD_HEADER_BYTES as u64 + u32::MAX as u64;
 
 /// No file system has a longer file.
 const OFFSET_MAX: u64 = i64::MAX as u64 / 2;
@@ -31,6 +26,14 @@ struct FrameSender {
     from: NodeId,
     /// Number of this node's frames that the sender had processed.
     seen: u64,
+}
+
+/// The content of a [`Payload::Status`].
+#[derive(Clone, Copy, Debug)]
+struct Status {
+    kind: StatusKind,
+    end: Cursor,
+    finished_mark: u64,
 }
 
 impl Replicator {
@@ -70,7 +73,7 @@ impl Replicator {
         if updates.is_some() {
             self.await_comparison(now, from, &chapter);
         }
-        self.handle_payload(now, FrameSender { from, seen }, (chapter, updates), payload)?;
+        self.handle_payload(now, FrameSender { from, seen }, chapter, updates, payload)?;
         self.send_queued(now, from);
         Ok(())
     }
@@ -80,7 +83,8 @@ impl Replicator {
         &mut self,
         now: Moment,
         sender: FrameSender,
-        (chapter, updates): (Chapter, Option<Updates>),
+        chapter: Chapter,
+        updates: Option<Updates>,
         payload: Payload<'_>,
     ) -> Result<(), FrameError> {
         let from = sender.from;
@@ -94,13 +98,13 @@ impl Replicator {
             }
             Payload::Records { index_base, first, end, bytes }
             | Payload::Repair { index_base, first, end, bytes } => {
-                let span = Span { index_base, first: cursor(first), end: cursor(end) };
+                let span = span(index_base, first, end);
                 Self::check(&span)?;
                 let run = Run { chapter, updates, span, bytes: Vec::new(), is_repair };
                 self.receive_piece(now, sender, run, bytes)?;
             }
             Payload::Unreadable { index_base, first, end } => {
-                let span = Span { index_base, first: cursor(first), end: cursor(end) };
+                let span = span(index_base, first, end);
                 Self::check_unreadable(&span)?;
                 let run = Run { chapter, updates, span, bytes: Vec::new(), is_repair };
                 self.receive_records(now, sender, run);
@@ -110,17 +114,12 @@ impl Replicator {
                 self.receive_piece(now, sender, run.ok_or(FrameError::OutOfSequence)?, bytes)?;
             }
             Payload::Status { kind, end, finished_mark } => {
-                self.receive_status(now, sender, &chapter, updates, (kind, end, finished_mark));
+                let status = Status { kind, end: end.into(), finished_mark };
+                self.receive_status(now, sender, &chapter, updates, status);
             }
             Payload::NoReplica => self.receive_no_replica(now, sender, &chapter),
-            Payload::Stored { end } => self.receive_stored(now, sender, &chapter, end),
-            Payload::Full { end } => {
-                if !stream.is_full(now) {
-                    self.active.insert_all();
-                }
-                stream.full_at = Some(now);
-                self.receive_stored(now, sender, &chapter, end);
-            }
+            Payload::Stored { end } => self.receive_stored(now, sender, &chapter, end.into()),
+            Payload::Full { end } => self.receive_full(now, sender, &chapter, end.into()),
             Payload::Attempts { channel, prior_attempts } => {
                 self.receive_attempts(&chapter, channel, prior_attempts)?
             }
@@ -136,13 +135,13 @@ impl Replicator {
                 self.apply_factor_setting(now, &chapter.topic, setting, Some(from));
             }
             Payload::LastRecord { at, checksum } => {
-                self.compare(now, from, &chapter, Fingerprint { at: cursor(at), checksum });
+                self.compare(now, from, &chapter, Fingerprint { at: at.into(), checksum });
             }
             Payload::Diverged => self.diverge(now, &chapter, None),
             Payload::Fetch { first, end } => {
-                self.receive_fetch(from, chapter, cursor(first)..cursor(end))
+                self.receive_fetch(from, chapter, first.into()..end.into())
             }
-            Payload::Missing { first } => self.receive_missing(now, from, &chapter, cursor(first)),
+            Payload::Missing { first } => self.receive_missing(now, from, &chapter, first.into()),
             Payload::FailbackRequest => self.receive_failback_request(now, from, &chapter),
         }
         Ok(())
@@ -166,7 +165,7 @@ impl Replicator {
             return Err(FrameError::OutOfSequence);
         };
         let longest = if count == 1 { RECORD_BYTES_MAX } else { SPAN_BYTES_MAX as u64 };
-        if bytes > longest || bytes / RECORD_HEAD_BYTES < count {
+        if bytes > longest || bytes / (RECORD_HEADER_BYTES as u64) < count {
             return Err(FrameError::TooLong);
         }
         if index_base > first.seq { Err(FrameError::OutOfSequence) } else { Ok(()) }
@@ -201,7 +200,7 @@ impl Replicator {
             return self.send(
                 sender.from,
                 &chapter,
-                Payload::Full { end: place(Cursor::default()) },
+                Payload::Full { end: Cursor::default().into() },
             );
         }
         if let Some(replica) = self.replicas.get(&chapter) {
@@ -229,7 +228,7 @@ impl Replicator {
         peer.note_finished_mark(sender.seen, 0);
         peer.has_sent(span.end);
         if replica.state_file.is_refused() {
-            let end = place(replica.end);
+            let end = replica.end.into();
             return self.send(sender.from, &chapter, Payload::Full { end });
         }
         let next = replica.next;
@@ -237,7 +236,7 @@ impl Replicator {
         let is_left_out =
             || replica.state.first_retained(next.seq, span.first.seq) == span.first.seq;
         if span.first != next && !(is_gap && is_left_out()) {
-            let end = place(replica.end);
+            let end = replica.end.into();
             self.send_last_record(sender.from, &chapter);
             return self.send(sender.from, &chapter, Payload::Stored { end });
         }
@@ -265,12 +264,16 @@ impl Replicator {
     ) {
         match self.lost_writes.get_mut(&from).filter(|writes| **writes > 0) {
             Some(writes) => *writes -= 1, // from an earlier stream
-            None => self.streams.get_mut(&from).into_iter().for_each(|stream| stream.has_written()),
+            None => {
+                if let Some(stream) = self.streams.get_mut(&from) {
+                    stream.end_write();
+                }
+            }
         }
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.end = replica.end.max(end);
             replica.next = if is_written { replica.next.max(replica.end) } else { replica.end };
-            let end = place(replica.end);
+            let end = replica.end.into();
             let payload = if is_written { Payload::Stored { end } } else { Payload::Full { end } };
             self.send(from, chapter, payload);
             self.replicate_to_all(now, chapter);
@@ -284,17 +287,16 @@ impl Replicator {
         sender: FrameSender,
         chapter: &Chapter,
         updates: Option<Updates>,
-        (kind, end, finished_mark): (StatusKind, WireCursor, u64),
+        status: Status,
     ) {
+        let Status { kind, end, finished_mark } = status;
         let FrameSender { from, seen } = sender;
         if let Some(Updates { state, .. }) = &updates
-            && self.has_forgotten_records(chapter, state, cursor(end))
+            && self.has_forgotten_records(chapter, state, end)
         {
             self.diverge(now, chapter, Some(from));
         }
-        if self.has_diverged(now, from, chapter, cursor(end))
-            || !self.replicas.contains_key(chapter)
-        {
+        if self.has_diverged(now, from, chapter, end) || !self.replicas.contains_key(chapter) {
             if kind != StatusKind::Drop {
                 self.send(from, chapter, Payload::NoReplica);
             }
@@ -303,7 +305,7 @@ impl Replicator {
         let updates = updates.map(|updates| updates.state);
         if kind == StatusKind::Drop {
             let updates = updates.unwrap_or_default();
-            if self.may_drop(chapter, &updates, cursor(end)) {
+            if self.may_drop(chapter, &updates, end) {
                 self.remove(chapter);
                 return self.send(from, chapter, Payload::NoReplica);
             }
@@ -314,12 +316,12 @@ impl Replicator {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let peer = replica.peer(from);
         peer.note_finished_mark(seen, finished_mark);
-        peer.ends_at(cursor(end), now);
+        peer.ends_at(end, now);
         peer.is_leaving &= kind != StatusKind::Keep;
         if kind == StatusKind::Answer {
             replica.answered.insert(from);
         }
-        replica.remote_end = replica.remote_end.max(end.0);
+        replica.remote_end = replica.remote_end.max(end.seq);
         replica.is_asked_again &= finished_mark > 0;
         self.sync_if_finished(chapter);
         match kind {
@@ -394,14 +396,19 @@ impl Replicator {
         self.act_on_answers(now, chapter);
     }
 
-    fn receive_stored(
-        &mut self,
-        now: Moment,
-        sender: FrameSender,
-        chapter: &Chapter,
-        end: WireCursor,
-    ) {
-        if self.has_diverged(now, sender.from, chapter, cursor(end)) {
+    /// Notes that the sender's disk refuses records, so that it gets no new replicas for a while.
+    fn receive_full(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter, end: Cursor) {
+        let Some(stream) = self.streams.get_mut(&sender.from) else { return };
+        if !stream.is_full(now) {
+            self.active.insert_all();
+        }
+        stream.full_at = Some(now);
+        self.receive_stored(now, sender, chapter, end);
+    }
+
+    /// Notes how far the sender has written the records, and acknowledges publishes accordingly.
+    fn receive_stored(&mut self, now: Moment, sender: FrameSender, chapter: &Chapter, end: Cursor) {
+        if self.has_diverged(now, sender.from, chapter, end) {
             return;
         }
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
@@ -409,10 +416,10 @@ impl Replicator {
         let peer = replica.peer(sender.from);
         // It has dealt with all records that it was sent, and did not take them: others before them
         // are damaged here, or its disk fails.
-        peer.has_refused = sender.seen >= peer.pending_frame && end.0 < peer.sent.seq;
+        peer.has_refused = sender.seen >= peer.pending_frame && end.seq < peer.sent.seq;
         peer.note_finished_mark(sender.seen, 0);
-        peer.ends_at(cursor(end), now);
-        peer.late_since = (end.0 < own_end).then(|| peer.late_since.unwrap_or(now));
+        peer.ends_at(end, now);
+        peer.late_since = (end.seq < own_end).then(|| peer.late_since.unwrap_or(now));
         replica.is_asked_again = false;
         self.acknowledge(now, chapter);
         self.replicate(now, chapter, sender.from);

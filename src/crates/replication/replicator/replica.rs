@@ -274,8 +274,8 @@ impl Replica {
         is_at_rest && self.state.is_finished(self.last())
     }
 
-    /// The `finished_mark` of a note: 1 + the end up to which this node needs nothing, even after a crash.
-    /// `is_all_confirmed`: no records are on their way to other nodes.
+    /// The `finished_mark` of a note: 1 + the end up to which this node needs nothing, even after a
+    /// crash. `is_all_confirmed`: no records are on their way to other nodes.
     pub(super) fn finished_mark(&self, is_all_confirmed: bool) -> u64 {
         let is_done = self.is_finished() && is_all_confirmed;
         mutant!(ReleasesBeforeCheckpoint && is_done, return self.last() + 1);

@@ -8,7 +8,7 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{PIECE_BYTES_MAX, Payload, place};
+use crate::frame::{PIECE_BYTES_MAX, Payload};
 
 /// Most bytes of records that are read and sent at a time, unless one record is longer.
 pub const SPAN_BYTES_MAX: usize = 256 * 1024;
@@ -185,8 +185,8 @@ impl Replicator {
         let has_none = self.replicas.get(chapter).is_some_and(|replica| replica.has_none(to));
         self.send_updates(to, chapter, has_none);
         let Span { index_base, first, end } = span;
-        let first = place(first);
-        let end = place(end);
+        let first = first.into();
+        let end = end.into();
         self.send_in_pieces(to, chapter, bytes, |bytes| match bytes {
             [] => Payload::Unreadable { index_base, first, end },
             bytes => Payload::Records { index_base, first, end, bytes },

@@ -7,7 +7,7 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 use crate::events::Output;
-use crate::frame::{Frame, Payload, REVISION, REVISION_TOPIC, StatusKind, place};
+use crate::frame::{Frame, Payload, REVISION, REVISION_TOPIC, StatusKind};
 
 impl Replicator {
     /// Sends one frame, if there is a stream.
@@ -60,7 +60,7 @@ impl Replicator {
         self.send_updates(to, chapter, kind == StatusKind::Drop);
         let Some(replica) = self.replicas.get(chapter) else { return };
         let finished_mark = replica.finished_mark(self.is_all_confirmed(replica));
-        let note = Payload::Status { kind, end: place(replica.end), finished_mark };
+        let note = Payload::Status { kind, end: replica.end.into(), finished_mark };
         self.send(to, chapter, note);
         if kind == StatusKind::Ask
             && let Some(stream) = self.streams.get_mut(&to)

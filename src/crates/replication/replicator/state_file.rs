@@ -42,7 +42,8 @@ impl StateFile {
         self.durably_finished == Some(end)
     }
 
-    /// Notes that `version` is on its way. `find_first_retained` finds the first record that it needs.
+    /// Notes that `version` is on its way. `find_first_retained` finds the first record that it
+    /// needs.
     pub(super) fn begin(&mut self, version: u64, find_first_retained: impl FnOnce(u64) -> u64) {
         self.version = version;
         self.first_retained = find_first_retained(self.freed);

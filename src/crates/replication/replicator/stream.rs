@@ -149,7 +149,7 @@ impl Stream {
     }
 
     /// Notes that a write has ended, successful or not.
-    pub(super) fn has_written(&mut self) {
+    pub(super) fn end_write(&mut self) {
         self.writing = self.writing.saturating_sub(1);
         self.count_as_processed();
     }

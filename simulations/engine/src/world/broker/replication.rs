@@ -218,7 +218,8 @@ impl World<'_> {
                 }
             }
             _ => {
-                let promotion = matches!(first, Output::StartDelivery { .. }).then(|| first.clone());
+                let promotion =
+                    matches!(first, Output::StartDelivery { .. }).then(|| first.clone());
                 self.on_machine(b, index, |machine| Executor::new(machine).do_job(job));
                 let host = &mut b.hosts[index];
                 let salvaged =
