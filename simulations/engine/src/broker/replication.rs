@@ -353,7 +353,7 @@ pub(crate) fn are_in_order(
         written.extend(report.is_open.then_some(&report.chapter));
     }
     for (&node, report) in all() {
-        let Report { chapter, finished, records, holders, .. } = report;
+        let Report { chapter, finished, records, replica_nodes: holders, .. } = report;
         let primaries = primaries[chapter];
         let is_open = finished < records;
         if is_open && primaries != 1 {

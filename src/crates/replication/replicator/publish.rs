@@ -16,9 +16,9 @@ use crate::events::{Leaving, Output};
 /// How many copies each message gets.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ReplicaTarget {
-    /// `-factor`.
+    /// `-replicas`.
     pub factor: u8,
-    /// `-min-factor`: with fewer, a publish is refused.
+    /// `-min-replicas`: with fewer, a publish is refused.
     pub min: u8,
 }
 

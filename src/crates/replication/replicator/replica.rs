@@ -71,7 +71,7 @@ pub(super) struct Replica {
     pub(super) failback_since: Option<Moment>,
     /// Whether the caller was asked to write no more.
     pub(super) is_ending: bool,
-    /// `-min-factor`: with fewer copies a publish fails.
+    /// `-min-replicas`: with fewer copies a publish fails.
     pub(super) min: u8,
     /// When this copy began, or was found on the disk.
     pub(super) began: Moment,

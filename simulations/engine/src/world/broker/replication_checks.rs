@@ -137,11 +137,11 @@ impl World<'_> {
         index: usize,
         promotion: &Output,
     ) -> Result {
-        let (Output::StartDelivery { chapter, prior_attempts, is_early: false, .. }, Some(process)) =
-            (promotion, &b.hosts[index].process)
+        let Output::StartDelivery { chapter, prior_attempts, is_early: false, .. } = promotion
         else {
             return Ok(());
         };
+        let Some(process) = &b.hosts[index].process else { return Ok(()) };
         let now = self.broker_now(index);
         let topic = names::topic_number(&chapter.topic).unwrap_or(0);
         let Some(end) =
