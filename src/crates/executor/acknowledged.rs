@@ -1,6 +1,7 @@
-//! How many nodes had the records of a chapter when their publishers were answered.
+//! Remembers how many nodes had the records of a chapter when the replicator acknowledged them.
+//! Publishers wait on this for their answer.
 
-/// Most runs that are remembered. Older ones are kept for publishers that look late.
+/// Most runs that are remembered. Earlier runs are there for publishers that check late.
 const RUNS_MAX: usize = 32;
 
 /// Runs of records with the same number of replicas: the end of each run, and that number.

@@ -1,4 +1,5 @@
-//! Regular work on the parts of topics that no output asks for.
+//! Regular work that no output asks for: attaching finished chapters for replays, detaching those
+//! that their topic does not need, and requesting failbacks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,29 +10,29 @@ use grapevine_replication::{Chapter, Role};
 
 use crate::{Executor, Host, HostedTopic as _};
 
-/// Longest time until the replicator hears what consumers have finished.
+/// Longest time until the replicator learns what consumers have finished.
 pub const UPDATES_PERIOD: Duration = Duration::from_millis(100);
 
 /// Time between two lists of members for the replicator, and between two searches for jobs.
 pub const MEMBERS_PERIOD: Duration = Duration::from_secs(1);
 
-/// Work on one part. No output for its chapter may be carried out meanwhile.
+/// Work on one chapter. No output for that chapter may be carried out meanwhile.
 #[derive(Debug)]
 pub struct BackgroundJob(Work);
 
 #[derive(Debug)]
 enum Work {
-    /// Add a finished part of the last process, which may be history.
+    /// Attach a finished chapter of the last process, whose messages may be retained.
     Restore(Chapter),
-    /// Take a part out that its topic does not need.
+    /// Detach a chapter that its topic does not need.
     Close(Chapter),
     /// The same with its files, because the other nodes have forgotten it.
     Remove(Chapter),
 }
 
 impl<H: Host> Executor<'_, H> {
-    /// Finds the parts to add, and those of `topics` to close. Ends the wait for parts that this
-    /// node is not going to deliver, and asks for those that it must.
+    /// Finds the chapters to attach, and those of `topics` to detach. Ends the wait for chapters
+    /// that this node is not going to deliver, and requests those that it must deliver.
     pub fn background_jobs(self, topics: &[Arc<H::Topic>]) -> Vec<BackgroundJob> {
         let mut jobs = Vec::new();
         for topic in self.state().take_expecting() {

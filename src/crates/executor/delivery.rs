@@ -1,4 +1,9 @@
-//! Makes chapters parts of their topics, and takes them out again.
+//! Starts the delivery of a chapter when this node becomes its primary, and ends it when the
+//! chapter is forgotten.
+//!
+//! Replicas protect what is unfinished. Replays and retention concern finished messages, so they
+//! are a matter of the primary alone: its log may stay after all other nodes have forgotten the
+//! chapter.
 
 use std::io;
 use std::sync::Arc;
@@ -17,15 +22,16 @@ const NS_PER_MS: i64 = 1_000_000;
 /// A chapter whose topic was deleted after its last message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Deleted {
-    /// It is not served. Its log ends here.
+    /// It is not delivered. Its log ends here.
     Withheld(Cursor),
     /// An operator has asked for it.
     Wanted,
 }
 
 impl<H: Host> Executor<'_, H> {
-    /// Claims the chapters of `node`, which never returns. Serves those of a deleted topic after
-    /// all: those that `node` wrote, or all if it is this node. Returns the number of both.
+    /// Fails over the chapters whose primary is `node`, which never returns. Also delivers the
+    /// withheld chapters of deleted topics: those that `node` wrote, or all if it is this node.
+    /// Returns the number of chapters of both kinds.
     pub fn fail_over_from(self, node: NodeId) -> usize {
         let me = self.state().me();
         let is_affected =
@@ -45,14 +51,15 @@ impl<H: Host> Executor<'_, H> {
         count + wanted.len()
     }
 
-    /// Forgets a node that never comes back. Returns the known number of chapters that it served.
+    /// Forgets a node that never comes back. Returns the number of chapters whose primary it is
+    /// known to have been.
     pub fn forget_node(self, node: NodeId) -> usize {
         let reports = self.host().replicator().report();
         self.submit(Input::Forget(node));
         reports.iter().filter(|report| report.term.primary == node).count()
     }
 
-    /// Gives a chapter to consumers.
+    /// Starts to deliver a chapter to consumers, or reports that this has failed.
     pub(crate) fn start_delivery(self, chapter: &Chapter, known: KnownPart) {
         let delivered = self.is_withheld(chapter).and_then(|is_withheld| {
             if is_withheld { Ok(false) } else { self.deliver(chapter, known).map(|()| true) }
@@ -99,7 +106,7 @@ impl<H: Host> Executor<'_, H> {
         let mut earlier = self.host().replicator().expected_before(chapter);
         mutant!(FailoverIgnoresChapterOrder, earlier.clear());
         self.await_chapters(&topic, &earlier);
-        // This node may have served the chapter before, and have finished more since the output.
+        // This node may have delivered the chapter before, and finished more since the output.
         self.close(chapter)?;
         if let Some(finished) = self.host().replicator().finished(chapter) {
             known.channels.clone_from(finished);
@@ -133,8 +140,9 @@ impl<H: Host> Executor<'_, H> {
         self.state().note_expecting(topic);
     }
 
-    /// Asks for the chapters that this node has written for a topic with `in_order`. If another
-    /// node went on delivering them, the new messages of this node would pass the old ones.
+    /// Requests the failback of the chapters that this node has written for a topic with
+    /// `in_order`. If another node went on delivering them, the new messages of this node would
+    /// overtake the old ones.
     pub(crate) fn fail_back(self, topic: &Arc<H::Topic>) {
         let mut chapters = self.host().replicator().own_chapters_for_failback(topic.name());
         chapters.retain(|chapter| self.request_failback(chapter, topic));
@@ -185,8 +193,8 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Adds a finished chapter to its topic, if it rests there. The replicator does not ask for
-    /// that, but retention may keep its messages.
+    /// Attaches a finished chapter to its topic, if it is inactive there. The replicator does not
+    /// ask for that, but its messages may be retained for replays.
     pub(crate) fn restore_finished(self, chapter: &Chapter) {
         let Some(topic) = self.host().topic(&chapter.topic) else { return };
         let channels = {

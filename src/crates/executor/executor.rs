@@ -1,4 +1,4 @@
-//! The executor: a host, and what is done with it.
+//! The [`Executor`] itself. It is only a reference to its host; the other modules add its methods.
 
 use grapevine_replication::Input;
 

@@ -1,4 +1,5 @@
-//! What the executor needs of the node around it.
+//! The traits through which the executor reaches the node around it. A real node and the simulator
+//! each implement them.
 
 use std::io;
 use std::ops::DerefMut;
@@ -15,7 +16,7 @@ use crate::{ExecutorState, Waiters};
 /// The disk of a host.
 pub(crate) type DiskOf<H> = <<H as Host>::Topic as HostedTopic>::Disk;
 
-/// A topic as its host keeps it.
+/// A topic together with what its host adds to it.
 pub trait HostedTopic {
     /// The kind of disk.
     type Disk: Disk;
@@ -41,7 +42,7 @@ pub struct TopicFlags {
 }
 
 impl TopicFlags {
-    /// Whether the topic has ever had a part with replicas.
+    /// Whether the topic has ever had a chapter.
     pub fn is_replicated(&self) -> bool {
         self.is_replicated.load(Ordering::Relaxed)
     }
@@ -80,7 +81,7 @@ pub trait Host {
     /// The options of a topic's files.
     fn file_options(&self, topic: &TopicName) -> FileOptions;
 
-    /// The options of a log that is kept for another node.
+    /// The options of the log of a replica that this node does not deliver.
     fn replica_options(&self) -> LogOptions;
 
     /// Whether the durability is `fsync`.
@@ -92,7 +93,7 @@ pub trait Host {
     /// Lets a topic follow a request that has changed its replication factor.
     fn factor_changed(&self, topic: &TopicName);
 
-    /// Whether a replica of this topic keeps finished messages, for replays after a failover.
+    /// Whether a replica of this topic retains finished messages, for replays after a failover.
     fn keeps_history(&self, topic: &TopicName) -> bool;
 
     /// All chapters that have a folder.

@@ -1,4 +1,5 @@
-//! Stops and drains.
+//! Begins the handover of this node's chapters when it stops or drains, and tells when that is
+//! complete.
 
 use std::time::Duration;
 
@@ -26,15 +27,15 @@ impl<H: Host> Executor<'_, H> {
     /// Begins to hand all chapters over, because the node stops.
     pub fn begin_stop(self) {
         for topic in self.places().topics() {
-            // The next server must not deliver again what was finished a moment ago.
+            // The next primary must not deliver again what was finished a moment ago.
             self.end_chapters(&topic);
         }
         self.save_settings();
         self.submit(Input::Leaving(Leaving::Stops));
     }
 
-    /// Whether this node serves no unfinished message that another node could serve, and has said
-    /// so. Frames wait behind saves.
+    /// Whether the handover is complete: this node is the primary of no unfinished chapter that
+    /// another node has in full, and all frames are sent. Frames wait behind saves.
     pub fn is_handed_over(self) -> bool {
         let replicator = self.host().replicator();
         let can_hand_over = replicator.report().iter().any(|report| {

@@ -6,20 +6,20 @@
 //! the folders and the timers, and calls an [`Executor`].
 //!
 //! ```text
-//! publisher -- Copier --+                    +--> frames: the host's streams
-//! frames, members ------+--> Replicator -----+
-//! updates of topics -------+                    +--> Executor::carry_out: files, topics
+//! publishes ----------+                    +--> frames: the host's streams
+//! frames, members ----+--> Replicator -----+
+//! updates of topics --+                    +--> Executor::carry_out: files, topics
 //! ```
 //!
 //! | file | holds |
 //! |---|---|
 //! | `host` | [`Host`]: all that a node and the simulator do differently |
-//! | `executor`, `replicas`, `places` | [`Executor`], and what it remembers |
+//! | `executor`, `state`, `places` | [`Executor`], and what it remembers |
 //! | `load` | opening the chapters at a start |
 //! | `outputs` | reading, writing, saving and removing replicas |
-//! | `start_delivery`, `parts` | giving chapters to their topics, and taking them out again |
+//! | `delivery`, `topics` | attaching chapters to their topics, and detaching them |
 //! | `background` | regular work that no output asks for |
-//! | `copier`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
+//! | `publish`, `acknowledged`, `repeats` | publishing, and when a publisher gets its answer |
 //! | `repair`, `scrub`, `salvage` | damage: repairing it, finding it, and going on without it |
 //! | `settings` | pauses, deletions and replication factors, which all nodes know |
 //! | `leave` | stops and drains |

@@ -1,4 +1,7 @@
 //! Opens the files of chapters: all at the start, and one when it is needed.
+//!
+//! Chapters have a directory beside the topics, not in them. Most nodes with a replica do not have
+//! the topic, and a deleted topic must be remembered until all nodes with replicas know.
 
 use std::io;
 use std::sync::Arc;
@@ -104,7 +107,7 @@ impl<H: Host> Executor<'_, H> {
         let replica = self.open_replica(chapter)?;
         let (end, last) = replica.with_log(|log| Ok((log.end(), log.last_found())))?;
         if chapter.writer == me {
-            // A power cut may have taken the mark of the ids, and `in_order` sorts by id.
+            // A power failure may have lost the highest id in use, and `in_order` sorts by id.
             host.ids().raise(replica.with_log(|log| Ok(log.highest_found_id()))?);
         }
         self.places().set(chapter, Place::Replica(replica));
@@ -147,8 +150,8 @@ impl<H: Host> Executor<'_, H> {
         Ok(())
     }
 
-    /// Loads a chapter that the other nodes have forgotten. Returns `false` unless its topic keeps
-    /// it as such.
+    /// Loads a chapter that the other nodes have forgotten. Returns `false` unless its topic still
+    /// needs it.
     fn load_forgotten(self, chapter: &Chapter) -> io::Result<bool> {
         let topic = self.host().topic(&chapter.topic);
         let is_forgotten = |topic: &Arc<H::Topic>| {
@@ -160,8 +163,8 @@ impl<H: Host> Executor<'_, H> {
         Ok(true)
     }
 
-    /// Takes over the files of format 1 in a chapter's folder. They go once the chapter's state and
-    /// the topic's journal have all that they say.
+    /// Converts the files of format 1 in a chapter's folder. They are removed once the chapter's
+    /// state and the topic's journal have all their content.
     fn convert(
         self,
         chapter: &Chapter,
@@ -197,7 +200,7 @@ impl<H: Host> Executor<'_, H> {
 
     /// Writes the present time to a file, for the next start.
     pub fn note_alive(self) {
-        // The next start must know old replicas again.
+        // The next start must recognise stale replicas again.
         if self.host().replicator().has_stale_replicas() {
             return;
         }

@@ -1,4 +1,5 @@
-//! Carries out the outputs of the replicator.
+//! Carries out the outputs of the replicator. [`Executor::carry_out`] dispatches all of them; those
+//! that read, write, save and remove replicas are done here.
 
 use std::io;
 
@@ -91,7 +92,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// The background sync of the replicas for other nodes. Topics sync their own parts.
+    /// Syncs the replicas that belong to no topic here. Topics sync their own chapters.
     pub fn sync_replicas(self) {
         for chapter in self.places().take_unsynced() {
             let Some(Place::Replica(replica)) = self.places().get(&chapter) else { continue };
@@ -153,7 +154,7 @@ impl<H: Host> Executor<'_, H> {
             }
         };
         if bytes.is_empty() {
-            // The records are damaged at their sender, and so here. The replicator must hear that.
+            // The records are damaged at their sender, and so here. The replicator must learn that.
             self.with_log(chapter, &place, |_| Ok(()))?;
         }
         Ok(end)

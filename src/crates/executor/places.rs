@@ -1,4 +1,5 @@
-//! The place of each chapter's records: a log alone, or a part of a topic that consumers read.
+//! Remembers where the log of each chapter is: on its own as a replica, or attached to a topic
+//! whose consumers read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,11 +12,11 @@ use crate::HostedTopic;
 
 /// The place of one chapter.
 pub(crate) enum Place<T: HostedTopic> {
-    /// A replica that is kept for another node.
+    /// A log that belongs to no topic here, because another node is the primary.
     Replica(Arc<KeptCopy<T::Disk>>),
-    /// A part of this topic.
+    /// One of the logs of this topic.
     Topic(Arc<T>),
-    /// A part of this topic that the replicator has forgotten.
+    /// One of the logs of this topic, which the replicator has forgotten.
     Forgotten(Arc<T>),
 }
 
@@ -43,7 +44,7 @@ pub(crate) struct Places<T: HostedTopic> {
     all: Mutex<BTreeMap<Chapter, Place<T>>>,
     /// Of the chapters that this process wrote. Publishers may outlast the topic.
     waiters: Mutex<BTreeMap<Chapter, Arc<T::Waiters>>>,
-    /// The replicas for other nodes that the next background sync must look at.
+    /// The replicas without a topic that the next background sync must check.
     unsynced: Mutex<BTreeSet<Chapter>>,
 }
 
@@ -58,7 +59,7 @@ impl<T: HostedTopic> Places<T> {
         self.all.lock().get(chapter).cloned()
     }
 
-    /// The topic that has a chapter as one of its parts.
+    /// The topic to which a chapter is attached.
     pub(crate) fn topic_of(&self, chapter: &Chapter) -> Option<Arc<T>> {
         self.all.lock().get(chapter)?.topic().cloned()
     }
@@ -103,7 +104,7 @@ impl<T: HostedTopic> Places<T> {
         std::mem::take(&mut self.unsynced.lock())
     }
 
-    /// The topics that have parts with replicas.
+    /// The topics that have chapters.
     pub(crate) fn topics(&self) -> Vec<Arc<T>> {
         let places = self.all.lock();
         let mut topics = Vec::from_iter(places.values().filter_map(Place::topic));

@@ -1,4 +1,8 @@
-//! Publishing into chapters.
+//! Connects a topic's publishes to the replicator: it begins chapters, and reports the records that
+//! were appended to them.
+//!
+//! A process that has stood still for 2 s ends its open chapters. Another node may be their primary
+//! by now, and may have deleted a channel.
 
 use std::sync::Arc;
 
@@ -41,7 +45,7 @@ impl<H: Host> TopicCopier<'_, H> {
         batch: &mut Batch,
         wakes: &mut Wakes,
     ) -> Result<Stored, PublishError> {
-        // Another node may have taken the open chapter over. Messages added to it would go there.
+        // The open chapter may have failed over. Messages added to it would go to the new primary.
         if self.topic.flags().note_stalls(self.executor.state().stalls(self.now.mono)) {
             core.end_parts();
         }

@@ -1,4 +1,5 @@
-//! The file work of repairs: reading records for another node, and overwriting damage.
+//! Does the file work of repairs: it reads records for another node, overwrites damage, and
+//! compares replicas.
 
 use std::io;
 use std::ops::{ControlFlow, Range};

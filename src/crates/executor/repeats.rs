@@ -1,4 +1,5 @@
-//! When a repeat of the policy `once` gets its `OK`: once its original is as safe as any message.
+//! Decides when a repeated publish under the policy `once` gets its `OK`: once its original is as
+//! durable as any acknowledged message.
 
 use std::io;
 
@@ -35,12 +36,12 @@ impl<H: Host> Executor<'_, H> {
             |end| waiters.as_ref().and_then(|it| it.acknowledged(end)).is_some_and(|it| it >= min);
         let is_durable = |seqs| self.host().replicator().is_durable(&chapter, seqs, min);
         let firsts = topic.stored().lock().firsts_of_repeats();
-        // Otherwise the part is finished, or another node has it.
+        // Otherwise the chapter is finished, or another node is its primary.
         let Some(now) = firsts.into_iter().find(|it| it.name == Some(name)) else {
             return Ok(Originals::Durable(Stored { end: Cursor::default(), ..first }));
         };
         if !now.part.has_copies() {
-            return Ok(Originals::AwaitingDurability); // the topic still waits for the part
+            return Ok(Originals::AwaitingDurability); // the topic still waits for the chapter
         }
         if is_durable(0..first.end.seq) {
             return Ok(Originals::Durable(now));

@@ -18,7 +18,7 @@ use crate::{Executor, Host};
 /// Time between two calls of [`Executor::scrub`].
 pub const SCRUB_PERIOD: Duration = Duration::from_secs(1);
 
-/// Most bytes that are read between two looks at the log.
+/// Most bytes that are read before the log is locked again.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// What a step and a chapter cost at least, in bytes. Opening many small files is work too.

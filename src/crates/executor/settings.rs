@@ -1,6 +1,7 @@
-//! What operators have ordered for the whole cluster: pauses, deletions and replication factors.
+//! Makes and stores cluster settings: the pauses, deletions and replication factors that operators
+//! request.
 //!
-//! The replicator passes them on to all nodes. Two files keep them over restarts.
+//! The replicator passes them on to all nodes. Two files preserve them over restarts.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,10 +13,10 @@ use tracing::{debug, error, warn};
 
 use crate::{Executor, Host};
 
-/// File with one line for each order: topic, subject, time, node, whether it pauses.
+/// File with one line for each setting: topic, subject, time, node, whether it pauses.
 const SETTINGS_FILE: &str = "pauses-and-deletions";
 
-/// File with one line for each replication factor: topic, time, node, number of copies.
+/// File with one line for each factor setting: topic, time, node, replication factor.
 const FACTORS_FILE: &str = "replicas-of-topics";
 
 const NS_PER_MS: i64 = 1_000_000;
@@ -38,7 +39,7 @@ impl UnsavedSettings {
 }
 
 impl<H: Host> Executor<'_, H> {
-    /// Whether the last word in the cluster about a topic or channel is a pause.
+    /// Whether the latest setting in the cluster pauses a topic or channel.
     pub(crate) fn is_paused(self, subject: &Subject) -> bool {
         self.host().replicator().settings().is_paused(subject)
     }
@@ -73,7 +74,7 @@ impl<H: Host> Executor<'_, H> {
         replicator.factor_setting(topic) == Some(factor_setting)
     }
 
-    /// Writes the files that lack new orders or replication factors.
+    /// Writes the files that lack new settings or replication factors.
     pub fn save_settings(self) {
         let host = self.host();
         let unsaved = self.state().unsaved_settings();
@@ -104,7 +105,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Reads the orders and replication factors from before this start.
+    /// Reads the settings and replication factors from before this start.
     ///
     /// # Errors
     ///

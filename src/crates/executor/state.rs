@@ -1,4 +1,4 @@
-//! All that the executor remembers.
+//! The state that all [`Executor`](crate::Executor)s of one process share. The host owns it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ pub struct ExecutorState<T: HostedTopic> {
     me: NodeId,
     config: Config,
     places: Places<T>,
-    /// Chapters that are not served, because their topic was deleted after their last message.
+    /// Chapters that are not delivered, because their topic was deleted after their last message.
     deleted: Mutex<BTreeMap<Chapter, Deleted>>,
-    /// Topics that wait for parts which they do not deliver yet.
+    /// Topics that wait for chapters which they do not deliver yet.
     expecting: Mutex<BTreeMap<TopicName, Arc<T>>>,
     unsaved_settings: UnsavedSettings,
     scrubber: Scrubber,
@@ -72,7 +72,7 @@ impl<T: HostedTopic> ExecutorState<T> {
         &self.scrubber
     }
 
-    /// Notes that a topic waits for parts.
+    /// Notes that a topic waits for chapters.
     pub(crate) fn note_expecting(&self, topic: &Arc<T>) {
         self.expecting.lock().insert(topic.name().clone(), Arc::clone(topic));
     }
@@ -81,8 +81,8 @@ impl<T: HostedTopic> ExecutorState<T> {
         std::mem::take(&mut *self.expecting.lock()).into_values().collect()
     }
 
-    /// Notes that this process runs. Returns how often it has stood still for so long that another
-    /// node may have taken its chapters over.
+    /// Notes that this process runs. Returns how often it has stood still for so long that its
+    /// chapters may have failed over.
     pub fn stalls(&self, now: Moment) -> u64 {
         let (last, stalls) = &mut *self.awake.lock();
         *stalls += u64::from(last.is_some_and(|last| now.since(last) >= STALL_MIN));
@@ -90,7 +90,7 @@ impl<T: HostedTopic> ExecutorState<T> {
         *stalls
     }
 
-    /// Whether a chapter is not served, because its topic was deleted.
+    /// Whether a chapter is not delivered, because its topic was deleted.
     pub fn is_deleted(&self, chapter: &Chapter) -> bool {
         matches!(self.deleted.lock().get(chapter), Some(Deleted::Withheld(_)))
     }
@@ -100,7 +100,7 @@ impl<T: HostedTopic> ExecutorState<T> {
         self.places.waiters(chapter)
     }
 
-    /// The topics that have parts with replicas.
+    /// The topics that have chapters.
     pub fn topics(&self) -> Vec<Arc<T>> {
         self.places.topics()
     }

@@ -1,4 +1,5 @@
-//! The changes to a topic that its chapters cause.
+//! Passes changes between topics and the replicator, in both directions: what consumers have
+//! finished goes out, and chapters, records and remote progress come in.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -68,11 +69,12 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn end(self, chapter: &Chapter) {
         let topic = self.places().topic_of(chapter);
         let end = topic.and_then(|it| self.change(&it, |core, _, _| core.end_part(chapter.name())));
-        // The replicator needs an answer even if the part is gone, or never began.
+        // The replicator needs an answer even if the chapter is gone, or never began.
         self.answer(Input::Ended { chapter, end: end.unwrap_or_default() });
     }
 
-    /// Gives a chapter that is no part of a topic to the channels. Returns its unfinished messages.
+    /// Attaches a chapter to its topic, whose channels then read it. Returns the number of its
+    /// unfinished messages.
     pub(crate) fn attach(
         self,
         chapter: &Chapter,
@@ -84,7 +86,7 @@ impl<H: Host> Executor<'_, H> {
         };
         let log = replica.take_log()?;
         self.host().ids().raise(log.highest_found_id());
-        // First, so that a deletion of the topic finds the place of each part.
+        // This comes first, so that a deletion of the topic finds the place of each chapter.
         self.places().set(chapter, Place::Topic(Arc::clone(topic)));
         topic.flags().set_replicated();
         let mut wakes = Wakes::default();
@@ -100,8 +102,8 @@ impl<H: Host> Executor<'_, H> {
         Ok(unfinished)
     }
 
-    /// Takes a part out of its topic. `keeps_files`: its files stay, as a replica for another node.
-    /// Only then this can fail, and the part is still in the topic.
+    /// Detaches a chapter from its topic. With `keeps_files` its files stay as a replica. Only then
+    /// can this fail, and the chapter is still attached afterwards.
     pub(crate) fn detach(
         self,
         chapter: &Chapter,
@@ -124,8 +126,8 @@ impl<H: Host> Executor<'_, H> {
         closed
     }
 
-    /// Pauses a topic that was created for the messages of another node, and its channels, as the
-    /// last requests in the cluster say.
+    /// Applies the cluster's pauses to a topic that was created for the messages of another node,
+    /// and to its channels.
     pub(crate) fn apply_pauses(self, topic: &Arc<H::Topic>) {
         let is_paused = self.is_paused(&Subject::Topic(topic.name().clone()));
         self.host().with_topic(topic, |core, now, wakes| {
@@ -160,7 +162,7 @@ impl<H: Host> Executor<'_, H> {
         self.host().channels_created(&topic, &created);
     }
 
-    /// Adds records of another replica to a part. Returns where its log ends then.
+    /// Appends records of another replica to an attached chapter. Returns where its log ends then.
     pub(crate) fn append_span(
         self,
         chapter: &Chapter,
@@ -170,7 +172,7 @@ impl<H: Host> Executor<'_, H> {
         let (end, created) = self.change(topic, |core, now, wakes| {
             let appended = core.append_span(chapter.name(), records, now, wakes);
             if let Ok(log) = core.log_of(chapter.name()) {
-                // After a power cut these may be this node's own, and `in_order` sorts by id.
+                // After a power failure these may be this node's own, and `in_order` sorts by id.
                 self.host().ids().raise(log.highest_found_id());
             }
             appended.inspect(|(_, created)| self.apply_channel_pauses(topic, core, created, wakes))
@@ -215,7 +217,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    /// Gives up the chapters of a topic that is deleted, here and on other nodes.
+    /// Deletes the chapters of a deleted topic, here and on other nodes.
     pub fn delete_chapters(self, topic: &H::Topic) {
         let names = topic.stored().lock().part_names();
         for chapter in names.into_iter().map(|name| Chapter::of(topic.name(), name)) {

@@ -1,4 +1,19 @@
 //! Chapters, and their states: all that nodes tell each other about a chapter besides its records.
+//!
+//! A [`ChapterState`] only grows: what each channel has finished, which nodes may have a replica,
+//! and the greatest [`Term`]. Nodes join the states that they receive, so there is no vote, and a
+//! late or dropped frame does no harm.
+//!
+//! Two entries among the channels are no real channels. How far the topic's backlog is released is
+//! stored as the finished records of [`BACKLOG`](grapevine_storage::BACKLOG). So it grows like
+//! everything else, and a new primary continues from there. It is sent only while all members speak
+//! version 3. The other entry is `ASSUMED`.
+//!
+//! A start may find a chapter without a readable state. Then it is [`ChapterState::assumed`]: it
+//! has no channels and did not begin as backlog, which is true of no real state. Other nodes send
+//! their state, and the chapter's writer adds its channels; otherwise its primary lists all durable
+//! channels (rule K8). That list is marked as assumed, so that no file is freed before absent nodes
+//! have added theirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,7 +22,8 @@ use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{PartName, Ranges};
 
-/// A part of a topic, with a log of its own. Only one process of one node ever adds messages to it.
+/// The name of a replicated log of a topic. Only one process of one node, its writer, ever adds
+/// messages to it.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Chapter {
     /// The topic.
@@ -31,7 +47,7 @@ impl Chapter {
         (chapter.folder() == name).then_some(chapter)
     }
 
-    /// The chapter that is this part of `topic`.
+    /// The chapter of `topic` with this name.
     pub fn of(topic: &TopicName, PartName { epoch, writer, number }: PartName) -> Self {
         Self { topic: topic.clone(), writer: NodeId(writer), epoch, number }
     }
@@ -53,14 +69,15 @@ impl fmt::Display for Chapter {
     }
 }
 
-/// The right of a node to serve a chapter. The greatest claim wins; the writer begins with term 0.
+/// The right of a node to be the primary of a chapter. The greatest term wins; the writer begins
+/// with number 0.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Term {
-    /// Grows with each claim.
+    /// Grows with each new term.
     pub number: u32,
-    /// The node that serves.
+    /// The node that delivers the chapter's messages.
     pub primary: NodeId,
-    /// The node's epoch. A restarted node has a new epoch, so it must claim the chapter again.
+    /// The primary's epoch. A restarted node has a new epoch, so it must begin a new term.
     pub epoch: u64,
 }
 
@@ -80,19 +97,19 @@ pub struct ChapterState {
     /// Whether the topic was paused or had no channel at first. Finished records then stay until
     /// the chapter is forgotten: the sides of a partition may release them to different channels.
     pub is_early: bool,
-    /// Nodes that may have a copy.
+    /// Nodes that may have a replica.
     pub replica_nodes: BTreeSet<NodeId>,
-    /// The greatest known claim.
+    /// The greatest known term.
     pub term: Term,
-    /// The wanted number of copies.
+    /// The replication factor.
     pub factor: u8,
     /// Whether the topic was deleted. Then no record is needed.
     pub is_deleted: bool,
 }
 
 impl ChapterState {
-    /// What node `me` can say of a chapter whose state file is missing or damaged. Other nodes may
-    /// add the rest. `factor`: the topic's replication factor.
+    /// What node `me` assumes about a chapter whose state file is missing or damaged. Other nodes
+    /// may add the rest. `factor` is the topic's replication factor.
     pub fn assumed(chapter: &Chapter, me: NodeId, factor: u8) -> Self {
         Self {
             replica_nodes: BTreeSet::from([chapter.writer, me]),
@@ -148,7 +165,7 @@ impl ChapterState {
         self.is_deleted |= other.is_deleted;
     }
 
-    /// Adds what files of format 1 say, by the names of channels.
+    /// Adds the finished records from files of format 1, by the names of channels.
     pub fn join_finished(&mut self, finished: impl IntoIterator<Item = (String, Ranges)>) {
         let named = finished.into_iter();
         let named = named.filter_map(|(name, done)| Some((ChannelName::new(name).ok()?, done)));
@@ -174,7 +191,7 @@ impl ChapterState {
         self.first_needed(0, end) == end
     }
 
-    /// The first record from `from` on that a copy must have, or `end`.
+    /// The first record from `from` on that a replica must have, or `end`.
     pub fn first_retained(&self, from: u64, end: u64) -> u64 {
         if self.is_early && !self.is_deleted {
             return from.min(end);
@@ -182,7 +199,7 @@ impl ChapterState {
         self.first_needed(from, end)
     }
 
-    /// Whether a copy needs any of the records from `from` to `to`.
+    /// Whether a replica needs any of the records from `from` to `to`.
     pub fn needs_any(&self, from: u64, to: u64) -> bool {
         self.first_retained(from, to) < to
     }

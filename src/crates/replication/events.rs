@@ -1,4 +1,5 @@
-//! Inputs, outputs and settings of a [`Replicator`](crate::Replicator).
+//! The interface of a [`Replicator`](crate::Replicator): the events that it is told of, the work
+//! that it asks for, and its configuration.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,18 +18,18 @@ use crate::salvage::{SalvageJob, Salvaged};
 pub struct Config {
     /// `-replication-timeout`: how long publishers wait for an in-sync replica that stores nothing.
     pub replication_timeout: Duration,
-    /// `-takeover-after`: how long holders wait for a lost server before one of them takes over.
+    /// `-takeover-after`: how long secondaries wait for a lost primary before a failover.
     pub takeover_after: Duration,
-    /// `-repair-after`: how long a lost holder may take to return before another node gets a copy.
+    /// `-repair-after`: how long a lost node may take to return before its replicas are replaced.
     pub repair_after: Duration,
-    /// `-repair-rate`: most bytes a second that this node sends to make new copies.
+    /// `-repair-rate`: most bytes a second that this node sends to make new replicas.
     pub repair_rate: u64,
     /// `-forget-after`: how long finished chapters are remembered for nodes that are gone.
     pub forget_after: Duration,
-    /// Longest wait for the answers of other nodes after claiming a chapter.
+    /// Longest wait of a candidate for the answers of other nodes.
     pub asking_max: Duration,
-    /// How long a node that gossip holds to be gone may leave a question without a word before its
-    /// stream ends. If a host loses its power or its link, the system notices after many minutes.
+    /// How long a node that gossip reports as gone may leave a request unanswered before its stream
+    /// is closed. If a host loses its power or its link, TCP notices only after many minutes.
     pub silence_max: Duration,
     /// `-scrub-rate`: most bytes a second that the scrub reads; 0: there is no regular scrub.
     pub scrub_rate: u64,
@@ -59,7 +60,7 @@ pub struct Member {
     pub node: NodeId,
     /// Its epoch.
     pub epoch: u64,
-    /// Whether the node accepts copies. A draining node does not.
+    /// Whether the node accepts replicas. A draining node does not.
     pub accepts_replicas: bool,
     /// Whether it has missed a probe of gossip. A slow disk does not cause that.
     pub is_suspect: bool,
@@ -70,7 +71,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether the node knows orders, the origins of dead letters, and the backlog of a part.
+    /// Whether the node knows settings, the origins of dead letters, and the backlog of a chapter.
     pub const fn speaks_version_3(&self) -> bool {
         self.wire >= 3
     }
@@ -82,16 +83,16 @@ pub enum Leaving {
     /// No.
     #[default]
     No,
-    /// The node stops, and returns later: its copies still count.
+    /// The node stops, and returns later: its replicas still count.
     Stops,
-    /// The node drains: other nodes must have all copies first.
+    /// The node drains: other nodes must have all replicas first.
     Drains,
 }
 
 /// An event for the core.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// All other members that gossip reports as alive. Before this input no chapter is claimed.
+    /// All other members that gossip reports as alive. There is no failover before this input.
     Members(Vec<Member>),
     /// A stream to a node has opened. It replaces any earlier stream, whose unread frames are lost.
     StreamOpened {
@@ -109,7 +110,7 @@ pub enum Input<'a> {
         /// The frame, without its envelope.
         bytes: &'a [u8],
     },
-    /// At the start: a copy was found on the disk.
+    /// At the start: a replica was found on the disk.
     Found {
         /// The chapter.
         chapter: Chapter,
@@ -117,11 +118,12 @@ pub enum Input<'a> {
         state: ChapterState,
         /// Where its log ends.
         end: Cursor,
-        /// Whether this node was away for longer than `-forget-after`. Then it serves the copy only
-        /// if another node knows the chapter, or if an operator asks for it.
+        /// Whether this node was away for longer than `-forget-after`. Then it becomes the primary
+        /// only if another node knows the chapter, or if an operator asks for it.
         is_stale: bool,
     },
-    /// After [`Input::Found`]: the copy has records that were set aside behind a hole in its log.
+    /// After [`Input::Found`]: the replica has records that were set aside behind a hole in its
+    /// log.
     SetAside {
         /// The chapter.
         chapter: &'a Chapter,
@@ -136,14 +138,14 @@ pub enum Input<'a> {
         /// The channels.
         channels: Vec<ChannelName>,
     },
-    /// After [`Input::Found`]: the last record of the copy, to compare it with other replicas.
+    /// After [`Input::Found`]: the last record of the replica, to compare it with other replicas.
     LastRecord {
         /// The chapter.
         chapter: &'a Chapter,
         /// The record.
         fingerprint: Fingerprint,
     },
-    /// The damage in the log of a copy has changed.
+    /// The damage in the log of a replica has changed.
     Damaged {
         /// The chapter.
         chapter: &'a Chapter,
@@ -209,7 +211,7 @@ pub enum Input<'a> {
         /// Where reading began.
         from: Cursor,
         /// Records from there on, and their bytes; `None` if there are none, or on an error. A span
-        /// without bytes is damage that no node in reach can repair.
+        /// without bytes is damage that no node within reach can repair.
         records: Option<(Span, &'a [u8])>,
     },
     /// The answer to [`Output::Write`].
@@ -232,16 +234,16 @@ pub enum Input<'a> {
         /// Whether it is there. If not, the disk is full or fails.
         is_saved: bool,
     },
-    /// A chapter could not be given to consumers, for example because its files cannot be read or
-    /// the disk is full. [`Output::StartDelivery`] comes again after a while.
+    /// A chapter cannot be delivered, for example because its files cannot be read or the disk is
+    /// full. [`Output::StartDelivery`] comes again after a while.
     DeliveryFailed(&'a Chapter),
-    /// Such a chapter can be given to consumers at once.
+    /// Such a chapter can be delivered at once.
     RetryDelivery(&'a Chapter),
-    /// The caller is about to give a finished chapter to consumers, for replays. It then needs
+    /// The caller is about to deliver a finished chapter, for replays. It then needs
     /// [`Output::StopDelivery`] as for any other: more records may come.
     DeliveryStarted(&'a Chapter),
-    /// What a channel has finished of a chapter that this node serves, or has served. A channel
-    /// that is new gets the chapter from here on.
+    /// What a channel has finished of a chapter whose primary this node is or was. A channel that
+    /// is new gets the chapter from here on.
     Finished {
         /// The chapter.
         chapter: &'a Chapter,
@@ -250,7 +252,8 @@ pub enum Input<'a> {
         /// The finished records. Those of earlier inputs may be left out.
         done: &'a Ranges,
     },
-    /// Earlier deliveries in a chapter that this node serves. They add to those of earlier inputs.
+    /// Earlier deliveries in a chapter whose primary is this node. They add to those of earlier
+    /// inputs.
     Attempts {
         /// The chapter.
         chapter: &'a Chapter,
@@ -259,25 +262,25 @@ pub enum Input<'a> {
         /// The attempts.
         prior_attempts: PriorAttempts,
     },
-    /// A topic was deleted here, with the chapters of it that this node serves.
+    /// A topic was deleted here, with those of its chapters whose primary is this node.
     Deleted(&'a TopicName),
     /// The state of a chapter has something that nothing else here remembers. It is saved at once.
     MustSave(&'a Chapter),
     /// An operator has paused, resumed or deleted something here, perhaps before this start.
     Setting(&'a Subject, Setting),
-    /// An operator has set the number of copies of a topic, perhaps before this start.
+    /// An operator has set the replication factor of a topic, perhaps before this start.
     FactorSetting {
         /// The topic.
         topic: &'a TopicName,
         /// The number, with its time and node.
         factor_setting: FactorSetting,
     },
-    /// This node must deliver the chapter itself, before the messages that it stores from now on.
-    /// It asks another server to hand the chapter over.
+    /// This node wrote the chapter and must deliver it itself, before the messages that it stores
+    /// from now on. It asks the present primary to hand the chapter back.
     Failback(&'a Chapter),
-    /// An operator has reported that a node never returns. Its chapters are claimed at once.
+    /// An operator has reported that a node never returns. Its chapters fail over at once.
     Dead(NodeId),
-    /// An operator has reported that a node never returns. Its chapters are claimed at once, and
+    /// An operator has reported that a node never returns. Its chapters fail over at once, and
     /// finished chapters are not remembered for it.
     Forget(NodeId),
     /// This node stops, drains, or stays after all.
@@ -303,7 +306,7 @@ pub enum Output {
         /// What was wrong, for the log.
         reason: String,
     },
-    /// End the stream to a node that is gone without a word.
+    /// End the stream to a node that is gone and does not answer.
     HangUp(NodeId),
     /// Read records for another node, at most [`SPAN_BYTES_MAX`](crate::SPAN_BYTES_MAX) bytes
     /// unless one record is longer. Answer with [`Input::Read`].
@@ -326,7 +329,7 @@ pub enum Output {
         /// Whether the file must be durable before any later output is carried out.
         is_durable: bool,
     },
-    /// Append records from another node to a copy. Records that are missing before the first one
+    /// Append records from another node to a replica. Records that are missing before the first one
     /// are finished. Answer with [`Input::Written`].
     Write {
         /// The chapter.
@@ -334,7 +337,8 @@ pub enum Output {
         /// The node that sent them.
         from: NodeId,
         /// The log's end after all earlier writes. If the log ends before this place, an earlier
-        /// write has failed. Then this write must fail too, or the copy lacks unfinished records.
+        /// write has failed. Then this write must fail too, or the replica lacks unfinished
+        /// records.
         after: Cursor,
         /// Their place.
         span: Span,
@@ -359,7 +363,7 @@ pub enum Output {
         /// Their bytes.
         bytes: Vec<u8>,
     },
-    /// Let readers go on behind damage that no node in reach can repair.
+    /// Let readers go on behind damage that no node within reach can repair.
     Skip {
         /// The chapter.
         chapter: Chapter,
@@ -375,7 +379,7 @@ pub enum Output {
         /// Their number.
         messages: u64,
     },
-    /// Scrub the whole log of a copy soon. Answer with [`Input::Verified`].
+    /// Scrub the whole log of a replica soon. Answer with [`Input::Verified`].
     Verify(Chapter),
     /// Compare a record of another replica with the own one. See [`Input::Diverged`].
     Compare {
@@ -396,10 +400,10 @@ pub enum Output {
     },
     /// Run this job for the records that were set aside. Answer with [`Input::Salvaged`].
     Salvage(SalvageJob),
-    /// Remove a copy with all its files.
+    /// Remove a replica with all its files.
     Remove(Chapter),
-    /// All nodes forget a finished chapter that this node has served. Remove its state. The log may
-    /// stay, for this node alone.
+    /// All nodes forget a finished chapter whose primary was this node. Remove its state. The log
+    /// may stay, for this node alone.
     Forget(Chapter),
     /// Start delivering a chapter to consumers.
     StartDelivery {
@@ -419,7 +423,7 @@ pub enum Output {
     Resume(Chapter),
     /// Stop delivering a chapter. Consumers may still finish messages in flight.
     StopDelivery(Chapter),
-    /// A chapter that this node serves has new channels, or more finished records.
+    /// A chapter whose primary is this node has new channels, or more finished records.
     Updated {
         /// The chapter.
         chapter: Chapter,
@@ -428,15 +432,16 @@ pub enum Output {
     },
     /// End a chapter: the next message begins another one. Answer with [`Input::Ended`].
     End(Chapter),
-    /// The number of copies of a topic has changed. Store it for the next start, with all other
-    /// [replication factors](crate::Replicator::factor_settings).
+    /// The replication factor of a topic has changed. Store it for the next start, with all other
+    /// [factor settings](crate::Replicator::factor_settings).
     FactorChanged {
         /// The topic.
         topic: TopicName,
         /// Number of nodes that should have each message; 0: as the flags say.
         factor: u8,
     },
-    /// There is a new order. Store all [orders](crate::Replicator::orders) for the next start.
+    /// There is a new setting. Store all [settings](crate::Replicator::settings) for the next
+    /// start.
     SettingChanged,
     /// Answer the publishers of records below `through`.
     Acknowledge {

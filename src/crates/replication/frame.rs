@@ -1,4 +1,8 @@
-//! The frames between two nodes, and the state file of a chapter, which has the same parts.
+//! The frames that two nodes exchange on a stream, and the state file of a chapter.
+//!
+//! Each frame names one chapter and has one [`Payload`]. A state may be larger than a frame, so it
+//! travels as [`StatePart`]s, and its file consists of the same parts. The order of variants and
+//! fields is the format, and must not change.
 
 use grapevine_gossip::NodeId;
 use grapevine_gossip::codec::{self, BorrowDecode, CodecError, Decode, Encode};
@@ -11,13 +15,13 @@ use crate::chapter::{Chapter, ChapterState, Term};
 /// Most bytes of records in one frame. The rest of gossip's frame size is for envelope and head.
 pub const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - 512;
 
-/// Most holders of one chapter in a frame or a file. The writer leaves out further ones, which may
+/// Most replicas of one chapter in a frame or a file. The writer leaves out further ones, which may
 /// later deliver finished messages again.
 pub const REPLICA_NODES_MAX: usize = 1024;
 
 /// Most ranges of finished records in a state that is sent or saved. The writer leaves out further
 /// ones, whose messages may then come again. Each range follows an unfinished message, which takes
-/// far more memory at its server than the range's 16 bytes.
+/// far more memory at its primary than the range's 16 bytes.
 pub const RANGES_MAX: usize = 1 << 26;
 
 /// Most ranges, and most channels, in one part. Both together fit a frame.
@@ -46,10 +50,10 @@ pub(crate) struct WireChapter<'a> {
 pub(crate) enum Payload<'a> {
     /// A part of the sender's state. The next frame of another kind completes it.
     State(StatePart),
-    /// The end of the sender's copy. Up to `finished_mark - 1` it needs nothing, even after a
-    /// crash.
+    /// The end of the sender's replica. Up to `finished_mark - 1` the sender needs no records, even
+    /// after a crash; 0 promises nothing.
     Status { kind: StatusKind, end: WireCursor, finished_mark: u64 },
-    /// The sender has no copy.
+    /// The sender has no replica.
     NoReplica,
     /// Consecutive records. `More` has the bytes that do not fit this frame.
     Records { index_base: u64, first: WireCursor, end: WireCursor, bytes: &'a [u8] },
@@ -63,12 +67,12 @@ pub(crate) enum Payload<'a> {
     FactorSetting { at: u64, node: NodeId, factor: u8 },
     /// Earlier deliveries of messages that a channel has not finished.
     Attempts { channel: &'a str, prior_attempts: Vec<WireAttempt> },
-    /// An [`Setting`](crate::Order) about the topic. Only for members that speak version 3.
+    /// A [`Setting`](crate::Setting) of the topic. Only for members that speak version 3.
     Setting { at: u64, node: NodeId, subject: &'a str, is_paused: bool },
     // All further kinds are only for nodes that have announced [`REVISION`].
-    /// The last record of the sender's copy.
+    /// The last record of the sender's replica.
     LastRecord { at: WireCursor, checksum: u32 },
-    /// The two copies have different records under one number. The sender has given its copy
+    /// The two replicas have different records under one number. The sender has given its replica
     /// another name, and the receiver must do so too.
     Diverged,
     /// The sender's records from `first` up to `end` are damaged.
@@ -79,7 +83,7 @@ pub(crate) enum Payload<'a> {
     Missing { first: WireCursor },
     /// In place of `Records` that the sender cannot read, so that the later ones get a replica.
     Unreadable { index_base: u64, first: WireCursor, end: WireCursor },
-    /// The sender wrote the chapter, and asks the server to hand it back.
+    /// The sender wrote the chapter, and asks the primary to hand it back.
     FailbackRequest,
 }
 
@@ -90,7 +94,7 @@ pub(crate) const REVISION: u32 = 1;
 /// [`REVISION`]. No replica has an ephemeral topic, so older builds ignore that frame.
 pub(crate) const REVISION_TOPIC: &str = "revision#ephemeral";
 
-/// The purpose of a note.
+/// The purpose of a [`Payload::Status`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Decode, Encode)]
 pub(crate) enum StatusKind {
     /// Updates.
@@ -99,9 +103,9 @@ pub(crate) enum StatusKind {
     Ask,
     /// The answer to `Ask`.
     Answer,
-    /// The receiver should drop its copy, because enough other nodes have one.
+    /// The receiver should drop its replica, because enough other nodes have one.
     Drop,
-    /// The answer to `Drop` if the sender must keep its copy.
+    /// The answer to `Drop` if the sender must keep its replica.
     Keep,
 }
 
@@ -149,7 +153,7 @@ pub(crate) struct WireAttempt {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Updates {
     pub(crate) state: ChapterState,
-    /// Whether this is the whole state. A node without a copy needs it to begin one.
+    /// Whether this is the whole state. A node without a replica needs it to begin one.
     pub(crate) is_whole: bool,
 }
 
@@ -199,8 +203,8 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// The chapter of a frame that answers a question; `None` for other frames. The simulator uses it
-/// to check takeovers.
+/// The chapter of a frame that answers a request for a status; `None` for other frames. The
+/// simulator uses it to check failovers.
 pub fn answered_chapter(frame: &[u8]) -> Option<Chapter> {
     let Frame { chapter, payload, .. } = Frame::decode(frame).ok()?;
     matches!(payload, Payload::Status { kind: StatusKind::Answer, .. })

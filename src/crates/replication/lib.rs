@@ -1,43 +1,52 @@
-//! Copies of messages on other nodes, without a quorum.
+//! Replicates messages to other nodes, without a quorum.
 //!
 //! This package is internal to Grapevine: any release may change its items.
 //!
-//! A [`Chapter`] is a part of a topic that one node writes between two starts. It has its own log
-//! and a list of channels. Some nodes hold copies of it, byte for byte. All else about a chapter is
-//! its [`ChapterState`], which only grows. Nodes join the states that they receive. So a late or
-//! lost one does no harm, and there is no vote.
+//! A [`Chapter`] is a replicated log of a topic, which one process writes. Some nodes have a
+//! replica of it, byte for byte. One of them, the primary, delivers its messages; at first that is
+//! the writer. All else about a chapter is its [`ChapterState`], which only grows. Nodes join the
+//! states that they receive. So a late or lost frame does no harm, and there is no vote.
 //!
 //! ```text
 //!  publisher -> Input::Appended -> Output::Read -> Input::Read -> frames -> the in-sync replicas
 //!  Output::Acknowledge <- "stored" <-------------------------------- Output::Write, Input::Written
-//!  consumer's FIN -> Input::Finished -> "state" -> the holders, which free their disks
-//!  a server is gone -> a holder claims, asks all members, then Output::Serve
+//!  consumer's FIN -> Input::Finished -> "state" -> the other replicas, which free their disks
+//!  a primary is gone -> a secondary begins a term, asks all members, then Output::StartDelivery
 //! ```
 //!
 //! [`Replicator`] is a state machine without I/O, clock or randomness. Its caller passes in every
 //! [`Input`] and carries out each [`Output`] in order. Start reading at [`Replicator`], then
-//! `receive` and `reconcile`.
+//! `publish`, `receive` and `failover`.
 //!
 //! | file | holds |
 //! |---|---|
 //! | `chapter` | [`Chapter`], [`Term`], [`ChapterState`] and how states are joined |
+//! | `events` | the inputs, outputs and configuration of the replicator |
 //! | `frame` | the frames between nodes, and the state file |
-//! | `replica` | this node's copy of a chapter, and what is known about the others |
 //! | `replicator` | [`Replicator`] |
-//! | `events` | its inputs and outputs, and its settings |
-//! | `publish` | begins chapters, and tells publishers how many copies there are |
-//! | `receive`, `send_status` | handling and sending frames |
+//! | `salvage` | [`SalvageJob`], for the records behind a hole in a log |
+//!
+//! | file in `replicator/` | holds |
+//! |---|---|
+//! | `replica`, `replica_map` | this node's replicas, and what is known about the others |
+//! | `state_file` | which version of a chapter's state is saved |
+//! | `stream` | the state of the stream to one node |
+//! | `publish` | beginning chapters, and acknowledging publishes |
+//! | `receive`, `send` | handling and sending frames |
 //! | `replicate` | sending records to other nodes |
-//! | `reconcile` | which node serves a chapter |
-//! | `reconcile_primary` | which nodes have copies of it, and when it is forgotten |
-//! | `salvage`, `repair` | records behind a hole in a log: [`SalvageJob`], and when it runs |
+//! | `attempts` | sending the attempts and delays of unfinished messages |
+//! | `failover` | which node is the primary of a chapter |
+//! | `primary` | which nodes have replicas of it, and when it is forgotten |
+//! | `handover` | making another node the primary, once consumers have answered |
+//! | `leave` | what a node that leaves must still hand over |
+//! | `colocate` | keeping the chapters of an ordered topic on the same nodes |
+//! | `repair` | a lost list of channels, and when a salvage job runs |
 //! | `damage` | fetching damaged records from other replicas |
 //! | `diverge` | noticing two histories under one chapter's name |
-//! | `colocate` | keeping the chapters of an ordered topic on the same replicas |
-//! | `handover` | passing chapters to another node, once consumers have answered |
-//! | `leave` | what a node that leaves must still hand over |
-//! | `setting` | numbers of copies, pauses and deletions, which all nodes know |
-//! | `report` | figures for operators |
+//! | `settings` | pauses, deletions and replication factors, which all nodes know |
+//! | `idle` | leaving idle replicas out of the regular rounds |
+//! | `io_batch` | which outputs may be carried out in parallel |
+//! | `report` | reports and metrics for operators |
 
 mod chapter;
 mod events;

@@ -1,4 +1,7 @@
-//! The state machine.
+//! The state machine of replication. This file has its fields, dispatches its inputs, saves the
+//! states of chapters, and runs a round over the active replicas once a second.
+//!
+//! The submodules add the rest; the table in the package's documentation lists them.
 
 pub(crate) mod attempts;
 #[cfg(test)]
@@ -50,7 +53,7 @@ use self::stream::Stream;
 use crate::chapter::{ASSUMED, Chapter, ChapterState};
 use crate::events::{Config, Input, Leaving, Member, Output};
 
-/// Decides which copies a node keeps, sends and serves.
+/// Decides which replicas a node stores and sends, and of which chapters it is the primary.
 #[derive(Debug)]
 pub struct Replicator {
     me: NodeId,
@@ -71,18 +74,18 @@ pub struct Replicator {
     replicas: ReplicaMap,
     /// The chapters that this node writes.
     open: BTreeSet<Chapter>,
-    /// Chapters whose publishers may wait for their copies.
+    /// Chapters whose publishers may wait for their replicas.
     awaiting_durability: BTreeSet<Chapter>,
-    /// The copies that rounds visit.
+    /// The replicas that rounds visit.
     active: ActiveSet,
     settings: Settings,
-    /// The numbers of copies that operators have set, by topic.
+    /// The replication factors that operators have set, by topic.
     factor_settings: BTreeMap<TopicName, FactorSetting>,
     /// The topics with `in_order`.
     ordered_topics: BTreeSet<TopicName>,
     /// Chapters with changes that other nodes may not know yet.
     unsent_updates: BTreeSet<Chapter>,
-    /// Copies that are being given another name. They take part in nothing else.
+    /// Replicas that are being given another name. They take part in nothing else.
     diverged: BTreeMap<Chapter, Diverged>,
     leaving: Leaving,
     /// When `leaving` has last changed.
@@ -93,17 +96,17 @@ pub struct Replicator {
     next_round: Moment,
 }
 
-/// Time between two rounds over the active copies.
+/// Time between two rounds over the active replicas.
 const ROUND_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time after which changes are sent to other nodes, and late in-sync replicas are noticed.
 const UPDATE_PERIOD: Duration = Duration::from_millis(100);
 
-/// Time after which a chapter is given to consumers again, if that has failed.
+/// Time after which a delivery that could not start is tried again.
 const DELIVERY_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 impl Replicator {
-    /// Creates the replicator of node `me` in this epoch, without any copy.
+    /// Creates the replicator of node `me` in this epoch, without any replica.
     pub fn new(me: NodeId, epoch: u64, config: Config) -> Self {
         Self {
             me,
@@ -273,7 +276,7 @@ impl Replicator {
         self.send_all_settings();
     }
 
-    /// Whether this node has given up waiting for `node`, which may still have copies of finished
+    /// Whether this node has given up waiting for `node`, which may still have replicas of finished
     /// chapters.
     fn is_forgotten(&self, now: Moment, node: NodeId) -> bool {
         let since = self.gone.get(&node).copied().or(self.members_since);
@@ -316,7 +319,7 @@ impl Replicator {
         self.review_replicas(now);
     }
 
-    /// Ends the streams to nodes that gossip holds to be gone, and that do not answer either.
+    /// Ends the streams to nodes that gossip reports as gone, and that do not answer either.
     fn hang_up_on_silent(&mut self, now: Moment) {
         let Some(members) = &self.members else { return };
         let is_silent = |stream: &Stream| {
@@ -377,8 +380,8 @@ impl Replicator {
         }
     }
 
-    /// Deletes a chapter that this node serves, with all copies. The deletion covers only the
-    /// records that this node has: the writer may have accepted more (rule K4).
+    /// Deletes a chapter whose primary is this node, with all replicas. The deletion covers only
+    /// the records that this node has: the writer may have accepted more (rule K4).
     fn delete_chapter(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.is_delivering = false;
@@ -427,8 +430,8 @@ impl Replicator {
         let Some(channels) = replica.apply_updates(updates, from) else { return };
         replica.ask_soon(now);
         replica.forget_attempts(&channels);
-        // A forgotten holder would bring the chapter back, and a deleted channel its messages. A
-        // forgotten channel would lose its messages.
+        // This must survive a crash. A replica that is not in the file would bring the chapter
+        // back, and a lost deletion the channel's messages. A lost channel would lose its messages.
         let all = Ranges::all();
         let is_deleted = channels.keys().any(|name| replica.state.channels.get(name) == Some(&all));
         if is_deleted || (replica.state.replica_nodes.len(), replica.state.channels.len()) != before
@@ -443,7 +446,7 @@ impl Replicator {
         self.sync_if_finished(chapter);
     }
 
-    /// Syncs the state once all records are finished, so that the copy can be forgotten.
+    /// Syncs the state once all records are finished, so that the replica can be forgotten.
     fn sync_if_finished(&mut self, chapter: &Chapter) {
         if self.replicas.get_mut(chapter).is_some_and(Replica::begins_final_save) {
             self.save(chapter, true);

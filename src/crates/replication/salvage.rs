@@ -1,9 +1,10 @@
 //! Gives the good records behind a hole in a log back to the cluster.
 //!
-//! A start ends such a log before the hole and sets the rest aside. Once another node has filled
-//! the hole, the rest goes back into the log. If none can, the rest becomes a new chapter. The old
-//! one still lacks the hole's records and does not call them finished, so a node that returns with
-//! them has them delivered.
+//! A start ends such a log before the hole, because a replica grows only at its end, and sets the
+//! rest aside. Once another node has filled the hole, the rest goes back into the log. If none can,
+//! the rest becomes a new chapter. The old one still lacks the hole's records and does not call
+//! them finished, so a node that returns with them has them delivered. Skipping the hole in place
+//! would call its records finished, although an absent node may have them.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,5 @@
-//! Drives the core: its timers, its frames, and the order of its other outputs.
+//! The task that drives the core. It wakes the core on time, sends its frames, and has the executor
+//! carry out its other outputs in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
         is_in_cluster: false,
         includes_idle_topics: true,
     };
-    // The core claims no chapter before the cluster has answered, or `grace` is over.
+    // The core starts no failover before the cluster has answered, or `grace` is over.
     let mut joined = Box::pin(async move { cluster.first_sync(grace).await });
     let mut timer = std::pin::pin!(tokio::time::sleep_until(now));
     let mut has_fired = true;
@@ -63,7 +64,7 @@ pub(crate) async fn run(registry: Arc<Registry>, mut accepted: mpsc::Receiver<Tc
 }
 
 /// Hands this node's chapters over to other nodes, because it stops. Returns at `deadline` at the
-/// latest. Other nodes may take over the rest later.
+/// latest. The rest may fail over later.
 pub(crate) async fn hand_over(registry: &Arc<Registry>, deadline: Instant) {
     if !registry.replication.is_active() {
         return;
@@ -104,7 +105,7 @@ struct Driver {
     /// When to note that this node runs.
     note_alive_at: Instant,
     is_in_cluster: bool,
-    /// Whether the next look at the parts of topics includes those of idle ones.
+    /// Whether the next search for background jobs includes idle topics.
     includes_idle_topics: bool,
 }
 
@@ -140,7 +141,7 @@ impl Driver {
             }
         }
         if self.note_alive_at <= now {
-            // Time alone ends the retention of a part, so idle topics get a look now and then.
+            // Time alone ends the retention of a chapter, so idle topics are checked now and then.
             self.includes_idle_topics = true;
             self.note_alive_at = now + ALIVE_PERIOD;
             self.registry.executor().note_alive();
@@ -158,7 +159,8 @@ impl Driver {
         self.replication().submit(self.registry.clock.moment(), Input::Wake);
     }
 
-    /// Adds and closes the parts that no output concerns. No output is carried out meanwhile.
+    /// Attaches and detaches the chapters that no output concerns. No output is carried out
+    /// meanwhile.
     async fn run_background_jobs(&mut self) {
         let topics = match std::mem::take(&mut self.includes_idle_topics) {
             true => self.replication().executor_state.topics(),

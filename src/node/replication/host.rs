@@ -1,4 +1,5 @@
-//! The node as the host of the executor: its data path, its topics and its clock.
+//! Makes the node the [`Host`] of the executor, by giving it the data path, the topics and the
+//! clock.
 
 use std::io;
 use std::ops::DerefMut;

@@ -1,7 +1,8 @@
-//! Copies on other nodes: the streams, tasks and timers around [`grapevine_executor`].
+//! Runs replication in a real node: the streams, tasks and timers around [`grapevine_executor`].
 //!
-//! The driver carries out the core's outputs, in order. In a cluster whose nodes all have
-//! `-replicas=1`, there is no stream, no timer and no file for copies.
+//! The decisions are made by the [`Replicator`], here called the core. The driver carries out its
+//! outputs, in order. In a cluster whose nodes all have `-replicas=1`, there is no stream, no timer
+//! and no file for replication.
 
 mod driver;
 mod host;
@@ -43,21 +44,21 @@ pub struct ReplicationOptions {
     pub config: Config,
 }
 
-/// The core that keeps copies, with its streams and files.
+/// The replicator of this node, with its streams and the state of its executor.
 pub(crate) struct Replication {
     options: ReplicationOptions,
     me: NodeId,
     epoch: u64,
     state: Mutex<Locked>,
     executor_state: ExecutorState<Topic>,
-    /// The topics that may have updates for their copies, each once.
+    /// The topics that may have updates for their replicas, each once.
     topics_with_updates: Mutex<Vec<Arc<Topic>>>,
     /// Wakes the driver.
     has_work: Notify,
-    /// Whether there is anything to do: copies are wanted, or are here, or another node may send
+    /// Whether there is anything to do: replicas are wanted, or are here, or another node may send
     /// some.
     is_active: AtomicBool,
-    /// Publishes by what became of them: all copies stored, fewer, or too few.
+    /// Publishes by what became of them: all replicas stored, fewer, or too few.
     outcomes: [AtomicU64; 3],
 }
 
@@ -84,12 +85,13 @@ impl Replication {
         }
     }
 
-    /// Whether this node has anything to do with copies.
+    /// Whether this node has anything to do with replicas.
     pub(crate) fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Acquire)
     }
 
-    /// Counts a publish by its number of copies. Returns the index in [`outcomes`](Self::outcomes).
+    /// Counts a publish by its number of replicas. Returns the index in
+    /// [`outcomes`](Self::outcomes).
     pub(crate) fn count(&self, copies: usize, target: ReplicaTarget) -> usize {
         let ReplicaTarget { factor, min } = target;
         let outcome = match copies {
@@ -101,17 +103,17 @@ impl Replication {
         outcome
     }
 
-    /// Number of publishes with all copies, with fewer, and with too few.
+    /// Number of publishes with all replicas, with fewer, and with too few.
     pub(crate) fn outcomes(&self) -> [u64; 3] {
         [0, 1, 2].map(|outcome: usize| self.outcomes[outcome].load(Ordering::Relaxed))
     }
 
-    /// The wanted and the smallest number of copies, for a topic with this many `replicas`.
+    /// The wanted and the smallest number of replicas, for a topic with this replication factor.
     pub(crate) fn replica_target(&self, factor: u8) -> ReplicaTarget {
         ReplicaTarget { factor, min: self.options.min_replicas.min(factor) }
     }
 
-    /// Whether too few nodes are in reach for `-min-replicas`.
+    /// Whether too few nodes are within reach for `-min-replicas`.
     pub(crate) fn lacks_nodes(&self, now: Moment) -> bool {
         let min = usize::from(self.options.min_replicas);
         min > 1 && self.state.lock().core.available_nodes(now).len() + 1 < min
@@ -122,7 +124,7 @@ impl Replication {
         &self.executor_state
     }
 
-    /// Notes that a topic may have updates for its copies.
+    /// Notes that a topic may have updates for its replicas.
     pub(crate) fn note_updates(&self, topic: &Arc<Topic>) {
         self.topics_with_updates.lock().push(Arc::clone(topic));
     }
@@ -158,12 +160,12 @@ impl Replication {
         self.state.lock().core.messages_without_primary()
     }
 
-    /// A report on each copy of this node.
+    /// A report on each replica of this node.
     pub(crate) fn report(&self) -> Vec<Report> {
         self.state.lock().core.report()
     }
 
-    /// The copies of all messages that this node serves, by topic.
+    /// See [`Replicator::summaries`].
     pub(crate) fn summaries(&self) -> BTreeMap<TopicName, Summary> {
         self.state.lock().core.summaries()
     }
@@ -174,7 +176,7 @@ impl Replication {
         (core.metrics(), core.behind_bytes())
     }
 
-    /// Number of messages served here that have fewer copies than wanted.
+    /// See [`Replicator::under_replicated_messages`].
     pub(crate) fn under_replicated_messages(&self) -> u64 {
         self.state.lock().core.under_replicated_messages()
     }
@@ -208,15 +210,15 @@ impl Registry {
         Ok(())
     }
 
-    /// Tells all nodes with copies of a pause, of its end, or of a deletion.
+    /// Tells all nodes with replicas of a pause, of its end, or of a deletion.
     pub(crate) fn change_setting(&self, subject: &Subject, is_paused: bool) {
         if self.replication.is_active() {
             self.executor().change_setting(subject, is_paused);
         }
     }
 
-    /// Sets the number of copies of a topic, at every node; 0: as policies and flags say.
-    /// Returns `false` if there are too many such topics.
+    /// Sets the replication factor of a topic, at every node; 0: as policies and flags say. Returns
+    /// `false` if there are too many such topics.
     pub(crate) fn set_replication_factor(&self, topic: &TopicName, replicas: u8) -> bool {
         self.activate_replication(); // so that other nodes hear of the replication factor
         self.executor().set_factor(topic, replicas)
@@ -250,7 +252,7 @@ impl Registry {
         }
     }
 
-    /// Takes part in keeping copies from now on. Tells the core what it has missed.
+    /// Takes part in replication from now on. Tells the core what it has missed.
     pub(super) fn activate_replication(&self) {
         if self.replication.is_active.swap(true, Ordering::AcqRel) {
             return;

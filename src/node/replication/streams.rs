@@ -47,7 +47,7 @@ pub(super) struct Streams {
     starts: BTreeMap<NodeId, Start>,
 }
 
-/// The epoch in which a process has started, which its claims and greetings have.
+/// The epoch in which a process has started, which its terms and greetings have.
 #[derive(Clone, Copy)]
 struct Start {
     epoch: u64,
@@ -135,7 +135,7 @@ impl Streams {
     }
 }
 
-/// Opens a stream and serves it to its end.
+/// Opens a stream and runs it until it ends.
 pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) {
     let greeted = tokio::time::timeout(GREET_MAX, async {
         greet(&registry, TcpStream::connect(to).await?, true).await
@@ -149,7 +149,7 @@ pub(super) async fn open(registry: Arc<Registry>, node: NodeId, to: SocketAddr) 
     }
 }
 
-/// Serves a stream that another node has opened.
+/// Runs a stream that another node has opened, until it ends.
 pub(super) async fn accept(registry: Arc<Registry>, stream: TcpStream) {
     let greeted = tokio::time::timeout(GREET_MAX, greet(&registry, stream, false));
     match greeted.await.unwrap_or_else(|late| Err(late.into())) {

@@ -1,4 +1,4 @@
-//! What the publishers of one chapter wait for.
+//! Lets the publishers of one chapter wait for its syncs and for its replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use grapevine_executor::{Acknowledged, Waiters};
 use grapevine_storage::Cursor;
 use tokio::sync::watch;
 
-/// Longest wait of a publisher for the number of copies. The core reports it earlier, unless the
+/// Longest wait of a publisher for the number of replicas. The core reports it earlier, unless the
 /// node stops.
 const ACKNOWLEDGEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
 

@@ -1,4 +1,5 @@
-//! Earlier deliveries of unfinished messages. The next server continues their attempts and delays.
+//! Replicates the earlier deliveries of unfinished messages, so that the next primary continues
+//! their attempts and delays.
 //!
 //! Nodes keep them only in memory, for at most `PRIOR_ATTEMPTS_MAX` messages a channel. Without
 //! them, a message has too few attempts or comes before its time.
@@ -18,7 +19,7 @@ use crate::frame::{FrameError, Payload, WireAttempt};
 const FRAME_ATTEMPTS_MAX: usize = 1_000;
 
 impl Replica {
-    /// Adds tries of unfinished messages. Returns the new ones.
+    /// Adds the attempts of unfinished messages. Returns the new ones.
     fn join_attempts(
         &mut self,
         channel: &ChannelName,
@@ -50,7 +51,7 @@ impl Replica {
 }
 
 impl Replicator {
-    /// Takes the attempts of this node's consumers, and sends new ones to the holders.
+    /// Takes the attempts of this node's consumers, and sends new ones to the replicas.
     pub(super) fn add_attempts(
         &mut self,
         chapter: &Chapter,
@@ -62,7 +63,7 @@ impl Replicator {
         let Some(replica) = replica else { return };
         let updates =
             BTreeMap::from([(channel.clone(), replica.join_attempts(channel, prior_attempts))]);
-        // Holders that know no attempts yet get all of them in the next round.
+        // Replicas that know no attempts yet get all of them in the next round.
         let informed =
             replica.peers.iter().filter(|(_, peer)| peer.knows_attempts).map(|(&node, _)| node);
         for node in Vec::from_iter(informed) {
@@ -70,7 +71,7 @@ impl Replicator {
         }
     }
 
-    /// Sends all attempts to holders that have got none on their present stream.
+    /// Sends all attempts to replicas that have got none on their present stream.
     pub(super) fn send_all_attempts(&mut self, chapter: &Chapter) {
         let Some(replica) =
             self.replicas.get_mut(chapter).filter(|replica| !replica.prior_attempts.is_empty())

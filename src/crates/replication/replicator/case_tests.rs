@@ -1,5 +1,5 @@
-//! Cases with two nodes, made by hand: a disk that refuses, and what the other node hears of it.
-//! Some are for planted bugs that the random runs of `model_tests` seldom find.
+//! Scripted cases with two nodes, such as a disk that refuses writes and what the other node learns
+//! of it. Some are for planted bugs that the random runs of `model_tests` seldom find.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn first_after_hello(core: &mut Replicator) -> Option<Output> {
     core.poll()
 }
 
-/// Two nodes with a stream. One writes a chapter, the other keeps a copy.
+/// Two nodes with a stream. One writes a chapter, the other keeps a replica.
 struct Pair {
     writer: Replicator,
     replica: Replicator,
@@ -71,7 +71,7 @@ impl Pair {
         Self { writer, replica, chapter }
     }
 
-    /// Two nodes with a complete copy of `end` records each.
+    /// Two nodes with a complete replica of `end` records each.
     fn with_records(end: u64) -> Self {
         let mut pair = Self::new();
         pair.append(end);
@@ -81,7 +81,7 @@ impl Pair {
         pair
     }
 
-    /// The writer appends records up to `end`, and the in-sync replica hears of them.
+    /// The writer appends records up to `end`, and the in-sync replica receives them.
     fn append(&mut self, end: u64) {
         self.append_without(0, end);
     }
@@ -320,7 +320,7 @@ fn repairs_keep_to_their_rate() {
     assert!(limiter.allows(NOW + Duration::from_secs(5)));
 }
 
-/// Checks that `is_kept` holds, and that it does not with this bug.
+/// Checks that `holds` returns `true`, and that it does not with this bug.
 fn check(is_kept: fn() -> bool, bug: Mutant) {
     assert!(is_kept());
     assert!(!IS_AVAILABLE || !plant(Some(bug), is_kept), "{bug} is not found");
@@ -337,7 +337,7 @@ fn finish(core: &mut Replicator, chapter: &Chapter, records: std::ops::Range<u64
 fn a_copy_stays_while_only_it_knows_what_is_finished() {
     let is_kept = || {
         let mut pair = Pair::with_records(3);
-        // The in-sync replica has served before, and a consumer finishes what it still had in hand.
+        // The in-sync replica was the primary before, and a consumer finishes a message in flight.
         finish(&mut pair.replica, &pair.chapter, 0..1);
         pair.writer.send_status(NOW, REPLICA, &pair.chapter, StatusKind::Drop);
         pair.append(3);
@@ -461,7 +461,7 @@ fn a_replica_that_is_only_late_stays_and_costs_one_timeout_for_all_topics() {
     };
     writer.handle(NOW, members(false));
     writer.handle(NOW, Input::StreamOpened { node: NodeId(3), epoch: 1 });
-    // Returns how many chapters were settled, and how many ended.
+    // Returns how many chapters were acknowledged, and how many ended.
     let mut at = |seconds, input: Input<'_>| {
         let now = NOW + Duration::from_secs(seconds);
         let mut counts = (0, 0);

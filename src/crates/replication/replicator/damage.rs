@@ -1,8 +1,18 @@
-//! Repairs damaged records in place, with the bytes of another replica.
+//! Repairs damaged records in place, with the bytes of another replica. That works because all
+//! replicas have each record at the same offset.
 //!
-//! A node asks the holders of the chapter one after the other. Readers wait meanwhile. If no node
-//! in reach has the records, readers skip them, but they stay unfinished: an absent node may have
-//! them. They are lost only when every holder has said that it lacks them, or is forgotten.
+//! A node asks the other replicas one after the other. Readers wait meanwhile. If no node within
+//! reach has the records, readers skip them, but they stay unfinished: an absent node may have
+//! them. They are lost only when every other node has answered that it lacks them, or is forgotten.
+//!
+//! ```text
+//!  a reader or the scrub meets damage
+//!    Log::find_damage       notes the span; channels wait there
+//!    Input::Damaged         asks one replica after the other
+//!      Output::Repair       one has the records
+//!      Output::Skip         none within reach has them; they stay unfinished
+//!      Output::Lost         every replica lacks them, or is forgotten
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,18 +33,18 @@ use crate::frame::{Payload, StatusKind};
 /// Longest wait for the answer of one node, before the next one is asked.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 
-/// Time after which all nodes are asked again. They may have repaired their own copies by then.
+/// Time after which all nodes are asked again. They may have repaired their own replicas by then.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// How long a scrub of a copy allows other copies to be dropped.
+/// How long a scrub of a replica allows other replicas to be dropped.
 const VERIFIED_FOR: Duration = Duration::from_secs(60);
 
-/// The damage in one copy.
+/// The damage in one replica.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Damage {
     /// By the place where the damage begins.
     spans: BTreeMap<Cursor, Search>,
-    /// The question that waits for its answer: the node, the span, and since when.
+    /// The request that waits for its answer.
     question: Option<(NodeId, Cursor, Moment)>,
     verification: Verification,
 }
@@ -52,7 +62,7 @@ struct Search {
     round_at: Moment,
 }
 
-/// The scrub of a copy before other copies are dropped.
+/// The scrub of a replica before other replicas are dropped.
 #[derive(Clone, Copy, Debug, Default)]
 enum Verification {
     #[default]
@@ -83,7 +93,7 @@ impl Damage {
         self.spans.values().all(|search| search.is_skipped && search.needed(state) == 0)
     }
 
-    /// Forgets what `node` has said, because the stream to it has ended.
+    /// Forgets the answers of `node`, because the stream to it has ended.
     pub(super) fn hang_up(&mut self, node: NodeId) {
         self.question.take_if(|(asked, ..)| *asked == node);
         for search in self.spans.values_mut() {
@@ -113,8 +123,8 @@ impl Replicator {
         self.fetch_damaged(now, chapter);
     }
 
-    /// Asks the next node for damaged records, unless a question waits for its answer. Lets readers
-    /// skip those that no node in reach has.
+    /// Asks the next node for damaged records, unless a request waits for its answer. Lets readers
+    /// skip those that no node within reach has.
     pub(super) fn fetch_damaged(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get_mut(chapter).filter(|it| !it.damage.spans.is_empty())
         else {
@@ -220,7 +230,7 @@ impl Replicator {
         self.outputs.push_back(Output::Updated { chapter: chapter.clone(), channels });
     }
 
-    /// Handles the question of another node for records that it has damaged.
+    /// Handles the request of another node for records that are damaged there.
     pub(super) fn receive_fetch(&mut self, to: NodeId, chapter: Chapter, range: Range<Cursor>) {
         match self.replicas.get(&chapter) {
             None if self.diverged.contains_key(&chapter) => {}
@@ -254,7 +264,7 @@ impl Replicator {
         }
         // Otherwise they may be among the records that are set aside.
         if self.replicas.get(chapter).is_none_or(|replica| replica.repair.is_none()) {
-            // The asking node must know all holders before it calls the records lost.
+            // The asking node must know all replicas before it calls the records lost.
             self.send_status(now, to, chapter, StatusKind::Update);
             self.send(to, chapter, Payload::Missing { first: from.into() });
         }
@@ -299,7 +309,7 @@ impl Replicator {
         self.replicate_to_all(now, chapter);
     }
 
-    /// Whether a scrub has just found all needed records of a copy whole. If not, asks for one.
+    /// Whether a scrub has just found all needed records of a replica whole. If not, asks for one.
     pub(super) fn is_verified(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get_mut(chapter) else { return false };
         if replica.damage.summary(&replica.state).messages > 0 {

@@ -1,9 +1,9 @@
 //! Notices two histories under the name of one chapter, and separates them.
 //!
 //! A process that goes back to a snapshot, with its memory, writes other records under numbers that
-//! it has used before. So two nodes compare the checksum of a record when they first speak of a
-//! chapter on a stream. If these differ, each moves all its records into a new chapter. Nothing
-//! counts as finished there, because the two may have mixed their states already.
+//! it has used before. So two nodes compare the checksum of a record when they first exchange
+//! frames about a chapter on a stream. If these differ, each moves all its records into a new
+//! chapter. Nothing counts as finished there, because the two may have mixed their states already.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ const NUMBERS_SKIPPED: u32 = 1 << 20;
 /// Records that a start keeps for comparisons, at the end of each chapter that this node wrote.
 const UNCONFIRMED_ASSUMED: u64 = 1024;
 
-/// A copy whose records are being moved into a new chapter.
+/// A replica whose records are being moved into a new chapter.
 #[derive(Debug)]
 pub(super) struct Diverged {
     state: ChapterState,
@@ -38,7 +38,7 @@ pub(super) struct Diverged {
 
 impl Replica {
     /// Keeps the last records of a chapter that an earlier process of this node has written, until
-    /// each holder has compared its log. No file says what they had acknowledged.
+    /// each replica has compared its log. No file says what they had acknowledged.
     pub(super) fn assume_unconfirmed(&mut self, me: NodeId) {
         let first = self.end.seq.saturating_sub(UNCONFIRMED_ASSUMED);
         let others = self.state.replica_nodes.iter().filter(|node| **node != me);
@@ -60,7 +60,7 @@ impl Replicator {
         }
     }
 
-    /// Sends the last record of a copy, once on each stream.
+    /// Sends the last record of a replica, once on each stream.
     pub(super) fn send_last_record(&mut self, to: NodeId, chapter: &Chapter) {
         let knows_revision = self.knows_revision(to);
         let Some(replica) = self.replicas.get_mut(chapter).filter(|_| knows_revision) else {
@@ -73,7 +73,7 @@ impl Replicator {
         }
     }
 
-    /// Keeps the files of a copy for a while, if `node` has not compared it yet. What that node
+    /// Keeps the files of a replica for a while, if `node` has not compared it yet. What that node
     /// calls finished may be other messages.
     pub(super) fn await_comparison(&mut self, now: Moment, node: NodeId, chapter: &Chapter) {
         if let Some(replica) = self.replicas.get_mut(chapter).filter(|it| it.last_record.is_some())
@@ -127,7 +127,7 @@ impl Replicator {
     }
 
     /// Whether `updates` of a node whose log ends at `end` show that this process has gone back to
-    /// a snapshot. Only this process has served the chapter, so it would know all finished records.
+    /// a snapshot. This process has been the only primary, so it would know all finished records.
     /// Those that the other node has are told apart by their checksums, but later ones are not.
     pub(super) fn has_forgotten_records(
         &self,
@@ -148,13 +148,13 @@ impl Replicator {
             })
     }
 
-    /// Takes a copy out of its chapter. `other`: a node with another history, to be told.
+    /// Takes a replica out of its chapter. `other`: a node with another history, to be told.
     pub(super) fn diverge(&mut self, now: Moment, chapter: &Chapter, other: Option<NodeId>) {
         let Some(replica) = self.replicas.remove(chapter) else { return };
         if let Some(other) = other.filter(|other| self.knows_revision(*other)) {
             self.send(other, chapter, Payload::Diverged);
         }
-        // Idle holders would take minutes to notice that their server has given the chapter up.
+        // Idle replicas would take minutes to notice that their primary has given the chapter up.
         for &node in replica.state.replica_nodes.iter().filter(|node| Some(**node) != other) {
             self.send(node, chapter, Payload::NoReplica);
         }
@@ -197,7 +197,7 @@ impl Replicator {
         }
     }
 
-    /// Handles the result of a salvage job, if that was for a diverged copy.
+    /// Handles the result of a salvage job, if that was for a diverged replica.
     pub(super) fn renamed(&mut self, now: Moment, chapter: &Chapter, salvaged: &Salvaged) {
         // An earlier job for a hole in the same log may end first.
         let Some(diverged) = self.diverged.get_mut(chapter).filter(|_| salvaged.was_diverged)

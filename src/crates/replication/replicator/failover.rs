@@ -1,4 +1,10 @@
-//! Decides which node serves a chapter.
+//! Decides which node is the primary of a chapter.
+//!
+//! A secondary asks its primary for its status now and then. If the primary is gone for
+//! `-takeover-after`, the secondary of the lowest rank begins a new term and becomes a candidate.
+//! It asks all members what they know to be finished, and becomes the primary once they have
+//! answered or are late. There is no vote: both sides of a partition may have a primary, and the
+//! greater term wins when they meet.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +18,7 @@ use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 use crate::frame::StatusKind;
 
-/// How much longer the next holder in order waits before it claims a chapter.
+/// How much longer the secondary of the next rank waits before it begins a term.
 const FAILOVER_STEP: Duration = Duration::from_secs(1);
 
 /// Shortest and longest time between two questions about a chapter without changes.
@@ -20,7 +26,7 @@ const ASK_PERIOD_MIN: Duration = Duration::from_secs(1);
 const ASK_PERIOD_MAX: Duration = Duration::from_secs(64);
 
 impl Replica {
-    /// Lets an idle copy wait for the longest period before it asks again.
+    /// Lets an idle replica wait for the longest period before it asks again.
     pub(super) fn ask_rarely(&mut self, now: Moment) {
         if self.ask_every < ASK_PERIOD_MAX {
             self.ask_every = ASK_PERIOD_MAX;
@@ -30,7 +36,7 @@ impl Replica {
 }
 
 impl Replicator {
-    /// Does the regular work for a copy.
+    /// Does the regular work for a replica, according to this node's role.
     pub(super) fn reconcile(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         for peer in replica.peers.values_mut() {
@@ -63,7 +69,7 @@ impl Replicator {
         }
     }
 
-    /// Whether another node seems to serve the chapter of a copy.
+    /// Whether another node seems to be the primary of a replica's chapter.
     pub(super) fn has_other_primary(&self, replica: &Replica) -> bool {
         let term = replica.state.term;
         replica.vacant_term != Some(term)
@@ -88,7 +94,7 @@ impl Replicator {
         let is_vacant = replica.vacant_term == Some(replica.state.term);
         if self.has_other_primary(replica) {
             let mut asked = BTreeSet::from([term.primary]);
-            // The server may leave too. Then this node must hear that another one has it all.
+            // The primary may leave too. Then this node must learn that another one has it all.
             let is_needed = self.leaving != Leaving::No && self.to_hand_over(chapter, replica) > 0;
             if let Some(replica) = self.replicas.get_mut(chapter) {
                 replica.gone_since = None;
@@ -99,7 +105,7 @@ impl Replicator {
             }
             return self.ask(now, chapter, &asked);
         }
-        // The last server claims first, if it is back. The other holders follow in order.
+        // The last primary comes first, if it is back. The other replicas follow by rank.
         let in_reach =
             replica.state.replica_nodes.iter().filter(|node| self.streams.contains_key(node));
         let rank = |node: NodeId| (rank(writer_seed(chapter), node), node);
@@ -107,7 +113,7 @@ impl Replicator {
         let timeout = match term.primary == self.me {
             true if !is_vacant => Duration::ZERO,
             _ if is_vacant => FAILOVER_STEP * before as u32,
-            // This copy may be the last one, and only a server can pass it on.
+            // This replica may be the last one, and only a primary can hand it over.
             _ if self.leaving == Leaving::Drains && self.may_hand_over() => {
                 self.config.takeover_after.min(FAILOVER_STEP) + FAILOVER_STEP * before as u32
             }
@@ -121,11 +127,11 @@ impl Replicator {
         }
     }
 
-    /// Claims a chapter, and asks all known nodes about it.
+    /// Begins a term with this node as the primary, and asks all known nodes about the chapter.
     pub(super) fn begin_term(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
-        // A claim for this process may be an outdated one. A higher term would then take the
-        // chapter from its server, without a handover.
+        // A term for this process may be an outdated one. A higher number would then take the
+        // chapter from its primary, without a handover.
         let known = replica.state.term;
         let is_own = (known.primary, known.epoch) == (self.me, self.epoch)
             && replica.vacant_term != Some(known);
@@ -138,7 +144,7 @@ impl Replicator {
         self.change_role(now, chapter, Role::Candidate);
     }
 
-    /// Notes that the caller gives a chapter to consumers without an [`Output::StartDelivery`].
+    /// Notes that the caller delivers a chapter without an [`Output::StartDelivery`].
     pub(super) fn delivery_started(&mut self, chapter: &Chapter) {
         match self.replicas.get_mut(chapter) {
             Some(replica) if replica.role == Role::Primary => replica.is_delivering = true,
@@ -147,14 +153,14 @@ impl Replicator {
         }
     }
 
-    /// Changes this node's role after a new claim.
+    /// Changes this node's role at the start of a term.
     pub(super) fn change_role(&mut self, now: Moment, chapter: &Chapter, role: Role) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         let before = replica.role;
         let primary = replica.state.term.primary;
         replica.set_role(role, now);
         if role == Role::Secondary {
-            replica.in_sync = vec![primary]; // publishers wait for the server's copy
+            replica.in_sync = vec![primary]; // publishers wait for the primary's replica
         }
         if replica.is_open && !std::mem::replace(&mut replica.is_ending, true) {
             self.outputs.push_back(Output::End(chapter.clone()));
@@ -170,8 +176,8 @@ impl Replicator {
         }
     }
 
-    /// The nodes to ask after claiming a chapter: all of them. The last server may have made
-    /// holders that this node does not know.
+    /// The nodes that a candidate asks: all of them. The last primary may have made replicas that
+    /// this node does not know.
     fn nodes_to_ask(&self, chapter: &Chapter) -> BTreeSet<NodeId> {
         let members = self.members.iter().flatten().map(|(&node, _)| node);
         let mut asked: BTreeSet<NodeId> = members.chain(self.streams.keys().copied()).collect();
@@ -187,7 +193,7 @@ impl Replicator {
         asked
     }
 
-    /// Serves a chapter that this node has claimed, once all others have answered or are late.
+    /// Makes a candidate the primary, once all other nodes have answered or are late.
     fn promote_if_answered(&mut self, now: Moment, chapter: &Chapter) {
         let asked = self.nodes_to_ask(chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
@@ -206,7 +212,7 @@ impl Replicator {
         self.reconcile(now, chapter);
     }
 
-    /// Gives a chapter that this node serves to consumers, if it has anything for them.
+    /// Starts to deliver a chapter whose primary is this node, if it has unfinished records.
     pub(super) fn start_delivery(&mut self, now: Moment, chapter: &Chapter) {
         let replica = self.replicas.get_mut(chapter);
         let is_due = |replica: &&mut Replica| {
@@ -245,7 +251,8 @@ impl Replicator {
         }
     }
 
-    /// Claims all chapters of `node`, which never returns according to an operator.
+    /// Fails over all chapters whose primary is `node`, which never returns according to an
+    /// operator.
     pub(super) fn fail_over_from(&mut self, now: Moment, node: NodeId) {
         let me = self.me;
         let is_waiting = |replica: &Replica| {
@@ -260,7 +267,7 @@ impl Replicator {
     }
 
     /// The rank of `node` as an in-sync replica for `topic`. Topics share a few sets of in-sync
-    /// replicas. So streams are few, and two nodes that fail together seldom have both copies.
+    /// replicas. So streams are few, and two nodes that fail together seldom have both replicas.
     pub(super) fn rank_of_topic(&self, topic: &TopicName, node: NodeId) -> u64 {
         rank(mix(self.me.0) ^ (hash_of(topic) % REPLICA_SETS), node)
     }

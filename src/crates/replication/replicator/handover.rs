@@ -1,7 +1,9 @@
-//! Passes chapters to another node: because their server leaves, or their writer wants them back.
+//! Makes another node the primary of a chapter, in an orderly way. That happens because the primary
+//! stops or drains, or because the chapter's writer wants it back (a failback).
 //!
-//! The server first suspends their deliveries, and waits until consumers have answered. All
-//! chapters of one topic and writer go together and in order, to one node if that has them all.
+//! The primary first suspends the deliveries, and waits until consumers have answered. Then it
+//! begins a term for its successor. All chapters of one topic and writer go together and in order,
+//! to one node if that has them all.
 
 use std::time::Duration;
 
@@ -20,10 +22,10 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a writer's request counts. The writer repeats it in each round.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(3);
 
-/// How long a writer waits before it claims a chapter from a server that it cannot ask.
+/// How long a writer waits before it begins a term although it cannot ask the primary.
 const ASKING_WAIT: Duration = Duration::from_secs(2);
 
-/// How far the handover of one served chapter has got.
+/// How far the primary has got with the handover of one chapter.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct Handover {
     step: Step,
@@ -57,7 +59,7 @@ impl Handover {
 }
 
 impl Replicator {
-    /// The copies of the chapters that one node has written for a topic, oldest first.
+    /// The replicas of the chapters that one node has written for a topic, oldest first.
     pub(super) fn written_by(
         &self,
         topic: &TopicName,
@@ -68,7 +70,7 @@ impl Replicator {
         self.replicas.range(first..=last)
     }
 
-    /// The unfinished chapters that this node has written for a topic, and does not serve.
+    /// The unfinished chapters that this node has written for a topic, and whose primary it is not.
     pub fn own_chapters_for_failback(&self, topic: &TopicName) -> Vec<Chapter> {
         let all = self.written_by(topic, self.me);
         let all =
@@ -77,7 +79,7 @@ impl Replicator {
     }
 
     /// The unfinished chapters that the writer of `chapter` has written before it, and that this
-    /// node [is going to serve](Self::is_expected).
+    /// node [is going to deliver](Self::is_expected).
     pub fn expected_before(&self, chapter: &Chapter) -> Vec<Chapter> {
         let older =
             self.written_by(&chapter.topic, chapter.writer).take_while(|(it, _)| *it < chapter);
@@ -85,7 +87,7 @@ impl Replicator {
         expected.map(|(chapter, _)| chapter.clone()).collect()
     }
 
-    /// Whether this node serves a chapter, or may be about to.
+    /// Whether this node is the primary of a chapter, or may be about to become it.
     pub fn is_expected(&self, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
         let is_wanted = replica.failback_since.is_some() && self.needs_failback(chapter);
@@ -94,8 +96,8 @@ impl Replicator {
             || (is_wanted || lacks_primary) && !replica.is_stale && !replica.is_finished()
     }
 
-    /// Whether later messages here would pass those of an own chapter that another node serves. A
-    /// node that leaves gets no new ones, but it may still serve some.
+    /// Whether later messages here would overtake those of an own chapter that another node
+    /// delivers. A node that leaves gets no new messages, but it may still deliver some.
     pub fn needs_failback(&self, chapter: &Chapter) -> bool {
         let mut later =
             self.written_by(&chapter.topic, chapter.writer).skip_while(|(it, _)| *it <= chapter);
@@ -114,17 +116,17 @@ impl Replicator {
         }
     }
 
-    /// Asks the server for a chapter that this node wants back. Returns `true` if there is no
-    /// server to ask, so that this node must claim it.
+    /// Asks the primary to hand back a chapter that this node wrote. Returns `true` if there is no
+    /// primary to ask, so that this node must begin a term.
     pub(super) fn request_failback(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let is_leaving = self.leaving == Leaving::Stops || !self.needs_failback(chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return false };
         if replica.is_finished() {
             replica.failback_since = None;
         }
-        // A node that drains keeps its copy for the end of the drain.
+        // A node that drains keeps its replica for the end of the drain.
         let Some(since) = replica.failback_since.filter(|_| !is_leaving) else { return false };
-        replica.ask_soon(now); // the server may be another node by now
+        replica.ask_soon(now); // the primary may be another node by now
         let primary = replica.state.term.primary;
         if self.replicas.get(chapter).is_none_or(|replica| !self.has_other_primary(replica)) {
             return true;
@@ -232,7 +234,7 @@ impl Replicator {
         }
     }
 
-    /// The nodes that can take a served chapter now. `None`: it stays here.
+    /// The nodes that can become the primary of a chapter now. `None`: this node stays the primary.
     fn successors(&self, now: Moment, chapter: &Chapter, replica: &Replica) -> Option<Vec<NodeId>> {
         if replica.is_finished() {
             return None;
@@ -281,7 +283,7 @@ impl Replicator {
         self.outputs.push_back(output(chapter.clone()));
     }
 
-    /// Makes `node` the server of a chapter.
+    /// Makes `node` the primary of a chapter.
     fn hand_over_to(&mut self, now: Moment, chapter: &Chapter, node: NodeId) {
         let Some((replica, stream)) = self.replicas.get(chapter).zip(self.streams.get(&node))
         else {
@@ -293,7 +295,7 @@ impl Replicator {
         self.apply_updates(now, chapter, &ChapterState { term, ..ChapterState::default() }, None);
         self.change_role(now, chapter, Role::Secondary);
         self.send_status(now, node, chapter, StatusKind::Update);
-        // If both nodes stop now, the new server must go on: only its journal has the attempts.
+        // If both nodes stop now, the new primary must go on: only its journal has the attempts.
         self.save(chapter, false);
     }
 }

@@ -1,8 +1,9 @@
-//! Leaves idle copies out of the rounds, so that the work of a node does not grow with them.
+//! Leaves idle replicas out of the rounds, so that the work of a node does not grow with them.
 //!
-//! A copy is idle if it is replicated, saved and served as it should be, and nothing is due by
-//! time. Any event about its chapter makes it active, and any event about a node makes all of them
-//! active. Beyond that each copy gets a round now and then, in which it asks the other nodes.
+//! A replica is idle if it is replicated, saved and delivered as it should be, and nothing is due
+//! by time. Any event about its chapter makes it active, and any event about a node makes all of
+//! them active. Beyond that each replica gets a round now and then, in which it asks the other
+//! nodes.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -17,7 +18,7 @@ use super::replica_map::ReplicaMap;
 use crate::chapter::Chapter;
 use crate::events::{Input, Leaving};
 
-/// Number of rounds in which each idle copy is visited once.
+/// Number of rounds in which each idle replica is visited once.
 const SWEEP_ROUNDS: usize = 64;
 
 /// The chapters that the next round visits.
@@ -28,7 +29,7 @@ pub(super) struct ActiveSet {
     has_all: bool,
     /// Whether that has happened since the replicas of open chapters were last reviewed.
     have_nodes_changed: bool,
-    /// The last chapter that the sweep over all copies has visited.
+    /// The last chapter that the sweep over all replicas has visited.
     swept: Option<Chapter>,
 }
 
@@ -66,7 +67,7 @@ impl ActiveSet {
 }
 
 impl Replicator {
-    /// Makes the copies active that `input` concerns. A frame does so when it has been decoded.
+    /// Makes the replicas active that `input` concerns. A frame does so when it has been decoded.
     pub(super) fn activate_for(&mut self, input: &Input<'_>) {
         match input {
             Input::SetAside { chapter, .. }
@@ -106,7 +107,7 @@ impl Replicator {
         }
     }
 
-    /// All copies that may not be idle.
+    /// All replicas that may not be idle.
     pub(super) fn active_replicas(&self) -> impl Iterator<Item = (&Chapter, &Replica)> {
         let all = self.active.has_all.then(|| self.replicas.iter());
         let some = (!self.active.has_all).then(|| self.active.chapters.iter());
@@ -151,7 +152,7 @@ impl Replicator {
                 let is_served = term.primary != self.me
                     && replica.vacant_term != Some(term)
                     && self.streams.contains_key(&term.primary)
-                    // A server that gossip has lost must be asked often, to notice its silence.
+                    // A primary that gossip has lost must be asked often, to notice its silence.
                     && self.members.as_ref().is_some_and(|all| all.contains_key(&term.primary))
                     && self.is_alive(term.primary, term.epoch);
                 is_served && !replica.is_open && replica.is_in_step_with_peers()
@@ -175,7 +176,7 @@ impl Replica {
         self.peers.get(&node).and_then(|peer| peer.has).is_some_and(|has| has.seq >= self.end.seq)
     }
 
-    /// Whether no other node is being sent records, has refused some, or is dropping its copy.
+    /// Whether no other node is being sent records, has refused some, or is dropping its replica.
     fn is_in_step_with_peers(&self) -> bool {
         self.peers.values().all(|peer| !peer.is_reading && !peer.has_refused && !peer.is_leaving)
     }

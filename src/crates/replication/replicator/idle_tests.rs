@@ -1,4 +1,5 @@
-//! Idle chapters cost nothing, and are looked after all the same. The tests count, and do not time.
+//! Checks that idle chapters cost nothing, and still fail over. The tests count visits to replicas,
+//! and measure no time.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ fn with_quiet_chapters(nodes: usize, chapters: usize) -> (Nodes, Vec<Chapter>) {
     (nodes, quiet)
 }
 
-/// The visits of two nodes to their copies during `work`.
+/// The visits of two nodes to their replicas during `work`.
 fn visits_of(nodes: &mut Nodes, work: impl FnOnce(&mut Nodes)) -> usize {
     let visits = |nodes: &Nodes| nodes.core(0).replicas.visits() + nodes.core(1).replicas.visits();
     let before = visits(nodes);

@@ -1,8 +1,8 @@
-//! Outputs that may wait for the disk side by side.
+//! Groups outputs into batches whose disk work can run in parallel.
 //!
-//! Changes to one chapter keep their order, and no frame is sent before an earlier output is
-//! done. Work on the files of a chapter may come sooner than its turn: nothing relies on its being
-//! late.
+//! Changes to one chapter keep their order, and no frame is sent before an earlier output is done.
+//! Work on the files of a chapter may overtake the outputs for other chapters: nothing relies on
+//! its being late.
 
 use std::collections::{BTreeMap, BTreeSet};
 

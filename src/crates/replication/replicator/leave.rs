@@ -1,4 +1,5 @@
-//! What a node that leaves must still hand over, before other nodes can do without its disk.
+//! Counts the messages that a leaving node must still hand over, before other nodes can do without
+//! its disk.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use super::replica::{Replica, Role};
 use crate::chapter::Chapter;
 
 impl Replicator {
-    /// Number of unfinished messages in this node's copies that no node which stays is known to
+    /// Number of unfinished messages in this node's replicas that no node which stays is known to
     /// have. A node stays unless it drains.
     pub fn messages_to_hand_over(&self) -> u64 {
         self.replicas.iter().map(|(chapter, replica)| self.to_hand_over(chapter, replica)).sum()
@@ -24,8 +25,8 @@ impl Replicator {
             || self.streams.keys().any(|node| !members.contains_key(node))
     }
 
-    /// Unfinished messages that no topic here delivers yet, and that no node in reach has, by
-    /// topic. Their server is gone, so this node is about to take over.
+    /// Unfinished messages that no topic here delivers yet, and that no node within reach has, by
+    /// topic. Their primary is gone, so they are about to fail over to this node.
     pub fn messages_without_primary(&self) -> BTreeMap<TopicName, u64> {
         let mut all = BTreeMap::new();
         for (chapter, replica) in self.replicas.iter() {
@@ -52,7 +53,7 @@ impl Replicator {
     }
 }
 
-/// Number of unfinished messages of a copy that none of the nodes which `counts` selects has.
+/// Number of unfinished messages of a replica that none of the nodes which `counts` selects has.
 fn lacking(chapter: &Chapter, replica: &Replica, counts: impl Fn(NodeId) -> bool) -> u64 {
     if replica.is_stale {
         return 0; // the cluster has gone on without it

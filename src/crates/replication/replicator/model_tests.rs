@@ -3,14 +3,14 @@
 //!
 //! | rule | |
 //! |---|---|
-//! | R1 one-writer | a record of a chapter is the same message in every copy |
-//! | R2 kept | an acknowledged message that a channel needs is lost only with all its copies |
+//! | R1 one-writer | a record of a chapter is the same message in every replica |
+//! | R2 kept | an acknowledged message that a channel needs is lost only with all its replicas |
 //! | R3 finished-stays | a node that was told that a message is finished does not deliver it |
-//! | R4 asks-first | nor does a new server, if a node that it asked knew |
+//! | R4 asks-first | nor does a new primary, if a node that it asked knew |
 //! | R5 once | without a fault no message is delivered after its FIN |
-//! | R6 one-server | without a partition one node serves a chapter; after a heal exactly one |
-//! | R7 repaired | after a heal each unfinished message has as many copies as asked for |
-//! | R8 freed | once all is finished and all nodes are back, no copy is left or returns |
+//! | R6 one-primary | without a partition one node serves a chapter; after a heal exactly one |
+//! | R7 repaired | after a heal each unfinished message has as many replicas as asked for |
+//! | R8 freed | once all is finished and all nodes are back, no replica is left or returns |
 //! | R9 drained | a draining node ends without unfinished records, if there are others |
 //!
 //! `GRAPEVINE_COPIES_RUNS=20000` runs more seeds. `GRAPEVINE_COPIES_SEED=7` runs only one, and

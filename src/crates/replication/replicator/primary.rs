@@ -1,4 +1,9 @@
-//! Decides which nodes have copies of a served chapter, and when the chapter is forgotten.
+//! The regular work of a chapter's primary: it chooses the in-sync replicas, has surplus replicas
+//! dropped, and forgets the chapter once it is finished everywhere.
+//!
+//! A finished chapter is removed only after all its replicas were asked twice whether they need
+//! anything. During a partition, a second primary may send records to a node that has already
+//! answered.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +22,7 @@ use crate::frame::StatusKind;
 const OPEN_RANGES_MAX: usize = 1 << 18;
 
 impl Replica {
-    /// Whether `node` has all records that a copy must have.
+    /// Whether `node` has all records that a replica must have.
     pub(super) fn is_complete_at(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
         let has = peer.and_then(|peer| peer.has).unwrap_or_default().seq;
@@ -28,12 +33,12 @@ impl Replica {
 }
 
 impl Replicator {
-    /// Does the regular work for a chapter that this node serves.
+    /// Does the regular work for a chapter whose primary is this node.
     pub(super) fn reconcile_primary(&mut self, now: Moment, chapter: &Chapter) {
         if self.forget_if_finished(now, chapter) {
             return;
         }
-        self.start_delivery(now, chapter); // records may have come from another copy
+        self.start_delivery(now, chapter); // records may have come from another replica
         let in_sync = self.choose_in_sync_replicas(now, chapter);
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.in_sync.clone_from(&in_sync);
@@ -65,8 +70,8 @@ impl Replicator {
         self.drop_others(now, chapter);
     }
 
-    /// Forgets a finished chapter once no node can return with an older copy. Returns whether the
-    /// chapter is gone.
+    /// Forgets a finished chapter once no node can return with an older replica. Returns whether
+    /// the chapter is gone.
     pub(super) fn forget_if_finished(&mut self, now: Moment, chapter: &Chapter) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return true };
         if !replica.is_finished() {
@@ -90,9 +95,9 @@ impl Replicator {
         true
     }
 
-    /// Asks all holders a second time whether they need nothing. After a partition, another server
-    /// may have sent records to a holder that had already answered. Returns whether answers are
-    /// missing.
+    /// Asks all replicas a second time whether they need nothing. During a partition, another
+    /// primary may have sent records to a replica that had already answered. Returns whether
+    /// answers are missing.
     fn asks_again(&mut self, now: Moment, chapter: &Chapter, replica_nodes: &[NodeId]) -> bool {
         let Some(replica) = self.replicas.get_mut(chapter) else { return false };
         if std::mem::replace(&mut replica.is_asked_again, true) {
@@ -115,7 +120,7 @@ impl Replicator {
     pub(super) fn remove(&mut self, chapter: &Chapter) {
         let Some(replica) = self.replicas.remove(chapter) else { return };
         if replica.acknowledged < replica.end.seq {
-            // All records are finished, so publishers need no copies.
+            // All records are finished, so publishers need no replicas.
             let through = replica.end.seq;
             let replicas = usize::from(replica.state.factor);
             self.outputs.push_back(Output::Acknowledge {
@@ -130,7 +135,7 @@ impl Replicator {
         self.outputs.push_back(output(chapter.clone()));
     }
 
-    /// Chooses the other nodes that should have a copy. Nodes that have most of it come first.
+    /// Chooses the other nodes that should have a replica. Nodes that have most of it come first.
     fn choose_in_sync_replicas(&self, now: Moment, chapter: &Chapter) -> Vec<NodeId> {
         let Some(replica) = self.replicas.get(chapter) else { return Vec::new() };
         if replica.is_open {
@@ -161,7 +166,7 @@ impl Replicator {
                 place,
             )
         });
-        // A holder that was lost a short time ago may return, so it is not replaced yet.
+        // A replica that was lost a short time ago may return, so it is not replaced yet.
         let is_expected = |node: &&NodeId| {
             let gone = self.gone.get(node);
             gone.is_some_and(|&since| now.since(since) < self.config.repair_after)
@@ -182,14 +187,14 @@ impl Replicator {
         all
     }
 
-    /// Whether there are enough copies, and all of them are complete.
+    /// Whether there are enough replicas, and all of them are complete.
     pub(super) fn is_fully_replicated(&self, chapter: &Chapter, replica: &Replica) -> bool {
         let own = usize::from(self.leaving != Leaving::Drains);
         replica.in_sync.len() + own >= self.factor_of(chapter, replica)
             && replica.in_sync.iter().all(|&node| replica.is_complete_at(node))
     }
 
-    /// Tells all other holders to drop their copies, once the in-sync replicas have complete ones.
+    /// Tells all other nodes to drop their replicas, once the in-sync replicas are complete.
     fn drop_others(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         let may_drop = replica.role == Role::Primary && !replica.is_open && !replica.is_finished();
@@ -210,7 +215,7 @@ impl Replicator {
         for node in surplus {
             self.send_status(now, node, chapter, StatusKind::Drop);
             if let Some(replica) = self.replicas.get_mut(chapter) {
-                replica.peer(node).is_leaving = true; // its copy does not count any more
+                replica.peer(node).is_leaving = true; // its replica does not count any more
             }
         }
     }

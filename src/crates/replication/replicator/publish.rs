@@ -1,4 +1,12 @@
-//! Begins chapters, and tells their publishers how many copies there are.
+//! The writer's side of a chapter: it begins the chapter, and decides when publishes are
+//! acknowledged.
+//!
+//! [`Replicator::acknowledge`] waits until the in-sync replicas have stored the records, or are
+//! late. Then it reports how many nodes have them, and the caller answers the publisher.
+//!
+//! A new channel joins the open chapter at the next publish, and each replica syncs it before any
+//! later record. Builds that speak version 2 do not. While one of them is a member, a new channel
+//! ends the chapter.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,7 +21,7 @@ use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Term};
 use crate::events::{Leaving, Output};
 
-/// How many copies each message gets.
+/// How many replicas each message should get, and how many it must get.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ReplicaTarget {
     /// `-replicas`.
@@ -22,7 +30,7 @@ pub struct ReplicaTarget {
     pub min: u8,
 }
 
-/// Too few nodes are in reach to begin a chapter.
+/// Too few nodes are within reach to begin a chapter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("not enough replicas")]
 pub struct TooFew;
@@ -42,7 +50,7 @@ impl Replicator {
     ///
     /// # Errors
     ///
-    /// [`TooFew`] if there would be fewer than `target.min` copies.
+    /// [`TooFew`] if there would be fewer than `target.min` replicas.
     pub fn begin(
         &mut self,
         now: Moment,
@@ -129,12 +137,12 @@ impl Replicator {
         self.open.iter()
     }
 
-    /// Whether all members [know parts](crate::Member::speaks_version_3).
+    /// Whether all members [speak version 3](crate::Member::speaks_version_3).
     pub fn all_speak_version_3(&self) -> bool {
         self.members.as_ref().is_some_and(|all| all.values().all(crate::Member::speaks_version_3))
     }
 
-    /// Whether a member is known to be a build without parts. None is before the first list.
+    /// Whether a member is known not to speak version 3. None is before the first list of members.
     pub fn has_older_member(&self) -> bool {
         self.members.iter().flatten().any(|(_, member)| !member.speaks_version_3())
     }
@@ -148,7 +156,7 @@ impl Replicator {
             || self.replica_count(chapter, seqs.end).is_none_or(|replicas| replicas >= min)
     }
 
-    /// Nodes that can take copies now.
+    /// Nodes that can take replicas now.
     pub fn available_nodes(&self, now: Moment) -> Vec<NodeId> {
         let members = self.members.iter().flatten();
         let taking = members.filter(|(_, member)| member.accepts_replicas).map(|(&node, _)| node);
@@ -188,7 +196,7 @@ impl Replicator {
         self.reconcile(now, chapter);
     }
 
-    /// Settles all chapters for which publishers may wait.
+    /// Acknowledges what has become durable in all chapters for which publishers may wait.
     pub(super) fn acknowledge_all(&mut self, now: Moment) {
         let replicas = &self.replicas;
         self.awaiting_durability.retain(|chapter| {
@@ -235,7 +243,7 @@ impl Replicator {
                 .is_some_and(|peer| peer.late_since.is_none_or(|since| now.since(since) < timeout))
     }
 
-    /// Tells publishers how many copies there are, without waiting for lost or late in-sync
+    /// Tells publishers how many replicas there are, without waiting for lost or late in-sync
     /// replicas. Ends the chapter if other in-sync replicas would be better.
     pub(super) fn acknowledge(&mut self, now: Moment, chapter: &Chapter) {
         let Some(replica) = self.replicas.get(chapter) else { return };
@@ -262,7 +270,7 @@ impl Replicator {
         let through = there.iter().map(has).fold(replica.end.seq, u64::min);
         let stored = replica.in_sync.iter().filter(|node| has(node) >= through).count();
         let own = usize::from(replica.state_file.is_on_disk());
-        // What is finished needs no copies.
+        // What is finished needs no replicas.
         let replicas =
             if replica.is_finished() { usize::from(replica.state.factor) } else { own + stored };
         let late = lost.iter().filter(|node| self.is_only_late(now, replica, **node)).count();

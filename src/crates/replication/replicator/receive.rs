@@ -1,4 +1,8 @@
-//! Handles frames from other nodes.
+//! Handles the frames that arrive from other nodes. Each is checked first, and an invalid one ends
+//! its stream.
+//!
+//! Parts of a state come first and wait for the frame that they belong to. Records may come in
+//! several pieces, and are written once all have arrived.
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
@@ -13,8 +17,9 @@ use crate::chapter::{Chapter, ChapterState};
 use crate::events::Output;
 use crate::frame::{Frame, FrameError, Payload, REVISION_TOPIC, StatusKind, Updates, span};
 
-/// Most bytes of a record: its head, and what the length in it can say. `-max-msg-size` is no limit
-/// here, because it may be higher at the writer, or have been higher when the record was stored.
+/// Most bytes of a record: its header, and the greatest length that fits into it. `-max-msg-size`
+/// is no limit here, because it may be higher at the writer, or have been higher when the record
+/// was stored.
 const RECORD_BYTES_MAX: u64 = RECORD_HEADER_BYTES as u64 + u32::MAX as u64;
 
 /// No file system has a longer file.
@@ -333,7 +338,7 @@ impl Replicator {
         self.act_on_answers(now, chapter);
     }
 
-    /// Joins the state of another node. A greater claim in it changes this node's role.
+    /// Joins the state of another node. A greater term in it changes this node's role.
     fn join(
         &mut self,
         now: Moment,
@@ -365,7 +370,8 @@ impl Replicator {
         }
     }
 
-    /// Whether to drop this copy, as its server asks. The server must lack nothing that is here.
+    /// Whether to drop this replica, as its primary asks. The primary must lack nothing that is
+    /// here.
     fn may_drop(&self, chapter: &Chapter, updates: &ChapterState, end: Cursor) -> bool {
         let Some(replica) = self.replicas.get(chapter) else { return false };
         let is_current_term = updates.term >= replica.state.term || mutant!(ObeysAnyDropRequest);

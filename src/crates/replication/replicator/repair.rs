@@ -1,5 +1,5 @@
 //! Repairs what a start has found damaged: a lost list of channels, and a hole in a log. The
-//! records behind a hole are [salvaged](crate::SalvageJob).
+//! records behind a hole are [salvaged](crate::SalvageJob); this module decides when.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const REPAIR_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// but it may also have the same hole without knowing.
 const LONGER_LOG_WAIT: Duration = Duration::from_secs(60);
 
-/// The repair of one copy whose log ends before a hole.
+/// The repair of one replica whose log ends before a hole.
 #[derive(Clone, Debug)]
 pub(super) struct Repair {
     /// The records that were set aside have lower seqs than this.
@@ -68,7 +68,7 @@ impl Replicator {
 
     /// If this node has the real list and `updates` an assumed one, finishes for the channels of
     /// the latter what the real ones have finished. These records may be gone, and a gap that a
-    /// channel needs would keep the later records from the server.
+    /// channel needs would keep the later records from the primary.
     pub(super) fn limit_assumed(&mut self, now: Moment, chapter: &Chapter, updates: &ChapterState) {
         let Some(replica) = self.replicas.get(chapter) else { return };
         if replica.state.may_lack_channels()
@@ -102,7 +102,7 @@ impl Replicator {
             return;
         };
         let assumed = std::mem::take(&mut replica.assumed);
-        // Only the real state is early. Its backlog goes to the channels of its server.
+        // Only the real state is early. Its backlog goes to the channels of its primary.
         if replica.state.lacks_channels() && !updates.is_early {
             let unlisted = assumed.into_iter().filter(|name| !updates.channels.contains_key(name));
             let channels = unlisted.map(|name| (name, Ranges::new())).collect();

@@ -1,4 +1,7 @@
-//! This node's copy of a chapter, and what is known about the copies on other nodes.
+//! This node's replica of a chapter, and what it knows about the replicas on other nodes.
+//!
+//! A node reports a finished mark: the end up to which it needs no records. That is the end of the
+//! longest log that it knows of, so it need not fetch finished records to report it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,19 +17,19 @@ use super::state_file::StateFile;
 use crate::chapter::{ChapterState, Term};
 use crate::frame::{RANGES_MAX, Updates};
 
-/// What a node does with its copy.
+/// What a node does with its replica.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Role {
-    /// The node only stores the copy.
+    /// The node only stores the replica.
     #[default]
     Secondary,
-    /// The node has claimed the chapter, and asks other nodes about it before serving.
+    /// The node has begun a term, and asks other nodes what is finished before it delivers.
     Candidate,
     /// The node delivers the messages to consumers.
     Primary,
 }
 
-/// This node's copy of a chapter. An entry of `peers` lives as long as the stream to that node.
+/// This node's replica of a chapter. An entry of `peers` lives as long as the stream to that node.
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
     pub(super) state: ChapterState,
@@ -56,7 +59,7 @@ pub(super) struct Replica {
     /// The end of the log, and its end after the writes in progress.
     pub(super) end: Cursor,
     pub(super) next: Cursor,
-    /// The greatest end that another node has reported for its copy.
+    /// The greatest end that another node has reported for its replica.
     pub(super) remote_end: u64,
     pub(super) role: Role,
     /// Whether this node still writes new messages to the chapter.
@@ -64,53 +67,54 @@ pub(super) struct Replica {
     /// Whether consumers get it, and the earliest time for giving it to them.
     pub(super) is_delivering: bool,
     pub(super) retry_delivery_at: Moment,
-    /// Whether other nodes may have finished and forgotten the chapter. This node does not claim
-    /// such a copy.
+    /// Whether other nodes may have finished and forgotten the chapter. This node begins no term
+    /// for such a replica.
     pub(super) is_stale: bool,
-    /// Since when this node wants to serve the chapter although its server is alive.
+    /// Since when this node, the writer, wants to be the primary again.
     pub(super) failback_since: Option<Moment>,
     /// Whether the caller was asked to write no more.
     pub(super) is_ending: bool,
-    /// `-min-replicas`: with fewer copies a publish fails.
+    /// `-min-replicas`: with fewer replicas a publish fails.
     pub(super) min: u8,
-    /// When this copy began, or was found on the disk.
+    /// When this replica began, or was found on the disk.
     pub(super) began: Moment,
-    /// The other nodes that should have copies. Publishers wait for these.
+    /// The other nodes that should have replicas. Publishers wait for these.
     pub(super) in_sync: Vec<NodeId>,
     /// While this node leaves and no replica is complete: the one exempt from `-repair-rate`.
     pub(super) successor: Option<NodeId>,
-    /// Publishers of records below this one know the number of copies.
+    /// Publishers of records below this one know the number of replicas.
     pub(super) acknowledged: u64,
-    /// When this node last took a role because of a claim.
+    /// When this node last changed its role because of a new term.
     pub(super) role_since: Moment,
     pub(super) answered: BTreeSet<NodeId>,
-    /// The claim of a server that reported that it has no copy.
+    /// A term whose primary has reported that it has no replica.
     pub(super) vacant_term: Option<Term>,
-    /// Since when the chapter seems to have no server.
+    /// Since when the chapter seems to have no primary.
     pub(super) gone_since: Option<Moment>,
     /// When to ask other nodes again, and the pause before that.
     pub(super) ask_at: Moment,
     pub(super) ask_every: Duration,
     pub(super) peers: BTreeMap<NodeId, Peer>,
-    /// Whether the holders were asked again, after all of them had reported that they need nothing.
+    /// Whether the replicas were asked again, after all of them had reported that they need
+    /// nothing.
     pub(super) is_asked_again: bool,
     /// Earlier deliveries of unfinished messages, as far as this node knows.
     pub(super) prior_attempts: BTreeMap<ChannelName, PriorAttempts>,
 }
 
-/// What another node has reported about its copy, and what was sent to it.
+/// What another node has reported about its replica, and what was sent to it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
-    /// The end of the node's copy; `None` until the node reports it.
+    /// The end of the node's replica; `None` until the node reports it.
     pub(super) has: Option<Cursor>,
     /// Records below this position were sent.
     pub(super) sent: Cursor,
     /// 1 + the end up to which the node needs no records, even after a crash. 0: not reported.
     pub(super) finished_mark: u64,
-    /// Number of the last frame that may have changed what the node needs: records, or a question.
-    /// 0 once the node has processed it.
+    /// Number of the last frame that may have changed what the node needs: records, or a request. 0
+    /// once the node has processed it.
     pub(super) pending_frame: u64,
-    /// Whether the node was told to drop its copy. Until it answers, the copy does not count.
+    /// Whether the node was told to drop its replica. Until it answers, the replica does not count.
     pub(super) is_leaving: bool,
     /// The last version of the state that was sent to the node.
     sent_version: u64,
@@ -122,7 +126,7 @@ pub(super) struct Peer {
     pub(super) has_refused: bool,
     /// Whether the node knows earlier deliveries. Then it gets only new ones.
     pub(super) knows_attempts: bool,
-    /// Whether the node was sent this copy's last record, or need not get it.
+    /// Whether the node was sent this replica's last record, or need not get it.
     pub(super) is_compared: bool,
     /// Whether the node has got the records on this stream as this process wrote them.
     pub(super) is_from_start: bool,
@@ -261,7 +265,8 @@ impl Replica {
         self.recent_from = self.version;
     }
 
-    /// The end of the chapter. Finished records past this copy's end count too: they need no copy.
+    /// The end of the chapter. Finished records past this replica's end count too: they need no
+    /// replica.
     pub(super) fn last(&self) -> u64 {
         let end = self.end.seq;
         let highest = self.end.seq.max(self.remote_end);
@@ -274,8 +279,8 @@ impl Replica {
         is_at_rest && self.state.is_finished(self.last())
     }
 
-    /// The `finished_mark` of a note: 1 + the end up to which this node needs nothing, even after a
-    /// crash. `is_all_confirmed`: no records are on their way to other nodes.
+    /// The `finished_mark` of a status: 1 + the end up to which this node needs nothing, even after
+    /// a crash, or else 0. With `is_all_confirmed` no records are on their way to other nodes.
     pub(super) fn finished_mark(&self, is_all_confirmed: bool) -> u64 {
         let is_done = self.is_finished() && is_all_confirmed;
         mutant!(ReleasesBeforeCheckpoint && is_done, return self.last() + 1);
@@ -286,13 +291,13 @@ impl Replica {
         }
     }
 
-    /// Returns whether the caller must sync the state now, so that this copy can be forgotten.
+    /// Returns whether the caller must sync the state now, so that this replica can be forgotten.
     pub(super) fn begins_final_save(&mut self) -> bool {
         mutant!(ReleasesBeforeCheckpoint, return false);
         self.is_finished() && self.state_file.begin_final_save(self.version, self.last())
     }
 
-    /// Checks what holds for a copy between two inputs. `is_mine`: this node began it.
+    /// Checks what holds for a replica between two inputs. `is_mine`: this node began it.
     pub(super) fn assert_invariants(&self, is_mine: bool) {
         debug_assert!(self.end <= self.next, "writes only add records");
         debug_assert!(self.acknowledged <= self.end.seq, "no publisher hears of records to come");
@@ -302,12 +307,12 @@ impl Replica {
         debug_assert!(self.in_sync.iter().all(|node| self.state.replica_nodes.contains(node)));
     }
 
-    /// Whether this copy can go, as its state's file says.
+    /// Whether this replica can be removed, according to its state file.
     pub(super) fn is_removable(&self) -> bool {
         self.is_finished() && self.state_file.is_durably_finished(self.last())
     }
 
-    /// Sets the role that follows from a new claim, and forgets earlier answers.
+    /// Sets the role that follows from a new term, and forgets earlier answers.
     pub(super) fn set_role(&mut self, role: Role, now: Moment) {
         self.role = role;
         self.role_since = now;
@@ -335,7 +340,7 @@ impl Replica {
 }
 
 impl Peer {
-    /// Notes that the node has no copy, so that the next frame for it has the whole state.
+    /// Notes that the node has no replica, so that the next frame for it has the whole state.
     pub(super) fn note_no_replica(&mut self, seen: u64, now: Moment) {
         self.note_finished_mark(seen, u64::MAX);
         self.ends_at(Cursor::default(), now);
@@ -344,7 +349,7 @@ impl Peer {
         self.sent_version = 0;
     }
 
-    /// Notes the end of the node's copy. Records that were sent but not stored are sent again.
+    /// Notes the end of the node's replica. Records that were sent but not stored are sent again.
     pub(super) fn ends_at(&mut self, end: Cursor, now: Moment) {
         let has_grown = self.has.is_none_or(|before| before.seq < end.seq);
         self.has = Some(end);

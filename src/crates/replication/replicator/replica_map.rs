@@ -1,4 +1,5 @@
-//! All copies of a node, by chapter. Tests count the visits, to see that no event scans them.
+//! The map of all replicas of a node, by chapter. In tests it counts visits, which shows that no
+//! event scans all replicas.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::{Deref, DerefMut};
@@ -8,7 +9,7 @@ use crate::chapter::Chapter;
 
 type Map = BTreeMap<Chapter, Replica>;
 
-/// A map whose lookups count as one visit, and whose scans as one for each copy.
+/// A map whose lookups count as one visit, and whose scans as one for each replica.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaMap {
     map: Map,

@@ -1,4 +1,8 @@
-//! Sends records to other nodes.
+//! Sends records to the nodes that should have them and lack them.
+//!
+//! A chapter with records to send is queued on the stream to that node. The records are read
+//! through [`Output::Read`] and sent in groups, of which few are on their way at a time. Records
+//! that restore a missing replica go last, and no faster than `-repair-rate`.
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
@@ -50,7 +54,8 @@ impl RateLimiter {
 }
 
 impl Replica {
-    /// Whether records for `to` make a new copy, which neither publishers nor consumers wait for.
+    /// Whether records for `to` make a new replica, which neither publishers nor consumers wait
+    /// for.
     fn is_repair_at(&self, to: NodeId) -> bool {
         let has_publishers = self.state.term.number == 0 && self.acknowledged < self.end.seq;
         let is_at_rest = !self.is_open && !has_publishers;
@@ -66,7 +71,7 @@ impl Replica {
         self.peers.get(&to).and_then(|peer| peer.has).is_none_or(|end| end.seq == 0)
     }
 
-    /// Whether `to` should have all records: it is the server, an in-sync replica, or wants the
+    /// Whether `to` should have all records: it is the primary, an in-sync replica, or wants the
     /// chapter back.
     fn is_wanted_at(&self, to: NodeId) -> bool {
         let is_target = self.in_sync.contains(&to) || self.handover.is_requested_by(to);
@@ -181,7 +186,7 @@ impl Replicator {
     }
 
     fn send_records(&mut self, chapter: &Chapter, to: NodeId, span: Span, bytes: &[u8]) {
-        // A node without a copy needs the whole state.
+        // A node without a replica needs the whole state.
         let has_none = self.replicas.get(chapter).is_some_and(|replica| replica.has_none(to));
         self.send_updates(to, chapter, has_none);
         let Span { index_base, first, end } = span;

@@ -1,4 +1,4 @@
-//! Figures about this node's copies, for operators.
+//! Reports and metrics about this node's replicas, for `/replicas`, `/stats` and `/metrics`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,79 +11,79 @@ use super::Replicator;
 use super::replica::{Replica, Role};
 use crate::chapter::{Chapter, ChapterState, Term};
 
-/// A copy of this node.
+/// A replica of this node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Report {
     /// The chapter.
     pub chapter: Chapter,
     /// What this node does with it.
     pub role: Role,
-    /// The claim of the node that serves it.
+    /// The present term, which names the primary.
     pub term: Term,
     /// Whether this node still writes into it.
     pub is_open: bool,
     /// Whether this node was away for so long that other nodes may have forgotten the chapter. Then
     /// an operator must ask for its delivery.
     pub is_stale: bool,
-    /// Whether this node serves it, and delivers nothing of it because of a handover.
+    /// Whether this node is the primary, and delivers nothing because of a handover.
     pub is_suspended: bool,
     /// Number of records, finished ones included.
     pub records: u64,
     /// Records before this one are finished for all channels.
     pub finished: u64,
-    /// Number of messages that lack copies, if this node serves them.
+    /// Number of messages that lack replicas, if this node is the primary.
     pub under_replicated: u64,
-    /// Number of unfinished messages that are damaged in this copy.
+    /// Number of unfinished messages that are damaged in this replica.
     pub damaged: u64,
-    /// The wanted number of copies.
+    /// The replication factor.
     pub factor: usize,
-    /// The other nodes that may have copies.
+    /// The other nodes that may have replicas.
     pub replica_nodes: BTreeMap<NodeId, RemoteReplica>,
 }
 
-/// A copy at another node, as far as this node knows.
+/// A replica at another node, as far as this node knows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RemoteReplica {
     /// Whether there is a stream to the node.
     pub is_in_reach: bool,
-    /// Number of records in the copy; `None` until the node reports it.
+    /// Number of records in the replica; `None` until the node reports it.
     pub records: Option<u64>,
 }
 
-/// The copies of a topic's messages that a node serves.
+/// How well the messages of a topic are replicated, as far as a node is their primary.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Summary {
     /// Smallest number of nodes that have all of an unfinished chapter.
     pub replicas_min: usize,
-    /// Number of messages with fewer copies than wanted.
+    /// Number of messages with fewer replicas than wanted.
     pub behind: u64,
 }
 
 /// Counters of a node since its start.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Metrics {
-    /// Chapters claimed because the node that served them was gone.
+    /// Failovers to this node because the primary was gone.
     pub failovers: u64,
-    /// Chapters claimed because an operator asked for it.
+    /// Failovers to this node because an operator asked for them.
     pub requested_failovers: u64,
     /// Chapters that another node has handed over to this one.
     pub handovers: u64,
-    /// Bytes of records sent to make new copies.
+    /// Bytes of records sent to make new replicas.
     pub repair_bytes: u64,
     /// Damaged messages that were fetched from another replica.
     pub repaired_messages: u64,
     /// Unfinished messages that were damaged in all their replicas.
     pub lost_messages: u64,
-    /// Copies that got another name, because another node had other records under theirs.
+    /// Replicas that got another name, because another node had other records under theirs.
     pub diverged: u64,
 }
 
-/// The unfinished messages that are damaged in this node's copies.
+/// The unfinished messages that are damaged in this node's replicas.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct DamageSummary {
     /// Their number.
     pub messages: u64,
-    /// Those of them that no node in reach could repair.
+    /// Those of them that no node within reach could repair.
     pub unrepairable: u64,
 }
 
@@ -93,7 +93,7 @@ impl Replicator {
         self.metrics
     }
 
-    /// The copies of all messages that this node serves, by topic. Topics without unfinished
+    /// A summary of the chapters whose primary is this node, by topic. Topics without unfinished
     /// messages are left out.
     pub fn summaries(&self) -> BTreeMap<TopicName, Summary> {
         let mut all = BTreeMap::new();
@@ -111,7 +111,7 @@ impl Replicator {
         all
     }
 
-    /// Bytes of messages served here that each other node should have and lacks.
+    /// The bytes that each in-sync replica lacks, of the chapters whose primary is this node.
     pub fn behind_bytes(&self) -> BTreeMap<NodeId, u64> {
         let mut behind = BTreeMap::new();
         for replica in self.replicas.values().filter(|replica| replica.role == Role::Primary) {
@@ -126,7 +126,7 @@ impl Replicator {
         behind
     }
 
-    /// The damage in all copies.
+    /// The damage in all replicas.
     pub fn damage(&self) -> DamageSummary {
         let mut all = DamageSummary::default();
         for (_, replica) in self.active_replicas() {
@@ -137,18 +137,18 @@ impl Replicator {
         all
     }
 
-    /// The first chapter with a copy after `chapter`, or the first of all.
+    /// The first chapter with a replica after `chapter`, or the first of all.
     pub fn chapter_after(&self, chapter: Option<&Chapter>) -> Option<Chapter> {
         let after = chapter.map_or(Bound::Unbounded, Bound::Excluded);
         self.replicas.range((after, Bound::Unbounded)).next().map(|(chapter, _)| chapter.clone())
     }
 
-    /// Whether any copy is [old](Report::is_stale).
+    /// Whether any replica is [stale](Report::is_stale).
     pub fn has_stale_replicas(&self) -> bool {
         self.active_replicas().any(|(_, replica)| replica.is_stale)
     }
 
-    /// All copies, by chapter.
+    /// All replicas, by chapter.
     pub fn report(&self) -> Vec<Report> {
         let reports = self.replicas.iter().map(|(chapter, replica)| {
             let others = replica.state.replica_nodes.iter().filter(|&&node| node != self.me);
@@ -189,22 +189,22 @@ impl Replicator {
         )
     }
 
-    /// The state of a chapter, and what this node does with it; `None` without a copy.
+    /// The state of a chapter, and what this node does with it; `None` without a replica.
     pub fn state(&self, chapter: &Chapter) -> Option<(&ChapterState, Role)> {
         self.replicas.get(chapter).map(|replica| (&replica.state, replica.role))
     }
 
-    /// Whether no channel needs a record of this node's copy.
+    /// Whether no channel needs a record of this node's replica.
     pub fn is_finished(&self, chapter: &Chapter) -> bool {
         self.replicas.get(chapter).is_some_and(Replica::is_finished)
     }
 
-    /// The known finished records of a chapter, by channel; `None` without a copy.
+    /// The known finished records of a chapter, by channel; `None` without a replica.
     pub fn finished(&self, chapter: &Chapter) -> Option<&BTreeMap<ChannelName, Ranges>> {
         self.replicas.get(chapter).map(|replica| &replica.state.channels)
     }
 
-    /// Number of messages with fewer copies than wanted, in chapters that this node serves.
+    /// Number of messages with fewer replicas than wanted, in chapters whose primary is this node.
     pub fn under_replicated_messages(&self) -> u64 {
         let delivered = self.active_replicas().filter(|(_, replica)| replica.role == Role::Primary);
         delivered.map(|(chapter, replica)| self.under_replicated(chapter, replica)).sum()
@@ -220,7 +220,7 @@ impl Replicator {
             0 => replica.end.seq,
             wanted => have.get(wanted - 1).copied().unwrap_or(0),
         };
-        // Copies for which a publisher still waits are not missing.
+        // Replicas for which a publisher still waits are not missing.
         let end = if replica.is_open { replica.acknowledged } else { replica.end.seq };
         end - replica.state.first_needed(stored.min(end), end)
     }

@@ -1,4 +1,5 @@
-//! Sends frames to other nodes.
+//! Sends frames to other nodes: single ones, and the status of a replica with the updates of its
+//! state. Records are sent by `replicate`.
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{Moment, TopicName};
@@ -40,8 +41,8 @@ impl Replicator {
         }
     }
 
-    /// Sends updates of a chapter and the end of this copy, then records that `to` should have and
-    /// lacks.
+    /// Sends updates of a chapter and the end of this replica, then records that `to` should have
+    /// and lacks.
     pub(super) fn send_status(
         &mut self,
         now: Moment,
@@ -56,7 +57,7 @@ impl Replicator {
             return self.send(to, chapter, Payload::NoReplica);
         }
         self.send_last_record(to, chapter);
-        // A holder drops its copy only if it sees that the server's state has all of its own.
+        // A node drops its replica only if it sees that the primary's state has all of its own.
         self.send_updates(to, chapter, kind == StatusKind::Drop);
         let Some(replica) = self.replicas.get(chapter) else { return };
         let finished_mark = replica.finished_mark(self.is_all_confirmed(replica));
@@ -70,7 +71,7 @@ impl Replicator {
         self.replicate(now, chapter, to);
     }
 
-    /// Whether no records of this copy are on their way to other nodes.
+    /// Whether no records of this replica are on their way to other nodes.
     pub(super) fn is_all_confirmed(&self, replica: &Replica) -> bool {
         mutant!(ReleasesWhileShipping, return true);
         replica.peers.iter().all(|(node, peer)| {
@@ -78,7 +79,7 @@ impl Replicator {
         })
     }
 
-    /// Sends changes to other nodes: a server to all holders, a holder to its server.
+    /// Sends changes to other nodes: a primary to all replicas, any other node to its primary.
     pub(super) fn send_pending_updates(&mut self, now: Moment) {
         for chapter in std::mem::take(&mut self.unsent_updates) {
             let Some(replica) = self.replicas.get(&chapter) else { continue };

@@ -1,4 +1,8 @@
-//! What operators have ordered for the whole cluster: pauses, deletions and numbers of copies.
+//! Cluster settings: the pauses, deletions and replication factors that an operator has requested
+//! at one node, and that all nodes follow.
+//!
+//! The last writer wins. A node passes each new setting on to all other nodes, and sends all its
+//! settings on each new stream, so that a node that was away catches up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +15,10 @@ use crate::chapter::Chapter;
 use crate::events::Output;
 use crate::frame::Payload;
 
-/// Most orders that a node remembers. The oldest one goes first.
+/// Most settings that a node remembers. The oldest one goes first.
 pub const SETTINGS_MAX: usize = 10_000;
 
-/// What an order is about.
+/// What a setting is about.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Subject {
     /// The pause of a topic.
@@ -32,7 +36,8 @@ impl Subject {
         topic
     }
 
-    /// One word that tells it from the other subjects of its topic.
+    /// The text that stands for it in frames and files, and tells it from its topic's other
+    /// subjects.
     pub fn key(&self) -> &str {
         match self {
             Self::Topic(_) => "+pause",
@@ -54,7 +59,7 @@ impl Subject {
 /// A request of an operator at one node. Of two about one subject the greater counts.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Setting {
-    /// Time of the request in milliseconds since 1970, but later than that of the order before.
+    /// Time of the request in milliseconds since 1970, but later than that of the setting before.
     pub at: u64,
     /// The node that got the request.
     pub node: NodeId,
@@ -62,7 +67,7 @@ pub struct Setting {
     pub is_paused: bool,
 }
 
-/// The last order about each subject.
+/// The latest setting of each subject.
 #[derive(Debug, Default)]
 pub struct Settings {
     by_subject: BTreeMap<Subject, Setting>,
@@ -70,12 +75,12 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The last order about a subject.
+    /// The latest setting of a subject.
     pub fn get(&self, subject: &Subject) -> Option<Setting> {
         self.by_subject.get(subject).copied()
     }
 
-    /// All orders.
+    /// All settings.
     pub fn iter(&self) -> impl Iterator<Item = (&Subject, &Setting)> {
         self.by_subject.iter()
     }
@@ -85,12 +90,12 @@ impl Settings {
         self.get(&Subject::Deletion(topic.clone())).map_or(0, |setting| setting.at)
     }
 
-    /// Whether the last word about a topic or channel is a pause.
+    /// Whether the latest setting pauses a topic or channel, and no deletion has followed.
     pub fn is_paused(&self, subject: &Subject) -> bool {
         self.get(subject).is_some_and(|it| it.is_paused && it.at > self.deleted_at(subject.topic()))
     }
 
-    /// Returns whether the order is new, and not older than all of a full list.
+    /// Returns whether the setting is new, and not older than all of a full list.
     fn insert(&mut self, subject: &Subject, setting: Setting) -> bool {
         let known = self.get(subject);
         if known >= Some(setting) {
@@ -116,7 +121,7 @@ impl Replicator {
         &self.settings
     }
 
-    /// Takes an order and passes it on, unless a greater one is known.
+    /// Stores a setting and passes it on, unless a greater one is known.
     pub(super) fn apply_setting(
         &mut self,
         subject: &Subject,
@@ -134,7 +139,7 @@ impl Replicator {
         self.outputs.push_back(Output::SettingChanged);
     }
 
-    /// Sends all orders on new streams. Older builds would take them for a broken frame.
+    /// Sends all settings on new streams. Older builds would take them for a broken frame.
     pub(super) fn send_all_settings(&mut self) {
         let members = self.members.iter().flatten().filter(|(_, member)| member.speaks_version_3());
         let uninformed = members.filter(|(node, member)| {
@@ -156,14 +161,14 @@ impl Replicator {
     }
 }
 
-/// Most copies of a message. Each one costs a publisher a little more time.
+/// Most replicas of a message. Each one costs a publisher a little more time.
 pub const REPLICAS_MAX: u8 = 7;
 
 /// Most topics with a replication factor. Each node remembers and passes on all of them.
 pub const FACTOR_SETTINGS_MAX: usize = 10_000;
 
-/// The number of copies that an operator has set for a topic. Every node follows the greater of two
-/// replication factors.
+/// The replication factor that an operator has set for a topic. Every node follows the greater of
+/// two such settings.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct FactorSetting {
     /// Time of the request in milliseconds since 1970, but always later than that of the
@@ -212,7 +217,7 @@ impl Replicator {
             topic: topic.clone(),
             factor: factor_setting.factor,
         });
-        // The number of existing copies changes too.
+        // The number of existing replicas changes too.
         let of_topic = self.replicas.iter_mut().filter(|(chapter, _)| chapter.topic == *topic);
         for (chapter, replica) in of_topic {
             replica.ask_soon(now);

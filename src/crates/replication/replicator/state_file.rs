@@ -1,11 +1,12 @@
-//! What the state file of a copy has, and what is on its way there.
+//! Tracks which version of a chapter's state is in its file, and which is on its way there. Records
+//! are freed, and a replica is forgotten, only when the file shows them as finished.
 
-/// The state file of one copy. Versions are those of [`Replica`](super::replica::Replica).
+/// The state file of one replica. Versions are those of [`Replica`](super::replica::Replica).
 #[derive(Clone, Debug, Default)]
 pub(super) struct StateFile {
     /// The version in the file, or on its way there. 0: the disk has refused it.
     version: u64,
-    /// The first record that a copy must have, as that version says.
+    /// The first record that a replica must have, according to that version.
     first_retained: u64,
     /// The caller was told to free records below this one.
     freed: u64,
@@ -19,7 +20,7 @@ pub(super) struct StateFile {
 }
 
 impl StateFile {
-    /// The file of a copy that was found on the disk.
+    /// The file of a replica that was found on the disk.
     pub(super) fn found(version: u64) -> Self {
         Self { version, is_on_disk: true, ..Self::default() }
     }
@@ -32,7 +33,7 @@ impl StateFile {
         self.version == 0
     }
 
-    /// Whether this node counts as one of the copies.
+    /// Whether this node counts as one of the replicas.
     pub(super) const fn is_on_disk(&self) -> bool {
         self.is_on_disk
     }
@@ -64,7 +65,7 @@ impl StateFile {
         self.final_save = None;
     }
 
-    /// Lets this copy count, or not. Returns whether that is a change.
+    /// Lets this replica count, or not. Returns whether that is a change.
     pub(super) const fn set_on_disk(&mut self, is_on_disk: bool) -> bool {
         std::mem::replace(&mut self.is_on_disk, is_on_disk) != is_on_disk
     }

@@ -1,4 +1,5 @@
-//! Frames and records on their way between this node and another one.
+//! The state of the stream to one other node: how many frames each side has processed, what has
+//! arrived only in part, and which chapters wait to send records.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,9 +16,9 @@ use crate::frame::Updates;
 pub(super) struct Stream {
     /// When the last frame came.
     pub(super) received_at: Moment,
-    /// Whether the node was late with records, and has said nothing since. No topic waits for it.
+    /// Whether the node was late with records, and has sent nothing since. No topic waits for it.
     pub(super) is_silent: bool,
-    /// Whether the node was sent all orders.
+    /// Whether the node was sent all settings.
     pub(super) knows_settings: bool,
     /// The [revision](crate::frame::REVISION) of frames that the node has announced.
     pub(super) revision: u32,
@@ -26,7 +27,7 @@ pub(super) struct Stream {
     /// Number of frames sent, and of frames read.
     pub(super) sent: u64,
     pub(super) read: u64,
-    /// Since when a question waits for any frame of the other node.
+    /// Since when a request waits for any frame of the other node.
     pub(super) asked_since: Option<Moment>,
     /// Frames that were dealt with: before this one, all records are written.
     pub(super) processed: u64,
@@ -42,7 +43,7 @@ pub(super) struct Stream {
     pub(super) run: Option<Run>,
     /// Chapters with records to send that publishers or consumers wait for.
     pub(super) waiting: BTreeSet<Chapter>,
-    /// Chapters with records to send for a new copy. They go when `waiting` is empty.
+    /// Chapters with records to send for a new replica. They go when `waiting` is empty.
     pub(super) repairs: BTreeSet<Chapter>,
     /// Groups of records that the other node has not processed yet, oldest first.
     groups: VecDeque<Group>,
@@ -73,7 +74,7 @@ struct Group {
 /// are few and large under load.
 const GROUPS_MAX: usize = 2;
 
-/// How long a node gets no new copies after it could not write.
+/// How long a node gets no new replicas after it could not write.
 const FULL_PERIOD: Duration = Duration::from_secs(10);
 
 impl Stream {

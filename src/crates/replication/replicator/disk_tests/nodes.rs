@@ -280,7 +280,7 @@ impl Nodes {
         }
     }
 
-    /// Consumers take and finish all that the running nodes serve. Returns the ids, sorted.
+    /// Consumers take and finish all that the running primaries have. Returns the ids, sorted.
     pub(crate) fn consume(&mut self) -> Vec<u64> {
         let mut ids = Vec::new();
         for index in self.running() {

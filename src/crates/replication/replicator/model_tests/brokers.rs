@@ -22,7 +22,7 @@ impl World {
         Ok(())
     }
 
-    /// Gives served chapters without channels to the topic's channels, if there are any.
+    /// Gives delivered chapters without channels to the topic's channels, if there are any.
     pub(super) fn release(&mut self, x: usize) -> Checked {
         let machine = &self.machines[x];
         let channels = self.channels.clone();
@@ -51,7 +51,7 @@ impl World {
         if owed.is_empty() {
             *owed = channels;
         } else if self.messages.iter().any(|message| message.chapter == *chapter) {
-            // Only channels to which every server gave the chapter must get it.
+            // Only channels to which every primary gave the chapter must get it.
             let both: std::collections::BTreeSet<_> =
                 owed.intersection(&channels).cloned().collect();
             if !both.is_empty() {
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// The finished records that the machines in reach of `x` know.
+    /// The finished records that the machines within reach of `x` know.
     pub(super) fn known(&self, x: usize, chapter: &Chapter) -> Done {
         let mut known = Done::new();
         let others = (0..SLOTS).filter(|&y| self.is_linked(x, y) && self.is_open[x][y]);
@@ -75,7 +75,7 @@ impl World {
         known
     }
 
-    /// Delivers the next message of each served chapter to a consumer.
+    /// Delivers the next message of each chapter whose primary is machine `x`.
     pub(super) fn deliver(&mut self, x: usize, channel: &ChannelName) -> Checked {
         self.work(x, usize::MAX)?; // so that the broker knows all that its replicator knows
         let served = self.machines[x].served.iter().filter(|(_, served)| served.is_served);
@@ -119,7 +119,7 @@ impl World {
         check(self.faults != 0, || format!("R5 once: {number} came twice without a fault"))
     }
 
-    /// Finishes the first message in flight of each chapter, served or not.
+    /// Finishes the first message in flight of each chapter, even if its primary has changed.
     pub(super) fn finish(&mut self, x: usize, channel: &ChannelName) -> Checked {
         let machine = &mut self.machines[x];
         let mut finished = Vec::new();

@@ -1,4 +1,4 @@
-//! The rules.
+//! Checks the rules that the parent module lists.
 
 use super::machine::{File, Machine};
 use super::world::{Checked, Message, World, check};
@@ -11,7 +11,7 @@ impl World {
         message.promised > 0 && !message.is_gone && is_open
     }
 
-    /// Copies of a chapter, on machines that are up or down.
+    /// Replicas of a chapter, on machines that are up or down.
     pub(super) fn all(&self, chapter: &Chapter) -> impl Iterator<Item = (&Machine, &File)> {
         let machines = self.machines.iter();
         machines.filter_map(move |machine| Some((machine, machine.disk.get(chapter)?)))
@@ -41,7 +41,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks R6 when a machine takes over a chapter.
+    /// Checks R6 when a machine becomes the primary of a chapter.
     pub(super) fn serves(&mut self, x: usize, chapter: &Chapter) -> Checked {
         self.count("taken over");
         let known = self.known(x, chapter);
@@ -51,7 +51,7 @@ impl World {
         })
     }
 
-    /// Checks R8 when a machine forgets a chapter that it serves.
+    /// Checks R8 when a primary forgets a chapter.
     pub(super) fn forgets(&mut self, x: usize, chapter: &Chapter) -> Checked {
         self.count("forgotten");
         let me = self.machines[x].id;
@@ -61,7 +61,7 @@ impl World {
         })
     }
 
-    /// Checks R2 after messages were removed from a copy.
+    /// Checks R2 after messages were removed from a replica.
     fn is_kept(&self, x: usize, messages: impl IntoIterator<Item = usize>) -> Checked {
         messages.into_iter().try_for_each(|number| {
             let message = &self.messages[number];
@@ -127,7 +127,7 @@ impl World {
         }
         for machine in &self.machines {
             for (chapter, file) in &machine.disk {
-                // A finished chapter stays while a holder is missing: here, one with a lost disk.
+                // A finished chapter stays while a replica is missing: here, one with a lost disk.
                 let replica_nodes = &file.state.replica_nodes;
                 let is_excused = replica_nodes.iter().any(|node| self.is_somebody_else(node.0));
                 check(!file.is_open() && is_excused, || {

@@ -1,4 +1,4 @@
-//! Crashes, lost power, lost disks, cuts and wrong suspicions.
+//! The faults of a run: crashes, lost power, lost disks, partitions and wrong suspicions.
 
 use super::machine::Machine;
 use super::world::{Checked, IDS, SLOTS, World, check};

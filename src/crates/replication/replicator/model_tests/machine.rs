@@ -46,13 +46,13 @@ pub(super) struct File {
     pub(super) done: Done,
 }
 
-/// A chapter that the machine's broker serves, or has served.
+/// A chapter that the machine's broker delivers, or has delivered.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Served {
     pub(super) is_served: bool,
     pub(super) done: Done,
     pub(super) in_flight: BTreeMap<ChannelName, BTreeSet<u64>>,
-    /// The finished records that the machines in reach knew at the takeover.
+    /// The finished records that the machines within reach knew at the failover.
     pub(super) known: Done,
 }
 

@@ -29,9 +29,9 @@ pub(super) type Checked = Result<(), String>;
 pub(super) struct Message {
     pub(super) chapter: Chapter,
     pub(super) seq: u64,
-    /// Number of copies when it was acknowledged; 0: it was not acknowledged.
+    /// Number of replicas when it was acknowledged; 0: it was not acknowledged.
     pub(super) promised: usize,
-    /// Number of copies lost by faults.
+    /// Number of replicas lost by faults.
     pub(super) lost: usize,
     pub(super) is_gone: bool,
     pub(super) got: BTreeSet<ChannelName>,
@@ -365,7 +365,7 @@ impl World {
     }
 
     /// Notes which records the receiver of a frame now knows as finished. Checks R3 if the receiver
-    /// has dropped its copy: the sender must know all that was finished there.
+    /// has dropped its replica: the sender must know all that was finished there.
     fn note_told(&mut self, x: usize, y: usize, bytes: &[u8]) -> Checked {
         let Ok(Frame { chapter, payload, .. }) = Frame::decode(bytes) else { return Ok(()) };
         let Ok(chapter) = chapter.chapter() else { return Ok(()) };
