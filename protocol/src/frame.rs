@@ -17,7 +17,7 @@ pub const HEARTBEAT: &[u8] = b"_heartbeat_";
 /// Data of the response to `CLS`.
 pub const CLOSE_WAIT: &[u8] = b"CLOSE_WAIT";
 
-/// The ready notification: a message waits, and the connection has no room for it. Only for a
+/// The ready notification: a message waits, and the connection has no credit for it. Only for a
 /// client that asks for it in IDENTIFY. It comes once, until the next message or RDY.
 pub const READY: &[u8] = b"_ready_";
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsConnector;
 use tracing::{info, warn};
 
-use crate::core::slots::Terms;
+use crate::core::credits::Terms;
 use crate::wire::{Patience, Socket, Wire};
 use crate::{ClientError, Options};
 
@@ -34,7 +34,7 @@ const READY_MAX: usize = 2_500;
 pub struct Dialer {
     pub(crate) options: Arc<Options>,
     tls: Option<Arc<ClientConfig>>,
-    /// Whether nodes are asked to ring.
+    /// Whether nodes are asked for ready notifications.
     rings: bool,
     on_behalf: Option<Arc<OnBehalf>>,
 }
@@ -115,10 +115,18 @@ impl Dialer {
         Self { options: Arc::new(options), tls, rings: false, on_behalf: Some(Arc::new(of)) }
     }
 
-    /// Asks nodes to ring when a message waits and the connection has no room for it.
+    /// Asks nodes for a ready notification when a message waits and the connection has no credit
+    /// for it.
+    #[must_use]
+    pub fn with_ready_notifications(self) -> Self {
+        Self { rings: true, ..self }
+    }
+
+    /// An older name of [`with_ready_notifications`](Self::with_ready_notifications).
+    #[doc(hidden)]
     #[must_use]
     pub fn ringing(self) -> Self {
-        Self { rings: true, ..self }
+        self.with_ready_notifications()
     }
 
     /// Connects to `host:port`. Also returns what the node offers.

@@ -81,7 +81,7 @@ impl Consumer {
     /// Invalid options or addresses. With [`must_reach_nodes`](Subscription::must_reach_nodes) also
     /// a node that is down or refuses.
     pub async fn start(subscription: Subscription) -> Result<Self, ClientError> {
-        let dialer = Dialer::new(subscription.options.clone())?.ringing();
+        let dialer = Dialer::new(subscription.options.clone())?.with_ready_notifications();
         let lookups: Result<Vec<_>, _> = subscription
             .lookups
             .iter()

@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::Options;
+use crate::core::credits::{NodeId, ReadyUpdate, Terms};
 use crate::core::shares::Shares;
-use crate::core::slots::{NodeId, Order, Terms};
 use crate::delivery::{Answers, WayBack};
 
 /// Messages that may wait to be handled, beyond twice the number that may be in flight.
@@ -77,7 +77,7 @@ impl Flow {
         if state.is_stopping {
             link.note(|answers| request::cls(&mut answers.commands));
         } else {
-            state.shares.slots.opened(id, terms);
+            state.shares.credits.opened(id, terms);
             self.tell(state);
         }
         id
@@ -93,18 +93,18 @@ impl Flow {
     pub(crate) fn closed(&self, id: NodeId) {
         let state = &mut *self.state.lock();
         state.links.remove(&id);
-        state.shares.slots.closed(id);
+        state.shares.credits.closed(id);
         self.tell(state);
     }
 
-    /// Notes `count` messages of a node, and whether it has rung after them.
-    pub(crate) fn received(&self, id: NodeId, count: usize, has_rung: bool) {
+    /// Notes `count` messages of a node, and whether a ready notification followed them.
+    pub(crate) fn received(&self, id: NodeId, count: usize, has_notified: bool) {
         let state = &mut *self.state.lock();
         if count > 0 {
-            state.shares.slots.received(id, count, self.now());
+            state.shares.credits.received(id, count, self.now());
         }
-        if has_rung {
-            state.shares.slots.rang(id);
+        if has_notified {
+            state.shares.credits.notified(id);
         }
         self.tell(state);
     }
@@ -112,12 +112,12 @@ impl Flow {
     /// Applies answers to the shares.
     pub(crate) fn answered(&self, id: NodeId, answers: &Answers) {
         let state = &mut *self.state.lock();
-        let Shares { slots, backoff, .. } = &mut state.shares;
+        let Shares { credits, backoff, .. } = &mut state.shares;
         let before = backoff.appetite();
         let now = self.now();
         let random = rand::random();
         if answers.count > 0 {
-            slots.answered(id, answers.count, now);
+            credits.answered(id, answers.count, now);
         }
         for outcome in answers.outcomes {
             backoff.note(outcome, now, random);
@@ -171,19 +171,19 @@ impl Flow {
     }
 
     pub(crate) fn is_starved(&self) -> bool {
-        self.state.lock().shares.slots.is_starved()
+        self.state.lock().shares.credits.is_starved()
     }
 
     /// Sends new RDYs. This runs under the lock, so that the last one sent is the newest.
     fn tell(&self, state: &mut FlowState) {
-        let orders = state.shares.take_orders(self.now());
+        let updates = state.shares.take_updates(self.now());
         if state.shares.next_due().is_some_and(|due| state.wakes_at.is_none_or(|at| due < at)) {
             self.has_changed.notify_one();
         }
         if state.is_stopping {
             return;
         }
-        for Order { node, ready } in orders {
+        for ReadyUpdate { node, ready } in updates {
             if let Some(link) = state.links.get(&node) {
                 link.note(|answers| answers.ready = Some(ready));
             }

@@ -4,13 +4,13 @@
 //! ```text
 //! Lookup --nodes--> Consumer --connects--> Link (a task for each node)
 //!                                           |  frames, many at once
-//!                   core::slots             v
+//!                   core::credits             v
 //!                   RDY for each Link <-- Inbox --> next, next_batch --> Delivery
 //!                                           ^                              |
 //!                                  FIN, REQ, many in one write <-----------+
 //! ```
 //!
-//! A gateway puts the same parts together by itself: [`Dialer`], [`Wire`], [`Nodes`], [`Slots`].
+//! A gateway puts the same parts together by itself: [`Dialer`], [`Wire`], [`Nodes`], [`Credits`].
 //!
 //! The decisions in `core/` need no I/O and take time as an argument. All errors name the address
 //! and the cause. Connections log their events with `tracing`.
@@ -30,8 +30,8 @@ mod options;
 mod producer;
 mod wire;
 
+pub use core::credits::{Credits, NodeId, ReadyUpdate, Terms, VISIT};
 pub use core::nodes::Nodes;
-pub use core::slots::{NodeId, Order, Slots, Terms, VISIT};
 
 pub use connect::{Dialer, OnBehalf};
 pub use connection::Connection;
@@ -43,3 +43,11 @@ pub use lookup::{Lookup, TopicNodes};
 pub use options::{BackoffStrategy, OptionError, Options, TlsOptions};
 pub use producer::Producer;
 pub use wire::Wire;
+
+/// An older name of [`Credits`].
+#[doc(hidden)]
+pub type Slots = Credits;
+
+/// An older name of [`ReadyUpdate`].
+#[doc(hidden)]
+pub type Order = ReadyUpdate;

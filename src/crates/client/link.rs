@@ -9,7 +9,7 @@ use grapevine_protocol::frame::{self, Frame};
 use grapevine_protocol::request;
 use tracing::{info, warn};
 
-use crate::core::slots::{NodeId, Terms};
+use crate::core::credits::{NodeId, Terms};
 use crate::delivery::{Delivery, WayBack};
 use crate::flow::Flow;
 use crate::inbox::Inbox;
@@ -77,7 +77,8 @@ impl Link {
     ///
     /// Why the node is gone.
     pub(crate) async fn run(mut self) -> Result<(), ClientError> {
-        self.hand_out()?; // a ring may have come with the answer to SUB
+        // A ready notification may have come with the answer to SUB.
+        self.hand_out()?;
         poll_fn(|cx| self.poll(cx)).await?;
         self.wire.farewell().await;
         Ok(())
@@ -121,12 +122,12 @@ impl Link {
     /// Passes on all messages that have been read.
     fn hand_out(&mut self) -> Result<(), ClientError> {
         let before = self.in_flight;
-        let mut has_rung = false;
+        let mut has_notified = false;
         while let Some(frame) = self.wire.frame()? {
             match frame {
                 Frame::Message(message) => {
                     self.in_flight += 1;
-                    has_rung = false;
+                    has_notified = false;
                     let delivery = Delivery::new(message, &self.way_back);
                     if self.max_attempts > 0 && delivery.attempts() > self.max_attempts {
                         let id = delivery.id();
@@ -137,7 +138,7 @@ impl Link {
                         self.batch.push(delivery);
                     }
                 }
-                Frame::Response(data) if data == frame::READY => has_rung = true,
+                Frame::Response(data) if data == frame::READY => has_notified = true,
                 Frame::Response(data) => self.is_closing |= data == frame::CLOSE_WAIT,
                 Frame::Error(data) if ABOUT_MESSAGES.iter().any(|code| data.starts_with(code)) => {
                     info!("({}) {}", self.way_back.node, String::from_utf8_lossy(&data));
@@ -147,8 +148,8 @@ impl Link {
                 }
             }
         }
-        if self.in_flight > before || has_rung {
-            self.flow.received(self.id, self.in_flight - before, has_rung);
+        if self.in_flight > before || has_notified {
+            self.flow.received(self.id, self.in_flight - before, has_notified);
         }
         if self.in_flight > before {
             self.inbox.add(&mut self.batch, self.flow.waiting_max());

@@ -56,7 +56,7 @@ pub(crate) struct Figures {
     /// Subscribed clients, until their last answers are written.
     pub(crate) consumers: Gauge,
     pub(crate) legs: Gauge,
-    /// Messages that wait for a slot of their client.
+    /// Messages that wait for a credit of their client.
     pub(crate) waiting: Gauge,
     /// When each node's refusal was logged.
     refusals: Mutex<BTreeMap<String, Instant>>,

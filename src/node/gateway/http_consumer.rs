@@ -241,7 +241,7 @@ impl HttpConsumer {
     }
 
     /// Returns when a message waits, or the channel is gone. Takes nothing.
-    pub(crate) async fn rung(&self) {
+    pub(crate) async fn notified(&self) {
         loop {
             self.topic.unlocked().await;
             let ready_notification = self.ready_notification.notified();

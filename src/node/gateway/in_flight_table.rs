@@ -1,12 +1,13 @@
 //! The messages that a client of a gateway has, and those that wait for it. No I/O.
 //!
 //! The client never has more messages than its RDY, and never two with one id. A message waits here
-//! if its slot was withdrawn while it was under way, or if the client has its id from another node.
+//! if its credit was withdrawn while it was under way, or if the client has its id from another
+//! node.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use grapevine_client::{NodeId, Order, Slots, Terms, VISIT};
+use grapevine_client::{Credits, NodeId, ReadyUpdate, Terms, VISIT};
 use grapevine_protocol::frame::Message;
 use grapevine_protocol::{MessageId, Moment};
 use rustc_hash::FxHashMap;
@@ -27,21 +28,21 @@ pub(super) enum Step {
     /// Send REQ to a node.
     GiveBack(NodeId, MessageId),
     /// Send RDY to a node.
-    Ready(Order),
+    Ready(ReadyUpdate),
 }
 
 /// Where a message of the client came from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Source {
     Node(NodeId),
-    /// The node is gone. `has_copies`: a message of this id from another node is the same one.
+    /// The node is gone. `has_replicas`: a message of this id from another node is the same one.
     Lost {
-        has_copies: bool,
+        has_replicas: bool,
     },
 }
 
 #[derive(Debug)]
-struct Held {
+struct Delivered {
     source: Source,
     arrived: Moment,
     deadline: Moment,
@@ -56,14 +57,14 @@ struct Waiting {
 
 #[derive(Debug)]
 pub(super) struct InFlightTable {
-    slots: Slots,
+    credits: Credits,
     /// The client's RDY.
     ready: usize,
     is_closing: bool,
-    held: FxHashMap<MessageId, Held>,
-    /// Number of held messages whose nodes are gone.
+    delivered: FxHashMap<MessageId, Delivered>,
+    /// Number of delivered messages whose nodes are gone.
     lost: usize,
-    /// No held message times out earlier.
+    /// No delivered message times out earlier.
     next_timeout: Moment,
     waiting: VecDeque<Waiting>,
     timeout: Duration,
@@ -74,10 +75,10 @@ impl InFlightTable {
     /// `timeout`: the client's `msg_timeout`. `timeout_max`: how long TOUCH can keep a message.
     pub(super) fn new(timeout: Duration, timeout_max: Duration) -> Self {
         Self {
-            slots: Slots::new(VISIT),
+            credits: Credits::new(VISIT),
             ready: 0,
             is_closing: false,
-            held: FxHashMap::default(),
+            delivered: FxHashMap::default(),
             lost: 0,
             next_timeout: Moment::MAX,
             waiting: VecDeque::new(),
@@ -87,20 +88,25 @@ impl InFlightTable {
     }
 
     pub(super) fn opened(&mut self, node: NodeId, terms: Terms) {
-        self.slots.opened(node, terms);
+        self.credits.opened(node, terms);
     }
 
-    /// Notes the end of a leg. Its messages keep their slots until they are answered or time out.
-    pub(super) fn lost(&mut self, node: NodeId, has_copies: bool) {
-        self.slots.closed(node);
+    /// Notes the end of a leg. Its messages keep their credits until they are answered or time out.
+    pub(super) fn lost(&mut self, node: NodeId, has_replicas: bool) {
+        self.credits.closed(node);
         self.waiting.retain(|waiting| waiting.node != node);
-        for held in self.held.values_mut().filter(|held| held.source == Source::Node(node)) {
-            held.source = Source::Lost { has_copies };
+        for delivered in
+            self.delivered.values_mut().filter(|delivered| delivered.source == Source::Node(node))
+        {
+            delivered.source = Source::Lost { has_replicas };
             self.lost += 1;
         }
         debug_assert_eq!(
             self.lost,
-            self.held.values().filter(|held| matches!(held.source, Source::Lost { .. })).count()
+            self.delivered
+                .values()
+                .filter(|delivered| matches!(delivered.source, Source::Lost { .. }))
+                .count()
         );
     }
 
@@ -108,7 +114,7 @@ impl InFlightTable {
         self.ready = count;
     }
 
-    /// Opens no more slots. Messages that are under way are still delivered.
+    /// Opens no more credits. Messages that are under way are still delivered.
     pub(super) const fn close(&mut self) {
         self.is_closing = true;
     }
@@ -119,8 +125,8 @@ impl InFlightTable {
         self.is_closing = true;
     }
 
-    pub(super) fn rang(&mut self, node: NodeId) {
-        self.slots.rang(node);
+    pub(super) fn notified(&mut self, node: NodeId) {
+        self.credits.notified(node);
     }
 
     pub(super) fn arrived(
@@ -131,9 +137,9 @@ impl InFlightTable {
         step: &mut impl FnMut(Step),
     ) {
         self.forget_timed_out(node, &message, now);
-        self.slots.received(node, 1, now);
+        self.credits.received(node, 1, now);
         let waiting = Waiting { node, arrived: now, message };
-        if self.waiting.is_empty() && self.has_slot_for(&waiting) {
+        if self.waiting.is_empty() && self.has_credit_for(&waiting) {
             self.deliver(waiting, now, step);
         } else if self.waiting.len() < WAITING_MAX {
             self.waiting.push_back(waiting);
@@ -144,7 +150,11 @@ impl InFlightTable {
 
     /// A node sends a message again when its earlier delivery has timed out there.
     fn forget_timed_out(&mut self, node: NodeId, message: &Message, now: Moment) {
-        if self.held.get(&message.id).is_some_and(|held| held.source == Source::Node(node)) {
+        if self
+            .delivered
+            .get(&message.id)
+            .is_some_and(|delivered| delivered.source == Source::Node(node))
+        {
             self.answered(message.id, now);
         }
         // First deliveries need no search.
@@ -153,43 +163,43 @@ impl InFlightTable {
             && let Some(index) = self.waiting.iter().position(is_same)
         {
             self.waiting.remove(index);
-            self.slots.answered(node, 1, now);
+            self.credits.answered(node, 1, now);
         }
     }
 
-    /// Frees the slot of a message. Returns its node; `None` if the message is not in flight.
+    /// Frees the credit of a message. Returns its node; `None` if the message is not in flight.
     pub(super) fn answered(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
-        let Source::Node(node) = self.held.remove(&id)?.source else {
+        let Source::Node(node) = self.delivered.remove(&id)?.source else {
             self.lost -= 1;
             return None;
         };
-        self.slots.answered(node, 1, now);
+        self.credits.answered(node, 1, now);
         Some(node)
     }
 
     /// Begins the timeout of a message anew. Returns as [`answered`](Self::answered).
     pub(super) fn touched(&mut self, id: MessageId, now: Moment) -> Option<NodeId> {
-        let held = self.held.get_mut(&id)?;
-        held.deadline = (now + self.timeout).min(held.arrived + self.timeout_max);
-        self.next_timeout = self.next_timeout.min(held.deadline);
-        match held.source {
+        let delivered = self.delivered.get_mut(&id)?;
+        delivered.deadline = (now + self.timeout).min(delivered.arrived + self.timeout_max);
+        self.next_timeout = self.next_timeout.min(delivered.deadline);
+        match delivered.source {
             Source::Node(node) => Some(node),
             Source::Lost { .. } => None,
         }
     }
 
-    /// Handles timeouts, delivers waiting messages, and moves slots.
+    /// Handles timeouts, delivers waiting messages, and moves credits.
     pub(super) fn settle(&mut self, now: Moment, step: &mut impl FnMut(Step)) {
         if self.next_timeout <= now {
-            let late = self.held.iter().filter(|(_, held)| held.deadline <= now);
+            let late = self.delivered.iter().filter(|(_, delivered)| delivered.deadline <= now);
             for id in Vec::from_iter(late.map(|(&id, _)| id)) {
                 self.answered(id, now);
             }
-            let deadlines = self.held.values().map(|held| held.deadline);
+            let deadlines = self.delivered.values().map(|delivered| delivered.deadline);
             self.next_timeout = deadlines.min().unwrap_or(Moment::MAX);
         }
         for waiting in std::mem::take(&mut self.waiting) {
-            if self.has_slot_for(&waiting) {
+            if self.has_credit_for(&waiting) {
                 self.deliver(waiting, now, step);
             } else if self.is_closing || self.leaves_at(&waiting) <= now {
                 self.give_back(&waiting, now, step);
@@ -198,37 +208,39 @@ impl InFlightTable {
             }
         }
         debug_assert_eq!(
-            self.slots.in_flight() + self.lost,
-            self.held.len() + self.waiting.len(),
-            "each message has a slot at its node, unless that node is gone"
+            self.credits.in_flight() + self.lost,
+            self.delivered.len() + self.waiting.len(),
+            "each message has a credit at its node, unless that node is gone"
         );
         // CLS stops the nodes. A RDY after it would be in vain.
         if !self.is_closing {
-            self.slots.allow(self.ready.saturating_sub(self.lost));
-            for order in self.slots.take_orders(now) {
-                step(Step::Ready(order));
+            self.credits.allow(self.ready.saturating_sub(self.lost));
+            for update in self.credits.take_updates(now) {
+                step(Step::Ready(update));
             }
         }
     }
 
     /// When [`settle`](Self::settle) is due.
     pub(super) fn next_due(&self) -> Moment {
-        let slots = self.slots.next_due().filter(|_| !self.is_closing);
+        let credits = self.credits.next_due().filter(|_| !self.is_closing);
         let waiting = self.waiting.front().map(|waiting| self.leaves_at(waiting));
-        slots.into_iter().chain(waiting).fold(self.next_timeout, Moment::min)
+        credits.into_iter().chain(waiting).fold(self.next_timeout, Moment::min)
     }
 
     /// Whether the client has a message of a node that is connected. `None`: of any such node.
     pub(super) fn has_any_of(&self, node: Option<NodeId>) -> bool {
         match node {
-            Some(node) => self.held.values().any(|held| held.source == Source::Node(node)),
-            None => self.held.len() > self.lost,
+            Some(node) => {
+                self.delivered.values().any(|delivered| delivered.source == Source::Node(node))
+            }
+            None => self.delivered.len() > self.lost,
         }
     }
 
     /// Whether the client has a message of this id, or one waits for it.
     pub(super) fn has(&self, id: MessageId) -> bool {
-        self.held.contains_key(&id) || self.waiting.iter().any(|it| it.message.id == id)
+        self.delivered.contains_key(&id) || self.waiting.iter().any(|it| it.message.id == id)
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -239,11 +251,11 @@ impl InFlightTable {
         waiting.arrived + self.timeout / 4
     }
 
-    fn has_slot_for(&self, waiting: &Waiting) -> bool {
-        match self.held.get(&waiting.message.id).map(|held| held.source) {
-            None => self.held.len() < self.ready,
-            // The client still has the lost one, so no other message may take its slot.
-            Some(Source::Lost { has_copies: true }) => self.held.len() <= self.ready,
+    fn has_credit_for(&self, waiting: &Waiting) -> bool {
+        match self.delivered.get(&waiting.message.id).map(|delivered| delivered.source) {
+            None => self.delivered.len() < self.ready,
+            // The client still has the lost one, so no other message may take its credit.
+            Some(Source::Lost { has_replicas: true }) => self.delivered.len() <= self.ready,
             Some(_) => false,
         }
     }
@@ -255,17 +267,17 @@ impl InFlightTable {
         }
         let deadline = now + self.timeout;
         self.next_timeout = self.next_timeout.min(deadline);
-        let held = Held { source: Source::Node(node), arrived, deadline };
-        if let Some(replaced) = self.held.insert(message.id, held) {
-            debug_assert_eq!(replaced.source, Source::Lost { has_copies: true });
+        let delivered = Delivered { source: Source::Node(node), arrived, deadline };
+        if let Some(replaced) = self.delivered.insert(message.id, delivered) {
+            debug_assert_eq!(replaced.source, Source::Lost { has_replicas: true });
             self.lost -= 1;
         }
-        debug_assert!(self.held.len() <= self.ready, "a delivery beyond RDY");
+        debug_assert!(self.delivered.len() <= self.ready, "a delivery beyond RDY");
         step(Step::Deliver(message));
     }
 
     fn give_back(&mut self, waiting: &Waiting, now: Moment, step: &mut impl FnMut(Step)) {
-        self.slots.answered(waiting.node, 1, now);
+        self.credits.answered(waiting.node, 1, now);
         step(Step::GiveBack(waiting.node, waiting.message.id));
     }
 }
@@ -315,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_beyond_rdy_waits_for_a_slot_and_gets_its_whole_timeout() {
+    fn a_message_beyond_rdy_waits_for_credit_and_gets_its_whole_timeout() {
         let mut in_flight_table = in_flight_table(1);
         assert!(arrive(&mut in_flight_table, 0, 1) && !arrive(&mut in_flight_table, 1, 2));
         assert_eq!(settle(&mut in_flight_table, 500), []);
@@ -327,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_without_a_slot_goes_back_after_a_quarter_of_its_timeout() {
+    fn a_message_without_credit_goes_back_after_a_quarter_of_its_timeout() {
         let mut in_flight_table = in_flight_table(1);
         in_flight_table.set_ready(0);
         assert!(!arrive(&mut in_flight_table, 0, 1));
@@ -348,23 +360,23 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_a_lost_message_passes_and_one_that_only_has_its_id_waits() {
-        for has_copies in [true, false] {
+    fn a_replica_of_a_lost_message_passes_and_one_that_only_has_its_id_waits() {
+        for has_replicas in [true, false] {
             let mut in_flight_table = in_flight_table(9);
             arrive(&mut in_flight_table, 0, 1);
-            in_flight_table.lost(0, has_copies);
-            assert_eq!(arrive(&mut in_flight_table, 1, 1), has_copies);
-            assert_eq!(in_flight_table.answered(ID(1), at(0)), has_copies.then_some(1));
+            in_flight_table.lost(0, has_replicas);
+            assert_eq!(arrive(&mut in_flight_table, 1, 1), has_replicas);
+            assert_eq!(in_flight_table.answered(ID(1), at(0)), has_replicas.then_some(1));
         }
     }
 
     #[test]
-    fn a_message_of_a_lost_node_keeps_its_slot_until_its_timeout() {
+    fn a_message_of_a_lost_node_keeps_its_credit_until_its_timeout() {
         let mut in_flight_table = in_flight_table(1);
         arrive(&mut in_flight_table, 0, 1);
         in_flight_table.lost(0, true);
         assert_eq!(in_flight_table.touched(ID(1), at(1_000)), None);
-        for (ms, ready) in [(4_999, None), (5_000, Some(Order { node: 1, ready: 1 }))] {
+        for (ms, ready) in [(4_999, None), (5_000, Some(ReadyUpdate { node: 1, ready: 1 }))] {
             let mut steps = Vec::new();
             in_flight_table.settle(at(ms), &mut |step| steps.push(step));
             assert_eq!(steps.pop(), ready.map(Step::Ready));
@@ -372,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_a_lost_message_frees_no_slot_for_another_message() {
+    fn a_replica_of_a_lost_message_frees_no_credit_for_another_message() {
         let mut in_flight_table = in_flight_table(1);
         assert!(arrive(&mut in_flight_table, 0, 1) && !arrive(&mut in_flight_table, 1, 2));
         in_flight_table.lost(0, true);

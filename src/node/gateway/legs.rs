@@ -105,7 +105,7 @@ impl Legs {
         let figures = &gateway.figures;
         let mut legs = Self {
             gateway: Arc::clone(gateway),
-            dialer: gateway.dialer(client, secret, true).ringing(),
+            dialer: gateway.dialer(client, secret, true).with_ready_notifications(),
             nodes: Nodes::new(&[], RETRY_MAX),
             legs: BTreeMap::new(),
             last_id: 0,
@@ -302,7 +302,7 @@ impl Legs {
                     self.in_flight_table.arrived(id, message, now, step);
                 }
                 Some(Frame::Response(data)) => match &*data {
-                    frame::READY => self.in_flight_table.rang(id),
+                    frame::READY => self.in_flight_table.notified(id),
                     data => leg.is_closed |= data == frame::CLOSE_WAIT,
                 },
                 Some(Frame::Error(data)) => {
@@ -328,7 +328,7 @@ impl Legs {
             let leg = match &step {
                 Step::Deliver(_) => None,
                 Step::Touch(node, _) | Step::GiveBack(node, _) => self.legs.get_mut(node),
-                Step::Ready(order) => self.legs.get_mut(&order.node),
+                Step::Ready(update) => self.legs.get_mut(&update.node),
             };
             carry_out(step, output, leg.map(|leg| &mut leg.to.wire));
         });
@@ -338,7 +338,8 @@ impl Legs {
         let Some(leg) = self.legs.remove(&id) else { return };
         let node = &**leg.to.wire.address();
         debug!(node, cause, "a gateway connection to a node has ended");
-        // Only nodes of Grapevine ring, and their ids are unique in the cluster.
+        // Only nodes of Grapevine send ready notifications, and their ids are unique in the
+        // cluster.
         self.in_flight_table.lost(id, leg.to.terms.rings);
         self.nodes.ended(node, now, rand::random());
         if node == OWN {
@@ -465,7 +466,7 @@ fn carry_out(step: Step, output: &mut BytesMut, leg: Option<&mut Wire>) {
         (Step::Deliver(message), _) => frame::pass_on(output, &message),
         (Step::Touch(_, id), Some(to)) => request::touch(to, id),
         (Step::GiveBack(_, id), Some(to)) => request::req(to, id, 0),
-        (Step::Ready(order), Some(to)) => request::rdy(to, order.ready),
+        (Step::Ready(update), Some(to)) => request::rdy(to, update.ready),
         (_, None) => {}
     }
 }

@@ -91,7 +91,7 @@ pub(crate) struct Session {
     /// The subscription at a gateway.
     legs: Option<Box<Legs>>,
     /// Whether a ready notification was sent since the last message and the last RDY.
-    has_rung: bool,
+    has_notified: bool,
     /// Takes the publishes at a gateway, while the own node does not.
     relay: Option<Box<Relay>>,
     /// Where the current command begins in the input.
@@ -127,7 +127,7 @@ impl Session {
             command_at: 0,
             again_from: None,
             legs: None,
-            has_rung: false,
+            has_notified: false,
             client,
             settings,
             decoder: Decoder::default(),
@@ -333,7 +333,7 @@ impl Session {
             Command::Req(id, delay) => Answer::Requeue(id, Duration::from_millis(delay)),
             Command::Touch(id) => Answer::Touch(id),
             Command::Rdy(count) => {
-                self.has_rung = false;
+                self.has_notified = false;
                 Answer::Ready(count)
             }
             Command::Nop => return Ok(()),

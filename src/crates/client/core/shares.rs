@@ -1,17 +1,17 @@
-//! A consumer's slots, of which it uses fewer after failures.
+//! A consumer's credits, of which it uses fewer after failures.
 
 use grapevine_protocol::Moment;
 
 use super::backoff::{Appetite, Backoff};
-use super::slots::{Order, Slots, VISIT};
+use super::credits::{Credits, ReadyUpdate, VISIT};
 use crate::options::Options;
 
-/// The slots of a consumer, and its backoff.
+/// The credits of a consumer, and its backoff.
 #[derive(Debug)]
 pub(crate) struct Shares {
     pub(crate) in_flight_max: usize,
     pub(crate) backoff: Backoff,
-    pub(crate) slots: Slots,
+    pub(crate) credits: Credits,
 }
 
 impl Shares {
@@ -19,24 +19,24 @@ impl Shares {
         Self {
             in_flight_max: options.max_in_flight,
             backoff: Backoff::new(options),
-            slots: Slots::new(options.rdy_redistribute_interval.min(VISIT)),
+            credits: Credits::new(options.rdy_redistribute_interval.min(VISIT)),
         }
     }
 
     /// Ends a pause that is over, and returns the new RDYs.
-    pub(crate) fn take_orders(&mut self, now: Moment) -> Vec<Order> {
+    pub(crate) fn take_updates(&mut self, now: Moment) -> Vec<ReadyUpdate> {
         self.backoff.tick(now);
-        self.slots.allow(match self.backoff.appetite() {
+        self.credits.allow(match self.backoff.appetite() {
             Appetite::Nothing => 0,
             Appetite::One => self.in_flight_max.min(1),
             Appetite::Full => self.in_flight_max,
         });
-        self.slots.take_orders(now)
+        self.credits.take_updates(now)
     }
 
-    /// When [`take_orders`](Self::take_orders) is due.
+    /// When [`take_updates`](Self::take_updates) is due.
     pub(crate) fn next_due(&self) -> Option<Moment> {
-        self.slots.next_due().into_iter().chain(self.backoff.until()).min()
+        self.credits.next_due().into_iter().chain(self.backoff.until()).min()
     }
 }
 
@@ -46,16 +46,16 @@ mod tests {
 
     use super::*;
     use crate::core::backoff::Outcome;
-    use crate::core::slots::Terms;
+    use crate::core::credits::Terms;
 
     #[test]
     fn after_a_failure_no_node_sends_then_one_and_after_a_success_all() {
         let mut shares = Shares::new(&Options { max_in_flight: 10, ..Options::default() });
         for id in 0..2 {
-            shares.slots.opened(id, Terms { ready_max: 99, rings: true });
+            shares.credits.opened(id, Terms { ready_max: 99, rings: true });
         }
         let ready = |shares: &mut Shares, now| {
-            Vec::from_iter(shares.take_orders(now).iter().map(|order| order.ready))
+            Vec::from_iter(shares.take_updates(now).iter().map(|update| update.ready))
         };
         assert_eq!(ready(&mut shares, Moment(1)), [5, 5]);
         shares.backoff.note(Outcome::Failed, Moment(1), 0.0);

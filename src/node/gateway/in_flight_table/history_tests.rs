@@ -3,7 +3,7 @@
 //! Safety, at each step:
 //! - No delivery takes the client beyond its RDY, or gives it two messages with one id.
 //! - What arrives is delivered or given back, once, unless its leg ends or its node sends it again.
-//!   It waits only without a slot, a quarter of its timeout at most, and loses none of its timeout.
+//! It waits only without a credit, a quarter of its timeout at most, and loses none of its timeout.
 //! - An answer goes to the node of its message. No message of the client is given back.
 //! - The nodes together never have more RDY than the client, nor any node more than it accepts.
 //!
@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use grapevine_client::{NodeId, Order, Terms};
+use grapevine_client::{NodeId, ReadyUpdate, Terms};
 use grapevine_protocol::frame::Message;
 use grapevine_protocol::{MessageId, Moment};
 use proptest::prelude::*;
@@ -232,7 +232,7 @@ impl World {
         while let Some(frame) = self.node(leg).receive(now) {
             has_read = true;
             match frame {
-                Frame::Ring => self.in_flight_table.rang(leg),
+                Frame::ReadyNotification => self.in_flight_table.notified(leg),
                 Frame::Message { id, attempts } => self.arrive(leg, id, attempts),
             }
         }
@@ -271,11 +271,11 @@ impl World {
         assert!(self.client.values().all(|it| due <= it.deadline), "a timeout would be missed");
         assert_eq!(self.in_flight_table.waiting(), self.waiting.len(), "messages that wait");
         for it in self.waiting.values() {
-            let has_slot = match self.client.get(&it.id) {
+            let has_credit = match self.client.get(&it.id) {
                 Some(old) => self.has_failed_over(old) && self.client.len() <= self.ready,
                 None => self.client.len() < self.ready,
             };
-            assert!(!has_slot && !self.is_closing, "{it:?} waits in vain");
+            assert!(!has_credit && !self.is_closing, "{it:?} waits in vain");
             assert!(due <= it.at + TIMEOUT / 4, "{it:?} would wait too long");
             assert!(self.in_flight_table.has(MessageId::from_u64(it.id)));
         }
@@ -284,7 +284,7 @@ impl World {
         assert_eq!(self.in_flight_table.has_any_of(None), self.client.len() > lost);
         let credit: usize = self.credit.values().sum();
         let free = self.ready.saturating_sub(lost);
-        assert!(self.is_closing || credit <= free, "RDY {:?} for {free} slots", self.credit);
+        assert!(self.is_closing || credit <= free, "RDY {:?} for {free} credits", self.credit);
     }
 
     /// Whether a message with the same id from another node is the same message.
@@ -306,7 +306,7 @@ impl World {
                 self.waiting.remove(&number);
                 self.send(node, Command::Req(arrival.id));
             }
-            Step::Ready(Order { node, ready }) => {
+            Step::Ready(ReadyUpdate { node, ready }) => {
                 assert!(!self.is_closing, "RDY after CLS");
                 assert!(ready <= self.node(node).terms.ready_max, "the node would end the leg");
                 self.credit.insert(node, ready);

@@ -40,7 +40,7 @@ const FIELDS_BYTES_MAX: u64 = 512;
 
 /// How long a node without a ready notification is left alone, such as a stock nsqd or one that is
 /// down.
-const SILENT_BELL: Duration = Duration::from_secs(1);
+const SILENT_NODE_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a node without the topic waits for gossip to bring the name of a new channel.
 const NEWS_TIME_MAX: Duration = Duration::from_millis(250);
@@ -126,7 +126,7 @@ pub(super) async fn take(
             let http_consumer =
                 take.http_consumer(false).await?.ok_or(ApiError::not_found("TOPIC_NOT_FOUND"))?;
             tokio::select! {
-                _ = timeout_at(until, http_consumer.rung()) => {}
+                _ = timeout_at(until, http_consumer.notified()) => {}
                 () = client.gone() => {}
             }
         }
@@ -280,13 +280,13 @@ impl Take {
         while self.taken.messages.is_empty() {
             listed.mark_unchanged();
             let mut ready_notifications = self.ready_notifications(until).await?;
-            let rung = async {
+            let notified = async {
                 tokio::select! {
                     Some(_) = ready_notifications.join_next() => {}
                     _ = listed.changed() => {}
                 }
             };
-            if unless_over(rung, until, client).await.is_none() {
+            if unless_over(notified, until, client).await.is_none() {
                 break;
             }
             drop(ready_notifications);
@@ -299,7 +299,7 @@ impl Take {
     async fn ready_notifications(&self, until: Instant) -> Result<Tasks<()>, ApiError> {
         let mut ready_notifications = Tasks::default();
         if let Some(http_consumer) = self.http_consumer(false).await? {
-            ready_notifications.spawn(async move { http_consumer.rung().await });
+            ready_notifications.spawn(async move { http_consumer.notified().await });
         }
         let wait = until.saturating_duration_since(Instant::now());
         for peer in self.node.gateway.directory().peers_of(&self.topic) {
@@ -309,7 +309,7 @@ impl Take {
             ready_notifications.spawn(async move {
                 let answer = caller.ask(&node, &url, Bytes::new(), wait).await;
                 if answer.is_none_or(|answer| answer.status != 200) {
-                    sleep(SILENT_BELL).await;
+                    sleep(SILENT_NODE_PAUSE).await;
                 }
             });
         }

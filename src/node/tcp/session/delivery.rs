@@ -151,7 +151,7 @@ impl Session {
         let room = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
         let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: room };
         let now = subscription.topic.now();
-        let (refused, rings, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
+        let (refused, must_notify, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
             let refused = refuse(answers, (core, now, wakes), channel, id, output);
             let pulled = core.pull(channel, id, limits, now, wakes, &mut |message| {
                 frame::message(
@@ -162,18 +162,18 @@ impl Session {
                     message.body,
                 );
             });
-            let mut rings = false;
+            let mut must_notify = false;
             if let Some(pulled) = pulled.as_ref().ok().filter(|_| self.settings.rings) {
-                self.has_rung &= pulled.count == 0;
-                rings = !pulled.is_ready && !self.has_rung && core.listen(channel, id);
+                self.has_notified &= pulled.count == 0;
+                must_notify = !pulled.is_ready && !self.has_notified && core.listen(channel, id);
             }
-            (refused, rings, pulled)
+            (refused, must_notify, pulled)
         });
-        if rings {
+        if must_notify {
             frame::response(output, frame::READY);
         }
-        self.has_rung |= rings;
-        self.has_responses |= refused || rings;
+        self.has_notified |= must_notify;
+        self.has_responses |= refused || must_notify;
         match pulled {
             Ok(pulled) => self.pulled(pulled, now.mono),
             Err(error) => {

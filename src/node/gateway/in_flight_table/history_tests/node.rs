@@ -22,7 +22,7 @@ pub(super) enum Command {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Frame {
     Message { id: u64, attempts: u16 },
-    Ring,
+    ReadyNotification,
 }
 
 struct InFlight {
@@ -44,7 +44,7 @@ pub(super) struct Node {
     pub(super) finished: usize,
     ready: usize,
     in_flight: BTreeMap<u64, InFlight>,
-    has_rung: bool,
+    has_notified: bool,
     is_closed: bool,
     commands: VecDeque<(Moment, Command)>,
     frames: VecDeque<(Moment, Frame)>,
@@ -80,9 +80,9 @@ impl Node {
         while self.in_flight.len() < self.ready && !self.queue.is_empty() {
             self.send_next(now);
         }
-        if self.terms.rings && !self.queue.is_empty() && !self.has_rung {
-            self.frames.push_back((now + LATENCY, Frame::Ring));
-            self.has_rung = true;
+        if self.terms.rings && !self.queue.is_empty() && !self.has_notified {
+            self.frames.push_back((now + LATENCY, Frame::ReadyNotification));
+            self.has_notified = true;
         }
     }
 
@@ -104,14 +104,14 @@ impl Node {
         let attempts = attempts + 1;
         self.in_flight.insert(id, InFlight { attempts, sent: now, deadline: now + TIMEOUT });
         self.frames.push_back((now + LATENCY, Frame::Message { id, attempts }));
-        self.has_rung = false;
+        self.has_notified = false;
     }
 
     fn obey(&mut self, command: Command, now: Moment) {
         match command {
             Command::Rdy(count) => {
                 self.ready = count;
-                self.has_rung = false;
+                self.has_notified = false;
             }
             Command::Fin(id) => self.finished += usize::from(self.in_flight.remove(&id).is_some()),
             Command::Req(id) => {

@@ -1,22 +1,25 @@
-//! A consumer's limit of messages in flight, as slots that move to the nodes with messages.
+//! A consumer's limit of messages in flight, as credits that move to the nodes with messages.
 //!
-//! A slot is open at one node, or holds one of its messages. The RDY of a node is the number of its
-//! slots, so an answer needs no new RDY. A node *asks* if it has no open slot and may have a
-//! message. A node that rings says so itself; any other node has to be visited.
+//! A credit is open at one node, or is used by one of its messages. The RDY of a node is the number
+//! of its credits, so an answer needs no new RDY. A node *asks* if it has no open credit and may
+//! have a message. A node with ready notifications says so itself; any other node has to be
+//! visited.
 //!
-//! Only a message that is under way while its slot is withdrawn can exceed the limit.
+//! With fewer credits than nodes, a credit moves to a node that asks. A busy node keeps its credit
+//! for three visits, which is 300 ms. Only a message that is under way while its credit is
+//! withdrawn can exceed the limit.
 
 use std::time::Duration;
 
 use grapevine_protocol::Moment;
 
-/// How long an open slot waits for a message while other nodes ask.
+/// How long an open credit waits for a message while other nodes ask.
 pub const VISIT: Duration = Duration::from_millis(100);
 
-/// The same at a node that rings and has not said that it has more.
+/// The same at a node that has ready notifications and has not said that it has more.
 const NOTIFICATION_PATIENCE: Duration = Duration::from_millis(10);
 
-/// Length of a busy node's turn, in visits, while more nodes have messages than there are slots.
+/// Length of a busy node's turn, in visits, while more nodes have messages than there are credits.
 const VISITS_PER_TURN: u32 = 3;
 
 /// Identifies a connection of a consumer. Later connections have greater ids.
@@ -24,7 +27,7 @@ pub type NodeId = u64;
 
 /// A new RDY for a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Order {
+pub struct ReadyUpdate {
     /// The connection.
     pub node: NodeId,
     /// Its RDY.
@@ -36,22 +39,22 @@ pub struct Order {
 pub struct Terms {
     /// The largest RDY that it accepts.
     pub ready_max: usize,
-    /// Whether it rings when a message waits and it has no open slot.
+    /// Whether it sends a ready notification when a message waits and it has no open credit.
     pub rings: bool,
 }
 
-/// The nodes that a consumer is connected to, and their slots.
+/// The nodes that a consumer is connected to, and their credits.
 #[derive(Debug)]
-pub struct Slots {
+pub struct Credits {
     count: usize,
     visit: Duration,
     /// Sorted by id.
     nodes: Vec<Node>,
     /// Number of visits so far.
     visits: u64,
-    /// Whether the number of slots or of nodes has changed since the last orders.
+    /// Whether the number of credits or of nodes has changed since the last updates.
     must_share: bool,
-    has_news: bool,
+    has_changed: bool,
     due: Option<Moment>,
 }
 
@@ -60,31 +63,31 @@ struct Node {
     id: NodeId,
     terms: Terms,
     ready: usize,
-    /// The RDY of its last order.
-    told: usize,
+    /// The last RDY that it was sent.
+    ready_sent: usize,
     /// Unanswered messages from it.
     in_flight: usize,
-    /// Whether it has rung since its last message and its last order.
-    has_rung: bool,
-    /// Whether it was full since the last round. Answers may have opened slots since.
+    /// Whether it has sent a ready notification since its last message and its last RDY.
+    has_notified: bool,
+    /// Whether it was full since the last round. Answers may have opened credits since.
     was_full: bool,
-    /// Whether it asked before any slot was moved in this round.
+    /// Whether it asked before any credit was moved in this round.
     asks: bool,
     /// Whether it still had messages when its last turn ended.
     was_busy: bool,
     /// The number of its last visit, or 0.
     visit: u64,
-    /// When it last got a slot.
+    /// When it last got a credit.
     raised_at: Moment,
     /// The time of its last message or answer.
     active_at: Moment,
-    /// From then on its open slots count as unused.
+    /// From then on its open credits count as unused.
     idle_at: Moment,
 }
 
 impl Node {
-    /// The slots that it fills, or may fill at any time.
-    fn claims(&self) -> usize {
+    /// The credits that it uses, or may use at any time.
+    fn credits_held(&self) -> usize {
         self.ready.max(self.in_flight)
     }
 
@@ -93,12 +96,12 @@ impl Node {
     }
 
     const fn may_have_more(&self) -> bool {
-        self.has_rung || !self.terms.rings
+        self.has_notified || !self.terms.rings
     }
 
     fn would_ask(&self) -> bool {
         let is_full = self.was_full || self.open() == 0 && self.may_have_more();
-        is_full && self.claims() < self.terms.ready_max
+        is_full && self.credits_held() < self.terms.ready_max
     }
 
     fn is_active(&self, now: Moment) -> bool {
@@ -112,12 +115,18 @@ impl Node {
     }
 }
 
-impl Slots {
-    /// No slots, and no nodes. `visit`: [`VISIT`], or less.
+impl Credits {
+    /// No credits, and no nodes. `visit`: [`VISIT`], or less.
     pub const fn new(visit: Duration) -> Self {
-        let must_share = false;
-        let has_news = false;
-        Self { count: 0, visit, nodes: Vec::new(), visits: 0, must_share, has_news, due: None }
+        Self {
+            count: 0,
+            visit,
+            nodes: Vec::new(),
+            visits: 0,
+            must_share: false,
+            has_changed: false,
+            due: None,
+        }
     }
 
     /// Sets how many messages may be in flight.
@@ -133,7 +142,7 @@ impl Slots {
         self.must_share = true;
     }
 
-    /// Removes a node that is gone. Its slots are free, also those that hold messages.
+    /// Removes a node that is gone. Its credits are free, also those that its messages use.
     pub fn closed(&mut self, id: NodeId) {
         self.nodes.retain(|node| node.id != id);
         self.must_share = true;
@@ -143,7 +152,7 @@ impl Slots {
     pub fn received(&mut self, id: NodeId, count: usize, now: Moment) {
         self.change(id, |node, visit| {
             node.in_flight += count;
-            node.has_rung = false;
+            node.has_notified = false;
             node.was_full |= !node.terms.rings && node.open() == 0;
             node.note_activity(visit, now);
         });
@@ -157,44 +166,61 @@ impl Slots {
         });
     }
 
-    /// Notes that a node has rung.
+    /// Notes a ready notification of a node.
+    pub fn notified(&mut self, id: NodeId) {
+        self.change(id, |node, _| {
+            node.has_notified = true;
+            node.was_full = true;
+        });
+    }
+
+    /// An older name of [`notified`](Self::notified).
+    #[doc(hidden)]
     pub fn rang(&mut self, id: NodeId) {
-        self.change(id, |node, _| (node.has_rung, node.was_full) = (true, true));
+        self.notified(id);
     }
 
     fn change(&mut self, id: NodeId, change: impl FnOnce(&mut Node, Duration)) {
         if let Ok(index) = self.nodes.binary_search_by_key(&id, |node| node.id) {
             change(&mut self.nodes[index], self.visit);
-            self.has_news = true;
+            self.has_changed = true;
         }
     }
 
-    /// Moves slots, and returns the new RDYs. Nodes that get less come first.
-    pub fn take_orders(&mut self, now: Moment) -> Vec<Order> {
-        if !self.must_share && !self.has_news && self.due.is_none_or(|due| due > now) {
+    /// Moves credits, and returns the new RDYs. Nodes that get less come first.
+    pub fn take_updates(&mut self, now: Moment) -> Vec<ReadyUpdate> {
+        if !self.must_share && !self.has_changed && self.due.is_none_or(|due| due > now) {
             return Vec::new();
         }
         if self.must_share {
             self.share(now);
         }
         self.must_share = false;
-        self.has_news = false;
+        self.has_changed = false;
         self.balance(now);
-        let mut orders = Vec::new();
+        let mut updates = Vec::new();
         for gets_less in [true, false] {
-            let is_next = |it: &&mut Node| it.ready != it.told && (it.ready < it.told) == gets_less;
+            let is_next = |it: &&mut Node| {
+                it.ready != it.ready_sent && (it.ready < it.ready_sent) == gets_less
+            };
             for node in self.nodes.iter_mut().filter(is_next) {
-                // After a RDY, a node rings again.
-                node.told = node.ready;
-                node.has_rung = false;
-                orders.push(Order { node: node.id, ready: node.ready });
+                // After a RDY, a node sends another ready notification.
+                node.ready_sent = node.ready;
+                node.has_notified = false;
+                updates.push(ReadyUpdate { node: node.id, ready: node.ready });
             }
         }
         self.due = self.find_due(now);
-        orders
+        updates
     }
 
-    /// When [`take_orders`](Self::take_orders) may have orders although nothing has happened.
+    /// An older name of [`take_updates`](Self::take_updates).
+    #[doc(hidden)]
+    pub fn take_orders(&mut self, now: Moment) -> Vec<ReadyUpdate> {
+        self.take_updates(now)
+    }
+
+    /// When [`take_updates`](Self::take_updates) may have updates although nothing has happened.
     pub const fn next_due(&self) -> Option<Moment> {
         self.due
     }
@@ -222,32 +248,32 @@ impl Slots {
         times.filter(|&time| time > now).min()
     }
 
-    fn claimed(&self) -> usize {
-        self.nodes.iter().map(Node::claims).sum()
+    fn credits_held(&self) -> usize {
+        self.nodes.iter().map(Node::credits_held).sum()
     }
 
-    /// Gives all nodes equal shares, as far as messages in flight leave room.
+    /// Gives all nodes equal shares, as far as messages in flight leave credits free.
     fn share(&mut self, now: Moment) {
         let count = self.count;
         let len = self.nodes.len();
         let mut order = Vec::from_iter(0..len);
         if count < len {
-            let key = |node: &Node| (node.ready == 0, !node.has_rung, node.visit);
+            let key = |node: &Node| (node.ready == 0, !node.has_notified, node.visit);
             order.sort_by_key(|&index| key(&self.nodes[index]));
         }
         let share = |place: usize| count / len + usize::from(place < count % len);
         for (place, &index) in order.iter().enumerate() {
             self.nodes[index].ready = self.nodes[index].ready.min(share(place));
         }
-        let mut free = count.saturating_sub(self.claimed());
+        let mut free = count.saturating_sub(self.credits_held());
         for (place, &index) in order.iter().enumerate() {
-            let more = share(place).saturating_sub(self.nodes[index].claims());
+            let more = share(place).saturating_sub(self.nodes[index].credits_held());
             free -= self.raise(index, more.min(free), now);
         }
     }
 
     fn balance(&mut self, now: Moment) {
-        let mut excess = self.claimed().saturating_sub(self.count);
+        let mut excess = self.credits_held().saturating_sub(self.count);
         for node in &mut self.nodes {
             node.asks = node.would_ask();
             node.was_full = false;
@@ -257,20 +283,21 @@ impl Slots {
         }
         let is_taker = |node: &&Node| node.asks || node.is_active(now);
         let takers = self.nodes.iter().filter(is_taker).count();
-        let kept: usize = self.nodes.iter().filter(|it| !is_taker(it)).map(|it| it.in_flight).sum();
+        let unavailable: usize =
+            self.nodes.iter().filter(|it| !is_taker(it)).map(|it| it.in_flight).sum();
         let resting = self.nodes.iter().filter(|it| !is_taker(it) && it.open() > 0).count();
-        let fair = (self.count.saturating_sub(kept + resting) / takers.max(1)).max(1);
+        let fair = (self.count.saturating_sub(unavailable + resting) / takers.max(1)).max(1);
         let mut was_in_vain = false;
         if self.nodes.iter().any(|node| node.asks) {
             was_in_vain = self.take_from_idle(now);
-            if self.claimed() >= self.count {
+            if self.credits_held() >= self.count {
                 self.take_from_busy(fair, takers > self.count, now);
             }
         }
         self.give(fair, was_in_vain, now);
     }
 
-    /// Withdraws unused slots. A node keeps its last one, unless another node would stand still.
+    /// Withdraws unused credits. A node keeps its last one, unless another node would stand still.
     /// Returns whether a node has lost its last one.
     fn take_from_idle(&mut self, now: Moment) -> bool {
         let is_idle = |node: &&mut Node| node.open() > 0 && node.idle_at <= now;
@@ -278,14 +305,21 @@ impl Slots {
             node.ready = node.in_flight + 1;
         }
         let stands_still = |it: &Node| it.ready == 0 || now.since(it.active_at) >= self.visit;
-        if self.claimed() < self.count || !self.nodes.iter().any(|it| it.asks && stands_still(it)) {
+        if self.credits_held() < self.count
+            || !self.nodes.iter().any(|it| it.asks && stands_still(it))
+        {
             return false;
         }
-        let idle = self.nodes.iter_mut().filter(is_idle);
-        idle.map(|node| (node.ready, node.was_busy) = (node.in_flight, false)).count() > 0
+        let mut has_taken = false;
+        for node in self.nodes.iter_mut().filter(is_idle) {
+            node.ready = node.in_flight;
+            node.was_busy = false;
+            has_taken = true;
+        }
+        has_taken
     }
 
-    /// Lowers the RDY of nodes with more than their part, if a node with less asks. Their slots
+    /// Lowers the RDY of nodes with more than their share, if a node with less asks. Their credits
     /// are free once their messages are answered.
     fn take_from_busy(&mut self, fair: usize, has_turns: bool, now: Moment) {
         let poorest = self.nodes.iter().filter(|node| node.asks).map(|node| node.ready).min();
@@ -301,10 +335,10 @@ impl Slots {
         }
     }
 
-    /// Gives the free slots away, first to the node that has waited longest. After a visit in vain
-    /// a busy node comes first, so that many idle nodes do not hold up a backlog.
+    /// Gives the free credits away, first to the node that has waited longest. After a visit in
+    /// vain a busy node comes first, so that many idle nodes do not hold up a backlog.
     fn give(&mut self, fair: usize, was_in_vain: bool, now: Moment) {
-        let mut free = self.count.saturating_sub(self.claimed());
+        let mut free = self.count.saturating_sub(self.credits_held());
         if free == 0 {
             return;
         }
@@ -313,7 +347,7 @@ impl Slots {
         order.sort_by_key(|&index| key(&self.nodes[index]));
         let rounds: [&dyn Fn(&Node) -> usize; 5] = [
             &|node| usize::from(node.asks && !node.is_active(now)),
-            &|node| if node.is_active(now) { fair.saturating_sub(node.claims()) } else { 0 },
+            &|node| if node.is_active(now) { fair.saturating_sub(node.credits_held()) } else { 0 },
             &|node| if node.asks { usize::MAX } else { 0 },
             &|node| usize::from(node.open() == 0),
             &|_| usize::MAX,
@@ -327,10 +361,10 @@ impl Slots {
         }
     }
 
-    /// Opens up to `more` slots at a node. Returns how many it takes.
+    /// Opens up to `more` credits at a node. Returns how many it takes.
     fn raise(&mut self, index: usize, more: usize, now: Moment) -> usize {
         let node = &mut self.nodes[index];
-        let more = more.min(node.terms.ready_max.saturating_sub(node.claims()));
+        let more = more.min(node.terms.ready_max.saturating_sub(node.credits_held()));
         if more == 0 {
             return 0;
         }
@@ -339,7 +373,7 @@ impl Slots {
             node.visit = self.visits;
             node.idle_at = now + self.visit;
         }
-        node.ready = node.claims() + more;
+        node.ready = node.credits_held() + more;
         node.raised_at = now;
         more
     }

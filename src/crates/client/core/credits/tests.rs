@@ -1,4 +1,4 @@
-//! Slots before pretended nodes that answer within a millisecond.
+//! Credits in front of fake nodes that answer within a millisecond.
 
 use std::collections::VecDeque;
 
@@ -8,9 +8,9 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::*;
 
 #[derive(Clone, Default)]
-struct Pretended {
+struct FakeNode {
     rings: bool,
-    has_rung: bool,
+    has_notified: bool,
     ready: usize,
     in_flight: usize,
     waiting: usize,
@@ -18,23 +18,24 @@ struct Pretended {
 }
 
 struct Bench {
-    slots: Slots,
-    nodes: Vec<Pretended>,
+    credits: Credits,
+    nodes: Vec<FakeNode>,
     now: Moment,
     /// The node of each unanswered message.
-    hand: VecDeque<usize>,
-    orders: usize,
+    unanswered: VecDeque<usize>,
+    updates: usize,
 }
 
 impl Bench {
     fn new(count: usize, nodes: usize, rings: bool) -> Self {
-        let mut slots = Slots::new(VISIT);
-        slots.allow(count);
+        let mut credits = Credits::new(VISIT);
+        credits.allow(count);
         for id in 0..nodes {
-            slots.opened(id as u64, Terms { ready_max: 2_500, rings });
+            credits.opened(id as u64, Terms { ready_max: 2_500, rings });
         }
-        let nodes = vec![Pretended { rings, ..Pretended::default() }; nodes];
-        let mut bench = Self { slots, nodes, now: Moment(1 << 40), hand: [].into(), orders: 0 };
+        let nodes = vec![FakeNode { rings, ..FakeNode::default() }; nodes];
+        let mut bench =
+            Self { credits, nodes, now: Moment(1 << 40), unanswered: [].into(), updates: 0 };
         bench.run(1, 0);
         bench
     }
@@ -43,30 +44,33 @@ impl Bench {
     fn run(&mut self, ms: usize, answers: usize) {
         for _ in 0..ms {
             self.now = self.now + Duration::from_millis(1);
-            for id in self.hand.drain(..answers.min(self.hand.len())) {
+            for id in self.unanswered.drain(..answers.min(self.unanswered.len())) {
                 self.nodes[id].in_flight -= 1;
-                self.slots.answered(id as u64, 1, self.now);
+                self.credits.answered(id as u64, 1, self.now);
             }
-            for Order { node, ready } in self.slots.take_orders(self.now) {
+            for ReadyUpdate { node, ready } in self.credits.take_updates(self.now) {
                 let node = &mut self.nodes[node as usize];
                 node.ready = ready;
-                node.has_rung = false;
-                self.orders += 1;
+                node.has_notified = false;
+                self.updates += 1;
             }
             for (id, node) in self.nodes.iter_mut().enumerate() {
                 while node.waiting > 0 && node.in_flight < node.ready {
                     node.waiting -= 1;
                     node.in_flight += 1;
                     node.delivered += 1;
-                    node.has_rung = false;
-                    self.slots.received(id as u64, 1, self.now);
-                    self.hand.push_back(id);
+                    node.has_notified = false;
+                    self.credits.received(id as u64, 1, self.now);
+                    self.unanswered.push_back(id);
                 }
-                if node.rings && node.waiting > 0 && !std::mem::replace(&mut node.has_rung, true) {
-                    self.slots.rang(id as u64);
+                if node.rings
+                    && node.waiting > 0
+                    && !std::mem::replace(&mut node.has_notified, true)
+                {
+                    self.credits.notified(id as u64);
                 }
             }
-            assert!(self.hand.len() <= self.slots.count, "the limit holds");
+            assert!(self.unanswered.len() <= self.credits.count, "the limit holds");
         }
     }
 
@@ -76,16 +80,16 @@ impl Bench {
 }
 
 #[test]
-fn nodes_begin_with_equal_shares_and_need_no_orders_while_idle() {
+fn nodes_begin_with_equal_shares_and_need_no_rdy_while_idle() {
     assert_eq!(Bench::new(200, 3, false).ready(), [67, 67, 66]);
     assert_eq!(Bench::new(0, 2, false).ready(), [0, 0]);
     assert_eq!(Bench::new(9_000, 2, false).ready(), [2_500, 2_500], "no more than a node accepts");
-    assert_eq!(Bench::new(3, 3, false).slots.next_due(), None);
-    assert_eq!(Bench::new(1, 50, true).slots.next_due(), None);
+    assert_eq!(Bench::new(3, 3, false).credits.next_due(), None);
+    assert_eq!(Bench::new(1, 50, true).credits.next_due(), None);
 }
 
 #[test]
-fn slots_go_where_they_fill_and_each_node_keeps_one() {
+fn credits_go_where_they_are_used_and_each_node_keeps_one() {
     for rings in [false, true] {
         let mut bench = Bench::new(100, 3, rings);
         bench.nodes[1].waiting = 1 << 20;
@@ -94,14 +98,14 @@ fn slots_go_where_they_fill_and_each_node_keeps_one() {
         bench.nodes[2].waiting = 1 << 20;
         bench.run(300, 10);
         assert!(bench.ready()[1..].iter().all(|&ready| ready >= 49), "{:?}", bench.ready());
-        let orders = bench.orders;
+        let updates = bench.updates;
         bench.run(1_000, 10);
-        assert_eq!(bench.orders, orders, "an answer needs no new RDY");
+        assert_eq!(bench.updates, updates, "an answer needs no new RDY");
     }
 }
 
 #[test]
-fn one_slot_follows_the_notification_of_fifty_nodes() {
+fn one_credit_follows_the_notifications_of_fifty_nodes() {
     let mut bench = Bench::new(1, 50, true);
     for id in [31, 7, 49, 7, 0] {
         bench.nodes[id].waiting = 1;
@@ -145,6 +149,6 @@ fn a_consumer_that_answers_nothing_gets_all_that_it_may_have() {
         }
         bench.run(8_000, 0);
         let waiting: usize = bench.nodes.iter().map(|node| node.waiting).sum();
-        assert!(bench.hand.len() == count || waiting == 0, "seed {seed}");
+        assert!(bench.unanswered.len() == count || waiting == 0, "seed {seed}");
     }
 }
