@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 use tracing::{info, warn};
 
 use crate::core::credits::Terms;
-use crate::wire::{Patience, Socket, Wire};
+use crate::wire::{Socket, Timeouts, Wire};
 use crate::{ClientError, Options};
 
 /// Limit for connecting when `dial_timeout` is zero.
@@ -60,7 +60,7 @@ impl std::fmt::Debug for OnBehalf {
 
 /// The body of IDENTIFY, with go-nsq's keys. Others are left out unless they are set.
 #[derive(Serialize)]
-struct Introduction<'a> {
+struct IdentifyRequest<'a> {
     client_id: &'a str,
     deflate: bool,
     deflate_level: u8,
@@ -89,7 +89,7 @@ struct Introduction<'a> {
 /// The part of a node's answer to IDENTIFY that this client needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Settled {
+struct IdentifyResponse {
     max_rdy_count: usize,
     tls_v1: bool,
     deflate: bool,
@@ -166,46 +166,47 @@ impl Dialer {
         let Options { read_timeout, write_timeout: write, .. } = *self.options;
         // Without heartbeats a node may rightly send nothing for ever.
         let read = self.options.heartbeat_interval.map_or(SILENCE_MAX, |_| read_timeout);
-        Wire::new(Arc::clone(address), socket, Patience { read, write })
+        Wire::new(Arc::clone(address), socket, Timeouts { read, write })
     }
 
     async fn greet(&self, mut wire: Wire) -> Result<(Wire, Terms), ClientError> {
         wire.output.extend_from_slice(MAGIC_V2);
-        request::identify(&mut wire.output, &self.introduction());
+        request::identify(&mut wire.output, &self.identify_request());
         let answer = wire.answer().await?;
         if !answer.starts_with(b"{") {
             // A server that does not negotiate.
             return Ok((wire, Terms { ready_max: READY_MAX, rings: false }));
         }
-        let settled: Settled = read_go_json(&answer)
+        let response: IdentifyResponse = read_go_json(&answer)
             .map_err(|error| ClientError::unexpected(wire.address(), error.to_string()))?;
-        if settled.tls_v1 {
+        if response.tls_v1 {
             wire = self.secure(wire).await?;
         } else if self.options.tls_v1 {
             warn!("({}) has no TLS, the connection is not encrypted", wire.address());
         }
-        if settled.deflate {
+        if response.deflate {
             let codec = Deflate::new(self.options.deflate_level.into());
             wire = wire.wrap(|socket, early| Box::new(Packed::new(socket, early.into(), codec)));
             expect_ok(&mut wire).await?;
         }
-        if settled.snappy {
+        if response.snappy {
             let codec = Snappy::new();
             wire = wire.wrap(|socket, early| Box::new(Packed::new(socket, early.into(), codec)));
             expect_ok(&mut wire).await?;
         }
-        if settled.auth_required {
+        if response.auth_required {
             self.authorize(&mut wire).await?;
         }
-        let ready_max = if settled.max_rdy_count == 0 { READY_MAX } else { settled.max_rdy_count };
-        Ok((wire, Terms { ready_max, rings: settled.rings }))
+        let ready_max =
+            if response.max_rdy_count == 0 { READY_MAX } else { response.max_rdy_count };
+        Ok((wire, Terms { ready_max, rings: response.rings }))
     }
 
-    fn introduction(&self) -> Vec<u8> {
+    fn identify_request(&self) -> Vec<u8> {
         let options = &*self.options;
         let on_behalf = self.on_behalf.as_deref();
         let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-        go_json(&Introduction {
+        go_json(&IdentifyRequest {
             client_id: &options.client_id,
             deflate: options.deflate,
             deflate_level: options.deflate_level,

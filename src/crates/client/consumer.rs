@@ -91,17 +91,17 @@ impl Consumer {
         let flow = Flow::new(&subscription.options);
         let inbox = Arc::new(Inbox::default());
         let nodes = Nodes::new(&subscription.nodes, subscription.options.lookupd_poll_interval);
-        let place = ConsumerShared { subscription, dialer, flow, inbox, is_stopping };
-        let place = Arc::new(place);
-        let flow = Arc::clone(&place.flow);
-        let inbox = Arc::clone(&place.inbox);
-        let mut keeper =
-            Keeper { place, nodes, links: Tasks::default(), losses: watch::Sender::new(()) };
-        if keeper.place.subscription.must_reach_nodes {
-            keeper.reach_all().await?;
+        let shared = ConsumerShared { subscription, dialer, flow, inbox, is_stopping };
+        let shared = Arc::new(shared);
+        let flow = Arc::clone(&shared.flow);
+        let inbox = Arc::clone(&shared.inbox);
+        let mut connector =
+            Connector { shared, nodes, links: Tasks::default(), losses: watch::Sender::new(()) };
+        if connector.shared.subscription.must_reach_nodes {
+            connector.reach_all().await?;
         }
         let mut tasks = Tasks::default();
-        tasks.spawn(keeper.run(lookups?));
+        tasks.spawn(connector.run(lookups?));
         let stopper = Stopper(Arc::new(stop));
         Ok(Self { taken: VecDeque::new(), inbox, flow, stopper, _tasks: tasks })
     }
@@ -167,8 +167,8 @@ impl ConsumerShared {
     async fn open(&self, address: &str) -> Result<Link, ClientError> {
         let Subscription { topic, channel, .. } = &self.subscription;
         info!("[{topic}/{channel}] ({address}) connecting to nsqd");
-        let wire = self.dialer.connect(&Arc::from(address)).await?;
-        Link::open(wire, &self.subscription, &self.flow, &self.inbox).await
+        let (wire, terms) = self.dialer.connect(&Arc::from(address)).await?;
+        Link::open(wire, terms, &self.subscription, &self.flow, &self.inbox).await
     }
 }
 
@@ -183,8 +183,8 @@ enum End {
 }
 
 /// Keeps a connection to every node.
-struct Keeper {
-    place: Arc<ConsumerShared>,
+struct Connector {
+    shared: Arc<ConsumerShared>,
     nodes: Nodes,
     /// Running connections. Each returns its node's address.
     links: Tasks<(String, End)>,
@@ -192,13 +192,13 @@ struct Keeper {
     losses: watch::Sender<()>,
 }
 
-impl Keeper {
+impl Connector {
     /// Connects to all named nodes at the same time.
     async fn reach_all(&mut self) -> Result<(), ClientError> {
         let mut opening = Tasks::default();
-        for address in self.nodes.take_due(self.place.flow.now()) {
-            let place = Arc::clone(&self.place);
-            opening.spawn(async move { (place.open(&address).await, address) });
+        for address in self.nodes.take_due(self.shared.flow.now()) {
+            let shared = Arc::clone(&self.shared);
+            opening.spawn(async move { (shared.open(&address).await, address) });
         }
         while let Some(opened) = opening.join_next().await {
             let Ok((link, address)) = opened else { continue };
@@ -213,34 +213,34 @@ impl Keeper {
         let (found, mut finds) = mpsc::channel(FOUND_MAX);
         let mut watching = Tasks::default();
         for (index, lookup) in lookups.into_iter().enumerate() {
-            let options = Arc::clone(&self.place.dialer.options);
-            let topic = self.place.subscription.topic.clone();
+            let options = Arc::clone(&self.shared.dialer.options);
+            let topic = self.shared.subscription.topic.clone();
             let found = found.clone();
             let losses = self.losses.subscribe();
             watching.spawn(watch_lookup(index, lookup, topic, options, found, losses));
         }
-        let place = Arc::clone(&self.place);
-        let flow = Arc::clone(&place.flow);
-        watching.spawn(async move { flow.keep_time().await });
+        let shared = Arc::clone(&self.shared);
+        let flow = Arc::clone(&shared.flow);
+        watching.spawn(async move { flow.run_timer().await });
         loop {
             self.connect();
-            let due = self.nodes.next_due().map(|due| due.since(self.place.flow.now()));
+            let due = self.nodes.next_due().map(|due| due.since(self.shared.flow.now()));
             tokio::select! {
                 Some(Found { lookup, nodes }) = finds.recv() => self.nodes.found(lookup, &nodes),
                 Some(Ok((address, end))) = self.links.join_next() => self.ended(&address, end),
                 () = sleep_for(due) => {}
-                () = place.stopped() => break,
+                () = shared.stopped() => break,
             }
         }
         drop(watching);
-        place.flow.stop();
+        shared.flow.stop();
         if timeout(CONFIRM_MAX, self.all_ended()).await.is_err() {
-            place.flow.stop_waiting();
+            shared.flow.stop_waiting();
             if timeout(STOP_MAX - CONFIRM_MAX, self.all_ended()).await.is_err() {
                 warn!("unacknowledged messages will be redelivered by their nodes");
             }
         }
-        self.place.inbox.end();
+        self.shared.inbox.end();
     }
 
     async fn all_ended(&mut self) {
@@ -249,12 +249,12 @@ impl Keeper {
 
     /// Starts the connections that are due.
     fn connect(&mut self) {
-        for address in self.nodes.take_due(self.place.flow.now()) {
-            let place = Arc::clone(&self.place);
+        for address in self.nodes.take_due(self.shared.flow.now()) {
+            let shared = Arc::clone(&self.shared);
             self.links.spawn(async move {
                 let opened = tokio::select! {
-                    opened = place.open(&address) => opened,
-                    () = place.stopped() => return (address, End::Stopped),
+                    opened = shared.open(&address) => opened,
+                    () = shared.stopped() => return (address, End::Stopped),
                 };
                 let end = match opened {
                     Ok(link) => End::Closed(link.run().await),
@@ -276,7 +276,7 @@ impl Keeper {
             }
             End::Closed(Ok(())) | End::Stopped => {}
         }
-        let now = self.place.flow.now();
+        let now = self.shared.flow.now();
         if let Some(pause) = self.nodes.ended(address, now, rand::random()) {
             info!("({address}) re-connecting in {pause:?}");
         }

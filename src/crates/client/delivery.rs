@@ -12,6 +12,7 @@ use grapevine_protocol::{MessageId, TopicName};
 use parking_lot::Mutex;
 
 use crate::core::backoff::Outcome;
+use crate::options::Options;
 
 /// A message, to be answered with [`finish`](Self::finish) or [`requeue`](Self::requeue).
 ///
@@ -19,7 +20,7 @@ use crate::core::backoff::Outcome;
 /// answer stays in flight until the node's timeout. Then it is delivered again.
 pub struct Delivery {
     message: Message,
-    way_back: Arc<WayBack>,
+    outbox: Arc<Outbox>,
     is_answered: bool,
 }
 
@@ -31,8 +32,8 @@ impl fmt::Debug for Delivery {
 }
 
 impl Delivery {
-    pub(crate) fn new(message: Message, way_back: &Arc<WayBack>) -> Self {
-        Self { message, way_back: Arc::clone(way_back), is_answered: false }
+    pub(crate) fn new(message: Message, outbox: &Arc<Outbox>) -> Self {
+        Self { message, outbox: Arc::clone(outbox), is_answered: false }
     }
 
     /// The published bytes.
@@ -57,12 +58,12 @@ impl Delivery {
 
     /// The topic it was published to.
     pub fn topic(&self) -> &TopicName {
-        &self.way_back.topic
+        &self.outbox.topic
     }
 
     /// `host:port` of the node it came from.
     pub fn node(&self) -> &str {
-        &self.way_back.node
+        &self.outbox.node
     }
 
     /// Finishes the message (FIN). It is not delivered again.
@@ -72,15 +73,15 @@ impl Delivery {
 
     /// Asks for more time (TOUCH): the node's timeout starts again.
     pub fn touch(&self) {
-        self.way_back.note(|answers| request::touch(&mut answers.commands, self.message.id));
+        self.outbox.note(|answers| request::touch(&mut answers.commands, self.message.id));
     }
 
     /// Requeues the message after a failure (REQ). The delay is `default_requeue_delay` times the
     /// number of attempts, at most `max_requeue_delay`. The consumer backs off: no node sends it
     /// anything for a while, then one node sends one message.
     pub fn requeue(mut self) {
-        let (unit, max) = self.way_back.requeue_delay;
-        let delay = unit.saturating_mul(self.attempts().into()).min(max);
+        let delay = self.outbox.default_requeue_delay.saturating_mul(self.attempts().into());
+        let delay = delay.min(self.outbox.max_requeue_delay);
         self.answer(Outcome::Failed, |out, id| request::req(out, id, delay.as_millis()));
     }
 
@@ -91,7 +92,7 @@ impl Delivery {
 
     fn answer(&mut self, outcome: Outcome, write: impl FnOnce(&mut BytesMut, MessageId)) {
         self.is_answered = true;
-        self.way_back.note(|answers| {
+        self.outbox.note(|answers| {
             write(&mut answers.commands, self.message.id);
             answers.count += 1;
             answers.outcomes.note(outcome);
@@ -102,18 +103,19 @@ impl Delivery {
 impl Drop for Delivery {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.way_back.note(|answers| answers.count += 1);
+            self.outbox.note(|answers| answers.count += 1);
         }
     }
 }
 
 /// Passes answers from deliveries to their connection.
 #[derive(Debug)]
-pub(crate) struct WayBack {
+pub(crate) struct Outbox {
     pub(crate) node: Arc<str>,
     topic: TopicName,
-    /// The delay after the first attempt, and the longest one.
-    requeue_delay: (Duration, Duration),
+    /// The delay of a requeue after the first attempt.
+    default_requeue_delay: Duration,
+    max_requeue_delay: Duration,
     mailbox: Mutex<Mailbox>,
 }
 
@@ -172,13 +174,15 @@ impl Answers {
     }
 }
 
-impl WayBack {
-    pub(crate) fn new(
-        node: Arc<str>,
-        topic: TopicName,
-        requeue_delay: (Duration, Duration),
-    ) -> Arc<Self> {
-        Arc::new(Self { node, topic, requeue_delay, mailbox: Mutex::default() })
+impl Outbox {
+    pub(crate) fn new(node: Arc<str>, topic: TopicName, options: &Options) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            topic,
+            default_requeue_delay: options.default_requeue_delay,
+            max_requeue_delay: options.max_requeue_delay,
+            mailbox: Mutex::default(),
+        })
     }
 
     /// Adds to the next answers, and wakes the connection.
@@ -195,15 +199,19 @@ impl WayBack {
         }
     }
 
-    /// Returns the answers once there are some. `room`: an empty buffer for the next ones.
-    pub(crate) fn poll_answers(&self, cx: &mut Context<'_>, room: &mut BytesMut) -> Poll<Answers> {
+    /// Returns the answers once there are some. `spare_buffer`: an empty buffer for the next ones.
+    pub(crate) fn poll_answers(
+        &self,
+        cx: &mut Context<'_>,
+        spare_buffer: &mut BytesMut,
+    ) -> Poll<Answers> {
         let mut mailbox = self.mailbox.lock();
         if mailbox.answers.is_empty() {
             mailbox.waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
         let answers = std::mem::take(&mut mailbox.answers);
-        mailbox.answers.commands = std::mem::take(room);
+        mailbox.answers.commands = std::mem::take(spare_buffer);
         Poll::Ready(answers)
     }
 

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tracing::{debug, error, info, warn};
 
-use crate::core::polls::{Polls, Question};
+use crate::core::polls::{NextPoll, Polls};
 use crate::{Lookup, Options};
 
 /// Answer of a lookup.
@@ -31,20 +31,20 @@ pub async fn watch_lookup(
     mut losses: watch::Receiver<()>,
 ) {
     let mut polls = Polls::new(&options);
-    let mut question = Question { after: std::time::Duration::ZERO, index: None };
+    let mut next_poll = NextPoll { after: std::time::Duration::ZERO, index: None };
     info!("querying nsqlookupd {}", lookup.url(&topic));
     let mut had_nodes = true;
     loop {
         tokio::select! {
-            () = sleep(question.after) => {}
-            Ok(()) = losses.changed() => sleep(question.after.min(Polls::hurry())).await,
+            () = sleep(next_poll.after) => {}
+            Ok(()) = losses.changed() => sleep(next_poll.after.min(Polls::hurry())).await,
         }
         let began = Instant::now();
-        let answer = match question.index {
+        let answer = match next_poll.index {
             None => lookup.nodes(&topic).await,
             Some(last) => lookup.watch(&topic, last, options.lookupd_poll_interval).await,
         };
-        question = match answer {
+        next_poll = match answer {
             Ok(answer) => {
                 debug!("nsqlookupd {}: {:?}", lookup.url(&topic), answer.nodes);
                 if std::mem::replace(&mut had_nodes, !answer.nodes.is_empty()) && !had_nodes {

@@ -1,4 +1,4 @@
-//! The RDY of all connections of a consumer: [`Shares`] with a clock and a way to the nodes.
+//! The RDY of all connections of a consumer: [`Throttle`] with a clock and a way to the nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use tracing::warn;
 
 use crate::Options;
 use crate::core::credits::{NodeId, ReadyUpdate, Terms};
-use crate::core::shares::Shares;
-use crate::delivery::{Answers, WayBack};
+use crate::core::throttle::Throttle;
+use crate::delivery::{Answers, Outbox};
 
 /// Messages that may wait to be handled, beyond twice the number that may be in flight.
 const WAITING_MIN: usize = 1_000;
@@ -34,18 +34,18 @@ pub(crate) struct Flow {
 
 #[derive(Debug)]
 struct FlowState {
-    shares: Shares,
-    links: BTreeMap<NodeId, Arc<WayBack>>,
+    throttle: Throttle,
+    links: BTreeMap<NodeId, Arc<Outbox>>,
     next_id: NodeId,
     is_stopping: bool,
-    /// The time that [`Flow::keep_time`] waits for.
+    /// The time that [`Flow::run_timer`] waits for.
     wakes_at: Option<Moment>,
 }
 
 impl Flow {
     pub(crate) fn new(options: &Options) -> Arc<Self> {
         let state = FlowState {
-            shares: Shares::new(options),
+            throttle: Throttle::new(options),
             links: BTreeMap::new(),
             next_id: 0,
             is_stopping: false,
@@ -69,7 +69,7 @@ impl Flow {
     }
 
     /// Adds a subscribed connection, and sends its RDY.
-    pub(crate) fn opened(&self, link: &Arc<WayBack>, terms: Terms) -> NodeId {
+    pub(crate) fn opened(&self, link: &Arc<Outbox>, terms: Terms) -> NodeId {
         let state = &mut *self.state.lock();
         let id = state.next_id;
         state.next_id += 1;
@@ -77,8 +77,8 @@ impl Flow {
         if state.is_stopping {
             link.note(|answers| request::cls(&mut answers.commands));
         } else {
-            state.shares.credits.opened(id, terms);
-            self.tell(state);
+            state.throttle.credits.opened(id, terms);
+            self.send_updates(state);
         }
         id
     }
@@ -86,34 +86,34 @@ impl Flow {
     pub(crate) fn allow(&self, in_flight_max: usize) {
         let state = &mut *self.state.lock();
         self.waiting_max.fetch_max(waiting_max(in_flight_max), Ordering::Relaxed);
-        state.shares.in_flight_max = in_flight_max;
-        self.tell(state);
+        state.throttle.in_flight_max = in_flight_max;
+        self.send_updates(state);
     }
 
     pub(crate) fn closed(&self, id: NodeId) {
         let state = &mut *self.state.lock();
         state.links.remove(&id);
-        state.shares.credits.closed(id);
-        self.tell(state);
+        state.throttle.credits.closed(id);
+        self.send_updates(state);
     }
 
     /// Notes `count` messages of a node, and whether a ready notification followed them.
     pub(crate) fn received(&self, id: NodeId, count: usize, has_notified: bool) {
         let state = &mut *self.state.lock();
         if count > 0 {
-            state.shares.credits.received(id, count, self.now());
+            state.throttle.credits.received(id, count, self.now());
         }
         if has_notified {
-            state.shares.credits.notified(id);
+            state.throttle.credits.notified(id);
         }
-        self.tell(state);
+        self.send_updates(state);
     }
 
-    /// Applies answers to the shares.
+    /// Applies answers to the credits and the backoff.
     pub(crate) fn answered(&self, id: NodeId, answers: &Answers) {
         let state = &mut *self.state.lock();
-        let Shares { credits, backoff, .. } = &mut state.shares;
-        let before = backoff.appetite();
+        let Throttle { credits, backoff, .. } = &mut state.throttle;
+        let before = backoff.demand();
         let now = self.now();
         let random = rand::random();
         if answers.count > 0 {
@@ -122,22 +122,22 @@ impl Flow {
         for outcome in answers.outcomes {
             backoff.note(outcome, now, random);
         }
-        if backoff.appetite() != before {
+        if backoff.demand() != before {
             match backoff.until() {
                 Some(until) => warn!("backing off for {:?}, setting all to RDY 0", until - now),
                 None => warn!("exiting backoff"),
             }
         }
-        self.tell(state);
+        self.send_updates(state);
     }
 
     /// Does what is due, then waits for the next time. Never returns.
-    pub(crate) async fn keep_time(&self) {
+    pub(crate) async fn run_timer(&self) {
         loop {
             let due = {
                 let state = &mut *self.state.lock();
-                self.tell(state);
-                state.wakes_at = state.shares.next_due();
+                self.send_updates(state);
+                state.wakes_at = state.throttle.next_due();
                 state.wakes_at
             };
             let due = due.map(|due| self.begun + due.since(Moment::default()));
@@ -171,13 +171,13 @@ impl Flow {
     }
 
     pub(crate) fn is_starved(&self) -> bool {
-        self.state.lock().shares.credits.is_starved()
+        self.state.lock().throttle.credits.is_starved()
     }
 
     /// Sends new RDYs. This runs under the lock, so that the last one sent is the newest.
-    fn tell(&self, state: &mut FlowState) {
-        let updates = state.shares.take_updates(self.now());
-        if state.shares.next_due().is_some_and(|due| state.wakes_at.is_none_or(|at| due < at)) {
+    fn send_updates(&self, state: &mut FlowState) {
+        let updates = state.throttle.take_updates(self.now());
+        if state.throttle.next_due().is_some_and(|due| state.wakes_at.is_none_or(|at| due < at)) {
             self.has_changed.notify_one();
         }
         if state.is_stopping {

@@ -21,11 +21,11 @@ struct Waiting {
 
 impl Inbox {
     /// Adds `deliveries`, up to `max` waiting ones. The rest is dropped, and nodes send it again.
-    /// Without a bound, a user that takes no messages would fill the memory.
+    /// Without a limit, a user that takes no messages would fill the memory.
     pub(crate) fn add(&self, deliveries: &mut Vec<Delivery>, max: usize) {
         let mut waiting = self.0.lock();
-        let room = max.saturating_sub(waiting.deliveries.len()).min(deliveries.len());
-        waiting.deliveries.extend(deliveries.drain(..room));
+        let count = max.saturating_sub(waiting.deliveries.len()).min(deliveries.len());
+        waiting.deliveries.extend(deliveries.drain(..count));
         let waker = waiting.waker.take();
         drop(waiting);
         deliveries.clear();

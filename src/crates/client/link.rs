@@ -10,7 +10,7 @@ use grapevine_protocol::request;
 use tracing::{info, warn};
 
 use crate::core::credits::{NodeId, Terms};
-use crate::delivery::{Delivery, WayBack};
+use crate::delivery::{Delivery, Outbox};
 use crate::flow::Flow;
 use crate::inbox::Inbox;
 use crate::wire::Wire;
@@ -24,7 +24,7 @@ const ABOUT_MESSAGES: [&[u8]; 3] = [b"E_FIN_FAILED", b"E_REQ_FAILED", b"E_TOUCH_
 pub(crate) struct Link {
     id: NodeId,
     wire: Wire,
-    way_back: Arc<WayBack>,
+    outbox: Arc<Outbox>,
     flow: Arc<Flow>,
     inbox: Arc<Inbox>,
     max_attempts: u16,
@@ -35,7 +35,7 @@ pub(crate) struct Link {
     /// Messages of one read. Empty between reads.
     batch: Vec<Delivery>,
     /// An empty buffer for answers.
-    room: BytesMut,
+    spare_buffer: BytesMut,
 }
 
 impl Link {
@@ -45,7 +45,8 @@ impl Link {
     ///
     /// The node refuses, or is gone.
     pub(crate) async fn open(
-        (mut wire, terms): (Wire, Terms),
+        mut wire: Wire,
+        terms: Terms,
         subscription: &Subscription,
         flow: &Arc<Flow>,
         inbox: &Arc<Inbox>,
@@ -53,20 +54,20 @@ impl Link {
         request::sub(&mut wire.output, &subscription.topic, &subscription.channel);
         wire.answer().await?;
         let options = &subscription.options;
-        let requeue_delay = (options.default_requeue_delay, options.max_requeue_delay);
+
         let topic = subscription.topic.clone();
-        let way_back = WayBack::new(Arc::clone(wire.address()), topic, requeue_delay);
+        let outbox = Outbox::new(Arc::clone(wire.address()), topic, options);
         Ok(Self {
-            id: flow.opened(&way_back, terms),
+            id: flow.opened(&outbox, terms),
             wire,
-            way_back,
+            outbox,
             flow: Arc::clone(flow),
             inbox: Arc::clone(inbox),
             max_attempts: options.max_attempts,
             in_flight: 0,
             is_closing: false,
             batch: Vec::new(),
-            room: BytesMut::new(),
+            spare_buffer: BytesMut::new(),
         })
     }
 
@@ -100,21 +101,21 @@ impl Link {
 
     /// Moves waiting answers to the output.
     fn poll_answers(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let answers = ready!(self.way_back.poll_answers(cx, &mut self.room));
+        let answers = ready!(self.outbox.poll_answers(cx, &mut self.spare_buffer));
         self.in_flight -= answers.count;
         self.is_closing |= answers.is_final;
         self.flow.answered(self.id, &answers);
         // The RDY that follows from the answers goes before them.
-        let ready = self.way_back.take_ready().or(answers.ready);
+        let ready = self.outbox.take_ready().or(answers.ready);
         if let Some(ready) = ready.filter(|_| !self.is_closing) {
             request::rdy(&mut self.wire.output, ready);
         }
         if self.wire.output.is_empty() {
-            self.room = std::mem::replace(&mut self.wire.output, answers.commands);
+            self.spare_buffer = std::mem::replace(&mut self.wire.output, answers.commands);
         } else {
             self.wire.output.extend_from_slice(&answers.commands);
-            self.room = answers.commands;
-            self.room.clear();
+            self.spare_buffer = answers.commands;
+            self.spare_buffer.clear();
         }
         Poll::Ready(())
     }
@@ -128,7 +129,7 @@ impl Link {
                 Frame::Message(message) => {
                     self.in_flight += 1;
                     has_notified = false;
-                    let delivery = Delivery::new(message, &self.way_back);
+                    let delivery = Delivery::new(message, &self.outbox);
                     if self.max_attempts > 0 && delivery.attempts() > self.max_attempts {
                         let id = delivery.id();
                         let attempts = delivery.attempts();
@@ -141,7 +142,7 @@ impl Link {
                 Frame::Response(data) if data == frame::READY => has_notified = true,
                 Frame::Response(data) => self.is_closing |= data == frame::CLOSE_WAIT,
                 Frame::Error(data) if ABOUT_MESSAGES.iter().any(|code| data.starts_with(code)) => {
-                    info!("({}) {}", self.way_back.node, String::from_utf8_lossy(&data));
+                    info!("({}) {}", self.outbox.node, String::from_utf8_lossy(&data));
                 }
                 Frame::Error(data) => {
                     return Err(ClientError::refused(self.wire.address(), &data));
@@ -160,7 +161,7 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.way_back.close();
+        self.outbox.close();
         self.flow.closed(self.id);
     }
 }

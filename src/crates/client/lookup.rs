@@ -31,7 +31,7 @@ pub struct Lookup {
     /// The query in the address, followed by `&`.
     query: String,
     http: HttpClient,
-    /// For questions that wait for a change.
+    /// For polls that wait for a change.
     patient: HttpClient,
     authorization: Option<String>,
     /// For the certificates, if the lookup redirects to `https://`.

@@ -80,9 +80,9 @@ struct Publish {
 #[derive(Debug)]
 enum What {
     One(Bytes),
-    /// A message with the word that names its id.
+    /// A message with the parameter that names its id.
     WithId {
-        word: Vec<u8>,
+        parameter: Vec<u8>,
         body: Bytes,
     },
     Deferred(Duration, Bytes),
@@ -93,10 +93,10 @@ impl Publish {
     fn write(&self, out: &mut BytesMut) {
         match &self.what {
             What::One(body) => request::publish(out, &self.topic, body),
-            What::WithId { word, body } => {
+            What::WithId { parameter, body } => {
                 let at = out.len();
                 request::publish(out, &self.topic, body);
-                request::add_words(out, at, word);
+                request::add_words(out, at, parameter);
             }
             What::Deferred(delay, body) => {
                 request::publish_deferred(out, &self.topic, delay.as_millis(), body);
@@ -181,7 +181,7 @@ impl Producer {
                 "an id must have 1 to {ID_BYTES_MAX} bytes, and no space or line break"
             )));
         }
-        self.send(topic, What::WithId { word: [prefix, id].concat(), body }).await
+        self.send(topic, What::WithId { parameter: [prefix, id].concat(), body }).await
     }
 
     /// Publishes a message that consumers get after `delay`, in whole milliseconds.
@@ -343,7 +343,7 @@ impl Link<'_> {
         }
     }
 
-    /// Moves waiting publishes to the output while there is room. Pending: none is waiting. Ready
+    /// Moves waiting publishes to the output while it is not full. Pending: none is waiting. Ready
     /// with `true`: no more will come.
     fn take_more(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         while self.sent.len() < self.window && self.wire.output.len() < OUTPUT_BYTES_MAX {

@@ -16,7 +16,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::ClientError;
 
-/// Room for one read, in bytes. It grows with the traffic: a gateway has thousands of idle wires.
+/// Capacity for one read, in bytes. It grows with the traffic: a gateway has thousands of idle
+/// wires.
 const READ_BYTES_MIN: usize = 1024;
 const READ_BYTES_MAX: usize = 64 * 1024;
 
@@ -36,7 +37,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 
 /// How long a silent peer is tolerated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Timeouts {
     pub(crate) read: Duration,
     pub(crate) write: Duration,
 }
@@ -45,7 +46,7 @@ pub(crate) struct Patience {
 pub struct Wire {
     address: Arc<str>,
     socket: Box<dyn Socket>,
-    patience: Patience,
+    timeouts: Timeouts,
     input: BytesMut,
     read_bytes: usize,
     /// Commands to write.
@@ -68,12 +69,12 @@ impl fmt::Debug for Wire {
 }
 
 impl Wire {
-    pub(crate) fn new(address: Arc<str>, socket: Box<dyn Socket>, patience: Patience) -> Self {
+    pub(crate) fn new(address: Arc<str>, socket: Box<dyn Socket>, timeouts: Timeouts) -> Self {
         let now = Instant::now();
         Self {
             address,
             socket,
-            patience,
+            timeouts,
             input: BytesMut::new(),
             read_bytes: READ_BYTES_MIN,
             output: BytesMut::new(),
@@ -81,7 +82,7 @@ impl Wire {
             last_read: now,
             stuck_since: None,
             broken: None,
-            timer: Box::pin(sleep_until(now + patience.read)),
+            timer: Box::pin(sleep_until(now + timeouts.read)),
         }
     }
 
@@ -142,7 +143,8 @@ impl Wire {
     /// Reads the available bytes. The end of the stream is an error.
     pub fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ClientError>> {
         if self.input.capacity() - self.input.len() < self.read_bytes / 8 {
-            // A long frame doubles the room as it arrives. Its announced length does not matter.
+            // A long frame doubles the capacity as it arrives. Its announced length does not
+            // matter.
             self.input.reserve(self.read_bytes.max(self.input.len()));
         }
         let read = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(cx));
@@ -178,7 +180,7 @@ impl Wire {
         if self.stuck_since.is_none() {
             let now = Instant::now();
             self.stuck_since = Some(now);
-            self.timer.as_mut().reset(now + self.patience.write);
+            self.timer.as_mut().reset(now + self.timeouts.write);
         }
         Poll::Pending
     }
@@ -205,8 +207,8 @@ impl Wire {
         loop {
             ready!(self.timer.as_mut().poll(cx));
             let now = Instant::now();
-            let read_end = self.last_read + self.patience.read;
-            let write_end = self.stuck_since.map(|since| since + self.patience.write);
+            let read_end = self.last_read + self.timeouts.read;
+            let write_end = self.stuck_since.map(|since| since + self.timeouts.write);
             let end = write_end.map_or(read_end, |end| end.min(read_end));
             if end <= now {
                 let what = if write_end == Some(end) { "accepts" } else { "sends" };

@@ -24,7 +24,7 @@ pub(crate) enum Outcome {
 
 /// How many messages the consumer wants.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Appetite {
+pub(crate) enum Demand {
     /// As many as allowed.
     Full,
     /// One, to test whether it can be handled.
@@ -55,11 +55,11 @@ impl Backoff {
         }
     }
 
-    pub(crate) const fn appetite(&self) -> Appetite {
+    pub(crate) const fn demand(&self) -> Demand {
         match (self.until, self.level) {
-            (Some(_), _) => Appetite::Nothing,
-            (None, 0) => Appetite::Full,
-            (None, _) => Appetite::One,
+            (Some(_), _) => Demand::Nothing,
+            (None, 0) => Demand::Full,
+            (None, _) => Demand::One,
         }
     }
 
@@ -112,7 +112,7 @@ mod tests {
 
     /// Ends the pause. Returns its end, and its length in seconds.
     fn sit_out(backoff: &mut Backoff, now: Moment) -> (Moment, u64) {
-        assert_eq!(backoff.appetite(), Appetite::Nothing);
+        assert_eq!(backoff.demand(), Demand::Nothing);
         let until = backoff.until().unwrap();
         backoff.tick(until);
         (until, until.since(now).as_secs())
@@ -121,17 +121,17 @@ mod tests {
     #[test]
     fn pauses_double_up_to_the_longest_and_shrink_again() {
         let mut backoff = Backoff::new(&Options::default());
-        assert_eq!(backoff.appetite(), Appetite::Full);
+        assert_eq!(backoff.demand(), Demand::Full);
         let mut now = at(5);
         let mut pauses = Vec::new();
         for outcome in [[Outcome::Failed; 8], [Outcome::Handled; 8]].concat() {
             backoff.note(outcome, now, 0.0);
-            if backoff.appetite() == Appetite::Full {
+            if backoff.demand() == Demand::Full {
                 break;
             }
             let pause;
             (now, pause) = sit_out(&mut backoff, now);
-            assert_eq!(backoff.appetite(), Appetite::One);
+            assert_eq!(backoff.demand(), Demand::One);
             pauses.push(pause);
         }
         assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 120, 120, 64, 32, 16, 8, 4, 2]);
@@ -150,7 +150,7 @@ mod tests {
     fn a_postponed_message_neither_starts_nor_ends_it() {
         let mut backoff = Backoff::new(&Options::default());
         backoff.note(Outcome::Postponed, at(0), 0.0);
-        assert_eq!(backoff.appetite(), Appetite::Full);
+        assert_eq!(backoff.demand(), Demand::Full);
         backoff.note(Outcome::Failed, at(0), 0.0);
         let (now, _) = sit_out(&mut backoff, at(0));
         backoff.note(Outcome::Postponed, now, 0.0);
@@ -162,7 +162,7 @@ mod tests {
         let options = Options { max_backoff_duration: Duration::ZERO, ..Options::default() };
         let mut backoff = Backoff::new(&options);
         backoff.note(Outcome::Failed, at(0), 0.0);
-        assert_eq!(backoff.appetite(), Appetite::Full);
+        assert_eq!(backoff.demand(), Demand::Full);
     }
 
     #[test]

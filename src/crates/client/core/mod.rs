@@ -4,4 +4,4 @@ pub(crate) mod backoff;
 pub(crate) mod credits;
 pub(crate) mod nodes;
 pub(crate) mod polls;
-pub(crate) mod shares;
+pub(crate) mod throttle;

@@ -10,12 +10,12 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 /// The longest such pause, unless the interval is shorter.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// Least time between two questions, even if the answer changes often.
+/// Least time between two polls, even if the answer changes often.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// The next question.
+/// The next poll.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Question {
+pub(crate) struct NextPoll {
     /// Time to wait before it.
     pub(crate) after: Duration,
     /// Index of the last answer. The lookup then answers when it has another one, or at the end of
@@ -23,14 +23,14 @@ pub(crate) struct Question {
     pub(crate) index: Option<u64>,
 }
 
-/// The questions for one lookup.
+/// The polls of one lookup.
 #[derive(Debug)]
 pub(crate) struct Polls {
     interval: Duration,
     jitter: f64,
     has_answered: bool,
     failures: u32,
-    /// The index in the last question.
+    /// The index in the last poll.
     asked: Option<u64>,
 }
 
@@ -46,27 +46,27 @@ impl Polls {
     }
 
     /// Handles an answer after `took`. `index`: the lookup reports changes. `random`: 0 to 1.
-    pub(crate) fn answered(&mut self, index: Option<u64>, took: Duration, random: f64) -> Question {
+    pub(crate) fn answered(&mut self, index: Option<u64>, took: Duration, random: f64) -> NextPoll {
         self.failures = 0;
         let is_first = !std::mem::replace(&mut self.has_answered, true);
         let has_waited = self.asked.is_none() || self.asked != index || took >= self.interval / 2;
         self.asked = index.filter(|_| has_waited);
         if self.asked.is_some() {
-            return Question { after: PAUSE_MIN, index };
+            return NextPoll { after: PAUSE_MIN, index };
         }
         // The lookup does not report changes, or did not wait for one. The jitter separates
         // consumers that were started together.
         let jitter =
             if is_first { self.interval.mul_f64(self.jitter * random) } else { Duration::ZERO };
-        Question { after: self.interval + jitter, index: None }
+        NextPoll { after: self.interval + jitter, index: None }
     }
 
     /// Handles a missing or invalid answer.
-    pub(crate) fn failed(&mut self) -> Question {
+    pub(crate) fn failed(&mut self) -> NextPoll {
         let pause = RETRY_MIN.saturating_mul(1 << self.failures.min(31));
         self.failures += 1;
         self.asked = None;
-        Question { after: pause.min(RETRY_MAX).min(self.interval), index: None }
+        NextPoll { after: pause.min(RETRY_MAX).min(self.interval), index: None }
     }
 
     /// The longest wait after the loss of a node, which another may have replaced.
@@ -89,9 +89,9 @@ mod tests {
     fn a_lookup_without_watches_is_asked_once_an_interval() {
         let mut polls = polls();
         let first = polls.answered(None, Duration::ZERO, 0.5);
-        assert_eq!(first, Question { after: Duration::from_secs(69), index: None });
+        assert_eq!(first, NextPoll { after: Duration::from_secs(69), index: None });
         let next = polls.answered(None, Duration::ZERO, 0.5);
-        assert_eq!(next, Question { after: INTERVAL, index: None });
+        assert_eq!(next, NextPoll { after: INTERVAL, index: None });
     }
 
     #[test]
@@ -99,12 +99,12 @@ mod tests {
         let mut polls = polls();
         for (index, took) in [(0, Duration::ZERO), (7, Duration::from_secs(2)), (7, INTERVAL)] {
             let next = polls.answered(Some(index), took, 0.0);
-            assert_eq!(next, Question { after: PAUSE_MIN, index: Some(index) });
+            assert_eq!(next, NextPoll { after: PAUSE_MIN, index: Some(index) });
         }
         let unchanged = polls.answered(Some(7), Duration::ZERO, 0.0);
-        assert_eq!(unchanged, Question { after: INTERVAL, index: None }, "it does not wait");
+        assert_eq!(unchanged, NextPoll { after: INTERVAL, index: None }, "it does not wait");
         let later = polls.answered(Some(7), Duration::ZERO, 0.0);
-        assert_eq!(later, Question { after: PAUSE_MIN, index: Some(7) }, "perhaps it does now");
+        assert_eq!(later, NextPoll { after: PAUSE_MIN, index: Some(7) }, "perhaps it does now");
     }
 
     #[test]

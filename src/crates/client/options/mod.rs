@@ -34,10 +34,10 @@ pub struct Options {
     pub write_timeout: Duration,
     /// Local address of connections.
     pub local_addr: Option<SocketAddr>,
-    /// Time between two questions to a lookup that does not report changes. Also the longest pause
+    /// Time between two polls of a lookup that does not report changes. Also the longest pause
     /// before a retry of a node or lookup, which is at most ten seconds.
     pub lookupd_poll_interval: Duration,
-    /// The longest extra delay of the second question, as a part of the interval.
+    /// The longest extra delay of the second poll, as a part of the interval.
     pub lookupd_poll_jitter: f64,
     /// Limit for an answer of a lookup.
     pub lookupd_poll_timeout: Duration,

@@ -75,12 +75,12 @@ impl Options {
             "low_rdy_timeout" => (&mut self.low_rdy_timeout, 1_000, 5 * MINUTE_MS),
             "rdy_redistribute_interval" => (&mut self.rdy_redistribute_interval, 1, 5_000),
             "msg_timeout" => (&mut self.msg_timeout, 0, FOR_EVER_MS),
-            _ => return self.set_word(name, value),
+            _ => return self.set_text(name, value),
         };
         Some(duration(value, min_ms, max_ms).map(|value| *field = value))
     }
 
-    fn set_word(&mut self, name: &str, value: &str) -> Option<Result<(), String>> {
+    fn set_text(&mut self, name: &str, value: &str) -> Option<Result<(), String>> {
         let field = match name {
             "client_id" => &mut self.client_id,
             "hostname" => &mut self.hostname,

@@ -2,19 +2,19 @@
 
 use grapevine_protocol::Moment;
 
-use super::backoff::{Appetite, Backoff};
+use super::backoff::{Backoff, Demand};
 use super::credits::{Credits, ReadyUpdate, VISIT};
 use crate::options::Options;
 
 /// The credits of a consumer, and its backoff.
 #[derive(Debug)]
-pub(crate) struct Shares {
+pub(crate) struct Throttle {
     pub(crate) in_flight_max: usize,
     pub(crate) backoff: Backoff,
     pub(crate) credits: Credits,
 }
 
-impl Shares {
+impl Throttle {
     pub(crate) fn new(options: &Options) -> Self {
         Self {
             in_flight_max: options.max_in_flight,
@@ -26,10 +26,10 @@ impl Shares {
     /// Ends a pause that is over, and returns the new RDYs.
     pub(crate) fn take_updates(&mut self, now: Moment) -> Vec<ReadyUpdate> {
         self.backoff.tick(now);
-        self.credits.allow(match self.backoff.appetite() {
-            Appetite::Nothing => 0,
-            Appetite::One => self.in_flight_max.min(1),
-            Appetite::Full => self.in_flight_max,
+        self.credits.allow(match self.backoff.demand() {
+            Demand::Nothing => 0,
+            Demand::One => self.in_flight_max.min(1),
+            Demand::Full => self.in_flight_max,
         });
         self.credits.take_updates(now)
     }
@@ -50,20 +50,20 @@ mod tests {
 
     #[test]
     fn after_a_failure_no_node_sends_then_one_and_after_a_success_all() {
-        let mut shares = Shares::new(&Options { max_in_flight: 10, ..Options::default() });
+        let mut throttle = Throttle::new(&Options { max_in_flight: 10, ..Options::default() });
         for id in 0..2 {
-            shares.credits.opened(id, Terms { ready_max: 99, rings: true });
+            throttle.credits.opened(id, Terms { ready_max: 99, rings: true });
         }
-        let ready = |shares: &mut Shares, now| {
-            Vec::from_iter(shares.take_updates(now).iter().map(|update| update.ready))
+        let ready = |throttle: &mut Throttle, now| {
+            Vec::from_iter(throttle.take_updates(now).iter().map(|update| update.ready))
         };
-        assert_eq!(ready(&mut shares, Moment(1)), [5, 5]);
-        shares.backoff.note(Outcome::Failed, Moment(1), 0.0);
-        assert_eq!(ready(&mut shares, Moment(1)), [0, 0]);
+        assert_eq!(ready(&mut throttle, Moment(1)), [5, 5]);
+        throttle.backoff.note(Outcome::Failed, Moment(1), 0.0);
+        assert_eq!(ready(&mut throttle, Moment(1)), [0, 0]);
         let later = Moment(1) + Duration::from_secs(2);
-        assert_eq!(shares.next_due(), Some(later));
-        assert_eq!(ready(&mut shares, later), [1]);
-        shares.backoff.note(Outcome::Handled, later, 0.0);
-        assert_eq!(ready(&mut shares, later), [5, 5]);
+        assert_eq!(throttle.next_due(), Some(later));
+        assert_eq!(ready(&mut throttle, later), [1]);
+        throttle.backoff.note(Outcome::Handled, later, 0.0);
+        assert_eq!(ready(&mut throttle, later), [5, 5]);
     }
 }
