@@ -221,7 +221,7 @@ pub(super) async fn welcome(
         return;
     }
     debug!(client = %client.remote_address, "client connected");
-    let _counted = port.gateway.as_ref().map(|gateway| gateway.figures().clients.part(1));
+    let _counted = port.gateway.as_ref().map(|gateway| gateway.metrics().clients.share(1));
     Connection::new(transport, Session::new(port, client)).run().await;
 }
 

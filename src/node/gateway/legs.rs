@@ -20,8 +20,8 @@ use tokio::time::{Sleep, sleep, timeout};
 use tracing::debug;
 
 use super::directory::{Listed, OWN};
-use super::figures::Part;
 use super::in_flight_table::{InFlightTable, Step};
+use super::metrics::GaugeShare;
 use super::{Connected, Gateway};
 use crate::node::tcp::client::Client;
 use crate::node::tcp::session::Answer;
@@ -58,9 +58,9 @@ struct Leg {
 
 /// A client's parts of the gateway's figures.
 struct Counted {
-    _consumer: Part,
-    legs: Part,
-    waiting: Part,
+    _consumer: GaugeShare,
+    legs: GaugeShare,
+    waiting: GaugeShare,
 }
 
 /// The subscription of a gateway's client.
@@ -102,7 +102,7 @@ impl Legs {
         (client, secret): (&Arc<Client>, &[u8]),
         names: (TopicName, ChannelName),
     ) -> Result<Self, ClientError> {
-        let figures = &gateway.figures;
+        let metrics = &gateway.metrics;
         let mut legs = Self {
             gateway: Arc::clone(gateway),
             dialer: gateway.dialer(client, secret, true).with_ready_notifications(),
@@ -125,9 +125,9 @@ impl Legs {
             timer: Box::pin(sleep(Duration::ZERO)),
             armed: Moment::MAX,
             counted: Counted {
-                _consumer: figures.consumers.part(1),
-                legs: figures.legs.part(0),
-                waiting: figures.waiting.part(0),
+                _consumer: metrics.consumers.share(1),
+                legs: metrics.legs.share(0),
+                waiting: metrics.waiting.share(0),
             },
             names,
         };
@@ -454,7 +454,7 @@ impl Legs {
             self.refusal = Some(None);
             return;
         }
-        self.gateway.figures.refused(node, &error.cause());
+        self.gateway.metrics.refused(node, &error.cause());
         let passed = ClientError::parse(&error.cause());
         self.refusal.get_or_insert(Some(passed.unwrap_or_else(|| ClientError::sub_failed(error))));
     }

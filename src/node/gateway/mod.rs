@@ -12,10 +12,10 @@
 
 mod deliveries;
 pub(super) mod directory;
-pub(super) mod figures;
 pub(super) mod http_consumer;
 mod in_flight_table;
 pub(super) mod legs;
+pub(super) mod metrics;
 pub(super) mod program;
 pub(super) mod receipt;
 pub(super) mod relay;
@@ -33,8 +33,8 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::directory::{Directory, OWN};
-use self::figures::Figures;
 use self::http_consumer::HttpConsumers;
+use self::metrics::GatewayMetrics;
 use super::listener::{self, Listener, Port};
 use super::registry::Registry;
 use super::settings::session_options;
@@ -70,7 +70,7 @@ pub(crate) struct Gateway {
     tls: Arc<ClientConfig>,
     http: HttpClient,
     http_consumers: HttpConsumers,
-    figures: Figures,
+    metrics: GatewayMetrics,
     stop: watch::Sender<bool>,
 }
 
@@ -113,7 +113,7 @@ impl Gateway {
             tls: Arc::clone(tls),
             http: HttpClient::new(limits, Some(Arc::clone(tls))).without_redirections(),
             http_consumers: HttpConsumers::default(),
-            figures: Figures::default(),
+            metrics: GatewayMetrics::default(),
             stop: watch::Sender::new(false),
         })
     }
@@ -140,8 +140,8 @@ impl Gateway {
         &self.http_consumers
     }
 
-    pub(crate) const fn figures(&self) -> &Figures {
-        &self.figures
+    pub(crate) const fn metrics(&self) -> &GatewayMetrics {
+        &self.metrics
     }
 
     pub(super) fn handles(&self) -> Arc<Handles> {
@@ -171,7 +171,7 @@ impl Gateway {
     pub(super) async fn stop(&self, deadline: tokio::time::Instant) {
         self.stop.send_replace(true);
         let ended = async {
-            while self.figures.consumers.get() > 0 {
+            while self.metrics.consumers.get() > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };

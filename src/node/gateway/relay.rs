@@ -67,7 +67,7 @@ impl Relay {
             let to = match self.gateway.connect(&dialer, &peer.tcp).await {
                 Ok(to) => to,
                 Err(error) if is_refusal(&error) => {
-                    self.gateway.figures.refused(&peer.tcp, &error.cause());
+                    self.gateway.metrics.refused(&peer.tcp, &error.cause());
                     self.refusal = error.to_string();
                     continue;
                 }

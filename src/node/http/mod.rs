@@ -4,9 +4,8 @@
 //! profiler. On nsqd's port, everything under `/debug`, where nsqd serves pprof, answers 404.
 
 pub(crate) mod config;
-mod dead;
+mod dead_letters;
 mod drain;
-pub(super) mod figures;
 pub(super) mod gateway;
 mod lookup;
 mod message;
@@ -17,6 +16,7 @@ mod publish;
 pub(super) mod replay;
 mod replicas;
 mod report;
+pub(super) mod statistics;
 mod stats;
 mod status;
 #[cfg(test)]
@@ -156,13 +156,13 @@ fn own_routes() -> Routes<Arc<Node>> {
         .for_admins()
         .get("/channel/seek", replay::seek)
         .post("/channel/seek", replay::seek)
-        .get("/dead", dead::show)
+        .get("/dead", dead_letters::show)
         .for_admins()
         .single_valued(takes_several_ids)
-        .post("/dead/return", dead::give_back)
+        .post("/dead/return", dead_letters::give_back)
         .single_valued(takes_several_ids)
-        .post("/dead/make", dead::make)
-        .post("/dead/drop", dead::discard)
+        .post("/dead/make", dead_letters::make)
+        .post("/dead/drop", dead_letters::discard)
         .single_valued(takes_several_ids)
         .get("/drain", drain::show)
         .post("/drain", drain::begin)

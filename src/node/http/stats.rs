@@ -19,7 +19,7 @@ use hdrhistogram::Histogram;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::figures::{latency_ns, memory};
+use super::statistics::{latency_ns, memory};
 use super::status::WithDrain;
 use crate::node::{Client, Node, Topic};
 

@@ -47,7 +47,7 @@ pub(crate) async fn serve(listener: Listener, server: LookupServer, stop: watch:
     let handle = server.cluster.handle();
     let serve = |transport: Transport, remote| {
         transport.limit_unread();
-        let peer = Peer { handle: handle.clone(), remote, standing: Standing::Unknown };
+        let peer = Peer { handle: handle.clone(), remote, kind: PeerKind::Unknown };
         peer.serve(transport, Arc::clone(&identity))
     };
     let room = server.handles.room(Caller::Client, CONNECTIONS_MAX);
@@ -70,11 +70,11 @@ fn identity(server: &LookupServer, listener: &Listener) -> Vec<u8> {
 struct Peer {
     handle: Handle,
     remote: String,
-    standing: Standing,
+    kind: PeerKind,
 }
 
 /// What a connection's client is.
-enum Standing {
+enum PeerKind {
     /// The client has not sent IDENTIFY.
     Unknown,
     /// A producer; with its IDENTIFY data if it may become a member of this cluster.
@@ -85,7 +85,7 @@ enum Standing {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        if let Standing::Producer(producer, _) = self.standing {
+        if let PeerKind::Producer(producer, _) = self.kind {
             info!(producer = %self.remote, "producer disconnected");
             self.handle.write(|own| own.producer_gone(producer));
         }
@@ -137,8 +137,8 @@ impl Peer {
                 output.clear();
             }
             let at_end = match result? {
-                Turn::Full => continue,
-                Turn::Starved(at_end) => at_end,
+                Pause::Full => continue,
+                Pause::NeedsInput(at_end) => at_end,
             };
             debug_assert!(input.len() <= INPUT_BYTES_MAX, "the decoder bounds what is incomplete");
             input.reserve(READ_BYTES);
@@ -154,39 +154,39 @@ impl Peer {
         input: &mut BytesMut,
         output: &mut BytesMut,
         identity: &[u8],
-    ) -> Result<Turn, End> {
+    ) -> Result<Pause, End> {
         while output.len() < OUTPUT_BYTES_MAX {
-            let is_identified = !matches!(self.standing, Standing::Unknown);
+            let is_identified = !matches!(self.kind, PeerKind::Unknown);
             match decode_lookup(input, is_identified).map_err(End::Refused)? {
                 LookupDecoded::Command { command, consumed } => {
                     input.advance(consumed);
                     let answer = self.act(command, identity)?;
                     lookup_response(output, answer);
                 }
-                LookupDecoded::Incomplete { at_end } => return Ok(Turn::Starved(at_end)),
+                LookupDecoded::Incomplete { at_end } => return Ok(Pause::NeedsInput(at_end)),
                 LookupDecoded::LineTooLong => return Err(End::Closed),
             }
         }
-        Ok(Turn::Full)
+        Ok(Pause::Full)
     }
 
     fn act<'a>(&mut self, command: LookupCommand, identity: &'a [u8]) -> Result<&'a [u8], End> {
-        match (command, &self.standing) {
+        match (command, &self.kind) {
             (LookupCommand::Identify(info), _) => {
                 self.identified(self.producer(info).map_err(End::Refused)?);
                 return Ok(identity);
             }
             (LookupCommand::Ping, _) => self.seen()?,
-            (LookupCommand::Register(topic, channel), Standing::Producer(producer, _)) => {
+            (LookupCommand::Register(topic, channel), PeerKind::Producer(producer, _)) => {
                 self.handle.write(|own| own.register(*producer, &topic, channel.as_deref()));
             }
-            (LookupCommand::Unregister(topic, channel), Standing::Producer(producer, _)) => {
+            (LookupCommand::Unregister(topic, channel), PeerKind::Producer(producer, _)) => {
                 self.handle.write(|own| own.unregister(*producer, &topic, channel.as_deref()));
             }
             // Gossip has a member's topics. Before IDENTIFY, the decoder refuses both commands.
             (
                 LookupCommand::Register(..) | LookupCommand::Unregister(..),
-                Standing::Member(_) | Standing::Unknown,
+                PeerKind::Member(_) | PeerKind::Unknown,
             ) => {}
         }
         Ok(b"OK")
@@ -202,20 +202,20 @@ impl Peer {
                 address,
                 "producer is a cluster member; its topics are known through gossip"
             );
-            self.standing = Standing::Member(Box::new(producer));
+            self.kind = PeerKind::Member(Box::new(producer));
             return;
         }
         info!(producer = %remote, address, "producer connected");
         let said = maybe_member.then(|| Box::new(producer.clone()));
         let id = self.handle.write(|own| own.producer_connected(producer));
-        self.standing = Standing::Producer(id, said);
+        self.kind = PeerKind::Producer(id, said);
     }
 
     /// Handles a PING, and checks whether the producer is a member of this cluster now.
     fn seen(&mut self) -> Result<(), End> {
-        match &mut self.standing {
-            Standing::Unknown => {}
-            Standing::Producer(id, said) => {
+        match &mut self.kind {
+            PeerKind::Unknown => {}
+            PeerKind::Producer(id, said) => {
                 let Some(producer) = said.take_if(|producer| self.handle.is_member(producer))
                 else {
                     self.handle.write(|own| own.producer_seen(*id));
@@ -226,10 +226,10 @@ impl Peer {
                     "producer is a cluster member; its topics are known through gossip"
                 );
                 self.handle.write(|own| own.producer_gone(*id));
-                self.standing = Standing::Member(producer);
+                self.kind = PeerKind::Member(producer);
             }
-            Standing::Member(producer) if self.handle.is_member(producer) => {}
-            Standing::Member(_) => {
+            PeerKind::Member(producer) if self.handle.is_member(producer) => {}
+            PeerKind::Member(_) => {
                 // The producer reconnects at once and registers everything that was ignored.
                 info!(producer = %self.remote, "producer left the cluster; it must register again");
                 return Err(End::Closed);
@@ -258,11 +258,11 @@ impl Peer {
 }
 
 /// Why running commands has paused.
-enum Turn {
+enum Pause {
     /// The answers must be sent first.
     Full,
     /// More input is needed. If the input has ended, the client gets this error.
-    Starved(Option<ClientError>),
+    NeedsInput(Option<ClientError>),
 }
 
 #[cfg(test)]
@@ -278,7 +278,7 @@ mod tests {
             ..grapevine_gossip::agent::Config::default()
         };
         let handle = grapevine_gossip::agent::start(config).await.unwrap();
-        Peer { handle, remote: "10.0.0.1:5".into(), standing: Standing::Unknown }
+        Peer { handle, remote: "10.0.0.1:5".into(), kind: PeerKind::Unknown }
     }
 
     fn own(version: &str) -> Producer {
@@ -350,7 +350,7 @@ mod tests {
         let elsewhere = Producer { tcp_port: 1, ..own(VERSION) };
         peer.handle.set_producer_info(elsewhere);
         assert_eq!(answers(&mut peer, b"PING\n").1.as_deref(), Some("closed"));
-        peer.standing = Standing::Unknown;
+        peer.kind = PeerKind::Unknown;
         answers(&mut peer, &hello);
         assert_eq!(view.lookup("t").unwrap().producers.len(), 1, "it has returned");
     }

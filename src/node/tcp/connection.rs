@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::Sleep;
 use tracing::debug;
 
-use super::pacemaker::{Heartbeats, Pacemaker};
+use super::heartbeats::{HeartbeatTask, Heartbeats};
 use super::session::{Progress, Session};
 use super::transport::Transport;
 use super::upgrade;
@@ -36,7 +36,7 @@ pub(crate) struct Connection {
     waiting_since: Moment,
     heartbeat_at: Option<Moment>,
     /// Has the transport while the session may wait for a slow disk.
-    pacemaker: Option<Box<Pacemaker>>,
+    heartbeat_task: Option<Box<HeartbeatTask>>,
     /// The buffer may hold a complete command.
     has_input: bool,
 }
@@ -51,7 +51,7 @@ impl Connection {
             read_bytes: READ_BYTES_MIN,
             waiting_since: now,
             heartbeat_at: None,
-            pacemaker: None,
+            heartbeat_task: None,
             has_input: false,
         }
     }
@@ -93,7 +93,7 @@ impl Connection {
             }
             self.wait_for_topic().await;
             let is_parked = self.session.park();
-            if self.pacemaker.is_some() {
+            if self.heartbeat_task.is_some() {
                 self.take_transport_back().await?;
             }
             if !is_parked {
@@ -142,7 +142,7 @@ impl Connection {
         if is_over || self.session.must_flush() {
             self.flush().await?;
         }
-        if self.pacemaker.is_some() {
+        if self.heartbeat_task.is_some() {
             self.take_transport_back().await?;
         }
         Ok(is_over)
@@ -153,7 +153,8 @@ impl Connection {
     fn split(&mut self) -> (Heartbeats<'_>, &mut Session, &mut BytesMut) {
         let clock = self.session.clock();
         let schedule = self.heartbeat_at.zip(self.session.heartbeat_interval());
-        let heartbeats = Heartbeats::new(&mut self.transport, &mut self.pacemaker, clock, schedule);
+        let heartbeats =
+            Heartbeats::new(&mut self.transport, &mut self.heartbeat_task, clock, schedule);
         (heartbeats, &mut self.session, &mut self.input)
     }
 
@@ -171,8 +172,8 @@ impl Connection {
     }
 
     async fn take_transport_back(&mut self) -> io::Result<()> {
-        let Some(pacemaker) = self.pacemaker.take() else { return Ok(()) };
-        let (transport, next) = pacemaker.end().await?;
+        let Some(heartbeat_task) = self.heartbeat_task.take() else { return Ok(()) };
+        let (transport, next) = heartbeat_task.end().await?;
         self.transport = transport;
         if self.heartbeat_at.replace(next) != Some(next) {
             // The answers to those heartbeats could not be read yet.
@@ -182,10 +183,10 @@ impl Connection {
     }
 
     /// Waits for all that the acknowledgements in the output promise. Heartbeats go on.
-    async fn keep(&mut self) {
+    async fn await_durability(&mut self) {
         let (heartbeats, session, _) = self.split();
         if let Err(error) = heartbeats.during(pin!(session.kept())).await {
-            self.session.not_kept(&error);
+            self.session.fail_publishes(&error);
         }
     }
 
@@ -228,7 +229,7 @@ impl Connection {
     /// Waits for bytes, a wake-up or a deadline.
     async fn wait(&mut self, sleep: Pin<&mut Sleep>, armed: &mut Option<Moment>) -> io::Result<()> {
         let wake = Arc::clone(&self.session.client().wake);
-        self.make_room();
+        self.reserve_input();
         tokio::select! {
             biased;
             read = self.transport.read_buf(&mut self.input) => self.has_read(read?),
@@ -240,7 +241,7 @@ impl Connection {
 
     /// Reads without waiting, so that the client's commands are seen during constant deliveries.
     async fn read_what_is_there(&mut self) -> io::Result<()> {
-        self.make_room();
+        self.reserve_input();
         tokio::select! {
             biased;
             read = self.transport.read_buf(&mut self.input) => self.has_read(read?),
@@ -249,13 +250,13 @@ impl Connection {
         Ok(())
     }
 
-    fn make_room(&mut self) {
+    fn reserve_input(&mut self) {
         if self.input.is_empty() && self.input.capacity() > READ_BYTES_MAX {
             self.input = BytesMut::new();
         }
         let wanted = self.session.bytes_wanted().saturating_sub(self.input.len());
-        let room = self.read_bytes.max(wanted.min(READ_BYTES_MAX));
-        self.input.reserve(room);
+        let bytes = self.read_bytes.max(wanted.min(READ_BYTES_MAX));
+        self.input.reserve(bytes);
     }
 
     fn has_read(&mut self, count: usize) {
@@ -314,10 +315,10 @@ impl Connection {
     /// Writes the output buffer. Each write must succeed within a heartbeat interval. Closing the
     /// connection ends the wait for a peer that does not read.
     async fn flush(&mut self) -> io::Result<()> {
-        if self.session.has_unkept() {
-            Box::pin(self.keep()).await;
+        if self.session.awaits_durability() {
+            Box::pin(self.await_durability()).await;
         }
-        if self.pacemaker.is_some() {
+        if self.heartbeat_task.is_some() {
             self.take_transport_back().await?;
         }
 
@@ -338,7 +339,7 @@ impl Connection {
                     continue;
                 }
                 () = closed(&client) => return Err(io::ErrorKind::ConnectionAborted.into()),
-                () = patience(interval) => return Err(io::ErrorKind::TimedOut.into()),
+                () = write_timeout(interval) => return Err(io::ErrorKind::TimedOut.into()),
             };
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
@@ -349,7 +350,7 @@ impl Connection {
                 biased;
                 flushed = self.transport.flush() => flushed?,
                 () = closed(&client) => return Err(io::ErrorKind::ConnectionAborted.into()),
-                () = patience(interval) => return Err(io::ErrorKind::TimedOut.into()),
+                () = write_timeout(interval) => return Err(io::ErrorKind::TimedOut.into()),
             }
         }
         self.session.give_back_output(output);
@@ -364,7 +365,7 @@ pub(crate) async fn closed(client: &super::client::Client) {
     }
 }
 
-async fn patience(interval: Option<Duration>) {
+async fn write_timeout(interval: Option<Duration>) {
     match interval {
         Some(interval) => tokio::time::sleep(interval).await,
         None => std::future::pending().await,

@@ -3,7 +3,7 @@
 pub(super) mod auth;
 pub(super) mod client;
 pub(super) mod connection;
-pub(super) mod pacemaker;
+pub(super) mod heartbeats;
 pub(super) mod session;
 pub(super) mod transport;
 pub(super) mod upgrade;

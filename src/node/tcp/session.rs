@@ -104,7 +104,7 @@ pub(crate) struct Session {
     /// The topic of the last publish.
     recent: Option<Arc<Topic>>,
     /// Publishes that are acknowledged once they are synced, or have their copies.
-    unkept: Vec<(Arc<Topic>, Verb, Stored)>,
+    awaiting_durability: Vec<(Arc<Topic>, Verb, Stored)>,
     output: BytesMut,
     has_responses: bool,
     /// The output holds a message delivered for the first time.
@@ -141,7 +141,7 @@ impl Session {
             batch: Batch::new(),
             pending: None,
             recent: None,
-            unkept: Vec::new(),
+            awaiting_durability: Vec::new(),
             output: BytesMut::new(),
             has_responses: false,
             has_new: false,

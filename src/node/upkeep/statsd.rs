@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{error, info, warn};
 
 use self::report::{Report, Reported};
-use crate::node::http::figures;
+use crate::node::http::statistics;
 use crate::node::start::Node;
 
 mod report;
@@ -96,7 +96,7 @@ fn gather(node: &Node, before: Reported) -> (Vec<Vec<u8>>, Reported) {
             report.topic(topic.number(), &stats);
         }
     }
-    if let Some(memory) = options.statsd_mem_stats.then(figures::memory).flatten() {
+    if let Some(memory) = options.statsd_mem_stats.then(statistics::memory).flatten() {
         report.memory(&memory);
     }
     report.finish()

@@ -1,8 +1,8 @@
 //! The metrics of a node for `/metrics`. `docs/metrics.md` explains the names.
 
 mod cluster;
-mod copies;
 mod exposition;
+mod replication;
 mod storage;
 mod topics;
 
@@ -18,7 +18,7 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
 
 use self::exposition::{Exposition, Format};
-use super::figures::memory;
+use super::statistics::memory;
 use crate::node::{ClusterLink, Node, stalls};
 
 /// `GET /metrics` of a node. It has all series also while the disk hangs: a topic whose lock is
@@ -52,7 +52,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     gauge("grapevine_storage_ok", "1 if messages can be stored, as in /ping.", is_well.into());
     let clients = registry.client_count() as u64;
     gauge("grapevine_clients", "TCP client connections.", clients);
-    let gateway = node.gateway.figures();
+    let gateway = node.gateway.metrics();
     gauge(
         "grapevine_gateway_clients",
         "TCP client connections at the gateway.",
@@ -87,7 +87,7 @@ fn whole(node: &Node, format: Format, may_wait: bool) -> String {
     }
     topics::write(&mut page, registry, node.options.max_metrics_names, may_wait);
     storage::write(&mut page, registry, may_wait);
-    copies::write(&mut page, registry);
+    replication::write(&mut page, registry);
     cluster::write(&mut page, registry.cluster());
     page.finish()
 }

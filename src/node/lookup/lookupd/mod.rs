@@ -19,19 +19,19 @@ use tokio::sync::{Semaphore, watch};
 use tracing::{info, warn};
 
 use self::peer::Peer;
-use self::standings::{Standing, Standings};
-pub(super) use self::wanted::Registrations;
+pub(super) use self::registrations::Registrations;
+use self::states::{LookupdState, LookupdStates};
 use crate::node::tcp::upgrade::Tls;
 
 mod peer;
-mod standings;
-mod wanted;
+mod registrations;
+mod states;
 
 /// Maximum size of an nsqlookupd's list of channels: more than 60,000 of the longest names.
 const CHANNELS_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of new topics whose channels are requested at once; more wait.
-const QUESTIONS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 64;
 
 /// The registrations for the nsqlookupds, and the state of each nsqlookupd.
 ///
@@ -40,10 +40,10 @@ pub struct Lookupds {
     registrations: Mutex<Registrations>,
     /// Wakes the tasks that send changes.
     changed: watch::Sender<()>,
-    standings: Standings,
+    states: LookupdStates,
     http: HttpClient,
-    questions: Semaphore,
-    question_timeout: Duration,
+    requests: Semaphore,
+    request_timeout: Duration,
 }
 
 impl Lookupds {
@@ -57,10 +57,10 @@ impl Lookupds {
         Arc::new(Self {
             registrations: Mutex::default(),
             changed: watch::Sender::default(),
-            standings: Standings::new(&options.live.nsqlookupd_tcp_addresses()),
+            states: LookupdStates::new(&options.live.nsqlookupd_tcp_addresses()),
             http: HttpClient::new(limits, Some(Arc::clone(&tls.client))),
-            questions: Semaphore::new(QUESTIONS_MAX),
-            question_timeout: options.http_client_request_timeout,
+            requests: Semaphore::new(REQUESTS_MAX),
+            request_timeout: options.http_client_request_timeout,
         })
     }
 
@@ -72,7 +72,7 @@ impl Lookupds {
         hostname: String,
         mut stop: watch::Receiver<bool>,
     ) {
-        let me = Arc::new(introduction(&options, hostname));
+        let me = Arc::new(peer_info(&options, hostname));
         let answer_bytes_max = usize::try_from(options.max_body_size).unwrap_or(usize::MAX);
         let mut addresses = options.live.watch_nsqlookupd_tcp_addresses();
         let mut peers: BTreeMap<String, Tasks<()>> = BTreeMap::new();
@@ -81,11 +81,11 @@ impl Lookupds {
             let ended = peers.extract_if(.., |address, _| !wanted.contains(address));
             for (address, mut peer) in Vec::from_iter(ended) {
                 info!(address, "no longer registering with nsqlookupd");
-                self.standings.forget(&address);
+                self.states.forget(&address);
                 peer.shutdown().await;
             }
             for address in wanted {
-                self.standings.want(&address);
+                self.states.want(&address);
                 let me = Arc::clone(&me);
                 let lookupds = Arc::clone(&self);
                 peers.entry(address.clone()).or_insert_with(|| {
@@ -118,13 +118,13 @@ impl Lookupds {
             );
         }
         let http_address = host_port(&identity.broadcast_address, identity.http_port);
-        self.standings.set(address, Standing::Found(is_named.then_some(http_address)));
+        self.states.set(address, LookupdState::Found(is_named.then_some(http_address)));
     }
 
     /// Waits until an nsqlookupd was reached, if any is configured. Gives up at `grace` after the
     /// node began to register.
     pub(crate) async fn first_answer(&self, grace: Duration) {
-        if !self.standings.first_answer(grace).await {
+        if !self.states.first_answer(grace).await {
             warn!("no nsqlookupd answers; a new topic starts with the channels known here");
         }
     }
@@ -137,11 +137,11 @@ impl Lookupds {
     ///
     /// Source: `NSQD.GetTopic`, nsqd/nsqd.go (nsq 3103474b).
     pub(crate) async fn channels(&self, topic: &TopicName) -> BTreeSet<ChannelName> {
-        let addresses = self.standings.http_addresses();
+        let addresses = self.states.http_addresses();
         if addresses.is_empty() {
             return BTreeSet::new();
         }
-        let turn = tokio::time::timeout(self.question_timeout, self.questions.acquire()).await;
+        let turn = tokio::time::timeout(self.request_timeout, self.requests.acquire()).await;
         if turn.is_err() {
             warn!(%topic, "too many new topics at once; nsqlookupds are not asked for channels");
             return BTreeSet::new();
@@ -172,7 +172,7 @@ impl Lookupds {
 }
 
 /// The data that this node sends with IDENTIFY, as nsqd does.
-fn introduction(options: &Options, hostname: String) -> PeerInfo {
+fn peer_info(options: &Options, hostname: String) -> PeerInfo {
     PeerInfo {
         broadcast_address: options.broadcast_address.clone(),
         hostname,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use super::Lookupds;
-use super::standings::Standing;
+use super::states::LookupdState;
 
 /// Timeout of a connection, of each write, and of each read of an answer.
 ///
@@ -83,38 +83,38 @@ impl Peer {
     /// dropping the future closes the connection.
     pub(super) async fn run(self) {
         let mut pause = RETRY_MIN;
-        let mut told = String::new();
+        let mut logged = String::new();
         loop {
             let begun = Instant::now();
-            let Err(error) = self.attend().await;
+            let Err(error) = self.run_connection().await;
             if begun.elapsed() > PING_INTERVAL {
                 // The connection worked for a while: log this failure, and retry soon.
                 pause = RETRY_MIN;
-                told = String::new();
+                logged = String::new();
             }
             let reason = error.to_string();
             let address = &self.address;
-            if reason == told {
+            if reason == logged {
                 debug!(address, reason, "nsqlookupd is still unreachable");
             } else {
                 warn!(address, reason, "not registered with nsqlookupd; retrying");
-                told = reason;
+                logged = reason;
             }
             tokio::time::sleep(pause).await;
-            let is_starting = self.lookupds.standings.are_starting();
+            let is_starting = self.lookupds.states.are_starting();
             pause = (pause * 2).min(if is_starting { STARTING_RETRY_MAX } else { RETRY_MAX });
         }
     }
 
-    async fn attend(&self) -> Result<std::convert::Infallible, PeerError> {
+    async fn run_connection(&self) -> Result<std::convert::Infallible, PeerError> {
         // Subscribed before the list is read, so that no later change is missed.
         let mut changed = self.lookupds.changed.subscribe();
         let registered = self.register().await;
         if let Err(PeerError::Answer(_) | PeerError::Identify(_)) = &registered {
-            self.lookupds.standings.set(&self.address, Standing::Other);
+            self.lookupds.states.set(&self.address, LookupdState::Other);
         } else if registered.is_err() {
             // Also ends requests for channels, which would delay every new topic.
-            self.lookupds.standings.set(&self.address, Standing::Lost);
+            self.lookupds.states.set(&self.address, LookupdState::Lost);
         }
         let (mut connection, position) = registered?;
         self.follow(&mut connection, position, &mut changed).await

@@ -40,7 +40,7 @@ impl Session {
             Box::pin(self.permit(verb, topic, "")).await?;
         }
         self.check_words(verb).await?;
-        self.aim(verb, topic).await?;
+        self.prepare_batch(verb, topic).await?;
         let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
         match self.decoder.words() {
             [] if marker.is_none() => self.batch.push(body, deliver_at),
@@ -62,7 +62,7 @@ impl Session {
         messages: Messages<'_>,
     ) -> Result<(), ClientError> {
         self.check_words(Verb::Mpub).await?;
-        self.aim(Verb::Mpub, topic).await?;
+        self.prepare_batch(Verb::Mpub, topic).await?;
         let marker = self.pending.as_ref().and_then(|pending| pending.marker.as_deref());
         let named = Named::in_words(Verb::Mpub, self.decoder.words())?;
         if marker.is_some_and(|it| it.has_ids) && named.has_id() {
@@ -91,7 +91,11 @@ impl Session {
     }
 
     /// Prepares a batch for `topic`. Stores the old batch first if its topic or command differs.
-    pub(super) async fn aim(&mut self, verb: Verb, topic: &str) -> Result<(), ClientError> {
+    pub(super) async fn prepare_batch(
+        &mut self,
+        verb: Verb,
+        topic: &str,
+    ) -> Result<(), ClientError> {
         if let Some(pending) = &mut self.pending {
             if pending.verb == verb && **pending.topic.name() == *topic {
                 pending.commands += 1;
@@ -165,7 +169,7 @@ impl Session {
         }
         self.has_responses = true;
         if pending.topic.must_wait(&stored) {
-            self.unkept.push((Arc::clone(&pending.topic), pending.verb, stored));
+            self.awaiting_durability.push((Arc::clone(&pending.topic), pending.verb, stored));
         }
         if refused == 0 {
             return Ok(());
@@ -179,9 +183,9 @@ impl Session {
     /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and copies
     /// with `--replicas`.
     pub(crate) fn kept(&mut self) -> impl Future<Output = Result<(), ClientError>> + use<> {
-        let unkept = std::mem::take(&mut self.unkept);
+        let awaiting_durability = std::mem::take(&mut self.awaiting_durability);
         async {
-            for (topic, verb, stored) in unkept {
+            for (topic, verb, stored) in awaiting_durability {
                 topic
                     .kept(stored)
                     .await
@@ -192,12 +196,12 @@ impl Session {
     }
 
     /// Whether acknowledgements must wait for [`kept`](Self::kept).
-    pub(crate) fn has_unkept(&self) -> bool {
-        !self.unkept.is_empty()
+    pub(crate) fn awaits_durability(&self) -> bool {
+        !self.awaiting_durability.is_empty()
     }
 
     /// Drops the acknowledgements: the client must see its publishes as failed.
-    pub(crate) fn not_kept(&mut self, error: &ClientError) {
+    pub(crate) fn fail_publishes(&mut self, error: &ClientError) {
         self.output.clear();
         self.fail(error);
         grapevine_broker::Signal::close(&*self.client.wake);

@@ -13,7 +13,7 @@ const STARTING: Duration = Duration::from_secs(30);
 
 /// State of one nsqlookupd.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Standing {
+pub(super) enum LookupdState {
     /// The first attempt is running.
     Untried,
     /// The last attempt failed.
@@ -25,16 +25,16 @@ pub(super) enum Standing {
 }
 
 /// The states of all configured nsqlookupds, by TCP address.
-pub(super) struct Standings {
-    all: watch::Sender<BTreeMap<String, Standing>>,
+pub(super) struct LookupdStates {
+    all: watch::Sender<BTreeMap<String, LookupdState>>,
     /// When the node began to register.
     begun: OnceLock<Instant>,
 }
 
-impl Standings {
+impl LookupdStates {
     /// No nsqlookupd has been tried yet.
     pub(super) fn new(wanted: &[String]) -> Self {
-        let all = wanted.iter().map(|address| (address.clone(), Standing::Untried)).collect();
+        let all = wanted.iter().map(|address| (address.clone(), LookupdState::Untried)).collect();
         Self { all: watch::Sender::new(all), begun: OnceLock::new() }
     }
 
@@ -42,7 +42,7 @@ impl Standings {
     pub(super) fn want(&self, address: &str) {
         self.begun.get_or_init(Instant::now);
         self.all.send_modify(|all| {
-            all.entry(address.to_owned()).or_insert(Standing::Untried);
+            all.entry(address.to_owned()).or_insert(LookupdState::Untried);
         });
     }
 
@@ -54,10 +54,10 @@ impl Standings {
     }
 
     /// Records the result of an attempt.
-    pub(super) fn set(&self, address: &str, standing: Standing) {
+    pub(super) fn set(&self, address: &str, state: LookupdState) {
         self.all.send_modify(|all| {
             if let Some(known) = all.get_mut(address) {
-                *known = standing;
+                *known = state;
             }
         });
     }
@@ -65,9 +65,9 @@ impl Standings {
     /// HTTP addresses of the nsqlookupds that answered, without duplicates.
     pub(super) fn http_addresses(&self) -> BTreeSet<String> {
         let all = self.all.borrow();
-        let found = all.values().filter_map(|standing| match standing {
-            Standing::Found(http_address) => http_address.clone(),
-            Standing::Untried | Standing::Lost | Standing::Other => None,
+        let found = all.values().filter_map(|state| match state {
+            LookupdState::Found(http_address) => http_address.clone(),
+            LookupdState::Untried | LookupdState::Lost | LookupdState::Other => None,
         });
         found.collect()
     }
@@ -86,10 +86,10 @@ impl Standings {
     }
 }
 
-fn is_answered(all: &BTreeMap<String, Standing>) -> bool {
-    let is_found = |standing: &Standing| matches!(standing, Standing::Found(_));
-    all.values().all(|it| *it == Standing::Other)
-        || all.values().any(is_found) && !all.values().any(|it| *it == Standing::Untried)
+fn is_answered(all: &BTreeMap<String, LookupdState>) -> bool {
+    let is_found = |state: &LookupdState| matches!(state, LookupdState::Found(_));
+    all.values().all(|it| *it == LookupdState::Other)
+        || all.values().any(is_found) && !all.values().any(|it| *it == LookupdState::Untried)
 }
 
 #[cfg(test)]
@@ -99,38 +99,38 @@ mod tests {
     const GRACE: Duration = Duration::from_secs(5);
 
     /// Whether there is an answer, without waiting.
-    async fn has_answer(standings: &Standings) -> bool {
-        standings.first_answer(Duration::ZERO).await
+    async fn has_answer(states: &LookupdStates) -> bool {
+        states.first_answer(Duration::ZERO).await
     }
 
     #[tokio::test]
     async fn one_that_is_found_is_enough_when_the_others_were_tried() {
-        assert!(has_answer(&Standings::new(&[])).await, "none to wait for");
-        let standings = Standings::new(&["a:1".to_owned(), "b:1".to_owned()]);
-        assert!(!has_answer(&standings).await);
-        standings.set("a:1", Standing::Lost);
-        assert!(!has_answer(&standings).await, "b is not tried yet");
-        standings.set("b:1", Standing::Lost);
-        assert!(!has_answer(&standings).await, "both may be starting");
-        standings.set("b:1", Standing::Found(None));
-        assert!(has_answer(&standings).await);
+        assert!(has_answer(&LookupdStates::new(&[])).await, "none to wait for");
+        let states = LookupdStates::new(&["a:1".to_owned(), "b:1".to_owned()]);
+        assert!(!has_answer(&states).await);
+        states.set("a:1", LookupdState::Lost);
+        assert!(!has_answer(&states).await, "b is not tried yet");
+        states.set("b:1", LookupdState::Lost);
+        assert!(!has_answer(&states).await, "both may be starting");
+        states.set("b:1", LookupdState::Found(None));
+        assert!(has_answer(&states).await);
     }
 
     #[tokio::test]
     async fn who_waits_goes_on_with_the_answer() {
-        let standings = Standings::new(&["a:1".to_owned()]);
-        let answer = async { standings.set("a:1", Standing::Found(Some("a:2".to_owned()))) };
-        let (is_answered, ()) = tokio::join!(standings.first_answer(GRACE), answer);
+        let states = LookupdStates::new(&["a:1".to_owned()]);
+        let answer = async { states.set("a:1", LookupdState::Found(Some("a:2".to_owned()))) };
+        let (is_answered, ()) = tokio::join!(states.first_answer(GRACE), answer);
         assert!(is_answered);
-        assert_eq!(standings.http_addresses(), BTreeSet::from(["a:2".to_owned()]));
+        assert_eq!(states.http_addresses(), BTreeSet::from(["a:2".to_owned()]));
     }
 
     #[tokio::test]
     async fn one_that_is_not_wanted_is_not_asked_whatever_it_still_says() {
-        let standings = Standings::new(&["a:1".to_owned()]);
-        standings.forget("a:1");
-        standings.set("a:1", Standing::Found(Some("a:2".to_owned())));
-        assert_eq!(standings.http_addresses(), BTreeSet::new());
-        assert!(has_answer(&standings).await);
+        let states = LookupdStates::new(&["a:1".to_owned()]);
+        states.forget("a:1");
+        states.set("a:1", LookupdState::Found(Some("a:2".to_owned())));
+        assert_eq!(states.http_addresses(), BTreeSet::new());
+        assert!(has_answer(&states).await);
     }
 }

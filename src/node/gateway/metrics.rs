@@ -20,21 +20,21 @@ impl Gauge {
         self.0.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn part(&self, value: usize) -> Part {
-        let mut part = Part { sum: Arc::clone(&self.0), value: 0 };
-        part.set(value);
-        part
+    pub(crate) fn share(&self, value: usize) -> GaugeShare {
+        let mut share = GaugeShare { sum: Arc::clone(&self.0), value: 0 };
+        share.set(value);
+        share
     }
 }
 
 /// A part of a [`Gauge`], until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Part {
+pub(crate) struct GaugeShare {
     sum: Arc<AtomicU64>,
     value: u64,
 }
 
-impl Part {
+impl GaugeShare {
     pub(crate) fn set(&mut self, value: usize) {
         let before = std::mem::replace(&mut self.value, value as u64);
         if before != self.value {
@@ -43,7 +43,7 @@ impl Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for GaugeShare {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -51,7 +51,7 @@ impl Drop for Part {
 
 /// The figures of a gateway.
 #[derive(Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct GatewayMetrics {
     pub(crate) clients: Gauge,
     /// Subscribed clients, until their last answers are written.
     pub(crate) consumers: Gauge,
@@ -62,7 +62,7 @@ pub(crate) struct Figures {
     refusals: Mutex<BTreeMap<String, Instant>>,
 }
 
-impl Figures {
+impl GatewayMetrics {
     /// Notes that a node has refused a connection for a client.
     pub(super) fn refused(&self, node: &str, cause: &str) {
         let mut refusals = self.refusals.lock();

@@ -18,7 +18,7 @@ use super::transport::Transport;
 /// The part of a connection that its heartbeats need.
 pub(crate) struct Heartbeats<'a> {
     transport: &'a mut Transport,
-    pacemaker: &'a mut Option<Box<Pacemaker>>,
+    heartbeat_task: &'a mut Option<Box<HeartbeatTask>>,
     clock: Clock,
     /// The next heartbeat, and the interval. `None`: the client wants none.
     schedule: Option<(Moment, Duration)>,
@@ -27,19 +27,20 @@ pub(crate) struct Heartbeats<'a> {
 impl<'a> Heartbeats<'a> {
     pub(crate) const fn new(
         transport: &'a mut Transport,
-        pacemaker: &'a mut Option<Box<Pacemaker>>,
+        heartbeat_task: &'a mut Option<Box<HeartbeatTask>>,
         clock: Clock,
         schedule: Option<(Moment, Duration)>,
     ) -> Self {
-        Self { transport, pacemaker, clock, schedule }
+        Self { transport, heartbeat_task, clock, schedule }
     }
 
     /// Lends the transport to a pacemaker, unless one has it.
     #[cold]
     pub(crate) fn start(self) {
-        if let (None, Some((next, interval))) = (&self.pacemaker, self.schedule) {
-            let pacemaker = Pacemaker::start(self.transport.detach(), self.clock, next, interval);
-            *self.pacemaker = Some(Box::new(pacemaker));
+        if let (None, Some((next, interval))) = (&self.heartbeat_task, self.schedule) {
+            let heartbeat_task =
+                HeartbeatTask::start(self.transport.detach(), self.clock, next, interval);
+            *self.heartbeat_task = Some(Box::new(heartbeat_task));
         }
     }
 
@@ -61,12 +62,12 @@ impl<'a> Heartbeats<'a> {
 }
 
 /// A task that has borrowed the transport of a connection.
-pub(crate) struct Pacemaker {
+pub(crate) struct HeartbeatTask {
     stop: oneshot::Sender<()>,
     task: Tasks<io::Result<(Transport, Moment)>>,
 }
 
-impl Pacemaker {
+impl HeartbeatTask {
     /// Sends a heartbeat at `next`, and then one each `interval`.
     fn start(mut transport: Transport, clock: Clock, mut next: Moment, interval: Duration) -> Self {
         let (stop, mut stopped) = oneshot::channel();

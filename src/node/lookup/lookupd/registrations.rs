@@ -131,55 +131,59 @@ mod tests {
 
     #[test]
     fn a_new_connection_hears_of_channels_and_of_topics_without_any() {
-        let mut held = Registrations::default();
-        held.topic_created(&topic("t"));
-        held.channel_created(&topic("t"), &channel("b"));
-        held.channel_created(&topic("t"), &channel("a#ephemeral"));
-        held.topic_created(&topic("alone"));
-        let (all, position) = held.all();
+        let mut registrations = Registrations::default();
+        registrations.topic_created(&topic("t"));
+        registrations.channel_created(&topic("t"), &channel("b"));
+        registrations.channel_created(&topic("t"), &channel("a#ephemeral"));
+        registrations.topic_created(&topic("alone"));
+        let (all, position) = registrations.all();
         assert_eq!(
             lines(&all),
             ["REGISTER alone", "REGISTER t a#ephemeral", "REGISTER t b"],
             "one line each, in order of name"
         );
-        assert_eq!(held.since(position, 9), Some(vec![]));
+        assert_eq!(registrations.since(position, 9), Some(vec![]));
     }
 
     #[test]
     fn a_deleted_topic_is_named_before_its_channels() {
-        let mut held = Registrations::default();
-        held.channel_created(&topic("t"), &channel("a"));
-        held.channel_created(&topic("t"), &channel("b"));
-        let (_, position) = held.all();
-        held.topic_deleted(&topic("t"));
-        let changes = held.since(position, 9).unwrap();
+        let mut registrations = Registrations::default();
+        registrations.channel_created(&topic("t"), &channel("a"));
+        registrations.channel_created(&topic("t"), &channel("b"));
+        let (_, position) = registrations.all();
+        registrations.topic_deleted(&topic("t"));
+        let changes = registrations.since(position, 9).unwrap();
         assert_eq!(lines(&changes), ["UNREGISTER t", "UNREGISTER t a", "UNREGISTER t b"]);
-        assert_eq!(held.all().0, []);
+        assert_eq!(registrations.all().0, []);
     }
 
     #[test]
     fn what_changes_nothing_is_not_said() {
-        let mut held = Registrations::default();
-        held.topic_created(&topic("t"));
-        held.topic_created(&topic("t"));
-        held.channel_created(&topic("t"), &channel("c"));
-        held.channel_created(&topic("t"), &channel("c"));
-        held.channel_deleted(&topic("t"), "other");
-        held.channel_deleted(&topic("none"), "c");
-        held.topic_deleted(&topic("none"));
-        assert_eq!(lines(&held.since(0, 9).unwrap()), ["REGISTER t", "REGISTER t c"]);
+        let mut registrations = Registrations::default();
+        registrations.topic_created(&topic("t"));
+        registrations.topic_created(&topic("t"));
+        registrations.channel_created(&topic("t"), &channel("c"));
+        registrations.channel_created(&topic("t"), &channel("c"));
+        registrations.channel_deleted(&topic("t"), "other");
+        registrations.channel_deleted(&topic("none"), "c");
+        registrations.topic_deleted(&topic("none"));
+        assert_eq!(lines(&registrations.since(0, 9).unwrap()), ["REGISTER t", "REGISTER t c"]);
     }
 
     #[test]
     fn who_is_too_far_behind_has_to_start_over() {
-        let mut held = Registrations::default();
+        let mut registrations = Registrations::default();
         for number in 0..=CHANGES_MAX {
-            held.topic_created(&topic(&number.to_string()));
+            registrations.topic_created(&topic(&number.to_string()));
         }
-        assert_eq!(held.since(0, 1), None, "the first change is forgotten");
-        assert_eq!(lines(&held.since(1, 1).unwrap()), ["REGISTER 1"]);
-        assert_eq!(held.since(1, usize::MAX).unwrap().len(), CHANGES_MAX);
-        assert_eq!(held.since(held.all().1 + 1, 1), None, "not a position of these");
+        assert_eq!(registrations.since(0, 1), None, "the first change is forgotten");
+        assert_eq!(lines(&registrations.since(1, 1).unwrap()), ["REGISTER 1"]);
+        assert_eq!(registrations.since(1, usize::MAX).unwrap().len(), CHANGES_MAX);
+        assert_eq!(
+            registrations.since(registrations.all().1 + 1, 1),
+            None,
+            "not a position of these"
+        );
     }
 
     /// A registration table that applies changes as nsqlookupd does.
@@ -210,19 +214,19 @@ mod tests {
             steps in proptest::collection::vec((0_u8..5, 0_u8..3, 0_u8..3), 0..60),
             portion in 1_usize..5,
         ) {
-            let mut held = Registrations::default();
+            let mut registrations = Registrations::default();
             let mut table = Table::default();
             let mut position = None;
             for (what, t, c) in steps {
                 let t = topic(&t.to_string());
                 let c = channel(&c.to_string());
                 match what {
-                    0 => held.topic_created(&t),
-                    1 => held.topic_deleted(&t),
-                    2 => held.channel_created(&t, &c),
-                    3 => held.channel_deleted(&t, &c),
+                    0 => registrations.topic_created(&t),
+                    1 => registrations.topic_deleted(&t),
+                    2 => registrations.channel_created(&t, &c),
+                    3 => registrations.channel_deleted(&t, &c),
                     _ => {
-                        let (list, end) = held.all();
+                        let (list, end) = registrations.all();
                         for change in list.iter() {
                             table.hear(change);
                         }
@@ -231,7 +235,7 @@ mod tests {
                 }
                 let Some(position) = &mut position else { continue };
                 loop {
-                    let changes = held.since(*position, portion).unwrap();
+                    let changes = registrations.since(*position, portion).unwrap();
                     *position += changes.len() as u64;
                     for change in changes.iter() {
                         table.hear(change);
@@ -241,7 +245,7 @@ mod tests {
                     }
                 }
                 let mut other = Table::default();
-                for change in held.all().0.iter() {
+                for change in registrations.all().0.iter() {
                     other.hear(change);
                 }
                 prop_assert_eq!(&table.0, &other.0);
