@@ -22,7 +22,7 @@ use super::tcp::client::Client;
 use super::tcp::connection::Connection;
 use super::tcp::session::{Session, SessionOptions};
 use super::tcp::transport::Transport;
-use super::upkeep::handles::{Caller, Handles, Room};
+use super::upkeep::handles::{Caller, ConnectionQuota, Handles};
 
 /// First bytes from a V2 client.
 const MAGIC_V2: &[u8; 4] = b"  V2";
@@ -78,11 +78,11 @@ impl Listener {
         }
     }
 
-    /// Accepts connections until `stop`, while there is `room`, and runs `serve` for each. Returns
-    /// the connections that are still open.
+    /// Accepts connections until `stop`, as far as `quota` allows, and runs `serve` for each.
+    /// Returns the connections that are still open.
     pub(super) async fn accept_until<S>(
         self,
-        room: Room,
+        quota: ConnectionQuota,
         mut stop: watch::Receiver<bool>,
         mut serve: impl FnMut(Transport, String) -> S,
     ) -> Tasks<()>
@@ -92,16 +92,16 @@ impl Listener {
         let mut connections = Tasks::default();
         let mut accepting = sockets::Accepting::at(self.address());
         loop {
-            let has_room = connections.len() < room.connections_max;
+            let has_capacity = connections.len() < quota.connections_max;
             tokio::select! {
-                ((transport, remote), place) = async {
-                    let place = room.place().await;
-                    (accepting.next(|cx| self.poll_accept(cx)).await, place)
-                }, if has_room => {
+                ((transport, remote), handle) = async {
+                    let handle = quota.acquire().await;
+                    (accepting.next(|cx| self.poll_accept(cx)).await, handle)
+                }, if has_capacity => {
                     let served = serve(transport, remote);
                     connections.spawn(async move {
                         served.await;
-                        drop(place);
+                        drop(handle);
                     });
                 }
                 Some(_) = connections.join_next() => {}
@@ -179,8 +179,8 @@ pub(crate) async fn serve(
 ) {
     let stopped = stop.clone();
     let welcome = |transport, remote| welcome(transport, remote, port.clone(), stop.clone());
-    let room = handles.room(Caller::Client, usize::MAX);
-    listener.accept_until(room, stopped, welcome).await.detach_all();
+    let quota = handles.quota(Caller::Client, usize::MAX);
+    listener.accept_until(quota, stopped, welcome).await.detach_all();
 }
 
 /// Reads the magic, then serves the client.
@@ -255,7 +255,7 @@ mod tests {
                 }
             };
             let handles = Handles::of_process(Arc::default());
-            listener.accept_until(handles.room(Caller::Client, max), stop, serve).await
+            listener.accept_until(handles.quota(Caller::Client, max), stop, serve).await
         });
         (port, accepted)
     }

@@ -25,7 +25,7 @@ use super::tcp::client::Client;
 use super::topic::{QuickSyncs, Topic, full};
 use super::upkeep::active::ActiveTopics;
 use super::upkeep::clock_steps::ClockWatch;
-use super::upkeep::disk_space::Room;
+use super::upkeep::disk_space::DiskSpace;
 use super::upkeep::drain::Drain;
 use super::upkeep::handles::Handles;
 use super::upkeep::health::{Health, Task};
@@ -89,7 +89,7 @@ pub struct Registry {
     pub(crate) is_fsync: bool,
     pub(crate) replication: Replication,
     pub(crate) policies: PolicyBook,
-    pub(crate) room: Room,
+    pub(crate) disk_space: DiskSpace,
     pub(crate) neighbours: Neighbours,
 }
 
@@ -126,7 +126,7 @@ impl Registry {
             health: Health::default(),
             drain: Drain::default(),
             policies: PolicyBook::default(),
-            room: Room::default(),
+            disk_space: DiskSpace::default(),
             neighbours: Neighbours::default(),
             replication: Replication::new(cluster.handle().identity(), options.replication.clone()),
             timer_task: Arc::default(),

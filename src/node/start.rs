@@ -157,7 +157,7 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     let lookupds = Lookupds::new(&options, &tls);
     let link = ClusterLink::new(gossip.clone()).with_lookupds(Arc::clone(&lookupds));
     let registry = Registry::new(data_path, registry_options(&options), clock, ids, link);
-    registry.room.set_max(options.max_disk_bytes);
+    registry.disk_space.set_max(options.max_disk_bytes);
     registry.load_clock_steps().and_then(|()| registry.resume_drain()).map_err(StartError::Load)?;
     let policy_file =
         policies::open(&registry, &options.policy_file).map_err(StartError::Policies)?;

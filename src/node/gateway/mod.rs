@@ -225,7 +225,7 @@ impl Gateway {
     async fn connect(&self, dialer: &Dialer, node: &str) -> Result<Connected, ClientError> {
         let address = Arc::from(node);
         let connecting = async {
-            let handle = self.handles.room(Caller::Client, usize::MAX).place().await;
+            let handle = self.handles.quota(Caller::Client, usize::MAX).acquire().await;
             let (wire, terms) = dialer.connect(&address).await?;
             Ok(Connected { wire, terms, _handle: Some(handle) })
         };

@@ -169,7 +169,7 @@ async fn pass_on(State(door): State<Arc<Door>>, client: Presence, request: Reque
         match stored {
             Ok(published) => return published.into_response(),
             Err(error) if [DRAINING.code, EXITING.code].contains(&error.code) => refusal = error,
-            Err(error) if error.code == QUEUE_FULL.code && node.registry.room.is_over() => {
+            Err(error) if error.code == QUEUE_FULL.code && node.registry.disk_space.is_over() => {
                 refusal = error;
             }
             Err(error) => return error.into_response(),

@@ -186,7 +186,7 @@ async fn accept_until(
     stop: watch::Receiver<bool>,
 ) {
     let api = Arc::new(api);
-    let room = handles.room(Caller::Http, CONNECTIONS_MAX);
+    let quota = handles.quota(Caller::Http, CONNECTIONS_MAX);
     let stopped = stop.clone();
     let converse = |transport: Transport, remote: String| {
         transport.limit_unread();
@@ -195,7 +195,7 @@ async fn accept_until(
         let served = converse(transport, remote, Arc::clone(&api), tls.clone(), stop.clone());
         gateway::REACHED.scope(reached, served)
     };
-    let mut connections = listener.accept_until(room, stopped, converse).await;
+    let mut connections = listener.accept_until(quota, stopped, converse).await;
     while connections.join_next().await.is_some() {}
 }
 

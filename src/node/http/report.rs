@@ -53,7 +53,7 @@ fn report(node: &Node, selection: &Selection) -> Report {
         node: registry.replication.identity().0.to_string(),
         start_time: node.started_at(),
         troubles: registry.troubles(backlog.unfinished),
-        disk: registry.room.disk(),
+        disk: registry.disk_space.disk(),
         backlog,
         down: down(registry, now.wall),
         neighbours: registry.neighbours.told(now.mono),

@@ -50,8 +50,8 @@ pub(crate) async fn serve(listener: Listener, server: LookupServer, stop: watch:
         let peer = Peer { handle: handle.clone(), remote, kind: PeerKind::Unknown };
         peer.serve(transport, Arc::clone(&identity))
     };
-    let room = server.handles.room(Caller::Client, CONNECTIONS_MAX);
-    let mut connections = listener.accept_until(room, stop, serve).await;
+    let quota = server.handles.quota(Caller::Client, CONNECTIONS_MAX);
+    let mut connections = listener.accept_until(quota, stop, serve).await;
     connections.shutdown().await; // unsent answers do not matter
 }
 

@@ -69,7 +69,7 @@ impl Host for Registry {
     }
 
     fn keeps_history(&self, topic: &TopicName) -> bool {
-        self.policies.policies().rules(topic, None).retention.is_some() && !self.room.is_low()
+        self.policies.policies().rules(topic, None).retention.is_some() && !self.disk_space.is_low()
     }
 
     fn chapters(&self) -> io::Result<Vec<Chapter>> {
@@ -118,7 +118,7 @@ impl Host for Registry {
     }
 
     fn report_write(&self, topic: &TopicName, error: Option<&io::Error>) {
-        self.health.tried(Task::Copy, Some(topic), error);
+        self.health.tried(Task::Replica, Some(topic), error);
     }
 
     fn topic(&self, name: &TopicName) -> Option<Arc<Topic>> {

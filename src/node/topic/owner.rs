@@ -46,7 +46,7 @@ impl From<FileTask> for Task {
         match task {
             FileTask::Sync => Self::Sync,
             FileTask::Checkpoint => Self::Checkpoint,
-            FileTask::Move => Self::Move,
+            FileTask::Move => Self::Compaction,
         }
     }
 }

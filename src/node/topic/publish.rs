@@ -100,7 +100,7 @@ impl Topic {
         let now = self.now();
         let mut copier = with_copies.then(|| self.copier(now));
         let stored = self.with_at(now, |core, now, wakes| {
-            let lacks_room = registry.room.is_over() || registry.reserve.is_given_up();
+            let lacks_room = registry.disk_space.is_over() || registry.reserve.is_given_up();
             if registry.drain.is_on() || lacks_room || !core.may_merge_batches() {
                 return None;
             }
@@ -120,7 +120,7 @@ impl Topic {
             return Err(StoreError::Draining);
         }
         // A move frees the place of what it stores.
-        let is_over = source == Source::Publisher && registry.room.is_over();
+        let is_over = source == Source::Publisher && registry.disk_space.is_over();
         let needs_disk = |core: &Core| core.needs_disk(batch) && !core.has_only_repeats(batch);
         if is_over && needs_disk(core) {
             core.count_rejected(batch.len() as u64);

@@ -62,20 +62,20 @@ async fn run_checkpoints(registry: &Arc<Registry>) {
 /// Gives each active topic its round. `checks_ages`: idle ones drop what has become too old.
 pub(crate) fn round(registry: &Registry, checks_ages: bool) {
     registry.follow_clock();
-    if registry.health.lacks_room() {
+    if registry.health.is_disk_full() {
         registry.reserve.give_up();
     }
-    disk_space::look(registry);
-    let lacks_room = registry.reserve.is_given_up() || registry.room.is_over();
-    if lacks_room || checks_ages {
+    disk_space::measure(registry);
+    let lacks_space = registry.reserve.is_given_up() || registry.disk_space.is_over();
+    if lacks_space || checks_ages {
         for topic in registry.all_topics() {
-            if (lacks_room || topic.ages()) && registry.active.insert(&topic) && checks_ages {
+            if (lacks_space || topic.ages()) && registry.active.insert(&topic) && checks_ages {
                 topic.schedule_expiry();
             }
         }
     }
     let visit = |topic: &Arc<Topic>| {
-        if !topic.round(lacks_room) {
+        if !topic.round(lacks_space) {
             registry.active.set_idle(topic);
         }
     };
@@ -85,7 +85,7 @@ pub(crate) fn round(registry: &Registry, checks_ages: bool) {
         visit(topic);
     }
     for_each(&busy, visit);
-    see_what_is_over(registry);
+    retry_failed_tasks(registry);
     let members = registry.cluster.handle().recent_moves().first().map_or(0, |it| it.at);
     registry.neighbours.set_own(registry.backlog(), members);
 }
@@ -100,15 +100,15 @@ fn save_ids(registry: &Registry, saved: u64) -> u64 {
 
 /// Tests the disk for tasks that failed and were not tried since. The topics' own rounds end the
 /// other troubles.
-fn see_what_is_over(registry: &Registry) {
+fn retry_failed_tasks(registry: &Registry) {
     let was_full = registry.reserve.is_given_up();
-    let has_room = registry.reserve.restore();
-    for (task, topic) in registry.health.quiet(has_room, was_full) {
+    let has_space = registry.reserve.restore();
+    for (task, topic) in registry.health.quiet(has_space, was_full) {
         let Some(topic) = topic else { continue };
         let can_try = match task {
             Task::Create | Task::Write => true,
-            Task::Copy => !registry.replication.executor_state().has_failed_sync(&topic),
-            Task::Sync | Task::Checkpoint | Task::Move | Task::Ids => false,
+            Task::Replica => !registry.replication.executor_state().has_failed_sync(&topic),
+            Task::Sync | Task::Checkpoint | Task::Compaction | Task::Ids => false,
         };
         if can_try {
             registry.health.tried(task, Some(&topic), registry.try_disk(&topic).err().as_ref());

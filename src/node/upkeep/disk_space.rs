@@ -1,4 +1,4 @@
-//! Room on the disk: the bound of `-max-disk-bytes`, and an alarm before the disk is full.
+//! Disk space: the limit of `-max-disk-bytes`, and an alarm before the disk is full.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,63 +13,64 @@ use crate::node::registry::Registry;
 /// The alarm begins when less than one part in `LOW_SHARE` is left.
 const LOW_SHARE: u64 = 10;
 
-/// A bound that was reached holds until one part in `FREE_SHARE` is free again. Otherwise publishes
+/// A limit that was reached holds until one part in `FREE_SHARE` is free again. Otherwise publishes
 /// would be accepted and refused in turns.
 const FREE_SHARE: u64 = 20;
 
-/// History goes while less than one part in `SPARE_SHARE` is left, of the bound or of the disk.
+/// History goes while less than one part in `SPARE_SHARE` is left, of the limit or of the disk.
 const SPARE_SHARE: u64 = 5;
 
-/// Of a large disk, this many bytes are enough: more than arrives between two looks.
+/// Of a large disk, this many bytes are enough: more than arrives between two measurements.
 const SPARE_BYTES_MAX: u64 = 2 << 30;
 
-/// Room on the disk at the last look.
+/// The disk space at the last measurement.
 #[derive(Debug, Default)]
-pub(crate) struct Room {
-    /// `-max-disk-bytes`; 0: no bound.
+pub(crate) struct DiskSpace {
+    /// `-max-disk-bytes`; 0: no limit.
     bytes_max: AtomicU64,
     used: AtomicU64,
     is_over: AtomicBool,
     is_low: AtomicBool,
-    has_cut_history: AtomicBool,
+    has_deleted_history: AtomicBool,
     disk: Mutex<Option<Disk>>,
 }
 
-impl Room {
-    /// Sets the bound. 0: none.
+impl DiskSpace {
+    /// Sets the limit. 0: none.
     pub(crate) fn set_max(&self, bytes: u64) {
         self.bytes_max.store(bytes, Ordering::Relaxed);
     }
 
-    /// Whether messages have reached the bound, so that publishers are refused.
+    /// Whether messages have reached the limit, so that publishers are refused.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Whether little is left, of the disk or of the bound.
+    /// Whether little is left, of the disk or of the limit.
     pub(crate) fn is_low(&self) -> bool {
         self.is_low.load(Ordering::Relaxed)
     }
 
-    /// The bound, and the bytes of messages at the last look. `None` without a bound.
-    pub(crate) fn figures(&self) -> Option<(u64, u64)> {
+    /// The limit, and the bytes of messages at the last measurement. `None` without a limit.
+    pub(crate) fn limit_and_used(&self) -> Option<(u64, u64)> {
         let bytes_max = self.bytes_max.load(Ordering::Relaxed);
         (bytes_max > 0).then(|| (bytes_max, self.used.load(Ordering::Relaxed)))
     }
 
-    /// Size and free bytes of the data path's file system at the last look.
+    /// Size and free bytes of the data path's file system at the last measurement.
     pub(crate) fn size_and_free(&self) -> Option<(u64, u64)> {
         self.disk.lock().map(|disk| (disk.size, disk.free))
     }
 
-    /// The disk or the bound, whichever has less left.
+    /// The disk or the limit, whichever has less left.
     pub(crate) fn disk(&self) -> Option<Disk> {
-        let bound =
-            self.figures().map(|(size, used)| Disk { size, free: size.saturating_sub(used) });
-        self.disk.lock().iter().copied().chain(bound).min_by_key(|it| it.free)
+        let limit = self
+            .limit_and_used()
+            .map(|(size, used)| Disk { size, free: size.saturating_sub(used) });
+        self.disk.lock().iter().copied().chain(limit).min_by_key(|it| it.free)
     }
 
-    /// Takes new figures: bytes of messages, and size and free bytes of the disk.
+    /// Takes a new measurement: bytes of messages, and size and free bytes of the disk.
     fn update(&self, used: u64, disk: Option<(u64, u64)>) {
         let bytes_max = self.bytes_max.load(Ordering::Relaxed);
         self.used.store(used, Ordering::Relaxed);
@@ -101,20 +102,20 @@ pub(crate) fn size_and_free(registry: &Registry) -> Option<(u64, u64)> {
     Some((disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize)))
 }
 
-/// Measures how much room is left, and lets history make room in time.
-pub(crate) fn look(registry: &Registry) {
-    let bound = registry.room.figures();
-    let (topics, idle) = bound.map(|_| registry.active.with_idle_usage()).unwrap_or_default();
+/// Measures how much space is left, and deletes retained messages in time to free some.
+pub(crate) fn measure(registry: &Registry) {
+    let limit = registry.disk_space.limit_and_used();
+    let (topics, idle) = limit.map(|_| registry.active.with_idle_usage()).unwrap_or_default();
     let used = idle.disk_bytes + topics.iter().map(|topic| topic.disk_bytes()).sum::<u64>();
     let disk = size_and_free(registry);
     let lacking =
         |(size, free): (u64, u64)| (size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(free);
-    let of_bound = bound
+    let of_limit = limit
         .map_or(0, |(max, _)| lacking((max, max.saturating_sub(used))) + used.saturating_sub(max));
-    let freed = give_up_history(registry, of_bound.max(disk.map_or(0, lacking)));
+    let freed = give_up_history(registry, of_limit.max(disk.map_or(0, lacking)));
     // History that is on its way out refuses no publisher.
     let history = idle.history_bytes + topics.iter().map(|it| it.history_bytes()).sum::<u64>();
-    registry.room.update(used.saturating_sub(freed.min(history)), disk);
+    registry.disk_space.update(used.saturating_sub(freed.min(history)), disk);
 }
 
 /// Gives up the oldest history of all topics, until `bytes` are reached. Returns the bytes.
@@ -132,7 +133,7 @@ fn give_up_history(registry: &Registry, bytes: u64) -> u64 {
         freed += topics[index].give_up_history();
         by_age.extend(oldest(index));
     }
-    if freed > 0 && !registry.room.has_cut_history.swap(true, Ordering::Relaxed) {
+    if freed > 0 && !registry.disk_space.has_deleted_history.swap(true, Ordering::Relaxed) {
         warn!(
             "deleting the oldest retained messages to free disk space; replays cannot go back as \
             far as retention says"
@@ -146,11 +147,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn publishers_are_refused_at_the_bound_until_some_room_is_free() {
-        let room = Room::default();
-        room.update(u64::MAX, Some((1_000, 500)));
-        assert!(!room.is_over() && !room.is_low(), "there is no bound");
-        room.set_max(1_000);
+    fn publishers_are_refused_at_the_limit_until_some_space_is_free() {
+        let disk_space = DiskSpace::default();
+        disk_space.update(u64::MAX, Some((1_000, 500)));
+        assert!(!disk_space.is_over() && !disk_space.is_low(), "there is no limit");
+        disk_space.set_max(1_000);
         for (used, is_over, is_low) in [
             (900, false, false),
             (901, false, true),
@@ -160,10 +161,10 @@ mod tests {
             (950, false, true),
             (900, false, false),
         ] {
-            room.update(used, Some((1_000, 500)));
-            assert_eq!((room.is_over(), room.is_low()), (is_over, is_low), "{used}");
+            disk_space.update(used, Some((1_000, 500)));
+            assert_eq!((disk_space.is_over(), disk_space.is_low()), (is_over, is_low), "{used}");
         }
-        room.update(0, Some((1_000, 99)));
-        assert!(room.is_low() && !room.is_over(), "other files fill the disk");
+        disk_space.update(0, Some((1_000, 99)));
+        assert!(disk_space.is_low() && !disk_space.is_over(), "other files fill the disk");
     }
 }

@@ -62,17 +62,17 @@ pub(crate) enum Caller {
 
 /// Gives handles to the connections of one listener.
 #[derive(Clone, Debug)]
-pub(crate) struct Room {
+pub(crate) struct ConnectionQuota {
     handles: Arc<Handles>,
     caller: Caller,
     /// Maximum number of connections of this listener.
     pub(crate) connections_max: usize,
 }
 
-impl Room {
+impl ConnectionQuota {
     /// Waits until there is a handle for one more connection.
-    pub(crate) async fn place(&self) -> OpenHandle {
-        self.handles.place(self.caller).await
+    pub(crate) async fn acquire(&self) -> OpenHandle {
+        self.handles.acquire(self.caller).await
     }
 }
 
@@ -102,12 +102,16 @@ impl Handles {
     }
 
     /// The room of one listener.
-    pub(crate) fn room(self: &Arc<Self>, caller: Caller, connections_max: usize) -> Room {
-        Room { handles: Arc::clone(self), caller, connections_max }
+    pub(crate) fn quota(
+        self: &Arc<Self>,
+        caller: Caller,
+        connections_max: usize,
+    ) -> ConnectionQuota {
+        ConnectionQuota { handles: Arc::clone(self), caller, connections_max }
     }
 
     /// Waits until there is a handle for one more connection. Logs once that connections wait.
-    async fn place(self: &Arc<Self>, caller: Caller) -> OpenHandle {
+    async fn acquire(self: &Arc<Self>, caller: Caller) -> OpenHandle {
         let first = match caller {
             Caller::Client => Some(self.permit(&self.clients).await),
             Caller::Http => None,
@@ -143,8 +147,8 @@ impl Handles {
         let connections = self.in_use();
         self.open_files.set_max(self.share.files_max(connections));
         // Not at once: near the limit, the log would have a line for each client that leaves.
-        let has_room = connections < self.share.clients_max / 10 * 9;
-        if has_room && self.is_full.swap(false, Ordering::Relaxed) {
+        let has_capacity = connections < self.share.clients_max / 10 * 9;
+        if has_capacity && self.is_full.swap(false, Ordering::Relaxed) {
             info!(connections, "file descriptors are available for new clients again");
         }
     }
@@ -189,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_limit_leaves_room_for_each_part() {
+    fn every_limit_leaves_handles_for_each_use() {
         for limit in [0, 30, 64, 100, 256, 1_024, 20_000, LIMIT_MAX] {
             let share = Share::of(limit);
             assert!(share.clients_max >= 8, "{share:?}");
@@ -206,18 +210,18 @@ mod tests {
         let files = Arc::new(OpenFiles::default());
         let handles = Handles::new(100, Arc::clone(&files));
         let at_first = files.max();
-        let mut places = Vec::new();
+        let mut open = Vec::new();
         for _ in 0..handles.share.clients_max {
-            places.push(handles.place(Caller::Client).await);
+            open.push(handles.acquire(Caller::Client).await);
         }
-        assert_eq!(files.max(), handles.share.files_max(places.len()));
+        assert_eq!(files.max(), handles.share.files_max(open.len()));
         assert!(files.max() < at_first);
-        let one_more = handles.place(Caller::Client);
+        let one_more = handles.acquire(Caller::Client);
         assert!(timeout(Duration::from_millis(1), one_more).await.is_err(), "it waits");
-        drop(handles.place(Caller::Http).await);
-        places.pop();
-        places.push(handles.place(Caller::Client).await);
-        places.clear();
+        drop(handles.acquire(Caller::Http).await);
+        open.pop();
+        open.push(handles.acquire(Caller::Client).await);
+        open.clear();
         assert_eq!(files.max(), at_first);
     }
 }

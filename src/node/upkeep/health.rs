@@ -25,12 +25,12 @@ pub enum Task {
     Sync,
     /// Save which messages the channels have finished.
     Checkpoint,
-    /// Move old messages to the side log.
-    Move,
+    /// Move old messages to the compacted log.
+    Compaction,
     /// Save which message ids were given out.
     Ids,
-    /// Keep copies for other nodes.
-    Copy,
+    /// Store replicas for other nodes.
+    Replica,
 }
 
 impl Task {
@@ -40,9 +40,9 @@ impl Task {
         Self::Write,
         Self::Sync,
         Self::Checkpoint,
-        Self::Move,
+        Self::Compaction,
         Self::Ids,
-        Self::Copy,
+        Self::Replica,
     ];
 
     /// Its name in metrics.
@@ -52,9 +52,9 @@ impl Task {
             Self::Write => "write",
             Self::Sync => "sync",
             Self::Checkpoint => "checkpoint",
-            Self::Move => "move",
+            Self::Compaction => "move",
             Self::Ids => "ids",
-            Self::Copy => "copy",
+            Self::Replica => "copy",
         }
     }
 
@@ -68,11 +68,11 @@ impl Task {
             Self::Checkpoint => {
                 "cannot write a checkpoint; messages may be redelivered after a crash"
             }
-            Self::Move => {
+            Self::Compaction => {
                 "cannot compact old messages; the disk space of finished messages is not freed"
             }
             Self::Ids => "cannot store the message id mark",
-            Self::Copy => "cannot write replicas for other nodes; they will choose another node",
+            Self::Replica => "cannot write replicas for other nodes; they will choose another node",
         }
     }
 
@@ -80,9 +80,9 @@ impl Task {
         match self {
             Self::Create | Self::Write | Self::Sync => "messages can be stored again",
             Self::Checkpoint => "checkpoints can be written again",
-            Self::Move => "old messages can be compacted again",
+            Self::Compaction => "old messages can be compacted again",
             Self::Ids => "the message id mark can be stored again",
-            Self::Copy => "replicas can be written again",
+            Self::Replica => "replicas can be written again",
         }
     }
 }
@@ -106,11 +106,21 @@ struct Trouble {
     /// `false`: only file handles were missing. That ends soon, so the node stays healthy.
     is_of_disk: bool,
     /// The disk is full.
-    is_for_room: bool,
+    is_disk_full: bool,
     /// Whether the log has reported it.
-    is_told: bool,
+    is_logged: bool,
     /// Whether the task failed again since the last call of [`Health::quiet`].
     is_recent: bool,
+}
+
+/// The failures of one task.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct TaskFailures {
+    pub(crate) task: Task,
+    /// Number of failures since the start.
+    pub(crate) total: u64,
+    /// Number of topics for which the task fails now.
+    pub(crate) topics: u64,
 }
 
 impl Health {
@@ -133,18 +143,18 @@ impl Health {
         }
         let is_same =
             |((of, _), trouble): &(&Subject, &Trouble)| *of == task && trouble.error == text;
-        let told = troubles.iter().filter(is_same).count();
-        let is_told = told < TOPICS_TOLD_MAX;
+        let logged = troubles.iter().filter(is_same).count();
+        let is_logged = logged < TOPICS_LOGGED_MAX;
         let topic_name = topic.map(|name| &**name);
-        if is_told {
+        if is_logged {
             error!(topic = topic_name, %error, "{}", task.problem());
         }
-        if told + 1 == TOPICS_TOLD_MAX {
+        if logged + 1 == TOPICS_LOGGED_MAX {
             error!(%error, "more topics have the same problem; they are not listed");
         }
         let is_of_disk = !lacks_handles(error);
-        let is_for_room = lacks_room(error);
-        let trouble = Trouble { error: text, is_of_disk, is_for_room, is_told, is_recent: true };
+        let is_disk_full = lacks_room(error);
+        let trouble = Trouble { error: text, is_of_disk, is_disk_full, is_logged, is_recent: true };
         troubles.insert((task, topic.cloned()), trouble);
         self.is_troubled.store(true, Ordering::Release);
     }
@@ -156,7 +166,7 @@ impl Health {
         }
         let mut troubles = self.troubles.lock();
         if let Some(trouble) = troubles.remove(&(task, topic.cloned()))
-            && trouble.is_told
+            && trouble.is_logged
         {
             info!(topic = topic.map(|name| &**name), "{}", task.end());
         }
@@ -179,35 +189,37 @@ impl Health {
     }
 
     /// Troubles that have not come again since the last call. The caller must test these tasks: a
-    /// failing node may get no publishes that would. Without `has_room`, troubles of a full disk
+    /// failing node may get no publishes that would. Without `has_space`, troubles of a full disk
     /// are left out. `was_full`: until now all publishes were refused, so these troubles are
     /// returned even if they have come again.
-    pub(crate) fn quiet(&self, has_room: bool, was_full: bool) -> Vec<Subject> {
+    pub(crate) fn quiet(&self, has_space: bool, was_full: bool) -> Vec<Subject> {
         let mut troubles = self.troubles.lock();
-        let to_try = troubles.iter_mut().filter(|(_, trouble)| has_room || !trouble.is_for_room);
+        let to_try = troubles.iter_mut().filter(|(_, trouble)| has_space || !trouble.is_disk_full);
         let quiet = to_try.filter_map(|(subject, trouble)| {
             let is_quiet = !std::mem::take(&mut trouble.is_recent);
-            (is_quiet || was_full && trouble.is_for_room).then(|| subject.clone())
+            (is_quiet || was_full && trouble.is_disk_full).then(|| subject.clone())
         });
         quiet.collect()
     }
 
     /// Whether a task fails because the disk is full.
-    pub(crate) fn lacks_room(&self) -> bool {
+    pub(crate) fn is_disk_full(&self) -> bool {
         self.is_troubled.load(Ordering::Acquire)
-            && self.troubles.lock().values().any(|trouble| trouble.is_for_room)
+            && self.troubles.lock().values().any(|trouble| trouble.is_disk_full)
     }
 
-    /// For each task, the number of failures, and of topics for which it fails now.
-    pub(crate) fn figures(&self) -> [(Task, u64, u64); Task::ALL.len()] {
-        let mut figures =
-            Task::ALL.map(|task| (task, self.failures[task as usize].load(Ordering::Relaxed), 0));
+    /// The failures of each task.
+    pub(crate) fn failures(&self) -> [TaskFailures; Task::ALL.len()] {
+        let mut failures = Task::ALL.map(|task| {
+            let total = self.failures[task as usize].load(Ordering::Relaxed);
+            TaskFailures { task, total, topics: 0 }
+        });
         if self.is_troubled.load(Ordering::Acquire) {
             for (task, _) in self.troubles.lock().keys() {
-                figures[*task as usize].2 += 1;
+                failures[*task as usize].topics += 1;
             }
         }
-        figures
+        failures
     }
 
     /// `OK`, or `NOK - ` and the reason.
@@ -233,10 +245,10 @@ impl Health {
 /// Maximum number of troubles kept. On a full disk each topic in use has one or two.
 const TROUBLES_MAX: usize = 10_000;
 /// Maximum number of topics that the log names for the same error: a full disk affects all.
-const TOPICS_TOLD_MAX: usize = 10;
+const TOPICS_LOGGED_MAX: usize = 10;
 
 const TOO_FEW_NODES: &str = "too few nodes are reachable for -min-replicas; publishes are refused";
-const BOUND_REACHED: &str = "-max-disk-bytes is reached; publishes are refused";
+const LIMIT_REACHED: &str = "-max-disk-bytes is reached; publishes are refused";
 const DISK_LOW: &str = "less than a tenth of the disk space for messages is left";
 fn wrong_key(caller: std::net::IpAddr) -> String {
     format!("a node at {caller} with another -gossip-key-file tries to join, and is refused")
@@ -247,13 +259,13 @@ impl Registry {
     pub(crate) fn why_not_ready(&self) -> Option<String> {
         let gossip = self.cluster.handle();
         // The empty name matches only rules for all topics.
-        let all_have_copies = || self.replicas_of("").0 > 1;
+        let all_are_replicated = || self.replicas_of("").0 > 1;
         Some(match self.startup.is_over() {
             false => self.startup.text(),
             true if self.drain.is_on() => "DRAINING".to_owned(),
             true if !self.health.is_ok() => self.health.text(),
-            true if self.room.is_over() => format!("NOK - {BOUND_REACHED}"),
-            true if self.replication.lacks_nodes(self.clock.moment()) && all_have_copies() => {
+            true if self.disk_space.is_over() => format!("NOK - {LIMIT_REACHED}"),
+            true if self.replication.lacks_nodes(self.clock.moment()) && all_are_replicated() => {
                 format!("NOK - {TOO_FEW_NODES}")
             }
             // Consumers that ask the cluster would not find the messages.
@@ -289,21 +301,25 @@ impl Registry {
     pub(crate) fn troubles(&self, unfinished: u64) -> Vec<OwnTrouble> {
         let gossip = self.cluster.handle();
         let missing = self.replication.under_replicated_messages();
-        let storage = || match self.health.lacks_room() {
+        let storage = || match self.health.is_disk_full() {
             true => "the disk is full; publishes are refused".to_owned(),
             false => self.health.text().trim_start_matches("NOK - ").to_owned(),
         };
-        let copies = || {
+        let under_replicated = || {
             let why = "too few nodes are reachable or have disk space";
             format!("{} with fewer replicas than configured; {why}", counted(missing, "message"))
         };
         let is_ok = self.health.is_ok();
         let seeds = gossip.troubles();
         let fixed = [
-            (self.room.is_over(), Kind::DiskBound, BOUND_REACHED),
+            (self.disk_space.is_over(), Kind::DiskBound, LIMIT_REACHED),
             (self.replication.lacks_nodes(self.clock.moment()), Kind::TooFewNodes, TOO_FEW_NODES),
             (stalls::is_slow(), Kind::DiskSlow, "the disk is slow; clients wait for it"),
-            (is_ok && self.room.is_low() && !self.room.is_over(), Kind::DiskLow, DISK_LOW),
+            (
+                is_ok && self.disk_space.is_low() && !self.disk_space.is_over(),
+                Kind::DiskLow,
+                DISK_LOW,
+            ),
         ];
         let refused = gossip.refused_caller().filter(|_| seeds.is_empty());
         let own = [
@@ -312,7 +328,7 @@ impl Registry {
             (!is_ok).then(|| (Kind::Storage, storage())),
             self.why_alone().map(|text| (Kind::Alone, text)),
             self.damage_trouble().map(|text| (Kind::Damaged, text)),
-            (missing > 0).then(|| (Kind::Copies, copies())),
+            (missing > 0).then(|| (Kind::Copies, under_replicated())),
             (!self.startup.is_over()).then(|| (Kind::Starting, self.startup.text())),
             self.drain.is_on().then(|| {
                 (
@@ -371,10 +387,14 @@ mod tests {
         assert_eq!(health.quiet(true, false), [], "it failed again");
         health.failed(Task::Write, Some(&topic("a")), &rustix::io::Errno::NOSPC.into());
         assert_eq!(health.quiet(true, true), [(Task::Write, Some(topic("a"))), (Task::Ids, None)]);
-        let figures = health.figures();
+        let failures = health.failures();
+        let counts = |task: Task| {
+            let of_task = failures[task as usize];
+            (of_task.task, of_task.total, of_task.topics)
+        };
         assert!(Task::ALL.iter().enumerate().all(|(number, task)| *task as usize == number));
-        assert_eq!(figures[Task::Ids as usize], (Task::Ids, 2, 1));
-        assert_eq!(figures[Task::Sync as usize], (Task::Sync, 0, 0));
+        assert_eq!(counts(Task::Ids), (Task::Ids, 2, 1));
+        assert_eq!(counts(Task::Sync), (Task::Sync, 0, 0));
     }
 
     #[test]

@@ -7,28 +7,28 @@ use crate::node::Registry;
 use crate::node::upkeep::disk_space::size_and_free;
 
 /// Writes the metrics of the disk. If the file system does not answer, its sizes are left out.
-/// Without `may_wait` they are those of the last look.
+/// Without `may_wait` they are those of the last measurement.
 pub(super) fn write(page: &mut Exposition, registry: &Registry, may_wait: bool) {
     let disk = match may_wait {
         true => Wait::Unlikely.run(|| size_and_free(registry)),
-        false => registry.room.size_and_free(),
+        false => registry.disk_space.size_and_free(),
     };
     let help = "Size of the file system of the data path.";
     page.metric("grapevine_disk_size_bytes", help).maybe(disk.map(|(size, _)| size));
     let help = "Disk space available to the node on that file system.";
     page.metric("grapevine_disk_available_bytes", help).maybe(disk.map(|(_, free)| free));
     let help = "1 if less than a tenth of the disk or of -max-disk-bytes is left.";
-    page.metric("grapevine_disk_low", help).add(&[], u64::from(registry.room.is_low()));
-    let (bytes_max, used) = registry.room.figures().unzip();
+    page.metric("grapevine_disk_low", help).add(&[], u64::from(registry.disk_space.is_low()));
+    let (bytes_max, used) = registry.disk_space.limit_and_used().unzip();
     let help = "Limit on the bytes of messages on disk (-max-disk-bytes).";
     page.metric("grapevine_disk_max_bytes", help).maybe(bytes_max);
     let help = "Bytes of messages on disk, if -max-disk-bytes is set.";
     page.metric("grapevine_disk_used_bytes", help).maybe(used);
-    let figures = registry.health().figures();
+    let of_tasks = registry.health().failures();
     let help = "Failed disk operations since startup, by task.";
-    let failures = figures.map(|(task, count, _)| (task.name(), count));
+    let failures = of_tasks.map(|it| (it.task.name(), it.total));
     page.metric("grapevine_storage_failures_total", help).by("task", failures);
     let help = "Topics for which a task is currently failing.";
-    let troubles = figures.map(|(task, _, count)| (task.name(), count));
+    let troubles = of_tasks.map(|it| (it.task.name(), it.topics));
     page.metric("grapevine_storage_troubles", help).by("task", troubles);
 }

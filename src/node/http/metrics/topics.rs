@@ -172,7 +172,7 @@ fn write_policies(
     topics.sort_by_key(|(topic, _)| topic.name().is_ephemeral());
     write_order(page, &topics, names_max);
     let lossy = topics.iter().filter_map(|(topic, figures)| {
-        let may_count = registry.room.figures().is_some() || figures.is_bounded();
+        let may_count = registry.disk_space.limit_and_used().is_some() || figures.is_bounded();
         let figures = figures.bounds().clone();
         (may_count || figures != BoundFigures::default()).then(|| (topic.name().clone(), figures))
     });
