@@ -17,7 +17,7 @@ use grapevine_net::task::Tasks;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::http::{self, gateway::Outside};
+use super::http::{self, gateway::GatewayBackend};
 use super::listener::Listener;
 use super::start::StartError;
 use super::tcp::session::SessionOptions;
@@ -31,30 +31,30 @@ pub(super) struct Listeners {
     pub(super) lookup_tcp: Option<Listener>,
     pub(super) gateway: GatewayListeners,
     /// Default addresses that could not be bound.
-    pub(super) taken: Taken,
+    pub(super) conflicts: PortConflicts,
 }
 
 impl Listeners {
     /// Binds what the options want; HTTPS only with a certificate.
     pub(super) async fn open(options: &Options, has_tls: bool) -> Result<Self, StartError> {
         let https = if has_tls { &options.https_address } else { &Address::Off };
-        let mut taken = Taken::new("/lookup is answered on the HTTP port");
+        let mut conflicts = PortConflicts::new("/lookup is answered on the HTTP port");
         let given = &options.basics.given;
         let tcp = bind("tcp-address", &options.tcp_address).await?;
         let http = bind("http-address", &options.http_address).await?;
-        taken.follow(tcp.iter().chain(&http));
+        conflicts.follow(tcp.iter().chain(&http));
         Ok(Self {
             tcp,
             http,
-            https: bind("https-address", &taken.placed(given, "https-address", https)).await?,
-            lookup_http: taken
+            https: bind("https-address", &conflicts.placed(given, "https-address", https)).await?,
+            lookup_http: conflicts
                 .bind(given, "lookup-http-address", &options.lookup_http_address)
                 .await?,
-            lookup_tcp: taken
+            lookup_tcp: conflicts
                 .bind(given, "lookup-tcp-address", &options.lookup_tcp_address)
                 .await?,
             gateway: GatewayListeners::open(options).await?,
-            taken,
+            conflicts,
         })
     }
 }
@@ -89,22 +89,22 @@ impl GatewayListeners {
     /// Serves HTTP until `stop`, and TCP until the gateway stops.
     pub(super) fn serve(
         self,
-        outside: Outside,
+        backend: GatewayBackend,
         session: Arc<SessionOptions>,
         stop: &watch::Receiver<bool>,
         tasks: &mut Tasks<()>,
     ) {
         let tcp_port = self.tcp.as_ref().and_then(Listener::port).unwrap_or(0);
-        let is_tls = outside.gateway.options().tls_required == TlsRequired::Yes;
+        let is_tls = backend.gateway.options().tls_required == TlsRequired::Yes;
         let tls = session.tls.clone().filter(|_| is_tls);
         if let Some(listener) = self.tcp {
-            outside.gateway.serve(listener, session, tasks);
+            backend.gateway.serve(listener, session, tasks);
         }
         if let Some(listener) = self.http {
             info!(address = listener.address(), tls = is_tls, "gateway HTTP: listening");
-            let handles = outside.gateway.handles();
+            let handles = backend.gateway.handles();
             let stop = stop.clone();
-            tasks.spawn(http::serve_gateway(listener, (outside, tcp_port), handles, tls, stop));
+            tasks.spawn(http::serve_gateway(listener, (backend, tcp_port), handles, tls, stop));
         }
     }
 }
@@ -112,7 +112,7 @@ impl GatewayListeners {
 /// Places the addresses that nobody has named, and records those that could not be bound, usually
 /// because another program uses them.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct PortConflicts {
     /// The address of the client ports, if other machines cannot reach them.
     loopback: Option<IpAddr>,
     reason: Option<io::ErrorKind>,
@@ -123,7 +123,7 @@ pub(super) struct Taken {
     gossip: Option<(SocketAddr, u16)>,
 }
 
-impl Taken {
+impl PortConflicts {
     pub(super) const fn new(instead: &'static str) -> Self {
         Self { loopback: None, reason: None, lookup: Vec::new(), instead, gossip: None }
     }
@@ -239,7 +239,7 @@ mod tests {
         let listeners = Listeners::open(&options(&values, &[]), false).await.unwrap();
         assert!(listeners.lookup_http.is_none() && listeners.lookup_tcp.is_none());
         assert_eq!(
-            listeners.taken.line(false).unwrap(),
+            listeners.conflicts.line(false).unwrap(),
             format!(
                 "address in use: -lookup-http-address={taken}, -lookup-tcp-address={taken}; \
                  /lookup is answered on the HTTP port"
@@ -277,12 +277,12 @@ mod tests {
 
     #[test]
     fn the_line_says_where_gossip_is_and_how_to_join_the_other_node() {
-        let mut taken = Taken::new("");
-        assert_eq!(taken.line(false), None);
-        taken.gossip_moved(([0, 0, 0, 0], 4162).into(), io::ErrorKind::AddrInUse, 40123);
+        let mut conflicts = PortConflicts::new("");
+        assert_eq!(conflicts.line(false), None);
+        conflicts.gossip_moved(([0, 0, 0, 0], 4162).into(), io::ErrorKind::AddrInUse, 40123);
         let moved = "address in use: -gossip-address=0.0.0.0:4162; gossip is on port 40123";
-        assert_eq!(taken.line(true).unwrap(), moved);
+        assert_eq!(conflicts.line(true).unwrap(), moved);
         let joins = "; -gossip-seed-address=127.0.0.1:4162 joins the node that is there";
-        assert_eq!(taken.line(false).unwrap(), format!("{moved}{joins}"));
+        assert_eq!(conflicts.line(false).unwrap(), format!("{moved}{joins}"));
     }
 }

@@ -1,6 +1,6 @@
 //! The node: sockets, clocks and tasks around the cores, with their start and their ordered stop.
 //!
-//! It has six rooms. `tcp` and `http` serve clients, `lookup` tells them where topics are,
+//! It has six areas. `tcp` and `http` serve clients, `lookup` tells them where topics are,
 //! `gateway` reaches the other nodes for them, `replication` keeps replicas elsewhere, and `upkeep`
 //! does the regular work. All reach the topics through the [`Registry`].
 

@@ -30,7 +30,7 @@ use super::upkeep::drain::Drain;
 use super::upkeep::handles::Handles;
 use super::upkeep::health::{Health, Task};
 use super::upkeep::neighbours::Neighbours;
-use super::upkeep::policies::PolicyBook;
+use super::upkeep::policies::PolicyStore;
 use super::upkeep::timer_task::TimerTask;
 use crate::startup::Startup;
 
@@ -82,13 +82,13 @@ pub struct Registry {
     pub(crate) cluster: ClusterLink,
     pub(crate) sync_every: u64,
     pub(crate) sync_wanted: Notify,
-    /// Bounds the syncs for publishers. Each may have a file open.
+    /// Limits the syncs for publishers. Each may have a file open.
     pub(crate) syncs: Semaphore,
     pub(crate) quick_syncs: QuickSyncs,
     pub(crate) active: ActiveTopics,
     pub(crate) is_fsync: bool,
     pub(crate) replication: Replication,
-    pub(crate) policies: PolicyBook,
+    pub(crate) policies: PolicyStore,
     pub(crate) disk_space: DiskSpace,
     pub(crate) neighbours: Neighbours,
 }
@@ -125,7 +125,7 @@ impl Registry {
             ids,
             health: Health::default(),
             drain: Drain::default(),
-            policies: PolicyBook::default(),
+            policies: PolicyStore::default(),
             disk_space: DiskSpace::default(),
             neighbours: Neighbours::default(),
             replication: Replication::new(cluster.handle().identity(), options.replication.clone()),
@@ -177,8 +177,8 @@ impl Registry {
         ReplicasRule::most_replicas(&self.options.replication.replicas)
     }
 
-    /// Options of a log that is a copy for another node. It is always written at once.
-    pub(crate) fn copy_options(&self) -> LogOptions {
+    /// Options of a log that is a replica for another node. It is always written at once.
+    pub(crate) fn replica_log_options(&self) -> LogOptions {
         let segment_bytes_max = self.options.segment_bytes_max;
         LogOptions { mode: Mode::WriteThrough, segment_bytes_max, cache: Arc::clone(&self.cache) }
     }
@@ -259,12 +259,12 @@ impl Registry {
     }
 
     /// The topic, created for messages that another node had. Channels that only stock nsqlookupds
-    /// know come later: the copies of all topics would have to wait for their answers.
+    /// know come later: the replicas of all topics would have to wait for their answers.
     ///
     /// # Errors
     ///
     /// The disk's error, or the node stops.
-    pub(crate) fn topic_of_copies(
+    pub(crate) fn topic_for_failover(
         &self,
         name: &TopicName,
         prepare: impl FnOnce(&Arc<Topic>),
@@ -436,11 +436,11 @@ fn creation_lock_of(name: &str) -> usize {
     crc32c::crc32c(name.as_bytes()) as usize % CREATION_LOCKS
 }
 
-/// Bytes that must fit on the disk before a failing topic counts as healthy: room for some
+/// Bytes that must fit on the disk before a failing topic counts as healthy: space for some
 /// messages, not only for a directory entry.
 const PROBE_BYTES: usize = 64 * 1024;
 
-/// Maximum size of a side log's segment, in bytes.
+/// Maximum size of a compacted log's segment, in bytes.
 const SIDE_SEGMENT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Maximum size of message data in memory: recent messages and read-ahead of all topics.

@@ -1,4 +1,4 @@
-//! The settings of a node's parts, from its options.
+//! The settings of a node's components, from its options.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -24,7 +24,7 @@ mod holds;
 mod standby;
 mod thread_state;
 
-/// Time between two looks of the watchdog.
+/// Time between two checks of the watchdog.
 const TICK: Duration = Duration::from_millis(10);
 
 /// Time for which the disk counts as slow after work has stayed in its slot.
@@ -35,12 +35,12 @@ const SLOW_FOR: Duration = Duration::from_secs(1);
 pub(super) const BRIEF_MAX: Duration = Duration::from_millis(500);
 
 /// Time of waiting after which the log has a line.
-const TOLD_AFTER: Duration = Duration::from_secs(1);
+const LOG_AFTER: Duration = Duration::from_secs(1);
 
 /// Shortest time between two such lines.
-const TOLD_PERIOD: Duration = Duration::from_secs(60);
+const LOG_PERIOD: Duration = Duration::from_secs(60);
 
-/// Most threads that wait at once, as in Go. Clients wait as tasks, so this bounds the number of
+/// Most threads that wait at once, as in Go. Clients wait as tasks, so this limits the number of
 /// topics whose files hang.
 const THREADS_MAX: usize = 10_000;
 
@@ -83,9 +83,9 @@ impl Slot {
 }
 
 /// Leaves its slot, also in a panic.
-struct Taken<'a>(&'a Slot);
+struct SlotGuard<'a>(&'a Slot);
 
-impl Drop for Taken<'_> {
+impl Drop for SlotGuard<'_> {
     fn drop(&mut self) {
         IS_IN_SLOT.set(false);
         self.0.count.fetch_add(1, Relaxed);
@@ -147,7 +147,7 @@ fn run(wait: Wait, work: &mut dyn FnMut()) {
 }
 
 impl Watch {
-    fn take_slot(&self, wait: Wait) -> Option<Taken<'_>> {
+    fn take_slot(&self, wait: Wait) -> Option<SlotGuard<'_>> {
         let takes = |slot: &&Slot| {
             slot.count.load(Relaxed) & 1 == 0 && slot.count.fetch_or(1, SeqCst) & 1 == 0
         };
@@ -158,7 +158,7 @@ impl Watch {
         if self.is_asleep.load(SeqCst) {
             self.watchdog.unpark();
         }
-        Some(Taken(slot))
+        Some(SlotGuard(slot))
     }
 
     fn counts(&self) -> Vec<u64> {
@@ -168,7 +168,7 @@ impl Watch {
     fn keep_watch(&self) {
         let mut standby = Standby::new(self.slots.len());
         let mut slow_until = Instant::now();
-        let mut tell_from = Instant::now();
+        let mut log_from = Instant::now();
         // Counted in ticks, so that time in which the whole process stood still is left out.
         let mut stayed = vec![Duration::ZERO; self.slots.len()];
         loop {
@@ -189,8 +189,8 @@ impl Watch {
                 slow_until = now + SLOW_FOR;
             }
             IS_SLOW.store(now < slow_until, Relaxed);
-            if longest >= TOLD_AFTER && now >= tell_from {
-                tell_from = now + TOLD_PERIOD;
+            if longest >= LOG_AFTER && now >= log_from {
+                log_from = now + LOG_PERIOD;
                 warn!("the disk is slow; clients that need it wait");
             }
             standby.tick(is_slow() || stayed.iter().any(|time| !time.is_zero()));

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use super::gateway::Gateway;
-use super::http::gateway::Outside;
+use super::http::gateway::GatewayBackend;
 use super::listener::{self, Listener, Port};
 use super::listeners::Listeners;
 use super::lookup::cluster::ClusterLink;
@@ -152,8 +152,8 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
         inactive_producer_timeout: options.inactive_producer_timeout,
         tombstone_lifetime: options.tombstone_lifetime,
     };
-    let gossip = membership.start(&mut listeners.taken).await?;
-    listeners.taken.report(!options.gossip.seed_addresses.is_empty());
+    let gossip = membership.start(&mut listeners.conflicts).await?;
+    listeners.conflicts.report(!options.gossip.seed_addresses.is_empty());
     let lookupds = Lookupds::new(&options, &tls);
     let link = ClusterLink::new(gossip.clone()).with_lookupds(Arc::clone(&lookupds));
     let registry = Registry::new(data_path, registry_options(&options), clock, ids, link);
@@ -191,11 +191,11 @@ pub async fn run(options: Arc<Options>) -> Result<(), StartError> {
     task::spawn(super::lookup::gossip::check(Arc::clone(&options)));
     let hostname = node.hostname.clone();
     serving.spawn(lookupds.run(Arc::clone(&options), hostname, stopped));
-    let keeping = keep(&registry, auth, policy_file, options.sync_timeout);
+    let upkeep = start_upkeep(&registry, auth, policy_file, options.sync_timeout);
     let (reason, deadline) = end(&node, &mut stopping).await;
     info!(reason, "stopping");
     stop.send_replace(true);
-    shut_down(&registry, &gossip, &mut serving, keeping, deadline).await;
+    shut_down(&registry, &gossip, &mut serving, upkeep, deadline).await;
     info!("stopped");
     Ok(())
 }
@@ -312,8 +312,8 @@ fn serve(
     }
     let gateway = Arc::clone(&node.gateway);
     let auth = node.http_auth.clone();
-    let outside = Outside { gateway, node: Some(Arc::clone(node)), auth };
-    listeners.gateway.serve(outside, session, stopped, tasks);
+    let backend = GatewayBackend { gateway, node: Some(Arc::clone(node)), auth };
+    listeners.gateway.serve(backend, session, stopped, tasks);
     if let Some(listener) = listeners.lookup_tcp {
         info!(address = listener.address(), "lookup TCP: listening");
         tasks.spawn(tcp::serve(listener, node.lookup_server(), stopped.clone()));
@@ -324,7 +324,7 @@ fn serve(
     }
 }
 
-fn keep(
+fn start_upkeep(
     registry: &Arc<Registry>,
     auth: Option<Arc<Authenticator>>,
     policy_file: Option<PolicyFile>,
@@ -357,7 +357,7 @@ async fn shut_down(
     registry: &Arc<Registry>,
     gossip: &Handle,
     serving: &mut Tasks<()>,
-    mut keeping: Tasks<()>,
+    mut upkeep: Tasks<()>,
     deadline: Deadline,
 ) {
     replication::hand_over(registry, deadline.end()).await;
@@ -381,7 +381,7 @@ async fn shut_down(
                 redelivered after the restart"
             );
         }
-        keeping.shutdown().await;
+        upkeep.shutdown().await;
         let saved = task::blocking(move || saving.save_all()).await;
         if let Err(error) = written.await.and(saved) {
             error!(%error, "cannot store the topics");

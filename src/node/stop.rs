@@ -34,7 +34,8 @@ impl Deadline {
         self.began + self.drain_on_stop.max(ANSWER_TIME_MIN)
     }
 
-    /// The end of all waits. Handing over and closing clients share the time after the answers.
+    /// The end of all waits. The handover and the closing of clients share the time after the
+    /// answers.
     pub(super) fn end(self) -> Instant {
         self.of_answers() + CLOSE_TIME_MAX
     }

@@ -1,16 +1,16 @@
-//! `GET /replicas`: the copies of messages that a node has. NSQ's nsqd has no such document.
+//! `GET /replicas`: the replicas of messages that a node has. NSQ's nsqd has no such document.
 
 use serde::{Deserialize, Serialize};
 
-/// All copies of one node.
+/// All replicas of one node.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct ReplicasDocument {
     /// Id of the node.
     pub node: String,
-    /// Number of messages served here that have fewer copies than wanted.
+    /// Number of messages served here that have fewer replicas than wanted.
     pub copies_missing: u64,
-    /// The copies, by topic.
+    /// The replicas, by topic.
     pub chapters: Vec<ChapterDocument>,
 }
 
@@ -32,24 +32,24 @@ pub struct ChapterDocument {
     pub server: String,
     /// Number of nodes that should have the chapter.
     pub replicas: u64,
-    /// Whether the copy waits for an operator, because the node was away for longer than
+    /// Whether the replica waits for an operator, because the node was away for longer than
     /// `-forget-after`.
     pub old: bool,
-    /// Whether the copy waits for an operator, because its topic was deleted after its last
+    /// Whether the replica waits for an operator, because its topic was deleted after its last
     /// message.
     pub deleted: bool,
     /// Number of messages written.
     pub messages: u64,
     /// Number of messages before the first unfinished one.
     pub finished: u64,
-    /// Number of messages with fewer copies than wanted, at the node that serves them. Those whose
-    /// publishers still wait do not count.
+    /// Number of messages with fewer replicas than wanted, at the node that serves them. Those
+    /// whose publishers still wait do not count.
     pub copies_missing: u64,
-    /// The other nodes that may have a copy.
+    /// The other nodes that may have a replica.
     pub holders: Vec<HolderDocument>,
 }
 
-/// A copy at another node, as known to the node that answers.
+/// A replica at another node, as known to the node that answers.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct HolderDocument {
@@ -57,7 +57,7 @@ pub struct HolderDocument {
     pub node: String,
     /// Whether there is a connection to it.
     pub in_reach: bool,
-    /// Number of messages in that copy; `None` (`null`) until the node reports it.
+    /// Number of messages in that replica; `None` (`null`) until the node reports it.
     pub messages: Option<u64>,
 }
 

@@ -139,13 +139,13 @@ pub struct TopicStats {
     pub paused: bool,
     /// Time from publishing to FIN, over all channels.
     pub e2e_processing_latency: E2eLatency,
-    /// Copies on other nodes; `None` for a topic without copies. NSQ's nsqd does not have this
+    /// Replicas on other nodes; `None` for a topic without replicas. NSQ's nsqd does not have this
     /// field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replication: Option<ReplicationStats>,
 }
 
-/// Copies of a topic's messages, for the part that one node serves.
+/// Replicas of a topic's messages, for the part that one node serves.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct ReplicationStats {
@@ -153,11 +153,11 @@ pub struct ReplicationStats {
     pub replicas: u64,
     /// Smallest number of nodes that have an unfinished message.
     pub copies_min: u64,
-    /// Publishes that were acknowledged with fewer copies, since the start.
+    /// Publishes that were acknowledged with fewer replicas, since the start.
     pub degraded: u64,
-    /// Publishes that were refused because of too few copies, since the start.
+    /// Publishes that were refused because of too few replicas, since the start.
     pub refused: u64,
-    /// Messages with fewer copies than wanted.
+    /// Messages with fewer replicas than wanted.
     pub behind: u64,
 }
 
@@ -297,7 +297,7 @@ pub struct Percentile {
     pub value: f64,
 }
 
-/// Memory of the process, in the terms of Go's runtime. A figure without a counterpart is 0.
+/// Memory of the process, in the terms of Go's runtime. A statistic without a counterpart is 0.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct MemoryStats {
@@ -322,8 +322,8 @@ pub struct MemoryStats {
 }
 
 impl MemoryStats {
-    /// The figures that can go up and down, with their names in all of nsqd's outputs. The number
-    /// of collections is not among them: its name differs between the outputs.
+    /// The statistics that can go up and down, with their names in all of nsqd's outputs. The
+    /// number of collections is not among them: its name differs between the outputs.
     pub const fn gauges(&self) -> [(&'static str, u64); 8] {
         [
             ("heap_objects", self.heap_objects),

@@ -16,7 +16,7 @@ use crate::Roles;
 use crate::file::{AUTH_FILE_BYTES_MAX, AuthClients, Client, Digest};
 
 /// Time between two checks of the file. A change takes effect within about a second.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The clients of the last valid version of a file.
 #[derive(Debug)]
@@ -75,13 +75,13 @@ impl AuthFile {
 
     /// Checks the file each second, for ever.
     pub async fn watch(self: Arc<Self>) {
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            ticks.tick().await;
             let file = Arc::clone(&self);
-            let looked = task::blocking(move || file.look()).await;
-            if let Err(error) = looked {
+            let checked = task::blocking(move || file.look()).await;
+            if let Err(error) = checked {
                 error!(
                     path = %self.path.display(),
                     %error,

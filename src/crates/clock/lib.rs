@@ -56,7 +56,7 @@ mod tests {
         let clock = Clock { started };
         let due = clock.instant(clock.moment() + Duration::from_secs(60));
         let left = due - tokio::time::Instant::now();
-        assert!(left > Duration::from_secs(50), "{left:?}: the timekeeper would spin");
+        assert!(left > Duration::from_secs(50), "{left:?}: the timer task would spin");
         assert!(clock.instant(Moment::MAX) > due);
     }
 }

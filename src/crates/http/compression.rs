@@ -41,16 +41,16 @@ impl Coding {
     }
 
     fn pack(self, body: &[u8]) -> io::Result<Vec<u8>> {
-        let room = Vec::with_capacity(body.len() / 4);
+        let buffer = Vec::with_capacity(body.len() / 4);
         let level = Compression::fast();
         match self {
             Self::Gzip => {
-                let mut encoder = GzEncoder::new(room, level);
+                let mut encoder = GzEncoder::new(buffer, level);
                 encoder.write_all(body)?;
                 encoder.finish()
             }
             Self::Deflate => {
-                let mut encoder = DeflateEncoder::new(room, level);
+                let mut encoder = DeflateEncoder::new(buffer, level);
                 encoder.write_all(body)?;
                 encoder.finish()
             }

@@ -23,14 +23,14 @@ use crate::node::registry::Registry;
 /// Stands for the gateway's own node in a list of addresses.
 pub(crate) const OWN: &str = "this node";
 
-/// Time between two questions to a lookup that does not report changes.
+/// Time between two polls of a lookup that does not report changes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time between two looks at gossip for changes that it does not report.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two checks of gossip for changes that it does not report.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the list of all nodes is used again. Making it visits every topic.
-const ALL_KEPT: Duration = Duration::from_millis(250);
+const PEERS_CACHE_TIME: Duration = Duration::from_millis(250);
 
 /// The TCP addresses of a topic's nodes; `None` before the first answer.
 pub(crate) type Listed = watch::Receiver<Option<Vec<String>>>;
@@ -100,11 +100,11 @@ impl Directory {
         let directory = self.clone();
         let topic = topic.clone();
         task::spawn(async move {
-            let tell = |nodes: Vec<String>| {
+            let report = |nodes: Vec<String>| {
                 sender.send_if_modified(|known| known.replace(nodes.clone()) != Some(nodes));
             };
             tokio::select! {
-                () = directory.follow(&topic, tell) => {}
+                () = directory.follow(&topic, report) => {}
                 () = directory.unwatched(&topic, &sender) => {}
             }
         });
@@ -123,8 +123,8 @@ impl Directory {
         }
     }
 
-    /// Calls `tell` with the topic's nodes whenever they may have changed. Never returns.
-    async fn follow(&self, topic: &TopicName, tell: impl Fn(Vec<String>)) {
+    /// Calls `report` with the topic's nodes whenever they may have changed. Never returns.
+    async fn follow(&self, topic: &TopicName, report: impl Fn(Vec<String>)) {
         match &self.source {
             Source::Gossip(registry) => loop {
                 let watch = registry.cluster().handle().watch(topic);
@@ -136,14 +136,14 @@ impl Directory {
                 let is_coming = nodes.len() < count && !has_topic;
                 nodes.sort_unstable();
                 nodes.extend(has_topic.then(|| OWN.to_owned()));
-                tell(nodes);
+                report(nodes);
                 let changed = async {
                     let Some(mut watch) = watch else { return std::future::pending().await };
                     if !watch.changed().await {
                         std::future::pending().await
                     }
                 };
-                let pause = if is_coming { LOOK_INTERVAL / 200 } else { LOOK_INTERVAL };
+                let pause = if is_coming { CHECK_INTERVAL / 200 } else { CHECK_INTERVAL };
                 let _ = tokio::time::timeout(pause, changed).await;
             },
             Source::Lookups { lookups, named, .. } => {
@@ -159,14 +159,14 @@ impl Directory {
                     asking.spawn(watch_lookup(index, lookup, topic, options, found, losses));
                 }
                 if !named.is_empty() {
-                    tell(named.clone());
+                    report(named.clone());
                 }
                 let mut known = vec![Vec::new(); lookups.len()];
                 // `found` stays, so this loop does not end.
                 while let Some(Found { lookup, nodes }) = answers.recv().await {
                     known[lookup] = nodes;
                     let all = BTreeSet::from_iter(known.iter().flatten().chain(named).cloned());
-                    tell(all.into_iter().collect());
+                    report(all.into_iter().collect());
                 }
             }
         }
@@ -182,7 +182,7 @@ impl Directory {
     /// The other nodes that take messages, the nearest first.
     pub(crate) async fn peers(&self) -> Vec<Peer> {
         let (listed_at, all) = self.all.lock().clone();
-        if listed_at.is_some_and(|at| at.elapsed() < ALL_KEPT) {
+        if listed_at.is_some_and(|at| at.elapsed() < PEERS_CACHE_TIME) {
             return self.nearest_first(all);
         }
         let mut fresh = match &self.source {
@@ -241,7 +241,7 @@ impl Directory {
         BTreeSet::from_iter(answers.into_iter().flat_map(|it| it.channels)).into_iter().collect()
     }
 
-    /// Names a lasting channel at the lookups, so that the first node of its topic makes it.
+    /// Names a durable channel at the lookups, so that the first node of its topic makes it.
     pub(super) async fn register(&self, topic: &TopicName, channel: &ChannelName) {
         let Source::Lookups { lookups, http, .. } = &self.source else { return };
         let path = format!("/channel/create?topic={}&channel={}", escaped(topic), escaped(channel));

@@ -1,4 +1,4 @@
-//! The lasting consumer that owns a channel's messages while callers over HTTP have them.
+//! The long-lived consumer that owns a channel's messages while callers over HTTP have them.
 
 use std::collections::HashMap;
 use std::io;
@@ -56,14 +56,14 @@ pub(crate) enum AnswerError {
 /// The consumers of a node, and the takes that wait.
 pub(crate) struct HttpConsumers {
     open: Arc<Lock<HashMap<Names, Arc<HttpConsumer>>>>,
-    places: Semaphore,
-    lines: parking_lot::Mutex<HashMap<Names, Weak<Mutex<()>>>>,
+    permits: Semaphore,
+    queues: parking_lot::Mutex<HashMap<Names, Weak<Mutex<()>>>>,
 }
 
 impl Default for HttpConsumers {
     fn default() -> Self {
         let open = Arc::new(Lock::new(HashMap::new()));
-        Self { open, places: Semaphore::new(WAITING_MAX), lines: Default::default() }
+        Self { open, permits: Semaphore::new(WAITING_MAX), queues: Default::default() }
     }
 }
 
@@ -107,22 +107,22 @@ impl HttpConsumers {
         Ok(http_consumer)
     }
 
-    /// A place for a take that waits; `None` if all are taken.
-    pub(crate) fn place(&self) -> Option<SemaphorePermit<'_>> {
-        self.places.try_acquire().ok()
+    /// A permit for a take that waits; `None` if all are taken.
+    pub(crate) fn wait_permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.permits.try_acquire().ok()
     }
 
-    /// The line of a channel's waiting takes. Only the first one listens, so that a message does
+    /// The queue of a channel's waiting takes. Only the first one listens, so that a message does
     /// not send all of them to all nodes.
-    pub(crate) fn line(&self, topic: &TopicName, channel: &ChannelName) -> Arc<Mutex<()>> {
-        let mut lines = self.lines.lock();
-        if lines.len() > 2 * WAITING_MAX {
-            lines.retain(|_, line| line.strong_count() > 0);
+    pub(crate) fn queue(&self, topic: &TopicName, channel: &ChannelName) -> Arc<Mutex<()>> {
+        let mut queues = self.queues.lock();
+        if queues.len() > 2 * WAITING_MAX {
+            queues.retain(|_, queue| queue.strong_count() > 0);
         }
-        let known = lines.entry((topic.clone(), channel.clone())).or_default();
-        let line = known.upgrade().unwrap_or_default();
-        *known = Arc::downgrade(&line);
-        line
+        let known = queues.entry((topic.clone(), channel.clone())).or_default();
+        let queue = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&queue);
+        queue
     }
 }
 

@@ -1,7 +1,7 @@
 //! A client's connections to the nodes of its topic.
 //!
-//! The client's own task polls them, and only while its output has room. So a client that does not
-//! read holds the nodes back through TCP.
+//! The client's own task polls them, and only while its output is not full. So a client that does
+//! not read holds the nodes back through TCP.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -56,7 +56,7 @@ struct Leg {
     active_at: Moment,
 }
 
-/// A client's parts of the gateway's figures.
+/// A client's shares of the gateway's metrics.
 struct Counted {
     _consumer: GaugeShare,
     legs: GaugeShare,
@@ -186,7 +186,7 @@ impl Legs {
     }
 
     /// Does all that can be done at once; later events wake the client. Returns whether there is
-    /// more to read than `output` had room for.
+    /// more to read than fitted into `output`.
     pub(crate) fn turn(&mut self, output: &mut BytesMut) -> bool {
         let waker = Waker::from(Arc::clone(&self.client.wake));
         let has_more = self.poll(&mut Context::from_waker(&waker), output);
@@ -351,8 +351,8 @@ impl Legs {
     fn arm(&mut self, cx: &mut Context<'_>, now: Moment) {
         let retry = self.nodes.next_due();
         let has_unlisted = self.legs.values().any(|leg| !leg.is_listed);
-        let look = has_unlisted.then(|| now + UNLISTED_IDLE_MAX);
-        let due = retry.into_iter().chain(look).fold(self.in_flight_table.next_due(), Moment::min);
+        let check = has_unlisted.then(|| now + UNLISTED_IDLE_MAX);
+        let due = retry.into_iter().chain(check).fold(self.in_flight_table.next_due(), Moment::min);
         if self.armed <= now || due < self.armed {
             self.armed = due;
             if due < Moment::MAX {
@@ -365,7 +365,7 @@ impl Legs {
         }
     }
 
-    /// Takes the news about nodes, and begins to open the legs that are due.
+    /// Takes the updates about nodes, and begins to open the legs that are due.
     fn poll_nodes(&mut self, cx: &mut Context<'_>) {
         loop {
             let now = self.gateway.clock.moment();

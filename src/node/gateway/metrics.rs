@@ -11,7 +11,7 @@ use tracing::warn;
 /// How long a refusal counts, and is not logged again. Legs try again sooner.
 const REFUSAL_TIME: Duration = Duration::from_secs(60);
 
-/// A sum of parts that their owners keep.
+/// A sum of shares, which their owners update.
 #[derive(Debug, Default)]
 pub(crate) struct Gauge(Arc<AtomicU64>);
 
@@ -27,7 +27,7 @@ impl Gauge {
     }
 }
 
-/// A part of a [`Gauge`], until it is dropped.
+/// A share of a [`Gauge`], until it is dropped.
 #[derive(Debug)]
 pub(crate) struct GaugeShare {
     sum: Arc<AtomicU64>,
@@ -49,7 +49,7 @@ impl Drop for GaugeShare {
     }
 }
 
-/// The figures of a gateway.
+/// The metrics of a gateway.
 #[derive(Debug, Default)]
 pub(crate) struct GatewayMetrics {
     pub(crate) clients: Gauge,

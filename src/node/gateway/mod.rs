@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! client -- Session --+-- Legs: a connection to each node of the topic, for this client alone
-//!                     |     Hand: which node has which message, and the RDY of each leg
+//!                     |     InFlightTable: which node has which message, and the RDY of each leg
 //!                     +-- Relay: another node for publishes that the own one refuses
-//! HTTP ---- /message/* -- HTTP consumer: the lasting consumer `http` of a channel, at each node
+//! HTTP ---- /message/* -- HTTP consumer: the long-lived consumer `http` of a channel, at each node
 //! ```
 //!
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no

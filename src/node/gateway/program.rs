@@ -12,7 +12,7 @@ use tracing::info;
 
 use super::Gateway;
 use super::directory::{Directory, POLL_INTERVAL};
-use crate::node::http::gateway::Outside;
+use crate::node::http::gateway::GatewayBackend;
 use crate::node::listeners::GatewayListeners;
 use crate::node::settings::session_options;
 use crate::node::start::{CLOSE_TIME_MAX, StartError, Stopping};
@@ -54,7 +54,7 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let gateway = Gateway::new(&options, &tls.peer, None, directory);
     let listeners = GatewayListeners::open(&options).await?;
     let file = auth.as_ref().filter(|_| options.http_auth).and_then(|auth| auth.file());
-    let outside = Outside {
+    let backend = GatewayBackend {
         gateway: Arc::clone(&gateway),
         node: None,
         auth: file.map(|file| HttpAuth::new(file, None)),
@@ -62,7 +62,7 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
     let (stop, stopped) = watch::channel(false);
     let mut serving = Tasks::default();
     let session = session_options(&options, tls.server, auth.clone());
-    listeners.serve(outside, session, &stopped, &mut serving);
+    listeners.serve(backend, session, &stopped, &mut serving);
     let watching = auth.map(|auth| task::spawn(auth.watch()));
     let reason = stopping.wait().await;
     info!(reason, "stopping");

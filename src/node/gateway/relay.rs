@@ -22,7 +22,7 @@ const PUBLISH_TIME_MAX: Duration = Duration::from_secs(30);
 const AWAY_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// Most nodes that are tried for one publish.
-pub(crate) const TRIES_MAX: usize = 8;
+pub(crate) const ATTEMPTS_MAX: usize = 8;
 
 /// The node that takes the publishes of one connection.
 pub(crate) struct Relay {
@@ -63,7 +63,7 @@ impl Relay {
             }
         }
         let dialer = dialer(&self.gateway);
-        for peer in self.gateway.directory.peers().await.into_iter().take(TRIES_MAX) {
+        for peer in self.gateway.directory.peers().await.into_iter().take(ATTEMPTS_MAX) {
             let to = match self.gateway.connect(&dialer, &peer.tcp).await {
                 Ok(to) => to,
                 Err(error) if is_refusal(&error) => {
@@ -112,7 +112,7 @@ impl Relay {
     }
 }
 
-/// Whether a node's reason is the answer: another node would evade a bound, or double a message.
+/// Whether a node's reason is the answer: another node would evade a limit, or double a message.
 pub(crate) fn is_final(reason: &str) -> bool {
     reason.ends_with(" is full") && !reason.starts_with("-max-disk-bytes")
         || reason == PublishError::TooFew.to_string()

@@ -1,6 +1,6 @@
 //! `/dead`: shows the dead letters of a channel, returns them to it, or drops them.
 //!
-//! A topic of letters gives up only its first messages. To take some from between, all others are
+//! A dead-letter topic gives up only its first messages. To take some from between, all others are
 //! stored again at its end. Their new records have the ids of the first ones in their origins.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,14 +25,14 @@ use crate::node::{Node, Topic};
 /// Bytes shown of each body, unless the request names one letter.
 const BODY_BYTES_MAX: usize = 1 << 10;
 
-/// Most letters in an answer.
+/// Most dead letters in an answer.
 const SHOWN_MAX: usize = 256;
 
 const NO_LETTERS: ApiError = ApiError::not_found("NO_DEAD_LETTERS");
 const HAVE_CONSUMERS: ApiError = ApiError::bad_request("DEAD_LETTERS_HAVE_CONSUMERS");
 
-/// The letters of a channel that a request is about.
-struct Letters {
+/// The dead letters of a channel that a request is about.
+struct Selection {
     topic: TopicName,
     channel: ChannelName,
     /// The topic that has them.
@@ -45,7 +45,7 @@ struct Letters {
     notes: BTreeMap<String, LetterView>,
 }
 
-impl Letters {
+impl Selection {
     async fn of(node: &Node, query: &Query) -> Result<Arc<Self>, ApiError> {
         let (topic, channel) = topic_and_channel(query)?;
         // The dead-letter topic of that name belongs to the durable channel without the suffix.
@@ -88,7 +88,7 @@ impl Letters {
 
     fn has(&self, letter: &Letter) -> bool {
         let origin = self.origin(letter);
-        // Consumers of the letters' topic see the id of the record, and older builds list it.
+        // Consumers of the dead-letter topic see the id of the record, and older builds list it.
         let record_id = MessageId::from_u64(letter.id).to_string();
         let is_named =
             [&origin.id, &origin.was, &record_id].iter().any(|id| self.ids.contains(*id));
@@ -153,8 +153,8 @@ impl Letters {
         }
     }
 
-    /// Takes the letters out of their topic, and gives them to the channel of `to`. Returns their
-    /// number.
+    /// Takes the dead letters out of their topic, and gives them to the channel of `to`. Returns
+    /// their number.
     async fn take(self: &Arc<Self>, node: &Node, to: Option<Arc<Topic>>) -> Result<u64, ApiError> {
         if !self.dead.consuming_channels().is_empty() {
             return Err(HAVE_CONSUMERS);
@@ -210,7 +210,7 @@ impl Letters {
 
 /// `GET /dead?topic=T&channel=C`: the oldest dead letters of a channel.
 pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let wanted = Letters::of(&node, &query).await?;
+    let wanted = Selection::of(&node, &query).await?;
     blocking(move || -> std::io::Result<_> {
         let (letters, count) = wanted.find()?;
         let topic = wanted.dead.name().to_string();
@@ -223,9 +223,9 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Outcome
 /// `POST /dead/return?topic=T&channel=C`: gives dead letters back to their channel, and to no
 /// other. Their attempts begin anew.
 pub(super) async fn give_back(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let wanted = Letters::of(&node, &query).await?;
+    let wanted = Selection::of(&node, &query).await?;
     let registry = &node.registry;
-    let Letters { topic, channel, .. } = &*wanted;
+    let Selection { topic, channel, .. } = &*wanted;
     let is_known =
         || registry.cluster().channels_for_new_topic(topic).iter().any(|it| **it == **channel);
     let topic = match registry.existing_topic(topic) {
@@ -237,15 +237,15 @@ pub(super) async fn give_back(State(node): State<Arc<Node>>, query: Query) -> Ou
     if !topic.has_channel(channel) {
         return Err(CHANNEL_NOT_FOUND);
     }
-    let count = to_its_end(node, wanted, Some(topic)).await?;
+    let count = take_in_task(node, wanted, Some(topic)).await?;
     Ok(json(&serde_json::json!({ "returned": count, "again": count })))
 }
 
 /// `POST /dead/drop?topic=T&channel=C`: deletes dead letters.
 pub(super) async fn discard(State(node): State<Arc<Node>>, query: Query) -> Outcome {
-    let wanted = Letters::of(&node, &query).await?;
-    let count = to_its_end(node, Arc::clone(&wanted), None).await?;
-    let Letters { topic, channel, .. } = &*wanted;
+    let wanted = Selection::of(&node, &query).await?;
+    let count = take_in_task(node, Arc::clone(&wanted), None).await?;
+    let Selection { topic, channel, .. } = &*wanted;
     info!(%topic, %channel, count, "dead letters dropped on request");
     Ok(json(&serde_json::json!({ "dropped": count })))
 }
@@ -269,10 +269,10 @@ pub(super) async fn make(State(node): State<Arc<Node>>, query: Query) -> Outcome
     Ok(json(&serde_json::json!({ "made": 1 })))
 }
 
-/// Takes letters in a task of its own. A caller that hangs up would leave some in two places.
-async fn to_its_end(
+/// Takes dead letters in a task of its own. A caller that hangs up would leave some in two places.
+async fn take_in_task(
     node: Arc<Node>,
-    wanted: Arc<Letters>,
+    wanted: Arc<Selection>,
     to: Option<Arc<Topic>>,
 ) -> Result<u64, ApiError> {
     let (done, count) = tokio::sync::oneshot::channel();

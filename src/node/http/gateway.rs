@@ -25,7 +25,7 @@ use super::message::{self, NODE_UNREACHABLE};
 use super::publish::{self, BODY_TOO_BIG, DRAINING, EXITING, QUEUE_FULL};
 use crate::node::Node;
 use crate::node::gateway::Gateway;
-use crate::node::gateway::relay::TRIES_MAX;
+use crate::node::gateway::relay::ATTEMPTS_MAX;
 
 /// No node with `/message/*` is known, only stock ones.
 const NEEDS_GRAPEVINE: ApiError =
@@ -44,7 +44,7 @@ tokio::task_local! {
 }
 
 /// What stands behind the port.
-pub(crate) struct Outside {
+pub(crate) struct GatewayBackend {
     pub(crate) gateway: Arc<Gateway>,
     /// `None` in `grapevine gateway`.
     pub(crate) node: Option<Arc<Node>>,
@@ -52,14 +52,14 @@ pub(crate) struct Outside {
 }
 
 /// The state of the handlers. The ports are those of the gateway; 0 if one is off.
-struct Door {
-    outside: Outside,
+struct PortState {
+    backend: GatewayBackend,
     tcp_port: u16,
     http_port: u16,
 }
 
-pub(super) fn api(outside: Outside, (tcp_port, http_port): (u16, u16), is_tls: bool) -> Api {
-    let guard = outside.auth.as_ref().map(|auth| auth.guard(is_tls));
+pub(super) fn api(backend: GatewayBackend, (tcp_port, http_port): (u16, u16), is_tls: bool) -> Api {
+    let guard = backend.auth.as_ref().map(|auth| auth.guard(is_tls));
     let mut routes = Routes::default()
         .probe("/ping", async || plain(StatusCode::OK, "OK"))
         .open()
@@ -69,18 +69,18 @@ pub(super) fn api(outside: Outside, (tcp_port, http_port): (u16, u16), is_tls: b
         .discovery("/nodes", nodes)
         .publish("/pub", pass_on)
         .publish("/mpub", pass_on);
-    let node = outside.node.clone();
+    let node = backend.node.clone();
     for path in message::PATHS.into_iter().filter(|_| node.is_none()) {
         routes = routes.consume(path, pass_on);
     }
-    let api = routes.with_state(Arc::new(Door { outside, tcp_port, http_port }));
+    let api = routes.with_state(Arc::new(PortState { backend, tcp_port, http_port }));
     node.into_iter().map(message::api).fold(api, Api::merge).guarded_by(guard)
 }
 
-impl Door {
+impl PortState {
     /// The gateway, as the sender of a request reaches it.
     fn producer(&self, headers: &HeaderMap) -> Producer {
-        let options = self.outside.gateway.options();
+        let options = self.backend.gateway.options();
         let reached = REACHED.try_with(|ip| *ip).ok().flatten().map(|ip| ip.to_canonical());
         let asked = headers.get(HOST).and_then(|host| host_of(host.to_str().ok()?));
         let named = Some(&*options.gateway_broadcast_address).filter(|name| !name.is_empty());
@@ -124,24 +124,26 @@ fn not_stored(document: &impl serde::Serialize) -> Response {
 }
 
 /// An unknown topic has the gateway too, so that a consumer is there from the first message.
-async fn lookup(State(door): State<Arc<Door>>, headers: HeaderMap, query: Query) -> Outcome {
+async fn lookup(State(state): State<Arc<PortState>>, headers: HeaderMap, query: Query) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
-    let channels = door.outside.gateway.directory().channels(topic).await;
-    Ok(not_stored(&LookupDocument { channels, producers: door.producers(&headers).collect() }))
+    let channels = state.backend.gateway.directory().channels(topic).await;
+    Ok(not_stored(&LookupDocument { channels, producers: state.producers(&headers).collect() }))
 }
 
-async fn topics(State(door): State<Arc<Door>>) -> Response {
-    json(&TopicsDocument { topics: door.outside.gateway.directory().topics().await })
+async fn topics(State(state): State<Arc<PortState>>) -> Response {
+    json(&TopicsDocument { topics: state.backend.gateway.directory().topics().await })
 }
 
-async fn channels(State(door): State<Arc<Door>>, query: Query) -> Outcome {
+async fn channels(State(state): State<Arc<PortState>>, query: Query) -> Outcome {
     let topic = query.require("topic", "MISSING_ARG_TOPIC")?;
-    Ok(json(&ChannelsDocument { channels: door.outside.gateway.directory().channels(topic).await }))
+    Ok(json(&ChannelsDocument {
+        channels: state.backend.gateway.directory().channels(topic).await,
+    }))
 }
 
-async fn nodes(State(door): State<Arc<Door>>, headers: HeaderMap) -> Response {
-    let topics = door.outside.gateway.directory().topics().await;
-    let producers = door.producers(&headers).map(|producer| NodeProducer {
+async fn nodes(State(state): State<Arc<PortState>>, headers: HeaderMap) -> Response {
+    let topics = state.backend.gateway.directory().topics().await;
+    let producers = state.producers(&headers).map(|producer| NodeProducer {
         producer,
         tombstones: vec![false; topics.len()],
         topics: topics.clone(),
@@ -150,8 +152,12 @@ async fn nodes(State(door): State<Arc<Door>>, headers: HeaderMap) -> Response {
 }
 
 /// Lets the own node store a publish. Gives all that it does not take to another node.
-async fn pass_on(State(door): State<Arc<Door>>, client: Presence, request: Request) -> Response {
-    let Outside { gateway, node, .. } = &door.outside;
+async fn pass_on(
+    State(state): State<Arc<PortState>>,
+    client: Presence,
+    request: Request,
+) -> Response {
+    let GatewayBackend { gateway, node, .. } = &state.backend;
     let (parts, mut body) = request.into_parts();
     let options = gateway.options();
     let bytes_max = options.max_body_size.max(options.max_msg_size);
@@ -195,16 +201,16 @@ async fn at_another_node(
     let mut peers = gateway.directory().peers().await;
     // A stock nsqd or an older build would not refuse a parameter with two values.
     if matches!(request.uri.path(), "/pub" | "/mpub")
-        && let Some(mark) = &mark(&publish::parse_query(request.uri.query())?)
+        && let Some(routing_key) = &routing_key(&publish::parse_query(request.uri.query())?)
     {
         // `in_order` and `once` hold for each node by itself.
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        peers.sort_by_cached_key(|peer| hasher.hash_one((mark, &peer.tcp)));
+        peers.sort_by_cached_key(|peer| hasher.hash_one((routing_key, &peer.tcp)));
     }
     if peers.is_empty() && refusal.code == NEEDS_LOOKUP.code {
         return Err(NODE_UNREACHABLE);
     }
-    for peer in peers.iter().filter(|peer| !peer.http.is_empty()).take(TRIES_MAX) {
+    for peer in peers.iter().filter(|peer| !peer.http.is_empty()).take(ATTEMPTS_MAX) {
         let url = format!("http://{}{target}", peer.http);
         let answer = match gateway.http().post(&url, secret.as_slice(), body.clone()).await {
             Ok(answer) => answer,
@@ -222,11 +228,11 @@ async fn at_another_node(
             refusal = if error.status == StatusCode::NOT_FOUND { NEEDS_GRAPEVINE } else { error };
             continue;
         }
-        let kept = answer.headers.iter().filter(|(name, _)| {
+        let passed = answer.headers.iter().filter(|(name, _)| {
             [CONTENT_TYPE, RETRY_AFTER].contains(name) || name.as_str().starts_with("x-nsq-")
         });
         let mut response = Response::new(Body::from(answer.body.clone()));
-        response.headers_mut().extend(kept.map(|(name, value)| (name.clone(), value.clone())));
+        response.headers_mut().extend(passed.map(|(name, value)| (name.clone(), value.clone())));
         *response.status_mut() = answer.status.try_into().unwrap_or(StatusCode::BAD_GATEWAY);
         return Ok(response);
     }
@@ -235,7 +241,7 @@ async fn at_another_node(
 
 /// The key of a publish, or else its id, however it is escaped. It only chooses a node, so values
 /// that are not UTF-8 may share one.
-fn mark(query: &Query) -> Option<String> {
+fn routing_key(query: &Query) -> Option<String> {
     let named = |name: &str| {
         let value = query.first(name).filter(|value| !value.is_empty())?;
         Some(format!("{name}={value}"))
@@ -249,9 +255,9 @@ mod tests {
 
     #[test]
     fn a_key_chooses_its_node_however_it_is_escaped() {
-        let mark_of = |query| mark(&Query::parse(Some(query)).unwrap());
-        assert_eq!(mark_of("id=1&key=a%3ab+c"), mark_of("key=a:b%20c&id=2"));
-        assert_eq!(mark_of("key=&id=7").as_deref(), Some("id=7"));
+        let key_of = |query| routing_key(&Query::parse(Some(query)).unwrap());
+        assert_eq!(key_of("id=1&key=a%3ab+c"), key_of("key=a:b%20c&id=2"));
+        assert_eq!(key_of("key=&id=7").as_deref(), Some("id=7"));
     }
 
     #[test]

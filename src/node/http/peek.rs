@@ -88,11 +88,11 @@ impl Selection {
         channels.sort_by_key(ChannelName::is_ephemeral);
         let mut all = Vec::new();
         for channel in channels.iter().take(CHANNELS_MAX) {
-            let room = self.limits.messages_max.saturating_sub(all.len());
-            if room > 0 {
+            let missing = self.limits.messages_max.saturating_sub(all.len());
+            if missing > 0 {
                 let is_new = |id: u64, body: &[u8]| !shown.contains(&id) && self.wants(id, body);
                 let found = topic.peek(channel, state, (self.limits, &is_new))?.unwrap_or_default();
-                all.extend(found.into_iter().take(room).filter(|seen| shown.insert(seen.id)));
+                all.extend(found.into_iter().take(missing).filter(|seen| shown.insert(seen.id)));
             }
         }
         all.extend(topic.peek_backlog(state, self.limits, &|id, body| self.wants(id, body))?);

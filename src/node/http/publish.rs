@@ -34,7 +34,7 @@ pub(super) const DRAINING: ApiError = ApiError::unavailable("DRAINING");
 /// Not stored: a queue is full, or `-max-disk-bytes` is reached.
 pub(super) const QUEUE_FULL: ApiError = ApiError::unavailable("QUEUE_FULL");
 
-/// Fewer copies than `-min-replicas`.
+/// Fewer replicas than `-min-replicas`.
 const NOT_ENOUGH_REPLICAS: ApiError = ApiError::unavailable("NOT_ENOUGH_REPLICAS");
 
 /// Not stored: a member could not read the key and the id in its replica.

@@ -1,4 +1,5 @@
-//! `/replicas`: shows this node's copies, and serves those of a node that never returns.
+//! `/replicas`: shows this node's replicas, and fails over the chapters of a node that never
+//! returns.
 
 use std::sync::Arc;
 
@@ -33,8 +34,8 @@ pub(super) async fn show(State(node): State<Arc<Node>>, query: Query) -> Respons
     })
 }
 
-/// `POST /replicas/serve?node=ID`: claims the chapters of a node that never returns, without
-/// waiting for `-takeover-after`.
+/// `POST /replicas/serve?node=ID`: becomes the primary of the chapters of a node that never
+/// returns, without waiting for `-takeover-after`.
 pub(super) async fn serve(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     let registry = &node.registry;
@@ -42,8 +43,8 @@ pub(super) async fn serve(State(node): State<Arc<Node>>, query: Query) -> Outcom
     Ok(json(&serde_json::json!({ "chapters": chapters })))
 }
 
-/// `POST /replicas/forget?node=ID`: the node never comes back. This node serves its chapters, and
-/// does not remember finished ones for it.
+/// `POST /replicas/forget?node=ID`: the node never comes back. This node becomes the primary of its
+/// chapters, and does not remember finished ones for it.
 pub(super) async fn forget(State(node): State<Arc<Node>>, query: Query) -> Outcome {
     let id = absent_node(&node, &query)?;
     let registry = &node.registry;
@@ -65,7 +66,7 @@ pub(super) async fn forget_member(State(node): State<Arc<Node>>, query: Query) -
     }
 }
 
-/// Number of nodes that should have the messages of a topic.
+/// The replication factor of a topic.
 #[derive(Debug, Serialize)]
 struct FactorDocument {
     topic: String,

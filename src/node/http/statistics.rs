@@ -1,4 +1,4 @@
-//! Figures that several outputs show: memory of the process, latencies at quantiles.
+//! Statistics that several outputs show: memory of the process, latencies at quantiles.
 
 use grapevine_protocol::documents::MemoryStats;
 use hdrhistogram::Histogram;

@@ -1,4 +1,4 @@
-//! `/stats`: the figures of this node, as JSON or for people.
+//! `/stats`: the statistics of this node, as JSON or for people.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -119,11 +119,11 @@ async fn gather(node: &Node, filter: &Filter<'_>, topics: &[Arc<Topic>]) -> Stat
     document
 }
 
-/// The node's clients, with their figures from the channels.
+/// The node's clients, with their statistics from the channels.
 struct Clients {
     /// `None` if the request excludes clients.
     by_id: Option<BTreeMap<ConsumerId, Arc<Client>>>,
-    figures: BTreeMap<ConsumerId, ConsumerStats>,
+    stats: BTreeMap<ConsumerId, ConsumerStats>,
 }
 
 impl Clients {
@@ -132,8 +132,8 @@ impl Clients {
             .has_clients
             .then(|| node.clients().into_iter().map(|client| (client.id, client)).collect());
         let channels = topics.iter().flat_map(|topic| &topic.channels);
-        let figures = channels.flat_map(|channel| channel.consumers.clone()).collect();
-        Self { by_id, figures }
+        let stats = channels.flat_map(|channel| channel.consumers.clone()).collect();
+        Self { by_id, stats }
     }
 
     fn topic(&self, topic: BrokerTopic, quantiles: &[f64]) -> TopicStats {
@@ -198,7 +198,7 @@ impl Clients {
         let (identity, identity_url) = granted
             .as_ref()
             .map_or(("", ""), |granted| (granted.identity.as_str(), granted.identity_url.as_str()));
-        let figures = self.figures.get(&client.id).copied().unwrap_or_default();
+        let stats = self.stats.get(&client.id).copied().unwrap_or_default();
         ClientStats {
             client_id: settings.client_id.clone(),
             hostname: settings.hostname.clone(),
@@ -206,11 +206,11 @@ impl Clients {
             remote_address: client.remote_address.clone(),
             origin: settings.origin.clone(),
             state: i32::from(client.state()),
-            ready_count: signed(figures.ready_count),
-            in_flight_count: signed(figures.in_flight_count),
-            message_count: figures.message_count,
-            finish_count: figures.finish_count,
-            requeue_count: figures.requeue_count,
+            ready_count: signed(stats.ready_count),
+            in_flight_count: signed(stats.in_flight_count),
+            message_count: stats.message_count,
+            finish_count: stats.finish_count,
+            requeue_count: stats.requeue_count,
             connect_ts: client.connect_ts,
             sample_rate: settings.sample_rate,
             deflate: layers.is_deflate,

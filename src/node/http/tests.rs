@@ -209,7 +209,7 @@ async fn topics_and_channels_are_created_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn the_number_of_copies_of_a_topic_is_what_was_said_last() {
+async fn the_replication_factor_of_a_topic_is_what_was_said_last() {
     let bench = Bench::with(&["-replicas=^orders=3"]).await;
     let document = |topic: &str, replicas: u8, by: &str| {
         format!(r#"200 {{"topic":"{topic}","replicas":{replicas},"min_replicas":1,"by":"{by}"}}"#)

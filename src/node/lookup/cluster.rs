@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_node_that_is_cut_off_waits_once_and_not_for_every_new_topic() {
+    async fn a_partitioned_node_waits_once_and_not_for_every_new_topic() {
         let config = grapevine_gossip::agent::Config {
             bind: ([127, 0, 0, 1], 0).into(),
             seeds: vec!["127.0.0.1:1".to_owned()],

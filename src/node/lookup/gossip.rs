@@ -13,7 +13,7 @@ use grapevine_net::{sockets, task};
 use tracing::{info, warn};
 
 use self::keys::KeyFile;
-use crate::node::listeners::{Taken, make_way};
+use crate::node::listeners::{PortConflicts, make_way};
 use crate::node::start::StartError;
 
 /// Bind address of a node without gossip. No other node learns it.
@@ -47,14 +47,14 @@ pub(crate) struct Membership<'a> {
 impl Membership<'_> {
     /// Joins the cluster and gets its state. Other nodes do not find this producer before
     /// [`Handle::set_producer_info`].
-    pub(crate) async fn start(&self, taken: &mut Taken) -> Result<Handle, StartError> {
+    pub(crate) async fn start(&self, conflicts: &mut PortConflicts) -> Result<Handle, StartError> {
         let bind = match &self.options.address {
             Address::Off => None,
             address if self.is_port_named => {
                 make_way(address).await;
                 Some(own_address(address).await?)
             }
-            address => Some(self.default_address(own_address(address).await?, taken)),
+            address => Some(self.default_address(own_address(address).await?, conflicts)),
         };
         let key_file = Some(&self.options.key_file).filter(|it| bind.is_some() && !it.is_empty());
         let key_file = key_file.map(|path| KeyFile::open(path)).transpose();
@@ -79,7 +79,7 @@ impl Membership<'_> {
                  cluster of that name, so give each cluster its own name"
             );
         }
-        let gossip = self.join(config, taken).await?;
+        let gossip = self.join(config, conflicts).await?;
         if let Some(file) = key_file {
             task::spawn(file.watch(gossip.clone()));
         }
@@ -87,8 +87,8 @@ impl Membership<'_> {
     }
 
     /// Where gossip listens if no address is named.
-    fn default_address(&self, default: SocketAddr, taken: &Taken) -> SocketAddr {
-        let Some(ip) = taken.loopback().and_then(|ip| self.options.loopback_like(ip)) else {
+    fn default_address(&self, default: SocketAddr, conflicts: &PortConflicts) -> SocketAddr {
+        let Some(ip) = conflicts.loopback().and_then(|ip| self.options.loopback_like(ip)) else {
             return default;
         };
         info!("gossip stays on loopback like the client ports; -gossip-address opens it to others");
@@ -99,7 +99,7 @@ impl Membership<'_> {
     async fn join(
         &self,
         mut config: agent::Config,
-        taken: &mut Taken,
+        conflicts: &mut PortConflicts,
     ) -> Result<Handle, StartError> {
         let failed = |error: agent::StartError| StartError::Gossip(error.to_string());
         let wanted = config.bind;
@@ -114,7 +114,7 @@ impl Membership<'_> {
             advertised.set_port(0);
         }
         let gossip = agent::start(config).await.map_err(failed)?;
-        taken.gossip_moved(wanted, reason, gossip.port());
+        conflicts.gossip_moved(wanted, reason, gossip.port());
         Ok(gossip)
     }
 }

@@ -18,7 +18,7 @@ use super::gossip::Membership;
 use super::{LookupServer, tcp};
 use crate::node::http;
 use crate::node::listener::Listener;
-use crate::node::listeners::Taken;
+use crate::node::listeners::PortConflicts;
 use crate::node::start::{CLOSE_TIME_MAX, StartError, Stopping};
 use crate::node::upkeep::handles::Handles;
 use crate::startup::Startup;
@@ -39,13 +39,14 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let mut stopping = Stopping::listen().map_err(StartError::Load)?;
     let auth_file = options.http_auth.then(|| AuthFile::open(&options.auth_file).map(Arc::new));
     let auth_file = auth_file.transpose().map_err(StartError::Auth)?;
-    let mut taken = Taken::new("this nsqlookupd listens there as soon as the port is free");
-    let http = taken.bind(&options.basics.given, "http-address", &options.http_address).await?;
-    let tcp = taken.bind(&options.basics.given, "tcp-address", &options.tcp_address).await?;
-    taken.follow(tcp.iter().chain(&http));
+    let mut conflicts =
+        PortConflicts::new("this nsqlookupd listens there as soon as the port is free");
+    let http = conflicts.bind(&options.basics.given, "http-address", &options.http_address).await?;
+    let tcp = conflicts.bind(&options.basics.given, "tcp-address", &options.tcp_address).await?;
+    conflicts.follow(tcp.iter().chain(&http));
     let hostname = gethostname::gethostname().to_string_lossy().into_owned();
-    let gossip = membership(options).start(&mut taken).await?;
-    taken.report(!options.gossip.seed_addresses.is_empty());
+    let gossip = membership(options).start(&mut conflicts).await?;
+    conflicts.report(!options.gossip.seed_addresses.is_empty());
     // Without ports, this record is in no lookup, but other members see it.
     gossip.set_producer_info(Producer {
         hostname: hostname.clone(),

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_is_a_go_duration_and_bounded() {
+    fn a_wait_is_a_go_duration_and_limited() {
         let of = |index, time| Ok(Wait { index, time });
         assert_eq!(wait("topic=t"), of(None, Duration::ZERO));
         assert_eq!(wait("wait=30s&index=0"), of(Some(0), Duration::from_secs(30)));

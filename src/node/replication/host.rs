@@ -51,7 +51,7 @@ impl Host for Registry {
     }
 
     fn replica_options(&self) -> LogOptions {
-        self.copy_options()
+        self.replica_log_options()
     }
 
     fn is_fsync(&self) -> bool {
@@ -134,7 +134,7 @@ impl Host for Registry {
         name: &TopicName,
         prepare: impl FnOnce(&Arc<Topic>),
     ) -> io::Result<Arc<Topic>> {
-        self.topic_of_copies(name, prepare).map_err(io::Error::other)
+        self.topic_for_failover(name, prepare).map_err(io::Error::other)
     }
 
     fn create_known_channels(&self, topic: &Arc<Topic>) {

@@ -21,7 +21,7 @@ struct State {
     tasks: usize,
     /// Those of them that block.
     blocking: usize,
-    /// Whether one has begun to block since the last question.
+    /// Whether one has begun to block since that was last asked.
     has_new: bool,
     /// Grows when all holds must end.
     generation: u64,

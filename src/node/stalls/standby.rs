@@ -126,7 +126,7 @@ impl Standby {
         self.holds.set_wanted(self.staffing.on_standby());
     }
 
-    /// Sends all workers back to work, before the watchdog stops looking.
+    /// Sends all workers back to work, before the watchdog goes to sleep.
     pub(super) fn end(&mut self) {
         self.staffing = Staffing::new(self.staffing.cores);
         self.holds.set_wanted(0);

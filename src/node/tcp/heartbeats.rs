@@ -1,4 +1,6 @@
-//! Sends a client's heartbeats while its connection waits for the disk or for copies.
+//! Sends a client's heartbeats while its connection waits for the disk or for replicas.
+//!
+//! A connection that still waits when a heartbeat is due lends its socket to a [`HeartbeatTask`].
 
 use std::io;
 use std::pin::Pin;
@@ -34,7 +36,7 @@ impl<'a> Heartbeats<'a> {
         Self { transport, heartbeat_task, clock, schedule }
     }
 
-    /// Lends the transport to a pacemaker, unless one has it.
+    /// Lends the transport to a heartbeat task, unless one has it.
     #[cold]
     pub(crate) fn start(self) {
         if let (None, Some((next, interval))) = (&self.heartbeat_task, self.schedule) {
@@ -44,7 +46,7 @@ impl<'a> Heartbeats<'a> {
         }
     }
 
-    /// Awaits `work`, and starts a pacemaker if a heartbeat is due before it ends.
+    /// Awaits `work`, and starts a heartbeat task if a heartbeat is due before it ends.
     pub(crate) async fn during<F: Future>(self, mut work: Pin<&mut F>) -> F::Output {
         // Most work ends at once, and needs no timer.
         let first = std::future::poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await;

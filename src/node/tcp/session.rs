@@ -103,7 +103,7 @@ pub(crate) struct Session {
     pending: Option<PendingPublish>,
     /// The topic of the last publish.
     recent: Option<Arc<Topic>>,
-    /// Publishes that are acknowledged once they are synced, or have their copies.
+    /// Publishes that are acknowledged once they are synced, or have their replicas.
     awaiting_durability: Vec<(Arc<Topic>, Verb, Stored)>,
     output: BytesMut,
     has_responses: bool,

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::node::topic::Topic;
 
-/// What topics add to the figures of the whole node.
+/// What topics add to the statistics of the whole node.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Usage {
     /// Unfinished messages.

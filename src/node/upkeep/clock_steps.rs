@@ -27,13 +27,13 @@ pub(crate) struct ClockWatch {
     started: AtomicI64,
     noting: Mutex<()>,
     /// Whether topics and file lack a step.
-    has_news: AtomicBool,
+    has_new_step: AtomicBool,
 }
 
 impl ClockWatch {
     pub(crate) fn new(now: Now) -> Self {
         let first = start_by(now);
-        Self { first, started: first.into(), noting: Mutex::new(()), has_news: false.into() }
+        Self { first, started: first.into(), noting: Mutex::new(()), has_new_step: false.into() }
     }
 
     fn is_step(&self, now: Now) -> bool {
@@ -75,7 +75,7 @@ impl Registry {
         let below_id = if to > from { self.ids.mark() } else { next_id };
         self.settings().clock_steps.add(ClockStep { at: now.mono, below_id, started, from, to });
         watch.started.store(start_by(now), Ordering::Release);
-        watch.has_news.store(true, Ordering::Release);
+        watch.has_new_step.store(true, Ordering::Release);
         warn!(
             seconds = (to - from) / NS_PER_SECOND,
             "the system clock was changed; message ages are not affected"
@@ -86,7 +86,7 @@ impl Registry {
     /// Passes new steps to the topics and to the disk.
     pub(crate) fn follow_clock(&self) {
         self.now();
-        if !self.clock_watch.has_news.swap(false, Ordering::AcqRel) {
+        if !self.clock_watch.has_new_step.swap(false, Ordering::AcqRel) {
             return;
         }
         let steps = self.settings().clock_steps.all();

@@ -15,16 +15,16 @@ use tracing::{error, info};
 use crate::node::registry::Registry;
 use crate::node::topic::{StoreError, Topic};
 
-/// Time between two looks at the active topics.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two checks of the active topics.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Stores dead letters, for ever. Does nothing until a policy has `max_attempts`.
 pub(crate) async fn run(registry: Arc<Registry>) {
     // Messages that were set aside stay so when the policy goes.
-    let mut told = String::new();
+    let mut logged = String::new();
     let mut was_used = false;
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         was_used |= registry.policies.policies().has_dead_letters();
         if !was_used {
             continue;
@@ -37,11 +37,11 @@ pub(crate) async fn run(registry: Arc<Registry>) {
                 failed = format!("topic {}: {error}", topic.name());
             }
         }
-        // The letters stay in their channel, and the next round tries again.
-        if !failed.is_empty() && failed != told {
+        // The dead letters stay in their channel, and the next round tries again.
+        if !failed.is_empty() && failed != logged {
             error!(error = failed, "cannot store dead letters");
         }
-        told = failed;
+        logged = failed;
     }
 }
 
@@ -49,8 +49,8 @@ pub(crate) async fn run(registry: Arc<Registry>) {
 pub(crate) async fn move_letters(registry: &Arc<Registry>, topic: &Arc<Topic>) -> io::Result<()> {
     let _one_at_a_time = topic.lock_letters().await;
     loop {
-        let looked = Arc::clone(topic);
-        let letters = task::blocking(move || looked.dead_letters());
+        let reading = Arc::clone(topic);
+        let letters = task::blocking(move || reading.dead_letters());
         let letters = letters.await.map_err(io::Error::other)??;
         if letters.is_empty() {
             return Ok(());
@@ -80,7 +80,7 @@ async fn move_letters_of(
     let mut result = store(registry, topic, &dead, letters).await;
     let mut count = if result.is_ok() { letters.len() } else { 0 };
     if matches!(result, Err(StoreError::Publish(PublishError::Full(_)))) {
-        // There may be room for some.
+        // Some of them may still fit.
         for letter in letters {
             result = store(registry, topic, &dead, &[letter]).await;
             if result.is_err() {
@@ -95,7 +95,7 @@ async fn move_letters_of(
     result.map_err(io::Error::other)
 }
 
-/// Stores letters in their topic. Then the channel forgets them.
+/// Stores dead letters in their topic. Then the channel forgets them.
 async fn store(
     registry: &Registry,
     topic: &Arc<Topic>,

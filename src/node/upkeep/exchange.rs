@@ -1,5 +1,5 @@
-//! A short stream at the gossip address, on which two nodes send each other one frame. It is sealed
-//! with gossip's key, if there is one.
+//! A short stream at the gossip address, on which two nodes send each other one frame. It is
+//! encrypted with gossip's key, if there is one.
 
 use std::io;
 use std::net::SocketAddr;

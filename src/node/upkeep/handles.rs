@@ -11,7 +11,7 @@ use tracing::{info, warn};
 /// Divides the file handles of the process.
 ///
 /// Connections may use nearly all handles, as in nsqd. Segment files get the others, but at least a
-/// few, since a closed file reopens within microseconds. A part is for the rest of the node:
+/// few, since a closed file reopens within microseconds. A share is for the rest of the node:
 /// listeners, gossip, checkpoints, requests to other servers.
 #[derive(Debug)]
 pub(crate) struct Handles {
@@ -23,7 +23,7 @@ pub(crate) struct Handles {
     is_full: AtomicBool,
 }
 
-/// Number of handles for each part.
+/// Number of handles for each use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Share {
     limit: usize,
@@ -84,7 +84,7 @@ pub(crate) struct OpenHandle {
 }
 
 impl Handles {
-    /// Divides the handles of this process, and limits `open_files` to its part.
+    /// Divides the handles of this process, and limits `open_files` to its share.
     pub(crate) fn of_process(open_files: Arc<OpenFiles>) -> Arc<Self> {
         Self::new(process_limit(), open_files)
     }
@@ -101,7 +101,7 @@ impl Handles {
         })
     }
 
-    /// The room of one listener.
+    /// The quota of one listener.
     pub(crate) fn quota(
         self: &Arc<Self>,
         caller: Caller,
@@ -167,7 +167,7 @@ pub(crate) fn process_limit() -> usize {
     limit.map_or(LIMIT_MAX, |limit| usize::try_from(limit).unwrap_or(LIMIT_MAX).min(LIMIT_MAX))
 }
 
-/// Upper bound for the limit. Linux allows a process as many by default (`fs.nr_open`).
+/// The highest limit. Linux allows a process as many by default (`fs.nr_open`).
 const LIMIT_MAX: usize = 1 << 20;
 /// Minimum for the rest of the node. An idle node uses 16, and each checkpoint thread uses one.
 const OWN_MIN: usize = 24;

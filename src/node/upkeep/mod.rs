@@ -20,13 +20,13 @@ use std::time::Duration;
 use grapevine_net::task;
 use tokio::time::MissedTickBehavior;
 
-/// Runs `look`, which may wait for the disk, each second until it panics.
-pub(super) async fn each_second(mut look: impl FnMut() + Send + 'static) {
-    let mut looks = tokio::time::interval(Duration::from_secs(1));
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+/// Runs `check`, which may wait for the disk, each second until it panics.
+pub(super) async fn each_second(mut check: impl FnMut() + Send + 'static) {
+    let mut ticks = tokio::time::interval(Duration::from_secs(1));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
-        let Ok(((), again)) = task::blocking(move || (look(), look)).await else { return };
-        look = again;
+        ticks.tick().await;
+        let Ok(((), again)) = task::blocking(move || (check(), check)).await else { return };
+        check = again;
     }
 }

@@ -22,7 +22,7 @@ use crate::node::registry::Registry;
 /// Members that are told. One of them may be gone too.
 const NEIGHBOURS: usize = 2;
 
-/// Most members whose backlogs are remembered. The oldest word goes first.
+/// Most members whose backlogs are remembered. The oldest report goes first.
 const REMEMBERED_MAX: usize = 16;
 
 /// Time after which a number that has not changed is told again, to members that may be new.
@@ -30,7 +30,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// After a member has come or gone, the number is told so many times at this interval. A member
 /// that starts listens a little later than it joins.
-const AFTER_MOVE: (u32, Duration) = (5, Duration::from_secs(1));
+const REPEATS_AFTER_CHANGE: u32 = 5;
+const INTERVAL_AFTER_CHANGE: Duration = Duration::from_secs(1);
 
 /// The backlog of this node, and those that other members have told.
 #[derive(Debug, Default)]
@@ -74,7 +75,7 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
     let mut moved_at = 0;
     let mut repeats = 0_u32;
     loop {
-        let interval = if repeats > 0 { AFTER_MOVE.1 } else { REPEAT_INTERVAL };
+        let interval = if repeats > 0 { INTERVAL_AFTER_CHANGE } else { REPEAT_INTERVAL };
         tokio::select! {
             Some(stream) = streams.recv() => {
                 task::spawn(listen(Arc::clone(&registry), stream));
@@ -86,7 +87,7 @@ pub(in crate::node) async fn run(registry: Arc<Registry>) {
         calls.shutdown().await;
         let (backlog, moved) = *own.borrow_and_update();
         let is_new = std::mem::replace(&mut moved_at, moved) != moved;
-        repeats = if is_new { AFTER_MOVE.0 } else { repeats.saturating_sub(1) };
+        repeats = if is_new { REPEATS_AFTER_CHANGE } else { repeats.saturating_sub(1) };
         let frame = serde_json::to_vec(&backlog).unwrap_or_default();
         for to in neighbours(registry.cluster.handle().members()) {
             let gossip = registry.cluster.handle().clone();

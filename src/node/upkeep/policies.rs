@@ -88,8 +88,8 @@ impl Document {
 
 /// The policies in force.
 #[derive(Debug, Default)]
-pub(crate) struct PolicyBook {
-    page: ArcSwap<Page>,
+pub(crate) struct PolicyStore {
+    current: ArcSwap<Snapshot>,
     /// Notified after a change, so that other nodes get the new policies at once.
     changed: Notify,
     /// Set when this process has asked the cluster for its policies.
@@ -99,20 +99,20 @@ pub(crate) struct PolicyBook {
 }
 
 #[derive(Debug, Default)]
-struct Page {
+struct Snapshot {
     document: Document,
     policies: Arc<Policies>,
 }
 
-impl PolicyBook {
+impl PolicyStore {
     /// The text of the policies, with version and origin.
     pub(crate) fn document(&self) -> Document {
-        self.page.load().document.clone()
+        self.current.load().document.clone()
     }
 
     /// The parsed policies.
     pub(crate) fn policies(&self) -> Arc<Policies> {
-        Arc::clone(&self.page.load().policies)
+        Arc::clone(&self.current.load().policies)
     }
 }
 
@@ -124,7 +124,10 @@ impl PolicyBook {
 /// One line that names the flag or the file, and what is wrong.
 pub(crate) fn open(registry: &Registry, path: &str) -> Result<Option<PolicyFile>, String> {
     if let Some((document, policies)) = stored(registry.data_path())? {
-        registry.policies.page.store(Arc::new(Page { document, policies: Arc::new(policies) }));
+        registry
+            .policies
+            .current
+            .store(Arc::new(Snapshot { document, policies: Arc::new(policies) }));
     }
     if path.is_empty() { Ok(None) } else { PolicyFile::open(path, registry).map(Some) }
 }
@@ -205,8 +208,8 @@ impl Registry {
         if !is_same {
             info!(origin = document.origin, version = document.version, "policies changed");
         }
-        let page = Page { document, policies: Arc::clone(&policies) };
-        self.policies.page.store(Arc::new(page));
+        let snapshot = Snapshot { document, policies: Arc::clone(&policies) };
+        self.policies.current.store(Arc::new(snapshot));
         if let Err(error) = self.data_path().replace_file(POLICIES_FILE, &bytes, true) {
             warn!(%error, "cannot store the policies; after a restart another node must send them");
         }
@@ -247,7 +250,7 @@ impl PolicyFile {
     /// One line that names the flag, the file and what is wrong.
     fn open(path: &str, registry: &Registry) -> Result<Self, String> {
         let path = PathBuf::from(path);
-        // The stamp comes first, so that the next look finds any later change.
+        // The stamp comes first, so that the next check finds any later change.
         let seen = FileStamp::of(&path).ok();
         let last = registry.data_path().read_file(LAST_TEXT_FILE).ok().flatten();
         let text = last.and_then(|last| String::from_utf8(last).ok());
@@ -297,13 +300,13 @@ impl PolicyFile {
         Ok(())
     }
 
-    /// Looks at the file each second, for ever.
+    /// Checks the file each second, for ever.
     pub(crate) async fn watch(mut self, registry: Arc<Registry>) {
-        super::each_second(move || self.look(&registry)).await;
+        super::each_second(move || self.check(&registry)).await;
     }
 
     /// Applies the policies of a changed file. A wrong file changes nothing.
-    fn look(&mut self, registry: &Registry) {
+    fn check(&mut self, registry: &Registry) {
         let now = FileStamp::of(&self.path).ok();
         let has_changed = std::mem::replace(&mut self.seen, now) != now;
         if !std::mem::take(&mut self.is_waiting) && !has_changed {

@@ -1,4 +1,4 @@
-//! Pushes figures to statsd over UDP: `-statsd-address`.
+//! Pushes metrics to statsd over UDP: `-statsd-address`.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

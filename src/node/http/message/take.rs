@@ -43,7 +43,7 @@ const FIELDS_BYTES_MAX: u64 = 512;
 const SILENT_NODE_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a node without the topic waits for gossip to bring the name of a new channel.
-const NEWS_TIME_MAX: Duration = Duration::from_millis(250);
+const GOSSIP_TIME_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Default, Deserialize, Serialize)]
 struct Taken {
@@ -95,7 +95,7 @@ struct Take {
     timeout: Duration,
     is_base64: bool,
     /// Bytes that the answer may still have.
-    room: u64,
+    bytes_left: u64,
     taken: Taken,
 }
 
@@ -118,7 +118,7 @@ pub(super) async fn take(
         None => take.take_anywhere(wait.is_zero()).await?,
         Some("node") => {
             if query.first("new").is_some() {
-                take.hear_of_channel().await;
+                take.wait_for_channel().await;
             }
             take.take_here(false).await?;
         }
@@ -133,7 +133,7 @@ pub(super) async fn take(
         Some(_) => return Err(ApiError::bad_request("INVALID_ARG_SCOPE")),
     }
     if take.taken.messages.is_empty() && !wait.is_zero() && query.first("scope").is_none() {
-        let Some(_place) = node.gateway.http_consumers().place() else {
+        let Some(_permit) = node.gateway.http_consumers().wait_permit() else {
             return Ok(([(RETRY_AFTER, "1")], TOO_MANY_WAITING).into_response());
         };
         take.wait(until, &client).await?;
@@ -164,11 +164,12 @@ impl Take {
             Some("base64") => true,
             Some(_) => return Err(ApiError::bad_request("INVALID_ARG_ENCODING")),
         };
-        let room = query.first("room").and_then(|room| room.parse().ok()).unwrap_or(u64::MAX);
+        let bytes_left =
+            query.first("room").and_then(|bytes_left| bytes_left.parse().ok()).unwrap_or(u64::MAX);
         Ok(Self {
             count: count.ok_or(ApiError::bad_request("INVALID_ARG_COUNT"))?,
             timeout: timeout.unwrap_or(options.msg_timeout.min(options.max_msg_timeout)),
-            room: room.min(options.max_body_size),
+            bytes_left: bytes_left.min(options.max_body_size),
             taken: Taken::default(),
             node,
             caller,
@@ -182,11 +183,11 @@ impl Take {
     fn wants_more(&self) -> bool {
         let longest = (self.node.options.max_msg_size / 3 + 1).saturating_mul(4) + FIELDS_BYTES_MAX;
         let taken = self.taken.messages.len();
-        taken == 0 || taken < self.count && self.room >= longest
+        taken == 0 || taken < self.count && self.bytes_left >= longest
     }
 
     fn add(&mut self, message: TakenMessage) {
-        self.room = self.room.saturating_sub(go_json(&message).len() as u64 + 1);
+        self.bytes_left = self.bytes_left.saturating_sub(go_json(&message).len() as u64 + 1);
         self.taken.messages.push(message);
     }
 
@@ -225,12 +226,12 @@ impl Take {
 
     /// Waits until a topic that this node makes would have the channel. Otherwise a message that is
     /// published here right after the take could miss it.
-    async fn hear_of_channel(&self) {
+    async fn wait_for_channel(&self) {
         let registry = &self.node.registry;
         let Some(mut watch) = registry.cluster().handle().watch(&self.topic) else { return };
         let lacks = || registry.existing_topic(&self.topic).is_none() && !self.is_channel_known();
         let heard = async { while lacks() && watch.changed().await {} };
-        let _ = tokio::time::timeout(NEWS_TIME_MAX, heard).await;
+        let _ = tokio::time::timeout(GOSSIP_TIME_MAX, heard).await;
     }
 
     /// `asks_all`: gossip may not know of a new topic yet, and this take has no second chance.
@@ -250,10 +251,10 @@ impl Take {
             }
             let count = self.count - self.taken.messages.len();
             let timeout = self.timeout.as_millis();
-            let room = self.room;
+            let bytes_left = self.bytes_left;
             let encoding = if self.is_base64 { "base64" } else { "utf-8" };
             let query =
-                format!("count={count}&timeout={timeout}ms&room={room}&encoding={encoding}");
+                format!("count={count}&timeout={timeout}ms&room={bytes_left}&encoding={encoding}");
             let url = self.url(&peer, "node", &(query + new));
             let answer = self.caller.ask(&self.node, &url, Bytes::new(), Duration::ZERO).await;
             let taken = answer.and_then(|answer| read_go_json::<Taken>(&answer.body).ok());
@@ -274,8 +275,8 @@ impl Take {
 
     /// Waits for a message, until the time is over or the caller is gone.
     async fn wait(&mut self, until: Instant, client: &Presence) -> Result<(), ApiError> {
-        let line = self.node.gateway.http_consumers().line(&self.topic, &self.channel);
-        let Some(_first) = unless_over(line.lock(), until, client).await else { return Ok(()) };
+        let queue = self.node.gateway.http_consumers().queue(&self.topic, &self.channel);
+        let Some(_first) = unless_over(queue.lock(), until, client).await else { return Ok(()) };
         let mut listed = self.node.gateway.directory().watch(&self.topic);
         while self.taken.messages.is_empty() {
             listed.mark_unchanged();

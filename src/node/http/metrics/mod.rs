@@ -22,7 +22,7 @@ use super::statistics::memory;
 use crate::node::{ClusterLink, Node, stalls};
 
 /// `GET /metrics` of a node. It has all series also while the disk hangs: a topic whose lock is
-/// taken shows its last figures.
+/// taken shows its last values.
 pub(crate) fn of_node(node: Arc<Node>) -> Api {
     api(move |format, may_wait| whole(&node, format, may_wait))
 }

@@ -1,11 +1,11 @@
-//! Metrics of copies on other nodes.
+//! Metrics of replicas on other nodes.
 
 use grapevine_replication::Role;
 
 use super::exposition::Exposition;
 use crate::node::Registry;
 
-/// Writes the metrics of copies, if this node has anything to do with copies.
+/// Writes the metrics of replicas, if this node takes part in replication.
 pub(super) fn write(page: &mut Exposition, registry: &Registry) {
     let replication = &registry.replication;
     if !replication.is_active() {

@@ -12,7 +12,7 @@ use crate::node::{Registry, Topic};
 /// Longest time that a scrape waits for the locks of all topics together.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// A topic with its figures.
+/// A topic with its metrics.
 type Measured = (Arc<Topic>, Arc<TopicFigures>);
 
 /// A metric with one sample for each topic or channel: name, meaning, value.
@@ -54,7 +54,7 @@ const OF_CHANNELS: [Column<ChannelStats>; 8] = [
     ("grapevine_channel_paused", "1 if the channel is paused.", |it| it.is_paused.into()),
 ];
 
-const OF_MARKS: [Column<OnceFigures>; 5] = [
+const OF_KEYS: [Column<OnceFigures>; 5] = [
     ("grapevine_once_repeats_total", "Duplicate publishes that were not stored.", |it| it.repeats),
     ("grapevine_once_ids", "Deduplication ids that the topic remembers.", |it| it.ids),
     ("grapevine_once_window_seconds", "Effective deduplication window.", |it| it.window.as_secs()),
@@ -82,7 +82,7 @@ impl Unnamed {
 }
 
 /// Writes the metrics of topics, channels and policies. Without `may_wait`, a topic whose lock is
-/// taken shows its last figures at once.
+/// taken shows its last values at once.
 pub(super) fn write(page: &mut Exposition, registry: &Registry, names_max: u64, may_wait: bool) {
     let deadline = Instant::now() + if may_wait { PATIENCE } else { Duration::ZERO };
     let mut all = Vec::new();
@@ -121,10 +121,10 @@ fn write_queues(page: &mut Exposition, registry: &Registry, all: &[Measured], na
     write_columns(page, &named);
 }
 
-/// Leaves `room` topics and channels in `rows`. Returns the sums over the others.
-fn keep_names(rows: &mut Vec<Row>, mut room: u64) -> Unnamed {
+/// Leaves `names_left` topics and channels in `rows`. Returns the sums over the others.
+fn keep_names(rows: &mut Vec<Row>, mut names_left: u64) -> Unnamed {
     let mut unnamed = Unnamed::default();
-    let mut fits = || room.checked_sub(1).map(|left| room = left).is_some();
+    let mut fits = || names_left.checked_sub(1).map(|left| names_left = left).is_some();
     for of_ephemeral in [false, true] {
         rows.retain_mut(|(topic, _)| {
             let is_ephemeral = topic.name.is_ephemeral();
@@ -159,9 +159,9 @@ fn write_columns(page: &mut Exposition, named: &[Row]) {
     }
 }
 
-/// Writes the metrics of policies. A counter is there with 0 as soon as a bound can make it grow:
+/// Writes the metrics of policies. A counter is there with 0 as soon as a limit can make it grow:
 /// Prometheus sees no increase in the first value of a series. At most `names_max` topics and as
-/// many channels have series, lasting ones first.
+/// many channels have series, durable ones first.
 fn write_policies(
     page: &mut Exposition,
     registry: &Registry,
@@ -170,7 +170,7 @@ fn write_policies(
 ) {
     let names_max = usize::try_from(names_max).unwrap_or(usize::MAX);
     topics.sort_by_key(|(topic, _)| topic.name().is_ephemeral());
-    write_order(page, &topics, names_max);
+    write_keys(page, &topics, names_max);
     let lossy = topics.iter().filter_map(|(topic, figures)| {
         let may_count = registry.disk_space.limit_and_used().is_some() || figures.is_bounded();
         let figures = figures.bounds().clone();
@@ -213,16 +213,16 @@ fn write_policies(
 }
 
 /// Writes the metrics of `in_order` and `once`.
-fn write_order(page: &mut Exposition, topics: &[Measured], names_max: usize) {
-    let marked = topics.iter().filter_map(|(topic, figures)| Some((topic.name(), figures.once()?)));
-    let marked = Vec::from_iter(marked.take(names_max));
-    for (name, help, value) in OF_MARKS {
+fn write_keys(page: &mut Exposition, topics: &[Measured], names_max: usize) {
+    let keyed = topics.iter().filter_map(|(topic, figures)| Some((topic.name(), figures.once()?)));
+    let keyed = Vec::from_iter(keyed.take(names_max));
+    for (name, help, value) in OF_KEYS {
         let mut samples = page.metric(name, help);
         // A topic with only a key has no window.
-        let marked = marked
+        let keyed = keyed
             .iter()
             .filter(|(_, it)| name.contains("_key_") || it.is_cut || !it.window.is_zero());
-        for (topic, it) in marked {
+        for (topic, it) in keyed {
             samples.add(&[("topic", topic)], value(it));
         }
     }

@@ -84,9 +84,9 @@ async fn a_time_that_an_answer_cannot_honour_is_refused() {
     // No timeout ends later than `-max-msg-timeout` after the delivery.
     let touch = format!("/message/touch?timeout=15m&receipt={receipt}");
     let refused = async {
-        let mut looks = tokio::time::interval(Duration::from_millis(50));
+        let mut ticks = tokio::time::interval(Duration::from_millis(50));
         loop {
-            looks.tick().await;
+            ticks.tick().await;
             let answer = bench.post(&touch).await;
             if answer != DONE {
                 return answer;

@@ -5,7 +5,7 @@ use grapevine_protocol::documents::MessagesDocument;
 use super::*;
 
 /// State and body of each message that the channel `c` of `t` shows.
-async fn look(bench: &Bench, query: &str) -> Vec<(String, String)> {
+async fn peek(bench: &Bench, query: &str) -> Vec<(String, String)> {
     let path = format!("/channel/peek?topic=t&channel=c{query}");
     let answer = bench.ask("GET", &path, "").await;
     let document = answer.strip_prefix("200 ").unwrap_or_else(|| panic!("{answer}"));
@@ -27,10 +27,10 @@ async fn a_channel_shows_its_messages_and_keeps_them() {
     bench.ask("POST", "/pub?topic=t&defer=60000", "late").await;
     for _ in 0..2 {
         let all = [("waiting", "one"), ("waiting", "two"), ("waiting", "three")];
-        assert_eq!(look(&bench, "&state=waiting").await, of(&all));
-        assert_eq!(look(&bench, "&state=in_flight").await, []);
+        assert_eq!(peek(&bench, "&state=waiting").await, of(&all));
+        assert_eq!(peek(&bench, "&state=in_flight").await, []);
         let some = of(&[("waiting", "on"), ("deferred", "la")]);
-        assert_eq!(look(&bench, "&count=1&bytes=2").await, some);
+        assert_eq!(peek(&bench, "&count=1&bytes=2").await, some);
     }
     for (path, status, code) in [
         ("/channel/peek?topic=no&channel=c", 404, "TOPIC_NOT_FOUND"),
@@ -51,17 +51,17 @@ async fn a_channel_goes_where_it_is_told_and_a_new_one_may_begin_in_the_past() {
     bench.ask("POST", "/mpub?topic=t", "one\ntwo").await;
     assert_eq!(bench.post("/channel/create?topic=t&channel=c&from=oldest").await, "200 ");
     let both = of(&[("waiting", "one"), ("waiting", "two")]);
-    assert_eq!(look(&bench, "").await, both);
+    assert_eq!(peek(&bench, "").await, both);
     for method in ["GET", "POST"] {
         let moved = bench.ask(method, "/channel/seek?topic=t&channel=c&to=newest", "").await;
         assert_eq!(moved, r#"200 {"again":0,"dropped":2,"waiting":0,"timestamp":0}"#, "{method}");
     }
-    assert_eq!(look(&bench, "").await, []);
+    assert_eq!(peek(&bench, "").await, []);
     assert_eq!(bench.post("/channel/create?topic=t&channel=c&from=oldest").await, "200 ");
-    assert_eq!(look(&bench, "").await, [], "it was there");
+    assert_eq!(peek(&bench, "").await, [], "it was there");
     let moved = bench.post("/channel/seek?topic=t&channel=c&to=1h").await;
     assert!(moved.starts_with(r#"200 {"again":2,"dropped":0,"waiting":2,"#), "{moved}");
-    assert_eq!(look(&bench, "").await, both);
+    assert_eq!(peek(&bench, "").await, both);
     for (path, status, code) in [
         ("/channel/seek?topic=t&channel=c", 400, "MISSING_ARG_TO"),
         ("/channel/seek?topic=t&channel=c&to=2200-01-01T00:00:00Z", 400, "TIME_IS_IN_THE_FUTURE"),

@@ -32,11 +32,11 @@ impl KeyFile {
 
     /// Checks the file each second, and gives changed keys to `gossip`.
     pub(super) async fn watch(mut self, gossip: Handle) {
-        each_second(move || self.look().into_iter().for_each(|keys| gossip.set_keys(keys))).await;
+        each_second(move || self.check().into_iter().for_each(|keys| gossip.set_keys(keys))).await;
     }
 
     /// Returns the keys if the file has changed. Logs an error if the file is not valid.
-    fn look(&mut self) -> Option<Keyring> {
+    fn check(&mut self) -> Option<Keyring> {
         let stamp = FileStamp::of(&self.path);
         let now = stamp.as_ref().ok().copied();
         if std::mem::replace(&mut self.seen, now) == now {
@@ -82,15 +82,15 @@ mod tests {
         let second = key_entry(2, &[2; 32], false);
         write(&first);
         let (mut file, keys) = KeyFile::open(path.to_str().unwrap()).unwrap();
-        assert_eq!((keys.used(), file.look()), (1, None));
+        assert_eq!((keys.used(), file.check()), (1, None));
         write(&(first + &second));
-        assert_eq!(file.look().unwrap().accepted().collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(file.check().unwrap().accepted().collect::<Vec<_>>(), [1, 2]);
         for bad in ["", "no TOML", &second] {
             write(bad);
-            assert_eq!(file.look(), None, "{bad:?}");
+            assert_eq!(file.check(), None, "{bad:?}");
         }
         std::fs::remove_file(&path).unwrap();
-        assert_eq!(file.look(), None);
+        assert_eq!(file.check(), None);
         let refused = KeyFile::open(path.to_str().unwrap()).unwrap_err();
         assert!(refused.starts_with("--gossip-key-file") && refused.contains("keys.toml"));
     }

@@ -37,7 +37,7 @@ impl SessionAuth {
         }
     }
 
-    fn look(&mut self, now: Moment) -> bool {
+    fn check_grant(&mut self, now: Moment) -> bool {
         let granted = self.granted.as_ref();
         self.is_current = granted.is_some_and(|granted| self.authenticator.holds(granted, now));
         self.is_current
@@ -80,7 +80,7 @@ impl Session {
         let Some(auth) = &mut self.auth else {
             return true;
         };
-        let holds = auth.is_current || auth.look(self.port.clock.moment());
+        let holds = auth.is_current || auth.check_grant(self.port.clock.moment());
         holds && auth.permitted.get(topic).is_some_and(|verbs| verbs & bit(verb) != 0)
     }
 
@@ -104,7 +104,7 @@ impl Session {
         let Some(auth) = &mut self.auth else {
             return Ok(());
         };
-        let holds = auth.look(now);
+        let holds = auth.check_grant(now);
         let Some(granted) = &auth.granted else {
             return Err(ClientError::auth_first(verb));
         };

@@ -22,7 +22,7 @@ use crate::node::topic::{Core, Topic};
 const PULL_MESSAGES_MAX: u64 = 512;
 
 /// Maximum number of attempts to subscribe to an ephemeral channel that is being deleted.
-const SUBSCRIBE_TRIES_MAX: usize = 10;
+const SUBSCRIBE_ATTEMPTS_MAX: usize = 10;
 
 /// A consumer's answer that waits for the topic's lock.
 #[derive(Clone, Copy)]
@@ -58,7 +58,7 @@ impl Session {
         }
         let registry = self.port.registry.clone().ok_or(ClientError::sub_failed("exiting"))?;
         let mut result = Err(SubscribeError::Exiting);
-        for _ in 0..SUBSCRIBE_TRIES_MAX {
+        for _ in 0..SUBSCRIBE_ATTEMPTS_MAX {
             let found = registry.topic(&topic).await.map_err(ClientError::sub_failed)?;
             found.create_channel_for_client(&channel).await;
             result = found.subscribe(&channel, self.consumer_settings());
@@ -129,7 +129,7 @@ impl Session {
         let output = &mut self.output;
         let now = subscription.topic.now();
         let refused = subscription.topic.with_at(now, |core, now, wakes| {
-            refuse(answers, (core, now, wakes), channel, id, output)
+            apply_locked(answers, (core, now, wakes), channel, id, output)
         });
         self.has_responses |= refused;
     }
@@ -148,11 +148,11 @@ impl Session {
         let id = self.client.id;
         let answers = &mut self.answers;
         let output = &mut self.output;
-        let room = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
-        let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: room };
+        let bytes_max = PULL_BYTES_MAX.saturating_sub(output.len()).max(1);
+        let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: bytes_max };
         let now = subscription.topic.now();
         let (refused, must_notify, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
-            let refused = refuse(answers, (core, now, wakes), channel, id, output);
+            let refused = apply_locked(answers, (core, now, wakes), channel, id, output);
             let pulled = core.pull(channel, id, limits, now, wakes, &mut |message| {
                 frame::message(
                     output,
@@ -214,7 +214,7 @@ impl Session {
 }
 
 /// Applies FIN, REQ, TOUCH and RDY. Writes an error frame for each failure; `true` if any.
-fn refuse(
+fn apply_locked(
     answers: &mut Vec<Answer>,
     (core, now, wakes): (&mut Core, Now, &mut Wakes),
     channel: &ChannelName,

@@ -180,7 +180,7 @@ impl Session {
         ))
     }
 
-    /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and copies
+    /// Waits for what the acknowledgements promise: a sync with `--durability=fsync`, and replicas
     /// with `--replicas`.
     pub(crate) fn kept(&mut self) -> impl Future<Output = Result<(), ClientError>> + use<> {
         let awaiting_durability = std::mem::take(&mut self.awaiting_durability);

@@ -26,7 +26,7 @@ use crate::node::upkeep::exchange::{accept, call};
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Number of members that are told of a change at once.
-const TOLD_MAX: usize = 8;
+const NOTIFIED_MAX: usize = 8;
 
 /// How long publishes and new topics wait for the first exchange, since a member may hang.
 const FIRST_EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ impl Registry {
     pub(crate) async fn first_exchange_of_policies(self: &Arc<Self>) {
         let exchange = async || {
             let mut calls = Tasks::default();
-            for address in some_members(self, TOLD_MAX) {
+            for address in some_members(self, NOTIFIED_MAX) {
                 calls.spawn(exchange_with(Arc::clone(self), address));
             }
             let all = async {
@@ -101,7 +101,7 @@ async fn exchange_regularly(registry: &Arc<Registry>) {
                 continue;
             }
             _ = rounds.tick() => 1,
-            () = registry.policies.changed.notified() => TOLD_MAX,
+            () = registry.policies.changed.notified() => NOTIFIED_MAX,
         };
         for address in some_members(registry, calls) {
             task::spawn(exchange_with(Arc::clone(registry), address));

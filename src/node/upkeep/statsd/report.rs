@@ -115,26 +115,26 @@ impl<'a> Report<'a> {
         let Some(latency) = latency else { return };
         for quantile in self.quantiles {
             // Dashboards know these names, so 0.999 is rounded to 100 as well.
-            let figure = format!("e2e_processing_latency_{:.0}", quantile * 100.0);
-            self.gauge(name, &figure, latency_ns(latency, *quantile));
+            let metric = format!("e2e_processing_latency_{:.0}", quantile * 100.0);
+            self.gauge(name, &metric, latency_ns(latency, *quantile));
         }
     }
 
     /// Adds the increase since `counted`, and updates that. A lower value is from a new channel,
     /// which began at 0.
-    fn counter(&mut self, name: &str, figure: &str, value: u64, counted: &mut u64) {
+    fn counter(&mut self, name: &str, metric: &str, value: u64, counted: &mut u64) {
         let before = std::mem::replace(counted, value);
-        self.add(name, figure, value.checked_sub(before).unwrap_or(value), 'c');
+        self.add(name, metric, value.checked_sub(before).unwrap_or(value), 'c');
     }
 
-    fn gauge(&mut self, name: &str, figure: &str, value: u64) {
-        self.add(name, figure, value, 'g');
+    fn gauge(&mut self, name: &str, metric: &str, value: u64) {
+        self.add(name, metric, value, 'g');
     }
 
     /// Adds a line to the last datagram, or to a new one if the line does not fit.
-    fn add(&mut self, name: &str, figure: &str, value: u64, kind: char) {
+    fn add(&mut self, name: &str, metric: &str, value: u64, kind: char) {
         self.line.clear();
-        writeln!(self.line, "{}{name}.{figure}:{value}|{kind}", self.prefix)
+        writeln!(self.line, "{}{name}.{metric}:{value}|{kind}", self.prefix)
             .expect("memory takes every byte");
         match self.packets.last_mut() {
             Some(last) if last.len() + self.line.len() <= self.packet_bytes_max => {
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn every_figure_has_the_name_the_type_and_the_place_it_has_in_nsqd() {
+    fn every_metric_has_the_name_the_type_and_the_place_it_has_in_nsqd() {
         let mut report = Report::new("p.", 10_000, &[], Reported::default());
         report.topic(1, &topic(11, vec![channel("c#ephemeral")]));
         report.memory(&MemoryStats { heap_in_use_bytes: 12, ..MemoryStats::default() });
