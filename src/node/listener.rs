@@ -210,12 +210,14 @@ pub(super) async fn welcome(
     }
     let settings = ClientSettings::new(&host_of(&remote), &port.options.server);
     let client = Client::connected(remote, settings);
-    port.behind.take().inspect(|behind| client.stand_for(behind));
-    for registry in port.registry.iter() {
+    if let Some(behind) = port.behind.take() {
+        client.stand_for(&behind);
+    }
+    if let Some(registry) = &port.registry {
         registry.add_client(&client);
     }
     if *stop.borrow() {
-        for registry in port.registry.iter() {
+        if let Some(registry) = &port.registry {
             registry.remove_client(client.id);
         }
         return;

@@ -104,7 +104,7 @@ impl GatewayListeners {
             info!(address = listener.address(), tls = is_tls, "gateway HTTP: listening");
             let handles = backend.gateway.handles();
             let stop = stop.clone();
-            tasks.spawn(http::serve_gateway(listener, (backend, tcp_port), handles, tls, stop));
+            tasks.spawn(http::serve_gateway(listener, backend, tcp_port, handles, tls, stop));
         }
     }
 }

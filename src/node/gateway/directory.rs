@@ -81,7 +81,8 @@ impl Directory {
 
     /// `named`: TCP addresses of nodes that count as having every topic.
     pub(super) fn of_lookups(
-        (lookups, named): (Vec<Lookup>, Vec<String>),
+        lookups: Vec<Lookup>,
+        named: Vec<String>,
         http: HttpClient,
         options: Arc<Options>,
     ) -> Self {

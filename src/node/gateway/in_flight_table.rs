@@ -2,7 +2,7 @@
 //!
 //! The client never has more messages than its RDY, and never two with one id. A message waits here
 //! if its credit was withdrawn while it was under way, or if the client has its id from another
-//! node.
+//! node, as happens with stock nsqds. It is requeued after a quarter of its timeout.
 
 use std::collections::VecDeque;
 use std::time::Duration;

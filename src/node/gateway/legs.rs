@@ -22,7 +22,7 @@ use tracing::debug;
 use super::directory::{Listed, OWN};
 use super::in_flight_table::{InFlightTable, Step};
 use super::metrics::GaugeShare;
-use super::{Connected, Gateway};
+use super::{Connected, Gateway, Purpose};
 use crate::node::tcp::client::Client;
 use crate::node::tcp::session::Answer;
 
@@ -48,6 +48,17 @@ enum Event {
     Stopping,
 }
 
+/// How the nodes have answered SUB so far.
+#[derive(Default)]
+enum SubAnswers {
+    #[default]
+    None,
+    /// All have refused. This is the first refusal.
+    AllRefused(ClientError),
+    /// At least one has accepted, or could not be reached.
+    NotAllRefused,
+}
+
 struct Leg {
     to: Connected,
     is_listed: bool,
@@ -67,7 +78,8 @@ struct Counted {
 pub(crate) struct Legs {
     gateway: Arc<Gateway>,
     dialer: Dialer,
-    names: (TopicName, ChannelName),
+    topic: TopicName,
+    channel: ChannelName,
     nodes: Nodes,
     legs: BTreeMap<NodeId, Leg>,
     last_id: NodeId,
@@ -79,8 +91,7 @@ pub(crate) struct Legs {
     is_listed: bool,
     /// Number of legs that are being opened.
     opening: usize,
-    /// The first refusal. `Some(None)`: a node has not refused.
-    refusal: Option<Option<ClientError>>,
+    sub_answers: SubAnswers,
     /// Number of unknown ids that a node has got and has not refused yet.
     unrefused: usize,
     is_closing: bool,
@@ -99,13 +110,15 @@ impl Legs {
     /// Every node refuses.
     pub(crate) async fn open(
         gateway: &Arc<Gateway>,
-        (client, secret): (&Arc<Client>, &[u8]),
-        names: (TopicName, ChannelName),
+        client: &Arc<Client>,
+        secret: &[u8],
+        topic: TopicName,
+        channel: ChannelName,
     ) -> Result<Self, ClientError> {
         let metrics = &gateway.metrics;
         let mut legs = Self {
             gateway: Arc::clone(gateway),
-            dialer: gateway.dialer(client, secret, true).with_ready_notifications(),
+            dialer: gateway.dialer(client, secret, Purpose::Consume).with_ready_notifications(),
             nodes: Nodes::new(&[], RETRY_MAX),
             legs: BTreeMap::new(),
             last_id: 0,
@@ -117,7 +130,7 @@ impl Legs {
             events: Tasks::default(),
             is_listed: false,
             opening: 0,
-            refusal: None,
+            sub_answers: SubAnswers::None,
             unrefused: 0,
             is_closing: false,
             is_stopping: false,
@@ -129,22 +142,23 @@ impl Legs {
                 legs: metrics.legs.share(0),
                 waiting: metrics.waiting.share(0),
             },
-            names,
+            topic,
+            channel,
         };
-        legs.take_event(Event::Listed(gateway.directory.watch(&legs.names.0)));
+        legs.take_event(Event::Listed(gateway.directory.watch(&legs.topic)));
         let opened = poll_fn(|cx| {
             legs.poll_nodes(cx);
             if legs.is_listed && legs.opening == 0 { Poll::Ready(()) } else { Poll::Pending }
         });
         let is_complete = timeout(PATIENCE, opened).await.is_ok();
-        match legs.refusal.take() {
-            Some(Some(refusal)) if is_complete => Err(refusal),
-            None if legs.opening == 0 => {
-                let (topic, channel) = &legs.names;
-                let _ = timeout(PATIENCE, gateway.directory.register(topic, channel)).await;
+        match std::mem::take(&mut legs.sub_answers) {
+            SubAnswers::AllRefused(refusal) if is_complete => Err(refusal),
+            SubAnswers::None if legs.opening == 0 => {
+                let registered = gateway.directory.register(&legs.topic, &legs.channel);
+                let _ = timeout(PATIENCE, registered).await;
                 Ok(legs)
             }
-            Some(_) | None => Ok(legs),
+            _ => Ok(legs),
         }
     }
 
@@ -372,7 +386,8 @@ impl Legs {
             for node in self.nodes.take_due(now) {
                 let gateway = Arc::clone(&self.gateway);
                 let dialer = self.dialer.clone();
-                let (topic, channel) = self.names.clone();
+                let topic = self.topic.clone();
+                let channel = self.channel.clone();
                 let client = Arc::clone(&self.client);
                 self.opening += 1;
                 self.events.spawn(async move {
@@ -437,7 +452,7 @@ impl Legs {
     }
 
     fn add(&mut self, mut to: Connected) {
-        self.refusal = Some(None);
+        self.sub_answers = SubAnswers::NotAllRefused;
         if self.is_closing {
             request::cls(to.wire.commands());
         }
@@ -451,12 +466,15 @@ impl Legs {
         self.nodes.ended(node, self.gateway.clock.moment(), rand::random());
         if !super::relay::is_refusal(error) {
             debug!(%error, "cannot open a gateway connection to a node");
-            self.refusal = Some(None);
+            self.sub_answers = SubAnswers::NotAllRefused;
             return;
         }
         self.gateway.metrics.refused(node, &error.cause());
-        let passed = ClientError::parse(&error.cause());
-        self.refusal.get_or_insert(Some(passed.unwrap_or_else(|| ClientError::sub_failed(error))));
+        if matches!(self.sub_answers, SubAnswers::None) {
+            let passed = ClientError::parse(&error.cause());
+            let refusal = passed.unwrap_or_else(|| ClientError::sub_failed(error));
+            self.answers = SubAnswers::AllRefused(refusal);
+        }
     }
 }
 

@@ -6,6 +6,18 @@
 //!                     +-- Relay: another node for publishes that the own one refuses
 //! HTTP ---- /message/* -- HTTP consumer: the long-lived consumer `http` of a channel, at each node
 //! ```
+//! A consumer's commands take these ways:
+//!
+//! ```text
+//! SUB      Session::subscribe -> Legs::open                 a leg to each listed node
+//! RDY      InFlightTable::settle -> Credits::take_updates   the RDY of each leg
+//! _ready_  a node has a message -> Credits::notified        a credit moves to that node
+//! FIN      InFlightTable::answered names the leg            its credit is open again, without RDY
+//! ```
+//!
+//! The client's own task polls its legs, so a message passes no queue. Legs are not shared: a slow
+//! client would block the others, and timeouts and ownership would need a protocol of their own.
+//! Nothing is fetched ahead of RDY, because it would age here while other consumers are idle.
 //!
 //! Every node has a [`Gateway`], with or without its ports. `grapevine gateway` has one and no
 //! topics.
@@ -58,6 +70,13 @@ const ANSWER_BYTES_LIMIT_MIN: u64 = 1 << 30;
 
 /// Bytes on their way in each direction of the leg to the own node.
 const PIPE_BYTES: usize = 64 * 1024;
+
+/// What a connection to a node is for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Purpose {
+    Consume,
+    Publish,
+}
 
 /// What the clients of a gateway share.
 pub(crate) struct Gateway {
@@ -185,7 +204,7 @@ impl Gateway {
 
     /// Makes connections in the name of a client, with its own secret. Those for publishes have no
     /// heartbeats: they are read only while a publish waits.
-    pub(crate) fn dialer(&self, client: &Client, secret: &[u8], is_consumer: bool) -> Dialer {
+    pub(crate) fn dialer(&self, client: &Client, secret: &[u8], purpose: Purpose) -> Dialer {
         let settings = client.settings();
         let own = &self.options;
         let heartbeat = LEG_HEARTBEAT.min(own.max_heartbeat_interval).max(Duration::from_secs(1));
@@ -195,7 +214,7 @@ impl Gateway {
             dial_timeout: own.http_client_connect_timeout,
             read_timeout: heartbeat * 2,
             write_timeout: heartbeat,
-            heartbeat_interval: is_consumer.then_some(heartbeat),
+            heartbeat_interval: (purpose == Purpose::Consume).then_some(heartbeat),
             client_id: settings.client_id.clone(),
             hostname: settings.hostname.clone(),
             user_agent: settings.user_agent.clone(),

@@ -50,7 +50,7 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
         body_bytes_max: ANSWER_BYTES_MAX,
     };
     let http = HttpClient::new(limits, Some(Arc::clone(&tls.peer))).keeping(16);
-    let directory = Directory::of_lookups((lookups, flags.nodes), http, Arc::clone(&options));
+    let directory = Directory::of_lookups(lookups, flags.nodes, http, Arc::clone(&options));
     let gateway = Gateway::new(&options, &tls.peer, None, directory);
     let listeners = GatewayListeners::open(&options).await?;
     let file = auth.as_ref().filter(|_| options.http_auth).and_then(|auth| auth.file());
@@ -71,7 +71,9 @@ pub async fn run_gateway(flags: GatewayOptions) -> Result<(), StartError> {
         _ = stopping.wait() => {}
     }
     stop.send_replace(true);
-    watching.inspect(|watching| watching.abort());
+    if let Some(watching) = watching {
+        watching.abort();
+    }
     let _ = tokio::time::timeout(CLOSE_TIME_MAX, serving.join_all()).await;
     info!("stopped");
     Ok(())

@@ -52,7 +52,8 @@ impl Relay {
     /// No node takes the command, or its end is unclear.
     pub(crate) async fn publish(
         &mut self,
-        (verb, command): (Verb, &[u8]),
+        verb: Verb,
+        command: &[u8],
         dialer: impl Fn(&Gateway) -> Dialer,
     ) -> Result<(), ClientError> {
         if let Some(mut to) = self.to.take() {

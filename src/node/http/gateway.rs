@@ -58,7 +58,7 @@ struct PortState {
     http_port: u16,
 }
 
-pub(super) fn api(backend: GatewayBackend, (tcp_port, http_port): (u16, u16), is_tls: bool) -> Api {
+pub(super) fn api(backend: GatewayBackend, tcp_port: u16, http_port: u16, is_tls: bool) -> Api {
     let guard = backend.auth.as_ref().map(|auth| auth.guard(is_tls));
     let mut routes = Routes::default()
         .probe("/ping", async || plain(StatusCode::OK, "OK"))
@@ -181,7 +181,7 @@ async fn pass_on(
             Err(error) => return error.into_response(),
         }
     }
-    let is_take = parts.uri.path() == message::PATHS[0];
+    let is_take = parts.uri.path() == message::TAKE_PATH;
     tokio::select! {
         answer = at_another_node(gateway, &parts, bytes, refusal) => answer.into_response(),
         () = async { client.gone().await }, if is_take => EXITING.into_response(),

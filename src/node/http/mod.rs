@@ -68,12 +68,13 @@ pub(crate) async fn serve_lookup(
 /// Serves the gateway's HTTP port until `stop`. It names `tcp_port` to clients.
 pub(super) async fn serve_gateway(
     listener: Listener,
-    (backend, tcp_port): (gateway::GatewayBackend, u16),
+    backend: gateway::GatewayBackend,
+    tcp_port: u16,
     handles: Arc<Handles>,
     tls: Option<Arc<ServerConfig>>,
     stop: watch::Receiver<bool>,
 ) {
-    let api = gateway::api(backend, (tcp_port, listener.port().unwrap_or(0)), tls.is_some());
+    let api = gateway::api(backend, tcp_port, listener.port().unwrap_or(0), tls.is_some());
     accept_until(listener, &handles, api, tls, stop).await;
 }
 

@@ -17,11 +17,18 @@ use super::replay::{contains, readable};
 use super::topics::{CHANNEL_NOT_FOUND, topic_name, topic_of_channel};
 use crate::node::{Node, Topic};
 
-/// Messages shown of each state: default and maximum.
-const SHOWN: (u64, u64) = (10, 100);
+/// The values of a number in the query.
+#[derive(Clone, Copy)]
+struct Allowed {
+    default: u64,
+    max: u64,
+}
 
-/// Bytes shown of each body: default and maximum.
-const BODY_BYTES: (u64, u64) = (1 << 10, 16 << 10);
+/// Messages shown of each state.
+const SHOWN: Allowed = Allowed { default: 10, max: 100 };
+
+/// Bytes shown of each body.
+const BODY_BYTES: Allowed = Allowed { default: 1 << 10, max: 16 << 10 };
 
 const STATES: [(&str, MessageState); 3] = [
     ("waiting", MessageState::Waiting),
@@ -145,16 +152,16 @@ async fn answer(
     Ok(json(&found?.ok_or(CHANNEL_NOT_FOUND)?))
 }
 
-/// A number from the query. `usual`: the default. `max`: the highest accepted.
+/// A number from the query.
 fn limit(
     query: &Query,
     name: &str,
-    (usual, max): (u64, u64),
+    allowed: Allowed,
     code: &'static str,
 ) -> Result<usize, ApiError> {
     let number = match query.first(name) {
-        Some(text) => count(text).ok().filter(|number| *number <= max),
-        None => Some(usual),
+        Some(text) => count(text).ok().filter(|number| *number <= allowed.max),
+        None => Some(allowed.default),
     };
     let number = number.and_then(|number| usize::try_from(number).ok());
     number.ok_or(ApiError::bad_request(code))

@@ -90,7 +90,9 @@ pub async fn run_lookupd(options: &LookupdOptions) -> Result<(), StartError> {
     let reason = stopping.wait().await;
     info!(reason, "stopping");
     stop.send_replace(true);
-    watching.inspect(|watching| watching.abort());
+    if let Some(watching) = watching {
+        watching.abort();
+    }
     let closed = async { while serving.join_next().await.is_some() {} };
     let (_, closed) = tokio::join!(gossip.leave(), timeout(CLOSE_TIME_MAX, closed));
     if closed.is_err() {

@@ -431,7 +431,7 @@ impl Session {
         if let Some(legs) = self.legs.take() {
             legs.end();
         }
-        for registry in self.port.registry.iter() {
+        if let Some(registry) = &self.port.registry {
             registry.remove_client(self.client.id);
         }
     }

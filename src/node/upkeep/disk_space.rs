@@ -58,8 +58,8 @@ impl DiskSpace {
     }
 
     /// Size and free bytes of the data path's file system at the last measurement.
-    pub(crate) fn size_and_free(&self) -> Option<(u64, u64)> {
-        self.disk.lock().map(|disk| (disk.size, disk.free))
+    pub(crate) fn size_and_free(&self) -> Option<Disk> {
+        *self.disk.lock()
     }
 
     /// The disk or the limit, whichever has less left.
@@ -71,10 +71,10 @@ impl DiskSpace {
     }
 
     /// Takes a new measurement: bytes of messages, and size and free bytes of the disk.
-    fn update(&self, used: u64, disk: Option<(u64, u64)>) {
+    fn update(&self, used: u64, disk: Option<Disk>) {
         let bytes_max = self.bytes_max.load(Ordering::Relaxed);
         self.used.store(used, Ordering::Relaxed);
-        *self.disk.lock() = disk.map(|(size, free)| Disk { size, free });
+        *self.disk.lock() = disk;
         let holds_until = bytes_max - bytes_max / FREE_SHARE;
         let limit = if self.is_over() { holds_until } else { bytes_max };
         let is_over = bytes_max > 0 && used > limit;
@@ -84,10 +84,10 @@ impl DiskSpace {
                 false => info!(used, bytes_max, "publishes are accepted again"),
             }
         }
-        let is_disk_low = disk.is_some_and(|(size, free)| free < size / LOW_SHARE);
+        let is_disk_low = disk.is_some_and(|disk| disk.free < disk.size / LOW_SHARE);
         let is_low = is_disk_low || bytes_max > 0 && used > bytes_max - bytes_max / LOW_SHARE;
         if self.is_low.swap(is_low, Ordering::Relaxed) != is_low {
-            let free = disk.map(|(_, free)| free);
+            let free = disk.map(|disk| disk.free);
             match is_low {
                 true => warn!(used, free, "disk space for messages is low"),
                 false => info!(used, free, "disk space for messages is no longer low"),
@@ -97,9 +97,12 @@ impl DiskSpace {
 }
 
 /// Size and free bytes of the data path's file system; `None` if it does not answer.
-pub(crate) fn size_and_free(registry: &Registry) -> Option<(u64, u64)> {
+pub(crate) fn size_and_free(registry: &Registry) -> Option<Disk> {
     let disk = statvfs(registry.data_path().dir()).ok()?;
-    Some((disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize)))
+    Some(Disk {
+        size: disk.f_blocks.saturating_mul(disk.f_frsize),
+        free: disk.f_bavail.saturating_mul(disk.f_frsize),
+    })
 }
 
 /// Measures how much space is left, and deletes retained messages in time to free some.
@@ -108,10 +111,10 @@ pub(crate) fn measure(registry: &Registry) {
     let (topics, idle) = limit.map(|_| registry.active.with_idle_usage()).unwrap_or_default();
     let used = idle.disk_bytes + topics.iter().map(|topic| topic.disk_bytes()).sum::<u64>();
     let disk = size_and_free(registry);
-    let lacking =
-        |(size, free): (u64, u64)| (size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(free);
-    let of_limit = limit
-        .map_or(0, |(max, _)| lacking((max, max.saturating_sub(used))) + used.saturating_sub(max));
+    let lacking = |it: Disk| (it.size / SPARE_SHARE).min(SPARE_BYTES_MAX).saturating_sub(it.free);
+    let of_limit = limit.map_or(0, |(max, _)| {
+        lacking(Disk { size: max, free: max.saturating_sub(used) }) + used.saturating_sub(max)
+    });
     let freed = give_up_history(registry, of_limit.max(disk.map_or(0, lacking)));
     // History that is on its way out refuses no publisher.
     let history = idle.history_bytes + topics.iter().map(|it| it.history_bytes()).sum::<u64>();
@@ -149,7 +152,7 @@ mod tests {
     #[test]
     fn publishers_are_refused_at_the_limit_until_some_space_is_free() {
         let disk_space = DiskSpace::default();
-        disk_space.update(u64::MAX, Some((1_000, 500)));
+        disk_space.update(u64::MAX, Some(Disk { size: 1_000, free: 500 }));
         assert!(!disk_space.is_over() && !disk_space.is_low(), "there is no limit");
         disk_space.set_max(1_000);
         for (used, is_over, is_low) in [
@@ -161,10 +164,10 @@ mod tests {
             (950, false, true),
             (900, false, false),
         ] {
-            disk_space.update(used, Some((1_000, 500)));
+            disk_space.update(used, Some(Disk { size: 1_000, free: 500 }));
             assert_eq!((disk_space.is_over(), disk_space.is_low()), (is_over, is_low), "{used}");
         }
-        disk_space.update(0, Some((1_000, 99)));
+        disk_space.update(0, Some(Disk { size: 1_000, free: 99 }));
         assert!(disk_space.is_low() && !disk_space.is_over(), "other files fill the disk");
     }
 }

@@ -13,7 +13,7 @@ use grapevine_protocol::{go_json, read_go_json};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use super::{COUNT_MAX, Caller, FORBIDDEN, NODE_UNREACHABLE, PATHS, time};
+use super::{COUNT_MAX, Caller, FINISH_PATH, FORBIDDEN, NODE_UNREACHABLE, REQUEUE_PATH, time};
 use crate::node::Node;
 use crate::node::gateway::directory::Peer;
 use crate::node::gateway::http_consumer::{AnswerError, Verdict};
@@ -94,8 +94,8 @@ fn verdict(node: &Node, path: &str, query: &Query) -> Result<Verdict, ApiError> 
     let delay = delay.unwrap_or_default();
     let timeout = time(query, "timeout", node.options.max_msg_timeout, INVALID_TIMEOUT.code)?;
     let verdict = match path {
-        _ if path == PATHS[1] => Verdict::Finish,
-        _ if path == PATHS[2] => Verdict::Requeue(delay),
+        FINISH_PATH => Verdict::Finish,
+        REQUEUE_PATH => Verdict::Requeue(delay),
         _ => Verdict::Touch(timeout),
     };
     if !delay.is_zero() && !matches!(verdict, Verdict::Requeue(_)) {
@@ -167,7 +167,7 @@ pub(super) async fn answer(
     let names_timeout = matches!(verdict, Verdict::Touch(Some(_)));
     answered.knows_timeout = names_timeout && query.first("scope").is_some();
     for (id, texts) in far {
-        let mut passed = pass_on((&node, &caller), id, &target, &texts).await;
+        let mut passed = pass_on(&node, &caller, id, &target, &texts).await;
         if names_timeout && passed.as_ref().is_ok_and(|it| it.done > 0 && !it.knows_timeout) {
             passed = Err(TIMEOUT_NOT_SUPPORTED);
         }
@@ -176,7 +176,11 @@ pub(super) async fn answer(
                 answered.done += done;
                 answered.refused.extend(refused);
             }
-            Err(error) => texts.iter().for_each(|text| answered.refuse(text, &error)),
+            Err(error) => {
+                for text in texts {
+                    answered.refuse(text, &error);
+                }
+            }
         }
     }
     Ok(answered.into_response())
@@ -184,7 +188,8 @@ pub(super) async fn answer(
 
 /// Sends receipts to their node. The address comes from gossip, never from a receipt.
 async fn pass_on(
-    (node, caller): (&Node, &Caller),
+    node: &Node,
+    caller: &Caller,
     to: NodeId,
     target: &str,
     receipts: &[&str],

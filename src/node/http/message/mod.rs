@@ -21,9 +21,11 @@ use crate::node::Node;
 use crate::node::gateway::ANSWER_TIME_MAX;
 use crate::node::lookup::watch::go_duration;
 
-/// Take, finish, requeue and touch.
-pub(super) const PATHS: [&str; 4] =
-    ["/message/take", "/message/finish", "/message/requeue", "/message/touch"];
+pub(super) const TAKE_PATH: &str = "/message/take";
+const FINISH_PATH: &str = "/message/finish";
+const REQUEUE_PATH: &str = "/message/requeue";
+const TOUCH_PATH: &str = "/message/touch";
+pub(super) const PATHS: [&str; 4] = [TAKE_PATH, FINISH_PATH, REQUEUE_PATH, TOUCH_PATH];
 
 /// Most messages or receipts of one request.
 const COUNT_MAX: usize = 100;
@@ -34,9 +36,9 @@ pub(super) const NODE_UNREACHABLE: ApiError = ApiError::unavailable("NODE_UNREAC
 const FORBIDDEN: ApiError = ApiError { status: StatusCode::FORBIDDEN, code: "FORBIDDEN" };
 
 pub(super) fn api(node: Arc<Node>) -> Api {
-    let [take, rest @ ..] = PATHS;
-    let mut routes = Routes::default().consume(take, take::take).single_valued(SingleValued::ALL);
-    for path in rest {
+    let mut routes =
+        Routes::default().consume(TAKE_PATH, take::take).single_valued(SingleValued::ALL);
+    for path in [FINISH_PATH, REQUEUE_PATH, TOUCH_PATH] {
         routes =
             routes.consume(path, answer::answer).single_valued(SingleValued::AllBut(&["receipt"]));
     }

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::error;
 
-use super::{COUNT_MAX, Caller, PATHS, time};
+use super::{COUNT_MAX, Caller, TAKE_PATH, time};
 use crate::node::Node;
 use crate::node::gateway::WAIT_MAX;
 use crate::node::gateway::directory::{Peer, escaped};
@@ -101,7 +101,8 @@ struct Take {
 
 pub(super) async fn take(
     State(node): State<Arc<Node>>,
-    (caller, client): (Caller, Presence),
+    caller: Caller,
+    client: Presence,
     query: Query,
     mut body: Body,
 ) -> Outcome {
@@ -267,10 +268,10 @@ impl Take {
 
     fn url(&self, peer: &Peer, scope: &str, more: &str) -> String {
         let host = &peer.http;
-        let path = PATHS[0];
+
         let topic = escaped(&self.topic);
         let channel = escaped(&self.channel);
-        format!("http://{host}{path}?topic={topic}&channel={channel}&scope={scope}&{more}")
+        format!("http://{host}{TAKE_PATH}?topic={topic}&channel={channel}&scope={scope}&{more}")
     }
 
     /// Waits for a message, until the time is over or the caller is gone.

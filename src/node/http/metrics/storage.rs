@@ -14,9 +14,9 @@ pub(super) fn write(page: &mut Exposition, registry: &Registry, may_wait: bool) 
         false => registry.disk_space.size_and_free(),
     };
     let help = "Size of the file system of the data path.";
-    page.metric("grapevine_disk_size_bytes", help).maybe(disk.map(|(size, _)| size));
+    page.metric("grapevine_disk_size_bytes", help).maybe(disk.map(|disk| disk.size));
     let help = "Disk space available to the node on that file system.";
-    page.metric("grapevine_disk_available_bytes", help).maybe(disk.map(|(_, free)| free));
+    page.metric("grapevine_disk_available_bytes", help).maybe(disk.map(|disk| disk.free));
     let help = "1 if less than a tenth of the disk or of -max-disk-bytes is left.";
     page.metric("grapevine_disk_low", help).add(&[], u64::from(registry.disk_space.is_low()));
     let (bytes_max, used) = registry.disk_space.limit_and_used().unzip();

@@ -64,7 +64,8 @@ async fn metrics_tell_what_a_node_has_in_both_formats() {
     let (content_type, metrics) = scrape(&bench.api, "*/*").await;
     assert_eq!(content_type, "text/plain; version=0.0.4; charset=utf-8");
     let value = |name: &str, labels: &str| metrics[name][labels];
-    let (topic, channel) = (r#"{topic="a.b"}"#, r#"{topic="a.b",channel="c#ephemeral"}"#);
+    let topic = r#"{topic="a.b"}"#;
+    let channel = r#"{topic="a.b",channel="c#ephemeral"}"#;
     assert_eq!(value("grapevine_topic_messages_total", topic), 2.0);
     assert_eq!(value("grapevine_topic_message_bytes_total", topic), 6.0);
     assert!(value("grapevine_topic_disk_bytes", topic) >= 6.0);

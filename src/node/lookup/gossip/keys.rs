@@ -32,7 +32,12 @@ impl KeyFile {
 
     /// Checks the file each second, and gives changed keys to `gossip`.
     pub(super) async fn watch(mut self, gossip: Handle) {
-        each_second(move || self.check().into_iter().for_each(|keys| gossip.set_keys(keys))).await;
+        each_second(move || {
+            if let Some(keys) = self.check() {
+                gossip.set_keys(keys);
+            }
+        })
+        .await;
     }
 
     /// Returns the keys if the file has changed. Logs an error if the file is not valid.

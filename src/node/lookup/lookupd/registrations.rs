@@ -25,7 +25,10 @@ impl fmt::Display for Change {
             Self::Unregister(topic, channel) => ("UNREGISTER", topic, channel),
         };
         write!(f, "{verb} {}", topic.as_str())?;
-        channel.iter().try_for_each(|channel| write!(f, " {}", channel.as_str()))
+        if let Some(channel) = channel {
+            write!(f, " {}", channel.as_str())?;
+        }
+        Ok(())
     }
 }
 

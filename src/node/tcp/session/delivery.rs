@@ -51,7 +51,7 @@ impl Session {
         let topic = TopicName::new(topic).map_err(ClientError::sub_failed)?;
         let channel = ChannelName::new(channel).map_err(ClientError::sub_failed)?;
         if let Some(gateway) = &self.port.gateway {
-            let legs = Legs::open(gateway, (&self.client, self.secret()), (topic, channel));
+            let legs = Legs::open(gateway, &self.client, self.secret(), topic, channel);
             self.legs = Some(Box::new(Box::pin(legs).await?));
             self.subscribed();
             return Ok(());
@@ -129,7 +129,7 @@ impl Session {
         let output = &mut self.output;
         let now = subscription.topic.now();
         let refused = subscription.topic.with_at(now, |core, now, wakes| {
-            apply_locked(answers, (core, now, wakes), channel, id, output)
+            apply_locked(answers, core, now, wakes, channel, id, output)
         });
         self.has_responses |= refused;
     }
@@ -152,7 +152,7 @@ impl Session {
         let limits = PullLimits { messages_max: PULL_MESSAGES_MAX, bytes_max: bytes_max };
         let now = subscription.topic.now();
         let (refused, must_notify, pulled) = subscription.topic.with_at(now, |core, now, wakes| {
-            let refused = apply_locked(answers, (core, now, wakes), channel, id, output);
+            let refused = apply_locked(answers, core, now, wakes, channel, id, output);
             let pulled = core.pull(channel, id, limits, now, wakes, &mut |message| {
                 frame::message(
                     output,
@@ -216,7 +216,9 @@ impl Session {
 /// Applies FIN, REQ, TOUCH and RDY. Writes an error frame for each failure; `true` if any.
 fn apply_locked(
     answers: &mut Vec<Answer>,
-    (core, now, wakes): (&mut Core, Now, &mut Wakes),
+    core: &mut Core,
+    now: Now,
+    wakes: &mut Wakes,
     channel: &ChannelName,
     by: ConsumerId,
     output: &mut BytesMut,

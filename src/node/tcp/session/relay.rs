@@ -7,8 +7,8 @@ use bytes::BytesMut;
 use grapevine_protocol::{ClientError, Command, Verb, frame, request};
 
 use super::Session;
-use crate::node::gateway::Gateway;
 use crate::node::gateway::relay::{Relay, is_final};
+use crate::node::gateway::{Gateway, Purpose};
 use crate::node::tcp::connection::closed;
 
 impl Session {
@@ -51,9 +51,9 @@ impl Session {
         let Some(mut relay) = self.relay.take() else { return Ok(()) };
         let client = &self.client;
         let secret = self.secret();
-        let dialer = |gateway: &Gateway| gateway.dialer(client, secret, false);
+        let dialer = |gateway: &Gateway| gateway.dialer(client, secret, Purpose::Publish);
         tokio::select! {
-            published = relay.publish((verb, &bytes), dialer) => published?,
+            published = relay.publish(verb, &bytes, dialer) => published?,
             () = closed(client) => return Err(ClientError::publish_failed(verb, "exiting")),
         }
         self.relay = Some(relay).filter(|relay| !relay.is_needless());

@@ -34,6 +34,13 @@ struct ChannelCounters {
     timeout_count: u64,
 }
 
+/// The type of a metric.
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Counter,
+    Gauge,
+}
+
 /// A report that is being written.
 #[derive(Debug, Default)]
 pub(super) struct Report<'a> {
@@ -84,7 +91,7 @@ impl<'a> Report<'a> {
         for (name, value) in memory.gauges() {
             self.gauge("mem", name, value);
         }
-        self.add("mem", "gc_runs", 0, 'c');
+        self.add("mem", "gc_runs", 0, Kind::Counter);
     }
 
     /// The datagrams, and the counters for the next report.
@@ -124,15 +131,19 @@ impl<'a> Report<'a> {
     /// which began at 0.
     fn counter(&mut self, name: &str, metric: &str, value: u64, counted: &mut u64) {
         let before = std::mem::replace(counted, value);
-        self.add(name, metric, value.checked_sub(before).unwrap_or(value), 'c');
+        self.add(name, metric, value.checked_sub(before).unwrap_or(value), Kind::Counter);
     }
 
     fn gauge(&mut self, name: &str, metric: &str, value: u64) {
-        self.add(name, metric, value, 'g');
+        self.add(name, metric, value, Kind::Gauge);
     }
 
     /// Adds a line to the last datagram, or to a new one if the line does not fit.
-    fn add(&mut self, name: &str, metric: &str, value: u64, kind: char) {
+    fn add(&mut self, name: &str, metric: &str, value: u64, kind: Kind) {
+        let kind = match kind {
+            Kind::Counter => 'c',
+            Kind::Gauge => 'g',
+        };
         self.line.clear();
         writeln!(self.line, "{}{name}.{metric}:{value}|{kind}", self.prefix)
             .expect("memory takes every byte");
