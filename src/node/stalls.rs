@@ -4,6 +4,22 @@
 //! the page cache, so such work is done in place, in a slot. There is one worker more than there
 //! are slots. A watchdog wakes that worker while slots are taken. If work stays in its slot, and
 //! not for lack of a processor, the disk counts as slow, and all work hands its tasks over first.
+//!
+//! This is what Go's scheduler does for a system call:
+//!
+//! - Syncs, and making, opening and removing files, hand their tasks over first (`block_in_place`).
+//! - Appends, reads and waits for locks take one of as many slots as there are cores, and stay. So
+//!   does one sync for publishers, if the last one took less than 1 ms.
+//! - Without a free slot, and for 1 s after the disk was found slow, they hand over first too.
+//!
+//! The disk is slow if an append or a read has stayed in its slot for 10 ms, or if a wait for a
+//! lock or a sync has lasted 500 ms. A thread that only lacks a processor does not count; Linux
+//! tells the two apart in `/proc`.
+//!
+//! So the cores stay plain functions under one lock, and no caller needs to know which of them
+//! touch a file. A thread for the disk, or a change of threads for each append, would cost each
+//! message a context switch. A second runtime for probes would leave the clients of other topics
+//! waiting.
 
 use std::cell::Cell;
 use std::io;

@@ -4,6 +4,9 @@
 //! command at a time, that costs more than the command, and the first worker is done before the
 //! second one runs. Such a load shows in workers that go to sleep very often. A worker on standby
 //! is inside a task that blocks, so tokio takes it for busy and leaves it alone.
+//!
+//! The spare worker is on standby while no other one waits. More join it while those at work go to
+//! sleep more than 6,000 times a second. A worker that has not slept for 10 ms brings others back.
 
 use std::sync::Arc;
 use std::time::Duration;

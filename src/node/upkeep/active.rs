@@ -1,4 +1,8 @@
 //! The topics that regular work must visit. Idle ones are left out, so they cost nothing.
+//!
+//! Checkpoints, syncs, dead letters and sums visit the active topics. A topic is active from any
+//! change until ten rounds had nothing to do. All topics are still visited each minute, for
+//! messages and files that have become too old, and in each round while the disk is full.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
