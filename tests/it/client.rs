@@ -47,7 +47,7 @@ async fn take(consumer: &mut Consumer) -> String {
     body
 }
 
-/// Without news of changes, the consumer would ask both lookups only once a minute.
+/// Without being told of changes, the consumer would ask both lookups only once a minute.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_producer_is_found_at_once_through_any_node() {
     let cluster = Cluster::of(3);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{Frame, Nsqd, RawClient, Trouble, eventually};
 
-const BOUND: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 const CLIENTS: usize = 256;
 
@@ -76,7 +76,7 @@ fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
     disk.begin();
     send_from_each(&mut publishers, "t", 0);
     let metrics = || node.get("/metrics").text();
-    eventually(BOUND, "the disk is slow", || metrics().contains("grapevine_disk_slow 1"));
+    eventually(WAIT_MAX, "the disk is slow", || metrics().contains("grapevine_disk_slow 1"));
     for consumer in &mut consumers {
         consumer.command("RDY 1", None);
     }
@@ -84,7 +84,7 @@ fn clients_of_a_topic_whose_disk_hangs_wait_without_threads() {
     for consumer in &mut late {
         consumer.command("SUB t c", None);
     }
-    eventually(BOUND, "the log says so", || node.log().contains("the disk is slow"));
+    eventually(WAIT_MAX, "the log says so", || node.log().contains("the disk is slow"));
     assert_small(&node, resident, 3 * CLIENTS);
 
     disk.end();
@@ -106,7 +106,7 @@ fn each_of_many_publishers_hears_whether_a_full_queue_took_its_message() {
     // So that the publishes wait together.
     disk.begin();
     send_from_each(&mut publishers, "t", 0);
-    eventually(BOUND, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
     disk.end();
     let answers = publishers.iter_mut().map(RawClient::frame);
     assert_eq!(answers.filter(|it| matches!(it, Frame::Response(_))).count(), 100);

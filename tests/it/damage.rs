@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::copies::{take_all_of_channel, wait_for_copies};
+use crate::replication::{take_all_of_channel, wait_for_replicas};
 use crate::support::{Cluster, Nsqd, Trouble, eventually, is_reference};
 
 const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];
@@ -18,7 +18,7 @@ fn bodies() -> BTreeSet<String> {
 fn pair() -> Cluster {
     let cluster = Cluster::with(2, &FLAGS);
     let writer = &cluster.nodes[0];
-    wait_for_copies(writer, "first");
+    wait_for_replicas(writer, "first");
     for channel in ["c", "d"] {
         writer.create_channel("t", channel);
     }
@@ -143,7 +143,7 @@ fn a_return_of_dead_letters_keeps_a_damaged_one_for_the_absent_node_that_has_it(
     }
     let mut cluster = Cluster::with(2, &FLAGS);
     let [writer, replica] = &mut cluster.nodes[..] else { unreachable!() };
-    wait_for_copies(writer, "first");
+    wait_for_replicas(writer, "first");
     writer.create_channel("t", "c");
     writer.post_ok("/mpub?topic=t.c.dead", Vec::from_iter(bodies()).join("\n").as_bytes());
     eventually(Duration::from_secs(10), "both nodes have the letters", || {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::support::{Frame, Nsqd, RawClient, eventually, is_reference, mpub_body};
 
 /// How long something may take on a busy machine.
-const BOUND: Duration = Duration::from_secs(15);
+const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// A node in zone z1 of region r1 that prefers near consumers.
 fn aware(flags: &[&str]) -> Nsqd {
@@ -53,7 +53,7 @@ fn subscribe(node: &Nsqd, client: &mut RawClient, rdy: u32) {
     };
     let before = ready(node);
     client.command(&format!("RDY {rdy}"), None);
-    eventually(BOUND, "RDY", || ready(node) == before + u64::from(rdy));
+    eventually(WAIT_MAX, "RDY", || ready(node) == before + u64::from(rdy));
 }
 
 #[track_caller]
@@ -109,7 +109,7 @@ fn the_last_identify_before_sub_rules_delivery() {
         client.message();
     }
     assert_eq!(client.message().1, 2, "the second one's timeout is over");
-    assert!(start.elapsed() < BOUND, "{:?}", start.elapsed());
+    assert!(start.elapsed() < WAIT_MAX, "{:?}", start.elapsed());
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn messages_go_to_the_zone_then_to_the_region_then_anywhere() {
         for count in 1..=20 {
             producer.publish("t", b"x");
             let all = |node: &Nsqd| localities(node).iter().sum::<u64>();
-            eventually(BOUND, "a delivery", || all(&node) == count);
+            eventually(WAIT_MAX, "a delivery", || all(&node) == count);
         }
         // A consumer is preferred only while it is ready, which takes a moment after a delivery.
         let got = received(&mut chosen);
@@ -167,7 +167,7 @@ fn a_client_that_does_not_say_where_it_is_is_far() {
     silent.take();
     let mut nameless = consumer(&node, &json!({"topology_region": "", "topology_zone": ""}), 1);
     drop(silent);
-    eventually(BOUND, "the first one is gone", || {
+    eventually(WAIT_MAX, "the first one is gone", || {
         node.channel_stats("t", "c")["client_count"] == 1
     });
     publish(&node, 1);
@@ -196,7 +196,7 @@ fn a_channel_takes_no_more_consumers_than_it_may() {
     third.expect_fatal("E_SUB_FAILED SUB failed consumers for t:c exceeds limit of 2");
     let _other = node.consumer("t", "other", 1);
     drop(first);
-    eventually(BOUND, "the first one is gone", || {
+    eventually(WAIT_MAX, "the first one is gone", || {
         node.channel_stats("t", "c")["client_count"] == 1
     });
     let _third = node.consumer("t", "c", 1);
@@ -215,7 +215,7 @@ fn a_client_that_writes_but_does_not_read_loses_its_connection_and_what_it_held(
     for _ in 0..40 {
         producer.publish("t", &vec![b'x'; 1_000_000]); // more than both sockets' buffers hold
     }
-    eventually(BOUND, "the connection ends", || {
+    eventually(WAIT_MAX, "the connection ends", || {
         let _ = stuck.try_send(b"NOP\n");
         node.channel_stats("t", "c")["client_count"] == 0
     });

@@ -176,7 +176,7 @@ fn sighup_does_not_end_a_node() {
 }
 
 #[test]
-fn mem_queue_size_bounds_what_is_ephemeral_and_splits_depth_and_nothing_else() {
+fn mem_queue_size_limits_what_is_ephemeral_and_splits_depth_and_nothing_else() {
     if is_reference() {
         return;
     }
@@ -190,15 +190,15 @@ fn mem_queue_size_bounds_what_is_ephemeral_and_splits_depth_and_nothing_else() {
     }
     let stats = node.get("/stats?format=json&include_mem=false").json();
     let depths = |of: &Value| (of["depth"].clone(), of["backend_depth"].clone());
-    let [ephemeral, lasting] = [&stats["topics"][0], &stats["topics"][1]];
+    let [ephemeral, durable] = [&stats["topics"][0], &stats["topics"][1]];
     assert_eq!(depths(ephemeral), (json!(3), json!(0)), "the rest is dropped");
     assert_eq!(ephemeral["message_count"], 10);
-    assert_eq!(depths(&lasting["channels"][0]), (json!(10), json!(7)));
-    assert_eq!(depths(&lasting["channels"][1]), (json!(3), json!(0)));
+    assert_eq!(depths(&durable["channels"][0]), (json!(10), json!(7)));
+    assert_eq!(depths(&durable["channels"][1]), (json!(3), json!(0)));
 }
 
 #[test]
-fn memory_in_stats_has_the_keys_of_go_s_collector_and_one_figure() {
+fn memory_in_stats_has_the_keys_of_go_s_collector_and_one_value() {
     if is_reference() {
         return;
     }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::copies::TAKEOVER_MAX;
+use crate::replication::FAILOVER_MAX;
 use crate::support::{Nsqd, command_of, eventually, is_reference, run_to_exit};
 
 /// A node on a copy of the stored data path `name`, not started yet.
@@ -32,7 +32,7 @@ fn open(name: &str) -> Nsqd {
 /// Waits until channel `c` of topic `t` has `depth` waiting messages, and one deferred.
 #[track_caller]
 fn wait_for(node: &Nsqd, depth: u64) {
-    eventually(TAKEOVER_MAX, "the messages are there", || {
+    eventually(FAILOVER_MAX, "the messages are there", || {
         let channel = node.channel_stats("t", "c");
         channel["depth"] == depth && channel["deferred_count"] == 1
     });
@@ -137,7 +137,7 @@ fn a_moved_message_is_found_half_converted_and_after_the_way_back() {
 }
 
 #[test]
-fn copies_of_format_1_are_served_by_their_writer_and_by_their_replica() {
+fn replicas_of_format_1_are_delivered_by_their_writer_and_by_their_replica() {
     if is_reference() {
         return;
     }
@@ -152,7 +152,7 @@ fn copies_of_format_1_are_served_by_their_writer_and_by_their_replica() {
             wait_for(&node, 6);
             node.post_ok("/topic/unpause?topic=p", b"");
         }
-        eventually(TAKEOVER_MAX, "the backlog", || node.channel_stats("p", "c")["depth"] == 10);
+        eventually(FAILOVER_MAX, "the backlog", || node.channel_stats("p", "c")["depth"] == 10);
         has(&node, "p", "c", (0..10).map(|number| number.to_string()), 0);
         // An in-sync replica has the delay of a requeued message only in memory.
         let left = (4..10).chain((!is_writer).then_some(0));

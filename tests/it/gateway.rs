@@ -74,7 +74,7 @@ fn program(flag: &str) -> (Program, [String; 2]) {
 }
 
 #[test]
-fn a_node_rings_once_for_a_client_that_asks_and_has_no_room() {
+fn a_node_sends_one_notification_to_a_client_that_asks_and_has_no_credit() {
     if is_reference() {
         return;
     }
@@ -92,7 +92,7 @@ fn a_node_rings_once_for_a_client_that_asks_and_has_no_room() {
 }
 
 #[test]
-fn one_slot_serves_all_nodes_and_outlives_one_that_hangs() {
+fn one_credit_serves_all_nodes_and_outlives_one_that_hangs() {
     if is_reference() {
         return;
     }
@@ -104,7 +104,7 @@ fn one_slot_serves_all_nodes_and_outlives_one_that_hangs() {
         let origin = node.channel_stats("t", "c")["clients"][0]["origin"].clone();
         assert!(origin.as_str().is_some_and(|it| it.starts_with("127.0.0.1:")), "{origin}");
     }
-    cluster.nodes[2].freeze(); // it has the slot
+    cluster.nodes[2].freeze(); // it has the credit
     cluster.nodes[1].post_ok("/pub?topic=t", b"y");
     assert_eq!(client.take(), "y");
     cluster.nodes[2].thaw();
@@ -133,7 +133,7 @@ fn the_own_node_shows_the_compression_of_the_client_and_others_that_of_the_leg()
 }
 
 #[test]
-fn a_message_of_a_dead_node_keeps_its_slot_until_it_is_answered() {
+fn a_message_of_a_dead_node_keeps_its_credit_until_it_is_answered() {
     if is_reference() {
         return;
     }

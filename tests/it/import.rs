@@ -28,7 +28,7 @@ fn files(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_data_path_of_nsqd_is_taken_over_with_its_messages_attempts_ids_and_pauses() {
+fn a_data_path_of_nsqd_is_imported_with_its_messages_attempts_ids_and_pauses() {
     if is_reference() {
         return; // nsqd gives the messages of a topic to its channels in any order
     }
@@ -304,7 +304,7 @@ fn rolling_back_is_moving_the_old_files_back() {
 /// --profile quick --test it a_million_messages -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement, of a release build"]
-fn a_million_messages_are_taken_over_within_ten_seconds_and_200_mb() {
+fn a_million_messages_are_imported_within_ten_seconds_and_200_mb() {
     const COUNT: u64 = 1_000_000;
     const FILES: u64 = 3; // each has at most 100 MiB, as in nsqd
     const TRIED_OF: u64 = 1_000; // one message of this many was in flight when nsqd stopped

@@ -62,7 +62,7 @@ fn a_node_that_lost_its_connection_introduces_itself_and_registers_everything_ag
 }
 
 #[test]
-fn an_nsqlookupd_that_hangs_keeps_no_news_from_another_and_no_publisher_waiting() {
+fn an_nsqlookupd_that_hangs_keeps_no_update_from_another_and_no_publisher_waiting() {
     if is_reference() {
         return; // nsqd contacts its nsqlookupds one after the other
     }

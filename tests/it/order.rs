@@ -96,9 +96,9 @@ fn a_blocked_key_is_named_with_what_unblocks_it() {
     assert_says(&node, "dead list t c", 0, "given_up");
 }
 
-/// The kill comes before the journal has the part with the messages.
+/// The kill comes before the journal has the chapter with the messages.
 #[test]
-fn order_and_ids_survive_a_kill_with_and_without_copies() {
+fn order_and_ids_survive_a_kill_with_and_without_replicas() {
     for flags in [&["-durability=fsync"][..], &["-replicas=2"]] {
         let mut cluster = Cluster::with(2, flags);
         let node = &mut cluster.nodes[0];

@@ -161,7 +161,7 @@ fn a_full_topic_of_dead_letters_takes_what_fits_and_keeps_back_no_others() {
 }
 
 #[test]
-fn a_new_channel_gets_what_a_policy_has_kept_of_the_past() {
+fn a_new_channel_gets_what_a_policy_has_retained_of_the_past() {
     if is_reference() {
         return;
     }
@@ -192,14 +192,14 @@ fn a_new_channel_gets_what_a_policy_has_kept_of_the_past() {
 }
 
 #[test]
-fn a_node_at_its_bound_refuses_publishes_until_consumers_make_room() {
+fn a_node_at_its_limit_refuses_publishes_until_consumers_free_space() {
     if is_reference() {
         return;
     }
     let node = Nsqd::start(&["-max-disk-bytes=500000"]);
     node.create_channel("t", "c");
     let publish = || node.post("/pub?topic=t", &[b'x'; 50_000]);
-    let refused = eventually_ok(SPREAD_MAX, "the bound is reached", || match publish() {
+    let refused = eventually_ok(SPREAD_MAX, "the limit is reached", || match publish() {
         refused if refused.status == 503 => Ok(refused.json()),
         answer => Err(answer.text()),
     });
@@ -212,7 +212,7 @@ fn a_node_at_its_bound_refuses_publishes_until_consumers_make_room() {
         assert!(metrics.contains(line), "{metrics}");
     }
     let mut consumer = node.consumer("t", "c", 100);
-    eventually_ok(SPREAD_MAX, "there is room again", || {
+    eventually_ok(SPREAD_MAX, "there is space again", || {
         while let Frame::Message { id, .. } = consumer.frame_or_silence(Duration::from_millis(20)) {
             consumer.command(&format!("FIN {id}"), None);
         }
@@ -251,7 +251,7 @@ fn what_a_policy_drops_or_gives_up_does_not_come_again_from_another_node() {
             body => Err(body.to_string()),
         }
     });
-    // The channel keeps the message until the letter has its copy.
+    // The channel keeps the message until the letter has its replica.
     node.wait_for_stat("t", "c", "in_flight_count", 0);
     for body in ["one", "two", "three", "four"] {
         node.client().publish("t", body.as_bytes());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{Nsqd, Trouble, eventually, get};
 
-const BOUND: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 #[test]
 fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
@@ -22,7 +22,7 @@ fn files_that_hang_hold_up_neither_probes_nor_heartbeats_nor_other_topics() {
     for (client, topic) in publishers.iter_mut().zip(&topics) {
         client.command(&format!("PUB {topic}"), Some(b"x"));
     }
-    eventually(BOUND, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
     assert!(node.get("/metrics").text().contains("grapevine_disk_slow 1"));
     for path in ["/ping", "/health/ready", "/health/troubles", "/lookup?topic=hangs0"] {
         assert_eq!(node.get(path).status, 200, "{path}");
@@ -52,7 +52,7 @@ fn the_first_scrape_has_the_series_of_a_topic_whose_files_hang() {
     publisher.publish("t", b"x");
     disk.begin();
     publisher.command("PUB t", Some(b"x"));
-    eventually(BOUND, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
     let metrics = node.get("/metrics").text();
     for series in ["topic_messages_total{topic=\"t\"}", "channel_depth_messages{topic=\"t\""] {
         assert!(metrics.contains(&format!("grapevine_{series}")), "{series} in {metrics}");
@@ -84,7 +84,7 @@ fn a_publisher_gets_heartbeats_when_a_fast_device_stops_syncing() {
 fn a_log_that_is_not_read_holds_up_no_client() {
     let node = Nsqd::prepare(&[]);
     let mut child = node.command().stderr(Stdio::piped()).spawn().expect("the program starts");
-    eventually(BOUND, "it runs", || get(&node.http(), "/ping").is_ok());
+    eventually(WAIT_MAX, "it runs", || get(&node.http(), "/ping").is_ok());
     // Each request is a line, and a pipe takes 64 KiB.
     let path = format!("/info?{}", "x".repeat(200));
     for _ in 0..500 {
@@ -102,13 +102,13 @@ fn a_quiet_replicated_topic_whose_write_hangs_holds_up_no_other() {
     other.set_seeds(vec![node.gossip()]);
     other.launch();
     for topic in ["hangs", "healthy"] {
-        crate::copies::wait_for_copies(&node, topic);
+        crate::replication::wait_for_replicas(&node, topic);
     }
     let mut waits = node.client();
     waits.publish("hangs", b"x");
     disk.begin();
     waits.command("PUB hangs", Some(b"x"));
-    eventually(BOUND, "the disk is slow", || node.log().contains("the disk is slow"));
+    eventually(WAIT_MAX, "the disk is slow", || node.log().contains("the disk is slow"));
     let healthy = || node.get("/stats?format=json&topic=healthy").json()["topics"][0].take();
     let before = healthy()["replication"]["degraded"].clone();
     node.client().publish("healthy", b"x");

@@ -1,4 +1,4 @@
-//! Figures pushed to statsd: their content and times, and a statsd that is not there.
+//! Metrics pushed to statsd: their content and times, and a statsd that is not there.
 
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};

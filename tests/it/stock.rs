@@ -28,11 +28,11 @@ fn listed(node: &Nsqd, path: &str) -> BTreeMap<u64, usize> {
 
 /// Waits until `/lookup?topic=t` and `/nodes` of all `nodes` list the nsqd this many times.
 #[track_caller]
-fn wait_for(nodes: &[&Nsqd], bound: Duration, nsqd: &Stock, lookup: usize, in_nodes: usize) {
+fn wait_for(nodes: &[&Nsqd], limit: Duration, nsqd: &Stock, lookup: usize, in_nodes: usize) {
     let port = u64::from(nsqd.tcp_port());
     for node in nodes {
         for (path, want) in [("/lookup?topic=t", lookup), ("/nodes", in_nodes)] {
-            eventually_ok(bound, &format!("{path} lists the nsqd {want} times"), || {
+            eventually_ok(limit, &format!("{path} lists the nsqd {want} times"), || {
                 let counts = listed(node, path);
                 if counts.get(&port).copied().unwrap_or(0) == want {
                     Ok(())

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::copies::{take_all_of_channel, wait_for_copies};
+use crate::replication::{take_all_of_channel, wait_for_replicas};
 use crate::support::{Cluster, Nsqd, eventually, is_reference};
 
 fn has_replica(node: &Nsqd) -> bool {
@@ -15,7 +15,7 @@ fn has_replica(node: &Nsqd) -> bool {
 /// Publishes 4 MB at the first node, until another one has it too. Returns the bodies.
 fn publish_backlog(cluster: &Cluster) -> BTreeSet<String> {
     let writer = &cluster.nodes[0];
-    wait_for_copies(writer, "first");
+    wait_for_replicas(writer, "first");
     writer.create_channel("t", "c");
     let bodies = Vec::from_iter((0..40).map(|number| format!("{number}{}", "x".repeat(100_000))));
     writer.post_ok("/mpub?topic=t", bodies.join("\n").as_bytes());

@@ -73,7 +73,7 @@ fn two_nsqlookupds_that_share_nothing_answer_for_the_nodes_that_register_at_both
         assert_eq!(listed, Some(2), "an nsqlookupd does not list itself");
     }
 
-    // nsq_stat sums the figures of both nodes, found through the nsqlookupds.
+    // nsq_stat sums the statistics of both nodes, found through the nsqlookupds.
     let lookups = lookupds.each_ref().map(|l| format!("-lookupd-http-address={}", l.http()));
     let once = ["-topic=t", "-channel=c", "-count=1", "-interval=10ms", &lookups[0], &lookups[1]];
     let stat = run(&links.program("nsq_stat").display().to_string(), &once);

@@ -1,6 +1,7 @@
 //! The first line of `grapevine status` and the admin's first page name the cause of a trouble.
 //!
-//! `cargo test --test it troubles:: -- --nocapture` shows how soon. `split.rs` has the cut network.
+//! `cargo test --test it troubles:: -- --nocapture` shows how soon. `partition.rs` has the network
+//! partition.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use crate::support::{
     Cluster, Nsqd, Trouble, command, eventually, eventually_ok, set_policy, tool,
 };
 
-/// A bound for a debug build beside other tests. On a quiet machine all take less than 5 s.
+/// A limit for a debug build beside other tests. On a quiet machine all take less than 5 s.
 const NAMED_MAX: Duration = Duration::from_secs(30);
 
 /// Waits until `node` names a trouble of this `kind` with all these `words`. `meanwhile` keeps the
@@ -108,7 +109,7 @@ fn a_message_that_fails_is_named() {
 }
 
 #[test]
-fn a_bound_that_is_reached_is_named() {
+fn a_limit_that_is_reached_is_named() {
     let node = with_channel();
     set_policy(&node, "max_messages = 2");
     node.post_ok("/mpub?topic=t", b"1\n2");
@@ -116,7 +117,7 @@ fn a_bound_that_is_reached_is_named() {
 }
 
 #[test]
-fn missing_copies_are_named() {
+fn missing_replicas_are_named() {
     let node = Nsqd::start(&["-replicas=2", "-min-replicas=1"]);
     let _consumer = node.consumer("t", "c", 1);
     node.post_ok("/pub?topic=t", b"x");

@@ -1,7 +1,7 @@
 //! The pages for a hundred nodes with a thousand topics each. This process answers for all nodes.
 //!
 //! With `GRAPEVINE_TEST_ADMIN=$PWD/target/release/grapevine` the test measures a release build.
-//! `cargo test --test it a_hundred -- --nocapture` shows the figures.
+//! `cargo test --test it a_hundred -- --nocapture` shows the results.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::symlink;
@@ -17,7 +17,7 @@ const HANGING: usize = 10;
 
 /// The limits for one page.
 #[derive(Clone, Copy)]
-struct Bound {
+struct Limit {
     /// Until the page has come.
     time: Duration,
     /// CPU time of the program that makes the page. Other programs do not slow it down.
@@ -25,13 +25,13 @@ struct Bound {
 }
 
 /// Limits for a release build on a quiet machine.
-const RELEASE: [Bound; 2] = [
-    Bound { time: Duration::from_millis(300), cpu: Duration::from_secs(1) },
-    Bound { time: Duration::from_secs(2), cpu: Duration::from_secs(1) },
+const RELEASE: [Limit; 2] = [
+    Limit { time: Duration::from_millis(300), cpu: Duration::from_secs(1) },
+    Limit { time: Duration::from_secs(2), cpu: Duration::from_secs(1) },
 ];
 /// Limits for a debug build beside other tests. A page exceeds them if it waits for a node that
 /// hangs, or grows with data that it does not show.
-const DEBUG: [Bound; 2] = [Bound { time: Duration::from_secs(30), cpu: Duration::from_secs(3) }; 2];
+const DEBUG: [Limit; 2] = [Limit { time: Duration::from_secs(30), cpu: Duration::from_secs(3) }; 2];
 /// Pages must not wait for nodes that hang, so this timeout is longer than every limit.
 const REQUEST_TIMEOUT: &str = "-http-client-request-timeout=60s";
 /// A measurement takes the fastest of this many tries.
@@ -51,8 +51,8 @@ const PAGES: [(&str, &str); 10] = [
     ("/lookup", "Topics without a node: 0"),
 ];
 
-/// Requests every page. Returns one line of figures for each.
-fn measure(admin: &Stock, node: &str, bound: Bound, tries: usize, is_whole: bool) -> String {
+/// Requests every page. Returns one line of results for each.
+fn measure(admin: &Stock, node: &str, limit: Limit, tries: usize, is_whole: bool) -> String {
     let mut report = String::new();
     for (path, content) in PAGES {
         let path = path.replace("NODE", node);
@@ -72,7 +72,7 @@ fn measure(admin: &Stock, node: &str, bound: Bound, tries: usize, is_whole: bool
             assert_eq!(page.status, 200, "{path}");
             assert!(!is_whole || page.text().contains(content), "{path}: {}", page.text());
         }
-        assert!(took <= bound.time && cpu <= bound.cpu, "{path} took {took:?}, CPU {cpu:?}");
+        assert!(took <= limit.time && cpu <= limit.cpu, "{path} took {took:?}, CPU {cpu:?}");
         let _ = writeln!(report, "{path:24} {took:>10.1?}   CPU {cpu:?}");
     }
     report

@@ -77,9 +77,9 @@ fn ten_viewers_cost_what_one_costs_and_none_costs_nothing() {
             viewer.wait_for(sign);
         }
     }
-    // One look every two seconds, and one more for late viewers.
-    let looks = started.elapsed().as_secs() as usize / 2 + 2;
-    assert!((3..=looks).contains(&asked()), "{} for {looks} looks", asked());
+    // One poll every two seconds, and one more for late viewers.
+    let polls = started.elapsed().as_secs() as usize / 2 + 2;
+    assert!((3..=polls).contains(&asked()), "{} for {polls} polls", asked());
     drop(viewers);
     // Requests have stopped if none comes for a while.
     let mut last = (asked(), Instant::now());

@@ -49,7 +49,7 @@ impl Nodes {
     }
 
     /// The same, but the first node does not know the last node's newest topic.
-    pub(super) fn with_old_news(count: usize) -> Self {
+    pub(super) fn with_old_gossip(count: usize) -> Self {
         Self::start_with(count, |answers| {
             let mut members: MembersDocument = read_go_json(&answers[0].members).expect("JSON");
             let mut nodes: NodesDocument = read_go_json(&answers[0].nodes).expect("JSON");
@@ -171,12 +171,12 @@ async fn converse(
     asked: &AtomicUsize,
 ) -> std::io::Result<()> {
     let mut request = Vec::new();
-    let mut room = [0; 16 << 10];
+    let mut buffer = [0; 16 << 10];
     loop {
         while !request.ends_with(b"\r\n\r\n") {
-            match stream.read(&mut room).await? {
+            match stream.read(&mut buffer).await? {
                 0 => return Ok(()),
-                len => request.extend_from_slice(&room[..len]),
+                len => request.extend_from_slice(&buffer[..len]),
             }
         }
         if hangs() {

@@ -177,7 +177,7 @@ fn a_node_that_hangs_costs_its_own_row() {
 
 #[test]
 fn the_cluster_page_says_who_has_not_heard_of_which_topic() {
-    let nodes = Nodes::with_old_news(3);
+    let nodes = Nodes::with_old_gossip(3);
     let link = tempfile::tempdir().expect("temporary folder");
     let program = link.path().join("nsqadmin");
     symlink(env!("CARGO_BIN_EXE_grapevine"), &program).expect("a link");

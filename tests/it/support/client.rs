@@ -63,8 +63,8 @@ impl<T: Read + Write + Send> Stream for T {}
 struct Shared(Arc<Mutex<dyn Stream>>);
 
 impl Read for Shared {
-    fn read(&mut self, room: &mut [u8]) -> std::io::Result<usize> {
-        self.0.lock().expect("nobody panicked").read(room)
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        self.0.lock().expect("nobody panicked").read(buffer)
     }
 }
 
@@ -158,10 +158,10 @@ impl RawClient {
         self.expect_ok();
     }
 
-    /// The next frame within `bound`, heartbeats included.
+    /// The next frame within `limit`, heartbeats included.
     #[track_caller]
-    pub(crate) fn frame_within(&mut self, bound: Duration) -> Frame {
-        let end = Instant::now() + bound;
+    pub(crate) fn frame_within(&mut self, limit: Duration) -> Frame {
+        let end = Instant::now() + limit;
         loop {
             if let Some(frame) = self.take_frame() {
                 return frame;
@@ -184,9 +184,9 @@ impl RawClient {
         }
     }
 
-    fn set_timeout(&self, bound: Duration) {
+    fn set_timeout(&self, limit: Duration) {
         if let Some(socket) = &self.socket {
-            socket.set_read_timeout(Some(bound)).expect("read timeout");
+            socket.set_read_timeout(Some(limit)).expect("read timeout");
         }
     }
 
@@ -223,10 +223,10 @@ impl RawClient {
         self.frame_or_silence(FRAME_MAX)
     }
 
-    /// As [`frame`](Self::frame), but waits only `bound` for a frame.
+    /// As [`frame`](Self::frame), but waits only `limit` for a frame.
     #[track_caller]
-    pub(crate) fn frame_or_silence(&mut self, bound: Duration) -> Frame {
-        let end = Instant::now() + bound;
+    pub(crate) fn frame_or_silence(&mut self, limit: Duration) -> Frame {
+        let end = Instant::now() + limit;
         loop {
             let frame = self.frame_within(end.saturating_duration_since(Instant::now()));
             if frame != Frame::Response(b"_heartbeat_".to_vec()) {

@@ -42,11 +42,11 @@ impl Cluster {
 
     /// Waits until each of these nodes lists exactly these nodes.
     #[track_caller]
-    pub(crate) fn wait_until_known(&self, bound: Duration, indexes: &[usize]) {
+    pub(crate) fn wait_until_known(&self, limit: Duration, indexes: &[usize]) {
         let want: BTreeSet<u64> =
             indexes.iter().map(|&i| self.nodes[i].tcp_port().into()).collect();
         for &index in indexes {
-            eventually_ok(bound, &format!("node {index} lists nodes {indexes:?}"), || {
+            eventually_ok(limit, &format!("node {index} lists nodes {indexes:?}"), || {
                 let listed = listed(&self.nodes[index].http(), "/nodes")?;
                 if listed == want { Ok(()) } else { Err(format!("{listed:?}, not {want:?}")) }
             });
@@ -55,13 +55,13 @@ impl Cluster {
 
     /// Waits until all nodes know the same topics and channels of each member.
     #[track_caller]
-    pub(crate) fn wait_until_agreed(&self, bound: Duration) {
+    pub(crate) fn wait_until_agreed(&self, limit: Duration) {
         let known = |node: &Nsqd| -> BTreeSet<String> {
             let view = node.get("/members").json();
             let members = view["members"].as_array().expect("a list of members").iter();
             members.map(|it| format!("{} {} {}", it["node"], it["epoch"], it["revision"])).collect()
         };
-        eventually(bound, "all nodes know the same of each member", || {
+        eventually(limit, "all nodes know the same of each member", || {
             let first = known(&self.nodes[0]);
             self.nodes.iter().all(|node| known(node) == first)
         });
@@ -73,7 +73,7 @@ impl Cluster {
     #[track_caller]
     pub(crate) fn wait_for_lookup(
         &self,
-        bound: Duration,
+        limit: Duration,
         topic: &str,
         asked: &[usize],
         producers: &[usize],
@@ -84,7 +84,7 @@ impl Cluster {
         for &index in asked {
             for address in [self.nodes[index].http(), self.nodes[index].lookup_http()] {
                 let what = format!("/lookup of {topic} on node {index} names {producers:?}");
-                eventually_ok(bound, &what, || {
+                eventually_ok(limit, &what, || {
                     let listed = listed(&address, &path)?;
                     if listed == want { Ok(()) } else { Err(format!("{listed:?}, not {want:?}")) }
                 });

@@ -104,8 +104,8 @@ pub(crate) fn refusal(flags: &[&str]) -> String {
     outcome.stderr.lines().last().unwrap_or_default().to_owned()
 }
 
-fn wait_for_exit(child: &mut Child, bound: Duration) -> Option<ExitStatus> {
-    let end = Instant::now() + bound;
+fn wait_for_exit(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
+    let end = Instant::now() + limit;
     loop {
         if let Some(status) = child.try_wait().expect("a child can be waited for") {
             return Some(status);

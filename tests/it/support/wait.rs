@@ -1,31 +1,31 @@
-//! Waiting for a condition, with a bound.
+//! Waiting for a condition, with a limit.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Time between two checks of a condition: short against every bound, long against a check.
+/// Time between two checks of a condition: short against every limit, long against a check.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Waits until `condition` holds; panics with `what` after `bound`.
+/// Waits until `condition` holds; panics with `what` after `limit`.
 #[track_caller]
-pub(crate) fn eventually(bound: Duration, what: &str, mut condition: impl FnMut() -> bool) {
-    eventually_ok(bound, what, || if condition() { Ok(()) } else { Err("it is not so".into()) });
+pub(crate) fn eventually(limit: Duration, what: &str, mut condition: impl FnMut() -> bool) {
+    eventually_ok(limit, what, || if condition() { Ok(()) } else { Err("it is not so".into()) });
 }
 
-/// Waits until `look` succeeds and returns its value; panics with the last reason after `bound`.
+/// Waits until `check` succeeds and returns its value; panics with the last reason after `limit`.
 #[track_caller]
 pub(crate) fn eventually_ok<T>(
-    bound: Duration,
+    limit: Duration,
     what: &str,
-    mut look: impl FnMut() -> Result<T, String>,
+    mut check: impl FnMut() -> Result<T, String>,
 ) -> T {
-    let end = Instant::now() + bound;
+    let end = Instant::now() + limit;
     loop {
-        match look() {
+        match check() {
             Ok(value) => return value,
             Err(reason) => {
-                assert!(Instant::now() < end, "not within {bound:?}: {what}: {reason}");
+                assert!(Instant::now() < end, "not within {limit:?}: {what}: {reason}");
             }
         }
         std::thread::sleep(POLL);

@@ -1,4 +1,4 @@
-//! A slip of an operator or of the surroundings costs no message and no setting, and is named.
+//! A mistake of an operator or of the surroundings costs no message and no setting, and is named.
 
 use std::time::Duration;
 
@@ -95,7 +95,7 @@ fn a_killed_member_is_down_until_it_is_forgotten() {
 }
 
 #[test]
-fn status_names_seeds_and_copies_that_are_missing() {
+fn status_names_seeds_and_replicas_that_are_missing() {
     let other = Nsqd::start(&["-cluster-name=other"]);
     let mut node = Nsqd::prepare(&["-replicas=2", "-init-grace=1ms"]);
     node.set_seeds(vec![other.gossip(), format!("127.0.0.1:{}", free_port())]);
@@ -119,7 +119,7 @@ fn a_node_that_refuses_every_publish_is_not_ready() {
 }
 
 #[test]
-fn with_copies_a_pause_keeps_messages_for_the_channels_at_its_end() {
+fn with_replicas_a_pause_keeps_messages_for_the_channels_at_its_end() {
     let mut node = Nsqd::start(&["-replicas=2"]);
     node.create_channel("t", "old");
     node.post_ok("/topic/pause?topic=t", b"");
@@ -132,12 +132,12 @@ fn with_copies_a_pause_keeps_messages_for_the_channels_at_its_end() {
 }
 
 #[test]
-fn with_copies_an_ephemeral_channel_keeps_what_others_have_finished() {
+fn with_replicas_an_ephemeral_channel_keeps_what_others_have_finished() {
     let node = Nsqd::start(&["-replicas=2"]);
-    let mut lasting = node.consumer("t", "c", 1);
+    let mut durable = node.consumer("t", "c", 1);
     let mut tail = node.consumer("t", "e#ephemeral", 0);
     node.post_ok("/pub?topic=t", b"x");
-    lasting.take();
+    durable.take();
     node.create_channel("t", "ends-the-part");
     node.post_ok("/channel/delete?topic=t&channel=ends-the-part", b"");
     wait_for_metric(&node, r#"grapevine_replica_chapters{role="serving"} 0"#);
@@ -182,14 +182,14 @@ fn the_admin_counts_before_a_replay_also_if_its_node_has_no_address() {
 }
 
 #[test]
-fn the_messages_of_a_pause_reach_all_channels_after_a_takeover() {
+fn the_messages_of_a_pause_reach_all_channels_after_a_failover() {
     let mut cluster = Cluster::with(2, &["-replicas=2", "-min-replicas=2", "-takeover-after=1s"]);
     let [first, heir] = &mut cluster.nodes[..] else { panic!("two nodes") };
     for channel in ["a", "b"].iter() {
         first.create_channel("t", channel);
     }
     first.post_ok("/topic/pause?topic=t", b"");
-    eventually(SPREAD_MAX, "a copy", || first.post("/pub?topic=t", b"x").status == 200);
+    eventually(SPREAD_MAX, "a replica", || first.post("/pub?topic=t", b"x").status == 200);
     eventually(SPREAD_MAX, "both channels", || {
         heir.get("/channels?topic=t").text().contains(r#""a","b""#)
     });

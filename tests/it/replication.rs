@@ -1,4 +1,4 @@
-//! Copies on other nodes: messages outlive their node and its disk.
+//! Replicas on other nodes: messages outlive their node and its disk.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,26 +13,26 @@ use crate::support::{
 
 /// Longest time until other nodes serve the messages of a killed node. They notice after 1 to 2 s,
 /// and wait for `-takeover-after`.
-pub(crate) const TAKEOVER_MAX: Duration = Duration::from_secs(20);
+pub(crate) const FAILOVER_MAX: Duration = Duration::from_secs(20);
 
 const FLAGS: [&str; 2] = ["-replicas=2", "-takeover-after=1s"];
 
-/// Starts a cluster, and waits until a message of each node gets a copy.
+/// Starts a cluster, and waits until a message of each node gets a replica.
 fn cluster(flags: &[&str]) -> Cluster {
     let cluster = Cluster::with(3, flags);
     for node in &cluster.nodes {
         node.create_channel("t", "c");
     }
-    // Messages get copies once their node has a stream to another one.
+    // Messages get replicas once their node has a stream to another one.
     for node in cluster.nodes.iter() {
-        wait_for_copies(node, "first");
+        wait_for_replicas(node, "first");
     }
     cluster
 }
 
 /// Publishes to a topic until another node has a message of it.
-pub(crate) fn wait_for_copies(node: &Nsqd, topic: &str) {
-    eventually(Duration::from_secs(10), "a message has a copy", || {
+pub(crate) fn wait_for_replicas(node: &Nsqd, topic: &str) {
+    eventually(Duration::from_secs(10), "a message has a replica", || {
         node.post_ok(&format!("/pub?topic={topic}"), b"x");
         let replicas = node.get(&format!("/replicas?topic={topic}")).json();
         let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
@@ -62,7 +62,7 @@ pub(crate) fn take_all_of_channel(
 ) -> usize {
     let mut consumers: Vec<RawClient> =
         nodes.iter().map(|node| node.consumer(topic, channel, 100)).collect();
-    let end = Instant::now() + TAKEOVER_MAX;
+    let end = Instant::now() + FAILOVER_MAX;
     let mut again = 0;
     while !missing.is_empty() {
         assert!(Instant::now() < end, "{} are missing, e.g. {:?}", missing.len(), missing.first());
@@ -164,8 +164,8 @@ fn node_after_node_may_die_with_its_disk_under_load() {
         std::fs::create_dir(node.data_path()).expect("a new disk");
         node.set_seeds(vec![seed]);
         node.launch();
-        cluster.wait_until_known(TAKEOVER_MAX, &[0, 1, 2]);
-        wait_for_copies(&cluster.nodes[victim], "first");
+        cluster.wait_until_known(FAILOVER_MAX, &[0, 1, 2]);
+        wait_for_replicas(&cluster.nodes[victim], "first");
         for node in &cluster.nodes {
             eventually_ok(Duration::from_secs(60), "all messages are on two nodes again", || {
                 let replicas = node.get("/replicas").json();
@@ -183,12 +183,12 @@ fn a_message_survives_its_node_and_comes_to_whoever_asks_first() {
         return;
     }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
-    wait_for_copies(&cluster.nodes[0], "orders");
+    wait_for_replicas(&cluster.nodes[0], "orders");
     cluster.nodes[0].post_ok("/pub?topic=orders", b"still here");
     cluster.nodes[0].kill();
     std::fs::remove_dir_all(cluster.nodes[0].data_path()).expect("the disk is gone");
     let mut tail = cluster.nodes[1].consumer("orders", "tail#ephemeral", 100);
-    eventually(TAKEOVER_MAX, "the message comes", || {
+    eventually(FAILOVER_MAX, "the message comes", || {
         let frame = tail.frame_or_silence(Duration::from_millis(100));
         matches!(frame, Frame::Message { body, .. } if body == b"still here")
     });
@@ -200,29 +200,29 @@ fn new_channels_share_a_chapter_and_get_only_later_messages_from_its_replica() {
         return;
     }
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s"]);
-    wait_for_copies(&cluster.nodes[0], "first");
+    wait_for_replicas(&cluster.nodes[0], "first");
     for number in 0..5 {
         cluster.nodes[0].create_channel("t", &format!("c{number}"));
         cluster.nodes[0].post_ok("/pub?topic=t", b"x");
     }
     let chapters = std::fs::read_dir(cluster.nodes[0].data_path().join("chapters/t.topic"));
-    assert_eq!(chapters.expect("the topic has copies").count(), 1);
+    assert_eq!(chapters.expect("the topic has replicas").count(), 1);
     cluster.nodes[0].kill();
     for number in 0..5 {
-        eventually(TAKEOVER_MAX, "each channel has its messages", || {
+        eventually(FAILOVER_MAX, "each channel has its messages", || {
             cluster.nodes[1].channel_stats("t", &format!("c{number}"))["depth"] == 5 - number
         });
     }
 }
 
 #[test]
-fn no_message_waits_for_an_nsqlookupd_when_another_node_takes_over() {
+fn no_message_waits_for_an_nsqlookupd_in_a_failover() {
     if is_reference() {
         return;
     }
     let hangs = FakeLookupd::start();
     let mut cluster = Cluster::with(2, &["-replicas=2", "-takeover-after=1s", &hangs.flag()]);
-    wait_for_copies(&cluster.nodes[0], "first");
+    wait_for_replicas(&cluster.nodes[0], "first");
     let topics: Vec<String> = (0..10).map(|number| format!("t{number}")).collect();
     for topic in &topics {
         cluster.nodes[0].create_channel(topic, "c");
@@ -231,7 +231,7 @@ fn no_message_waits_for_an_nsqlookupd_when_another_node_takes_over() {
     hangs.set_http_answer(None);
     cluster.nodes[0].kill();
     // Asked one after another, the nsqlookupd that hangs would cost seconds for each topic.
-    eventually(TAKEOVER_MAX, "the other node has all messages", || {
+    eventually(FAILOVER_MAX, "the other node has all messages", || {
         let stats = cluster.nodes[1].get("/stats?format=json").json();
         let served = stats["topics"].as_array().cloned().unwrap_or_default();
         let waits = |topic: &Value| topic["channels"][0]["depth"] == 1;
@@ -250,10 +250,10 @@ fn an_operator_has_the_messages_of_a_dead_node_served_at_once() {
     let path = format!("/replicas/serve?node={node}");
     assert_eq!(cluster.nodes[1].post(&path, b"").status, 400, "it is alive");
     cluster.nodes[0].kill();
-    cluster.wait_until_known(TAKEOVER_MAX, &[1, 2]);
+    cluster.wait_until_known(FAILOVER_MAX, &[1, 2]);
     for number in [1, 2] {
         let node = &cluster.nodes[number];
-        eventually_ok(TAKEOVER_MAX, "the node counts as gone", || {
+        eventually_ok(FAILOVER_MAX, "the node counts as gone", || {
             let answer = node.post(&path, b"");
             if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
         });
@@ -279,7 +279,7 @@ fn what_was_finished_does_not_come_again() {
         });
     }
     cluster.nodes[0].kill();
-    cluster.wait_until_known(TAKEOVER_MAX, &[1, 2]);
+    cluster.wait_until_known(FAILOVER_MAX, &[1, 2]);
     std::thread::sleep(Duration::from_secs(3)); // longer than -takeover-after
     for node in &cluster.nodes[1..] {
         assert_eq!(node.channel_stats("t", "c")["depth"], 0);
@@ -287,7 +287,7 @@ fn what_was_finished_does_not_come_again() {
 }
 
 #[test]
-fn a_node_that_restarts_serves_its_messages_itself_and_once() {
+fn a_node_that_restarts_delivers_its_messages_itself_and_once() {
     if is_reference() {
         return;
     }
@@ -335,7 +335,7 @@ fn messages_that_only_an_ephemeral_channel_had_are_gone_once_it_has_read_them() 
     }
     let cluster = cluster(&FLAGS);
     let node = &cluster.nodes[0];
-    wait_for_copies(node, "tailed");
+    wait_for_replicas(node, "tailed");
     node.post_ok("/pub?topic=tailed", b"last");
     let mut consumer = node.consumer("tailed", "tail#ephemeral", 10);
     while consumer.take() != "last" {}
@@ -343,7 +343,7 @@ fn messages_that_only_an_ephemeral_channel_had_are_gone_once_it_has_read_them() 
     node.create_channel("tailed", "late");
     assert_eq!(node.channel_stats("tailed", "late")["depth"], 0);
     for node in &cluster.nodes {
-        eventually(TAKEOVER_MAX, "no copy is left", || {
+        eventually(FAILOVER_MAX, "no replica is left", || {
             let replicas = node.get("/replicas?topic=tailed").json();
             replicas["chapters"].as_array().is_none_or(Vec::is_empty)
         });
@@ -375,7 +375,7 @@ fn too_few_nodes_are_a_clean_refusal_if_the_operator_wants_it() {
 }
 
 #[test]
-fn a_topic_gets_copies_when_an_operator_asks_any_node() {
+fn a_topic_gets_replicas_when_an_operator_asks_any_node() {
     if is_reference() {
         return;
     }
@@ -385,13 +385,13 @@ fn a_topic_gets_copies_when_an_operator_asks_any_node() {
     }
     cluster.nodes[2].post_ok("/topic/replicas?topic=t&n=2", b"");
     for node in &cluster.nodes {
-        eventually(TAKEOVER_MAX, "every node has heard of it", || {
+        eventually(FAILOVER_MAX, "every node has heard of it", || {
             node.get("/topic/replicas?topic=t").json()["replicas"] == 2
         });
     }
-    wait_for_copies(&cluster.nodes[0], "t");
+    wait_for_replicas(&cluster.nodes[0], "t");
     cluster.nodes[0].post_ok("/mpub?topic=t", b"1\n2\n3");
-    eventually(TAKEOVER_MAX, "the admin tells of the copies", || {
+    eventually(FAILOVER_MAX, "the admin tells of the replicas", || {
         let page = cluster.nodes[1].get("/admin/copies").text();
         page.contains("All messages are fully replicated") && page.contains("/admin/topics/t\"")
     });
@@ -401,7 +401,7 @@ fn a_topic_gets_copies_when_an_operator_asks_any_node() {
 }
 
 #[test]
-fn a_policy_gives_topics_copies_and_a_request_wins_over_it() {
+fn a_policy_gives_topics_replicas_and_a_request_wins_over_it() {
     if is_reference() {
         return;
     }
@@ -412,7 +412,7 @@ fn a_policy_gives_topics_copies_and_a_request_wins_over_it() {
     cluster.nodes[2].post_ok("/topic/replicas?topic=three&n=3", b"");
     cluster.nodes[0].restart();
     for (topic, replicas, by) in [("t", 2, "policy"), ("three", 3, "request"), ("u", 1, "flag")] {
-        eventually(TAKEOVER_MAX, "the first node has heard of it", || {
+        eventually(FAILOVER_MAX, "the first node has heard of it", || {
             let found = cluster.nodes[0].get(&format!("/topic/replicas?topic={topic}")).json();
             found["replicas"] == replicas && found["by"] == by
         });
@@ -420,14 +420,14 @@ fn a_policy_gives_topics_copies_and_a_request_wins_over_it() {
     for node in cluster.nodes.iter() {
         node.create_channel("t", "c");
     }
-    wait_for_copies(&cluster.nodes[0], "t");
+    wait_for_replicas(&cluster.nodes[0], "t");
     cluster.nodes[0].post_ok("/mpub?topic=t", b"1\n2\n3");
     cluster.nodes[0].kill();
     take_all(&[&cluster.nodes[1], &cluster.nodes[2]], ["1", "2", "3"].map(str::to_owned).into());
 }
 
 #[test]
-fn copies_are_kept_in_a_cluster_with_a_key_too() {
+fn replicas_are_kept_in_a_cluster_with_a_key_too() {
     if is_reference() {
         return;
     }

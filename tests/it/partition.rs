@@ -1,4 +1,4 @@
-//! A network that splits: both sides go on, and what was acknowledged on either is delivered.
+//! A network partition: both sides go on, and what was acknowledged on either is delivered.
 //!
 //! The test starts itself again in a namespace of its own, where it may make networks. Each node
 //! has two links there: one to the other nodes, which the test cuts, and one to its clients.
@@ -188,23 +188,24 @@ fn consume(nodes: &[Node], wanted: &BTreeSet<String>, seen: &Mutex<BTreeSet<Stri
     }
 }
 
-/// The parts of the topic with unfinished messages, once for each node that delivers them.
-fn delivered_parts(nodes: &[Node]) -> Vec<String> {
-    let mut parts = Vec::new();
+/// The chapters of the topic with unfinished messages, once for each node that delivers them.
+fn delivered_chapters(nodes: &[Node]) -> Vec<String> {
+    let mut chapters = Vec::new();
     for node in nodes {
         let replicas = node.json("/replicas?topic=t");
         let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
         let served = chapters.iter().filter(|chapter| {
             chapter["role"] == "serving" && chapter["finished"] != chapter["messages"]
         });
-        parts.extend(served.map(|of| format!("{} {} {}", of["writer"], of["epoch"], of["number"])));
+        chapters
+            .extend(served.map(|of| format!("{} {} {}", of["writer"], of["epoch"], of["number"])));
     }
-    parts.sort_unstable();
-    parts
+    chapters.sort_unstable();
+    chapters
 }
 
 #[test]
-fn both_sides_of_a_split_network_go_on_and_lose_nothing() {
+fn both_sides_of_a_partition_go_on_and_lose_nothing() {
     if is_reference() {
         return;
     }
@@ -220,7 +221,7 @@ fn both_sides_of_a_split_network_go_on_and_lose_nothing() {
     }
     let program = std::env::current_exe().expect("this program");
     let mut again = in_own_namespace(program.to_str().expect("a path in UTF-8"));
-    let name = "split::both_sides_of_a_split_network_go_on_and_lose_nothing";
+    let name = "partition::both_sides_of_a_partition_go_on_and_lose_nothing";
     again.args(["--exact", name, "--nocapture"]).env(INSIDE, "1");
     let output = again.output().expect("unshare runs");
     let text =
@@ -242,7 +243,7 @@ fn split_and_heal() {
     }
     let before = publish(&nodes, "before");
     for node in &nodes {
-        eventually_ok(WAIT_MAX, &format!("messages of node {} have copies", node.number), || {
+        eventually_ok(WAIT_MAX, &format!("messages of node {} have replicas", node.number), || {
             let replicas = node.json("/replicas?topic=t");
             if replicas["copies_missing"] == 0 { Ok(()) } else { Err(replicas.to_string()) }
         });
@@ -279,14 +280,14 @@ fn split_and_heal() {
         ip(&format!("link set c{} master whole", node.number));
     }
     wait_for_members(&nodes, NODES);
-    eventually_ok(WAIT_MAX, "one node delivers each part of the topic", || {
-        let parts = delivered_parts(&nodes);
-        let is_once = parts.windows(2).all(|two| two[0] != two[1]);
-        if is_once { Ok(()) } else { Err(format!("{parts:?}")) }
+    eventually_ok(WAIT_MAX, "one node delivers each chapter of the topic", || {
+        let chapters = delivered_chapters(&nodes);
+        let is_once = chapters.windows(2).all(|two| two[0] != two[1]);
+        if is_once { Ok(()) } else { Err(format!("{chapters:?}")) }
     });
     consume(&nodes, &before.union(&during).cloned().collect(), &seen);
     eventually_ok(WAIT_MAX, "nothing is left", || {
-        let left = delivered_parts(&nodes);
+        let left = delivered_chapters(&nodes);
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
     });
 }

@@ -1,8 +1,9 @@
-//! Features that meet copies: replays, retention, dead letters, pauses, deletions, long delays.
+//! Features together with replication: replays, retention, dead letters, pauses, deletions, long
+//! delays.
 
 use serde_json::Value;
 
-use crate::copies::{TAKEOVER_MAX, wait_for_copies};
+use crate::replication::{FAILOVER_MAX, wait_for_replicas};
 use crate::support::{Cluster, Nsqd, eventually, is_reference, request};
 
 /// Two nodes with this policy. The first has topic `t` with channel `c`.
@@ -12,7 +13,7 @@ fn pair(policy: &str, flags: &[&str]) -> Cluster {
         request(&cluster.nodes[0].http(), "PUT", "/config/policy", &[], policy.as_bytes());
     assert_eq!(changed.expect("an answer").status, 200);
     cluster.nodes[0].create_channel("t", "c");
-    wait_for_copies(&cluster.nodes[0], "first");
+    wait_for_replicas(&cluster.nodes[0], "first");
     cluster
 }
 
@@ -29,7 +30,7 @@ fn take(node: &Nsqd, channel: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn retention_keeps_for_a_replay_what_the_copies_have_forgotten() {
+fn retention_keeps_for_a_replay_what_the_replicas_have_forgotten() {
     if is_reference() {
         return;
     }
@@ -39,7 +40,7 @@ fn retention_keeps_for_a_replay_what_the_copies_have_forgotten() {
     assert_eq!(take(node, "c", 3), ["1", "2", "3"]);
     node.create_channel("t", "ends-the-part");
     node.post_ok("/channel/delete?topic=t&channel=ends-the-part", b"");
-    eventually(TAKEOVER_MAX, "the part is forgotten", || chapters(node, "t").is_empty());
+    eventually(FAILOVER_MAX, "the chapter is forgotten", || chapters(node, "t").is_empty());
     node.kill();
     node.launch();
     assert_eq!(node.post("/channel/seek?topic=t&channel=c&to=oldest", b"").json()["again"], 3);
@@ -61,21 +62,21 @@ fn a_dead_letter_outlives_its_node_with_its_reason() {
     let (id, ..) = consumer.message();
     consumer.command(&format!("REQ {id} 0"), None);
     let letter = |node: &Nsqd| node.get("/dead?topic=t&channel=c").json()["letters"][0].clone();
-    eventually(TAKEOVER_MAX, "the letter has a copy, and the message is finished", || {
+    eventually(FAILOVER_MAX, "the letter has a replica, and the message is finished", || {
         let is_finished = chapters(heir, "t").iter().all(|it| it["finished"] == it["messages"]);
         is_finished && chapters(heir, "t.c.dead").iter().any(|it| it["messages"] == 1)
     });
     let before = letter(first);
     assert_eq!((&before["body"], &before["attempts"]), (&"poison".into(), &1.into()));
     first.kill();
-    eventually(TAKEOVER_MAX, "the letter is there", || letter(heir) == before);
+    eventually(FAILOVER_MAX, "the letter is there", || letter(heir) == before);
     heir.create_channel("t", "c");
     heir.post_ok("/dead/return?topic=t&channel=c", b"");
     assert_eq!(take(heir, "c", 1), ["poison"]);
 }
 
 #[test]
-fn a_takeover_keeps_the_pause_of_a_channel() {
+fn a_failover_keeps_the_pause_of_a_channel() {
     if is_reference() {
         return;
     }
@@ -84,7 +85,7 @@ fn a_takeover_keeps_the_pause_of_a_channel() {
     first.post_ok("/channel/pause?topic=t&channel=c", b"");
     first.post_ok("/pub?topic=t", b"waits");
     first.kill();
-    eventually(TAKEOVER_MAX, "the takeover", || heir.channel_stats("t", "c")["depth"] == 1);
+    eventually(FAILOVER_MAX, "the failover", || heir.channel_stats("t", "c")["depth"] == 1);
     assert_eq!(heir.channel_stats("t", "c")["paused"], true);
 }
 
@@ -100,17 +101,17 @@ fn a_deleted_topic_comes_back_only_on_request() {
     heir.post_ok("/topic/create?topic=t", b"");
     heir.post_ok("/topic/delete?topic=t", b"");
     first.kill();
-    eventually(TAKEOVER_MAX, "it is listed", || {
+    eventually(FAILOVER_MAX, "it is listed", || {
         chapters(heir, "t").iter().any(|chapter| chapter["deleted"] == true)
     });
     assert!(heir.channel_stats("t", "c").is_null());
     let writer = chapters(heir, "t")[0]["writer"].as_str().expect("an id").to_owned();
     assert_eq!(heir.post(&format!("/replicas/serve?node={writer}"), b"").status, 200);
-    eventually(TAKEOVER_MAX, "it is served", || heir.channel_stats("t", "c")["depth"] == 1);
+    eventually(FAILOVER_MAX, "it is served", || heir.channel_stats("t", "c")["depth"] == 1);
 }
 
 #[test]
-fn a_long_delay_keeps_no_old_files_and_its_copy() {
+fn a_long_delay_keeps_no_old_files_and_its_replica() {
     if is_reference() {
         return;
     }
@@ -122,11 +123,11 @@ fn a_long_delay_keeps_no_old_files_and_its_copy() {
         first.post_ok("/mpub?topic=t", format!("{}\n", "x".repeat(200)).repeat(50).as_bytes());
         take(first, "c", 50);
     }
-    eventually(TAKEOVER_MAX, "the old part is gone", || {
+    eventually(FAILOVER_MAX, "the old chapter is gone", || {
         chapters(heir, "t").iter().all(|chapter| chapter["number"] != old)
     });
     first.kill();
-    eventually(TAKEOVER_MAX, "the takeover", || {
+    eventually(FAILOVER_MAX, "the failover", || {
         heir.channel_stats("t", "c")["deferred_count"] == 1
     });
 }
