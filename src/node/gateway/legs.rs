@@ -473,7 +473,7 @@ impl Legs {
         if matches!(self.sub_answers, SubAnswers::None) {
             let passed = ClientError::parse(&error.cause());
             let refusal = passed.unwrap_or_else(|| ClientError::sub_failed(error));
-            self.answers = SubAnswers::AllRefused(refusal);
+            self.sub_answers = SubAnswers::AllRefused(refusal);
         }
     }
 }
