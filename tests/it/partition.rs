@@ -190,18 +190,18 @@ fn consume(nodes: &[Node], wanted: &BTreeSet<String>, seen: &Mutex<BTreeSet<Stri
 
 /// The chapters of the topic with unfinished messages, once for each node that delivers them.
 fn delivered_chapters(nodes: &[Node]) -> Vec<String> {
-    let mut chapters = Vec::new();
+    let mut delivered = Vec::new();
     for node in nodes {
         let replicas = node.json("/replicas?topic=t");
         let chapters = replicas["chapters"].as_array().cloned().unwrap_or_default();
         let served = chapters.iter().filter(|chapter| {
             chapter["role"] == "serving" && chapter["finished"] != chapter["messages"]
         });
-        chapters
+        delivered
             .extend(served.map(|of| format!("{} {} {}", of["writer"], of["epoch"], of["number"])));
     }
-    chapters.sort_unstable();
-    chapters
+    delivered.sort_unstable();
+    delivered
 }
 
 #[test]
