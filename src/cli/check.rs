@@ -11,7 +11,7 @@ use grapevine_broker::{FileOptions, Loss, Notice, Settings, StoredTopic, TopicOw
 use grapevine_clock::Clock;
 use grapevine_protocol::TopicName;
 use grapevine_storage::{
-    CacheBudget, Cursor, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Recovery,
+    CacheBudget, Position, Damage, DataPath, Disk, DryDisk, Flaw, Log, LogOptions, Mode, Recovery,
     TopicFiles, mend,
 };
 use parking_lot::Mutex;
@@ -167,7 +167,7 @@ fn of_topic<D: Disk>(name: &str, files: &TopicFiles<D>, repairs: bool) -> io::Re
 fn damage<D: Disk>(disk: &D) -> io::Result<Vec<Damage>> {
     let (mut log, recovery) = Log::open(DryDisk(disk.clone()), options())?;
     let mut all = recovery.damaged;
-    let mut from = Cursor::default();
+    let mut from = Position::default();
     loop {
         let mut left = READ_TOGETHER;
         let next = log.read(from, u64::MAX, &mut |_| {

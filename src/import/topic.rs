@@ -17,7 +17,7 @@ use std::sync::Arc;
 use grapevine_broker::IdSource;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Cursor, DirDisk, Journal, Jump, Log, LogOptions, Mode, PartId,
+    Batch, CacheBudget, Position, DirDisk, Journal, Jump, Log, LogOptions, Mode, PartId,
     SavedChannel, SavedMessage, SavedReading, SavedTopic, TopicDir, format_1,
 };
 use serde::{Deserialize, Serialize};
@@ -102,12 +102,12 @@ struct Written {
     /// Messages that were delivered before.
     entries: Vec<SavedMessage>,
     /// Begin and end of the other messages.
-    new: (Cursor, Cursor),
+    new: (Position, Position),
 }
 
 impl Written {
     /// The checkpoint of the channel. `own`: where the topic's own queue begins.
-    fn checkpoint(self, own: Cursor, released: Cursor) -> SavedChannel {
+    fn checkpoint(self, own: Position, released: Position) -> SavedChannel {
         let (next, end) = self.new;
         let jump = Jump { at: end.seq, to: own };
         let reading = SavedReading {
@@ -135,7 +135,7 @@ enum Pick {
 /// Totals of a part of the log, to compare with what is read back.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct Part {
-    from: Cursor,
+    from: Position,
     messages: u64,
     /// Sum of the messages' checksums.
     checksums: u64,
@@ -167,9 +167,9 @@ impl Writer<'_> {
         self.ids.next_channel();
         self.begin_part();
         let mut entries = Vec::new();
-        self.queue(&planned.queue, Pick::Tried, &mut |record, (cursor, id)| {
+        self.queue(&planned.queue, Pick::Tried, &mut |record, (position, id)| {
             entries.push(SavedMessage {
-                cursor,
+                position,
                 part: PartId::OWN,
                 id,
                 attempts: record.attempts,
@@ -191,7 +191,7 @@ impl Writer<'_> {
         &mut self,
         queue: &DiskQueue,
         pick: Pick,
-        taken: &mut dyn FnMut(&QueueRecord<'_>, (Cursor, u64)),
+        taken: &mut dyn FnMut(&QueueRecord<'_>, (Position, u64)),
     ) -> Result<(), ImportError> {
         let mut tried = 0;
         let mut oversized = 0_u64;
@@ -252,9 +252,9 @@ impl Writer<'_> {
     }
 
     /// Position of the next message.
-    fn end(&self) -> Cursor {
+    fn end(&self) -> Position {
         let end = self.log.end();
-        Cursor {
+        Position {
             seq: end.seq + self.batch.len() as u64,
             offset: end.offset + self.batch.bytes() as u64,
         }
@@ -270,7 +270,7 @@ fn read_back(
     name: &TopicName,
     dir: &TopicDir,
     options: LogOptions,
-    (parts, end): (&[Part], Cursor),
+    (parts, end): (&[Part], Position),
     startup: &Startup,
 ) -> Result<(), ImportError> {
     let at = || ImportError::at(dir.path());

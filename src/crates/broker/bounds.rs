@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Batch, Cursor, Disk, Record};
+use grapevine_storage::{Batch, Position, Disk, Record};
 
 use crate::clock::{ClockSteps, Stamp};
 use crate::order::KeyCheck;
@@ -236,7 +236,7 @@ impl<D: Disk> Topic<D> {
             }
             let mut to = from;
             part.log.read_gapless(from, end.seq, &mut |record: Record<'_>| {
-                cut.pass_lost(to, record.cursor);
+                cut.pass_lost(to, record.position);
                 if *bytes_left == 0 || !cut.takes(&record) {
                     part.oldest = Some((to.seq, (record.id, record.timestamp)));
                     return ControlFlow::Break(());
@@ -301,7 +301,7 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    pub(crate) const fn between(from: Cursor, to: Cursor, messages: u64) -> Self {
+    pub(crate) const fn between(from: Position, to: Position, messages: u64) -> Self {
         Self { messages, bytes: to.offset.saturating_sub(from.offset) }
     }
 
@@ -341,7 +341,7 @@ impl<'a> Cut<'a> {
     pub(crate) fn new(
         rules: Rules,
         (waiting, newer): (Waiting, Waiting),
-        end: Cursor,
+        end: Position,
         now: Now,
         steps: &'a ClockSteps,
     ) -> Self {
@@ -364,19 +364,19 @@ impl<'a> Cut<'a> {
         Self::new(
             Rules { overflow: None, ..rules },
             Default::default(),
-            Cursor::default(),
+            Position::default(),
             now,
             steps,
         )
     }
 
     /// Whether a queue that begins at `next` has more messages or bytes than its maximum.
-    pub(crate) const fn is_too_long(&self, next: Cursor) -> bool {
+    pub(crate) const fn is_too_long(&self, next: Position) -> bool {
         self.excess > 0 || next.offset < self.below
     }
 
     /// Whether messages of a queue that begins at `next` may be too old. Reads no message.
-    pub(crate) fn may_expire(&self, next: Cursor, oldest: Oldest) -> bool {
+    pub(crate) fn may_expire(&self, next: Position, oldest: Oldest) -> bool {
         let is_young = |(seq, stamp)| seq == next.seq && !self.is_expired(stamp);
         self.expired_before > i64::MIN && !oldest.is_some_and(is_young)
     }
@@ -389,7 +389,7 @@ impl<'a> Cut<'a> {
     pub(crate) fn is_due(&self, record: &Record<'_>) -> bool {
         mutant!(DropsAllWhenFull, return true);
         self.excess > 0
-            || record.cursor.offset < self.below
+            || record.position.offset < self.below
             || self.is_expired((record.id, record.timestamp))
     }
 
@@ -403,7 +403,7 @@ impl<'a> Cut<'a> {
 
     /// Takes missing records off `excess`. The queue has counted them, but a crash has taken them
     /// from the log.
-    pub(crate) fn pass_lost(&mut self, from: Cursor, to: Cursor) {
+    pub(crate) fn pass_lost(&mut self, from: Position, to: Position) {
         self.excess = self.excess.saturating_sub(to.seq.saturating_sub(from.seq));
     }
 

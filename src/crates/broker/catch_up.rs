@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Cursor, Disk, Log, PartId, Ranges, Record, SavedMessage};
+use grapevine_storage::{Position, Disk, Log, PartId, Ranges, Record, SavedMessage};
 use grapevine_storage::{PRIOR_ATTEMPTS_MAX, PriorAttempts};
 
 use crate::KnownPart;
@@ -23,7 +23,7 @@ const PENDING_MAX: usize = 2 * PRIOR_ATTEMPTS_MAX;
 /// How far each channel had got in one part.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    positions: BTreeMap<ChannelName, Cursor>,
+    positions: BTreeMap<ChannelName, Position>,
     /// The records that any channel may have to hold, in order.
     unfinished: Vec<SavedMessage>,
 }
@@ -39,13 +39,13 @@ struct Search<'a> {
     /// The first unfinished record that the search has not passed.
     next_unfinished: u64,
     unfinished: usize,
-    position: Option<Cursor>,
+    position: Option<Position>,
 }
 
 impl Search<'_> {
     /// Returns whether the channel has not finished the record.
     fn visit(&mut self, record: &Record<'_>) -> bool {
-        let seq = record.cursor.seq;
+        let seq = record.position.seq;
         if seq < self.from || seq >= self.until {
             return false;
         }
@@ -72,7 +72,7 @@ impl Progress {
     pub(crate) fn find<D: Disk>(
         log: &mut Log<D>,
         known: &KnownPart,
-        start_of: impl Fn(&ChannelName, &Ranges) -> Cursor,
+        start_of: impl Fn(&ChannelName, &Ranges) -> Position,
     ) -> io::Result<Self> {
         mutant!(FailoverForgetsAttempts, return Ok(Self::default()));
         let mut searches = Vec::new();
@@ -112,11 +112,11 @@ impl Progress {
             if record.deliver_at == 0
                 && searches.iter_mut().fold(false, |is, it| it.visit(&record) | is)
             {
-                let Record { cursor, id, timestamp, .. } = record;
+                let Record { position, id, timestamp, .. } = record;
                 let part = PartId::OWN;
                 let attempts = 0;
                 let deliver_at = 0;
-                unfinished.push(SavedMessage { part, cursor, id, attempts, timestamp, deliver_at });
+                unfinished.push(SavedMessage { part, position, id, attempts, timestamp, deliver_at });
             }
             match searches.iter().any(|search| record.next.seq < search.until) {
                 true => ControlFlow::Continue(()),
@@ -133,14 +133,14 @@ impl Progress {
         &self,
         (channel, id): (&ChannelName, PartId),
         saved: &mut Resting,
-        end: Cursor,
+        end: Position,
     ) -> bool {
         let from = saved.reading.next;
         let position = self.positions.get(channel).filter(|to| from < **to && **to <= end);
         // Jumps belong to a replay or an emptied channel, which the journal knows better.
         let Some(&to) = position.filter(|_| saved.reading.jumps.is_empty()) else { return false };
-        let first = self.unfinished.partition_point(|it| it.cursor < from);
-        let passed = self.unfinished[first..].iter().take_while(|it| it.cursor < to);
+        let first = self.unfinished.partition_point(|it| it.position < from);
+        let passed = self.unfinished[first..].iter().take_while(|it| it.position < to);
         saved.pending.extend(passed.map(|message| SavedMessage { part: id, ..*message }));
         saved.reading.next = to;
         true

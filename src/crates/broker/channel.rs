@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Cursor, Disk, PartId};
+use grapevine_storage::{Position, Disk, PartId};
 
 pub(crate) use self::delivery::PullSource;
 use crate::bounds::Dropped;
@@ -78,7 +78,7 @@ pub struct Channel {
 
 impl Channel {
     /// A channel that begins the own log at `next`.
-    pub(crate) fn new(next: Cursor, settings: &Settings, now: Now) -> Self {
+    pub(crate) fn new(next: Position, settings: &Settings, now: Now) -> Self {
         Self {
             readings: Readings::new(next),
             pending: PendingMessages::default(),
@@ -162,7 +162,7 @@ impl Channel {
     }
 
     /// The lowest position in a part that this channel holds, or `next` if that is lower.
-    pub(crate) fn floor(&self, part: PartId, next: Cursor) -> Cursor {
+    pub(crate) fn floor(&self, part: PartId, next: Position) -> Position {
         self.pending.places().floor(part).map_or(next, |floor| floor.min(next))
     }
 
@@ -407,7 +407,7 @@ impl Channel {
         let in_flight = self.pending.in_flight().len() as u64;
         assert_eq!(with_consumers + self.dying.len() as u64, in_flight, "each has one owner");
         let records =
-            BTreeSet::from_iter(self.pending.iter().map(|(_, it)| (it.part, it.cursor.seq)));
+            BTreeSet::from_iter(self.pending.iter().map(|(_, it)| (it.part, it.position.seq)));
         assert_eq!(records.len(), self.pending.len(), "no record is held twice");
         if let Some(lines) = self.pending.lines() {
             let turns =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Disk, Frame, PartId, SavedMessage, SavedPart, SavedTopic};
+use grapevine_storage::{Position, Disk, Frame, PartId, SavedMessage, SavedPart, SavedTopic};
 
 use crate::Channel;
 use crate::clock::{Due, Now};
@@ -19,7 +19,7 @@ pub struct Checkpoint {
     /// What has changed; `None`: nothing that is saved.
     pub frame: Option<Frame>,
     /// For each part: no channel needs anything below this position.
-    pub floors: Vec<(PartId, Cursor)>,
+    pub floors: Vec<(PartId, Position)>,
     /// Whether the side log has a channel's only copy of a message since the last checkpoint. Then
     /// sync the side log first, and write this durably: the message's old place will be removed.
     pub has_side: bool,
@@ -60,12 +60,12 @@ impl<D: Disk> Topic<D> {
     }
 
     /// The whole segments at the front of the topic's own backlog that have no deferred publish.
-    pub(crate) fn undeferred_backlog(&self) -> Option<Range<Cursor>> {
+    pub(crate) fn undeferred_backlog(&self) -> Option<Range<Position>> {
         let own = &self.parts.own;
         if own.backlog() == 0 {
             return None;
         }
-        let until = own.deferred.first().map_or(own.log.end(), |publish| publish.pending.cursor);
+        let until = own.deferred.first().map_or(own.log.end(), |publish| publish.pending.position);
         let mut segments = own.log.segments().into_iter();
         let next = segments.rfind(|it| it.first <= until && it.first < it.end)?;
         (own.released < next.first).then_some(own.released..next.first)
@@ -162,7 +162,7 @@ impl<D: Disk> Topic<D> {
 
 impl<D: Disk> Part<D> {
     /// `floor`, or an earlier place if the saved state of the copies does not reach so far.
-    pub(crate) fn free_below(&self, floor: Cursor) -> Cursor {
+    pub(crate) fn free_below(&self, floor: Position) -> Position {
         let Some(copied) = self.copies.as_ref().filter(|copied| copied.role != Role::Alone) else {
             return floor;
         };
@@ -180,8 +180,8 @@ pub(crate) fn remembered(due: Option<Due>, pending: &PendingMessage, now: Now) -
     let due = due.filter(|_| pending.turn != Turn::Has || pending.attempts > 0);
     let (timestamp, deliver_at) =
         due.map_or((pending.timestamp, 0), |due| due.stored(pending.timestamp, now));
-    let PendingMessage { part, cursor, id, attempts, .. } = *pending;
-    SavedMessage { part, cursor, id, attempts, timestamp, deliver_at }
+    let PendingMessage { part, position, id, attempts, .. } = *pending;
+    SavedMessage { part, position, id, attempts, timestamp, deliver_at }
 }
 
 /// The place of a message within its channel.
@@ -250,7 +250,7 @@ impl Changes {
     /// Records that a message leaves its place or changes, if the journal has it.
     pub(crate) fn leave(&mut self, pending: &mut PendingMessage) {
         if std::mem::take(&mut pending.is_saved) && self.is_noting {
-            self.left.push((pending.part, pending.cursor.seq));
+            self.left.push((pending.part, pending.position.seq));
         }
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, Cursor, Disk, PartId, PartName, PriorAttempts, Ranges, SavedPart,
+    BACKLOG, Position, Disk, PartId, PartName, PriorAttempts, Ranges, SavedPart,
 };
 
 use crate::copies::PartUpdates;
@@ -100,7 +100,7 @@ impl Copied {
     }
 
     /// The part for the journal.
-    pub(crate) fn saved(&self, released: Cursor) -> SavedPart {
+    pub(crate) fn saved(&self, released: Position) -> SavedPart {
         SavedPart {
             name: self.name,
             backlog_from: self.is_early.then_some(released),
@@ -110,7 +110,7 @@ impl Copied {
     }
 
     /// Ends the part, whose log ends at `end`.
-    pub(crate) fn end(&mut self, end: Cursor) {
+    pub(crate) fn end(&mut self, end: Position) {
         self.is_open = false;
         self.updates.ended = Some(end);
         // Older builds are told of a backlog only when the part has ended.
@@ -209,7 +209,7 @@ impl Copied {
     }
 
     /// The backlog from `from` up to `to` is dropped.
-    pub(crate) fn dropped_backlog(&mut self, from: Cursor, to: Cursor) {
+    pub(crate) fn dropped_backlog(&mut self, from: Position, to: Position) {
         let done = Ranges::from_iter([(from.seq, to.seq)]);
         for (channel, known) in &mut self.listed {
             known.finished.union(&done);
@@ -234,7 +234,7 @@ impl Copied {
     }
 
     /// Takes the updates. `released`: how far the part is released.
-    pub(crate) fn take_updates(&mut self, released: Cursor) -> PartUpdates {
+    pub(crate) fn take_updates(&mut self, released: Position) -> PartUpdates {
         let mut updates = std::mem::take(&mut self.updates);
         updates.finished.splice(..0, self.newly_listed.drain(..));
         if std::mem::take(&mut self.has_less_backlog)
@@ -254,7 +254,7 @@ impl<D: Disk> Part<D> {
         &mut self,
         id: PartId,
         (name, channel): (&ChannelName, &mut Channel),
-        from: Cursor,
+        from: Position,
     ) -> bool {
         let age = self.age();
         let Some(copied) = self.copies.as_mut() else { return true };

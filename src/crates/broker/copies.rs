@@ -8,7 +8,7 @@ use std::io;
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    Attempt, Batch, Cursor, DamagedSpan, Disk, Log, PartId, PartName, PriorAttempts, Ranges, Span,
+    Attempt, Batch, Position, DamagedSpan, Disk, Log, PartId, PartName, PriorAttempts, Ranges, Span,
 };
 
 use crate::clock::Now;
@@ -49,10 +49,10 @@ pub trait Copier<D: Disk> {
     fn list(&mut self, part: PartName, channel: &ChannelName, first: u64) -> bool;
 
     /// Has the records of a part up to `end` sent to the other nodes.
-    fn appended(&mut self, part: PartName, end: Cursor);
+    fn appended(&mut self, part: PartName, end: Position);
 
     /// Number of nodes that have a part up to `end`. `None`: it is finished and forgotten.
-    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize>;
+    fn copies_of(&self, part: PartName, end: Position) -> Option<usize>;
 
     /// Whether this node has written a part.
     fn is_own(&self, part: PartName) -> bool;
@@ -66,7 +66,7 @@ pub struct Stored {
     /// Its name, if it has copies.
     pub name: Option<PartName>,
     /// The end of its log after the batch.
-    pub end: Cursor,
+    pub end: Position,
 }
 
 impl<D: Disk> Topic<D> {
@@ -94,7 +94,7 @@ impl<D: Disk> Topic<D> {
         log.set_replicated(true);
         let id = self.next_part_id(is_side);
         let copied = Copied::begun(name, new.listed, is_early);
-        self.parts.insert(id, Part::new(log, Cursor::default(), Some(copied)));
+        self.parts.insert(id, Part::new(log, Position::default(), Some(copied)));
         *(if is_side { &mut self.moved_to } else { &mut self.written }) = Some(id);
         Ok(id)
     }
@@ -131,7 +131,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Has new records of a part sent to the other nodes.
-    pub(crate) fn ship(&self, part: PartId, end: Cursor, copier: &mut dyn Copier<D>) -> Stored {
+    pub(crate) fn ship(&self, part: PartId, end: Position, copier: &mut dyn Copier<D>) -> Stored {
         let name = self.parts.get(part).and_then(|part| Some(part.copies.as_ref()?.name));
         if let Some(name) = name {
             copier.appended(name, end);
@@ -147,7 +147,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Ends one part, if it is open. Returns where its log ends; `None` without such a part.
-    pub fn end_part(&mut self, name: PartName) -> Option<Cursor> {
+    pub fn end_part(&mut self, name: PartName) -> Option<Position> {
         let id = self.parts.id_of(name)?;
         self.end(id);
         self.parts.get(id).map(|part| part.log.end())
@@ -227,10 +227,10 @@ impl<D: Disk> Topic<D> {
     pub fn append_span(
         &mut self,
         name: PartName,
-        (after, span, bytes): (Cursor, Span, &[u8]),
+        (after, span, bytes): (Position, Span, &[u8]),
         now: Now,
         wakes: &mut Wakes,
-    ) -> io::Result<(Cursor, Vec<ChannelName>)> {
+    ) -> io::Result<(Position, Vec<ChannelName>)> {
         let id = self.parts.id_of(name).filter(|_| !self.is_exiting);
         let found = id.and_then(|id| Some((id, self.parts.get_mut(id)?)));
         let (id, part) = found.ok_or(io::ErrorKind::NotFound)?;
@@ -412,7 +412,7 @@ impl<D: Disk> Topic<D> {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct PartUpdates {
     /// Where the log ends, if the part has ended.
-    pub ended: Option<Cursor>,
+    pub ended: Option<Position>,
     /// Channels that get the part, and records that they have finished. New channels come first, so
     /// that the part never seems finished while one of them needs it.
     pub finished: Vec<(ChannelName, Ranges)>,
@@ -449,7 +449,7 @@ impl Updates {
     /// Notes that a message is finished in its place.
     #[inline] // for each FIN
     pub(crate) fn finish_one(&mut self, pending: &PendingMessage) {
-        self.finish(pending.part, pending.cursor.seq, pending.cursor.seq + 1);
+        self.finish(pending.part, pending.position.seq, pending.position.seq + 1);
     }
 
     /// Notes the attempts of a message. `due`: the end of its delay, or 0.
@@ -457,7 +457,7 @@ impl Updates {
         if pending.part.has_copies() && pending.attempts > 0 {
             self.tried.push((
                 pending.part,
-                pending.cursor.seq,
+                pending.position.seq,
                 Attempt { attempts: pending.attempts, due },
             ));
         }

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Cursor, Disk, PartId, Record};
+use grapevine_storage::{Position, Disk, PartId, Record};
 
 use crate::in_flight::PendingMessage;
 use crate::topic::Topic;
@@ -185,7 +185,7 @@ impl<D: Disk> Topic<D> {
         let mut end = from.unwrap_or_default();
         for id in parts {
             let Some(part) = self.parts.get_mut(id).filter(|_| letters.is_empty()) else { break };
-            let first = if end.part == id { end.cursor.max(part.released) } else { part.released };
+            let first = if end.part == id { end.position.max(part.released) } else { part.released };
             // The caller drops all before the end, so that must not pass letters that may return.
             let copied = part.copies.as_ref();
             let awaited =
@@ -206,7 +206,7 @@ impl<D: Disk> Topic<D> {
                         key,
                     });
                     bytes += record.body.len();
-                    end = KeptEnd { part: id, cursor: record.next };
+                    end = KeptEnd { part: id, position: record.next };
                     match letters.len() < count.min(LETTERS_MAX) && bytes < LETTER_BYTES_MAX {
                         true => ControlFlow::Continue(()),
                         false => ControlFlow::Break(()),
@@ -219,11 +219,11 @@ impl<D: Disk> Topic<D> {
 
     /// Drops the messages of one part before `end`, if no channel consumes the topic yet. Returns
     /// whether it did.
-    pub fn drop_kept(&mut self, KeptEnd { part: id, cursor }: KeptEnd) -> bool {
+    pub fn drop_kept(&mut self, KeptEnd { part: id, position }: KeptEnd) -> bool {
         let part = self.parts.get(id).filter(|part| self.waits_for_channel() && part.backlog() > 0);
-        let may_drop = part.is_some_and(|part| part.released < cursor && cursor <= part.log.end());
+        let may_drop = part.is_some_and(|part| part.released < position && position <= part.log.end());
         if may_drop {
-            self.drop_backlog(id, cursor);
+            self.drop_backlog(id, position);
         }
         may_drop
     }
@@ -248,7 +248,7 @@ pub struct Letter {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KeptEnd {
     part: PartId,
-    cursor: Cursor,
+    position: Position,
 }
 
 #[cfg(test)]

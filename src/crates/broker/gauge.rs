@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Cursor, Disk, Log, Record};
+use grapevine_storage::{Position, Disk, Log, Record};
 
 use crate::bounds::Oldest;
 use crate::clock::{Now, Stamp};
@@ -83,7 +83,7 @@ impl<D: Disk> Topic<D> {
 /// reports the errors of a log, so here they only leave the time unknown.
 pub(crate) fn first_at<D: Disk>(
     log: &mut Log<D>,
-    place: Cursor,
+    place: Position,
     known: &mut Oldest,
 ) -> Option<Stamp> {
     if known.is_none_or(|(seq, _)| seq != place.seq) {

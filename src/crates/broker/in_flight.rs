@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, PartId, Record, SavedMessage};
+use grapevine_storage::{Position, PartId, Record, SavedMessage};
 use rustc_hash::FxHashMap;
 
 use crate::ConsumerId;
@@ -27,7 +27,7 @@ pub(crate) struct PendingMessage {
     /// The part that has its record.
     pub(crate) part: PartId,
     /// Its place there.
-    pub(crate) cursor: Cursor,
+    pub(crate) position: Position,
     /// Message id.
     pub(crate) id: u64,
     /// Deliveries so far; wraps like nsqd's.
@@ -62,7 +62,7 @@ impl PendingMessage {
     #[inline] // for each delivery
     pub(crate) fn new(part: PartId, record: &Record<'_>) -> Self {
         Self {
-            cursor: record.cursor,
+            position: record.position,
             part,
             id: record.id,
             attempts: 0,
@@ -71,18 +71,18 @@ impl PendingMessage {
             body: None,
             key: record.marks().key.unwrap_or(NO_KEY),
             turn: Turn::Waits,
-            bytes: (record.next.offset - record.cursor.offset) as u32,
+            bytes: (record.next.offset - record.position.offset) as u32,
         }
     }
 
     /// A message as the journal has it.
     pub(crate) const fn saved(saved: &SavedMessage) -> Self {
-        let SavedMessage { part, cursor, id, attempts, timestamp, .. } = *saved;
+        let SavedMessage { part, position, id, attempts, timestamp, .. } = *saved;
         let key = UNKNOWN_KEY;
         let turn = Turn::Waits;
         Self {
             part,
-            cursor,
+            position,
             id,
             attempts,
             timestamp,

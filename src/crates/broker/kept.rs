@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_storage::{Cursor, Disk, Lock, Log, LogOptions, Span};
+use grapevine_storage::{Position, Disk, Lock, Log, LogOptions, Span};
 
 /// The log of a copy behind a short lock.
 ///
@@ -68,7 +68,7 @@ impl<D: Disk> KeptCopy<D> {
     }
 
     /// Where the log ends.
-    pub fn end(&self) -> Cursor {
+    pub fn end(&self) -> Position {
         self.log.lock().as_ref().map(Log::end).unwrap_or_default()
     }
 
@@ -97,7 +97,7 @@ impl<D: Disk> KeptCopy<D> {
     ///
     /// The log ends before `after`, because an earlier write has failed; or as
     /// [`Log::append_span`].
-    pub fn write(&self, after: Cursor, span: Span, bytes: &[u8]) -> io::Result<Cursor> {
+    pub fn write(&self, after: Position, span: Span, bytes: &[u8]) -> io::Result<Position> {
         self.with_log(|log| {
             must_reach(log.end(), after)?;
             log.append_span(span, bytes)?;
@@ -163,7 +163,7 @@ impl<D: Disk> KeptCopy<D> {
 }
 
 /// Fails if a log ends before `after`: the next records would leave a hole.
-pub(crate) fn must_reach(end: Cursor, after: Cursor) -> io::Result<()> {
+pub(crate) fn must_reach(end: Position, after: Position) -> io::Result<()> {
     match end < after {
         true => Err(io::Error::other("an earlier write to this replica has failed")),
         false => Ok(()),
@@ -219,7 +219,7 @@ mod tests {
     fn an_empty_file_does_not_count() {
         let disk = MemoryDisk::default();
         disk.append("00000000000000000023.seg", 0, &[0; 45]).unwrap();
-        assert_eq!(KeptCopy::open(disk, options()).unwrap().end(), Cursor::default());
+        assert_eq!(KeptCopy::open(disk, options()).unwrap().end(), Position::default());
     }
 
     #[test]

@@ -118,7 +118,7 @@ impl Lines {
             merged.turns += line.turns;
             merged.waiting.extend(line.waiting);
         }
-        merged.waiting.make_contiguous().sort_unstable_by_key(|it| (it.id, it.part, it.cursor));
+        merged.waiting.make_contiguous().sort_unstable_by_key(|it| (it.id, it.part, it.position));
         self.free.clear();
         self.by_key.insert(NO_KEY, merged);
         self.look_again(NO_KEY);

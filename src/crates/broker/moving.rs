@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Batch, Cursor, Disk, Log, PartId, Ranges, Record, SegmentInfo};
+use grapevine_storage::{Batch, Position, Disk, Log, PartId, Ranges, Record, SegmentInfo};
 
 use crate::copied::Role;
 use crate::copies::{Copier, Stored};
@@ -41,7 +41,7 @@ const PARTS_MAX: usize = 64;
 pub type OpenSide<'a, D> = &'a mut dyn FnMut() -> io::Result<Log<D>>;
 
 /// A record in a part.
-pub(crate) type Spot = (PartId, Cursor);
+pub(crate) type Spot = (PartId, Position);
 
 /// Records that were read to be moved.
 #[derive(Default)]
@@ -56,21 +56,21 @@ struct Cargo {
 #[derive(Debug)]
 pub(crate) struct Move {
     to: Stored,
-    places: BTreeMap<Spot, Cursor>,
+    places: BTreeMap<Spot, Position>,
 }
 
 impl Move {
     /// The records of a part that are being moved.
     pub(crate) fn seqs_in(&self, part: PartId) -> Ranges {
         let of_part = self.places.keys().filter(|(id, _)| *id == part);
-        of_part.map(|(_, cursor)| (cursor.seq, cursor.seq + 1)).collect()
+        of_part.map(|(_, position)| (position.seq, position.seq + 1)).collect()
     }
 }
 
 /// The segment of a log whose messages were moved last.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Emptying {
-    first: Cursor,
+    first: Position,
     /// Bytes moved out of it.
     moved_bytes: u64,
     /// Set if its messages are too large to move: their number, and the bytes that were allowed.
@@ -100,9 +100,9 @@ impl<D: Disk> Topic<D> {
         }
         self.open_side(open_side)?;
         let (places, result) = self.unload(PartId::SIDE, cargo);
-        for &(id, cursor) in places.keys() {
+        for &(id, position) in places.keys() {
             if let Some(part) = self.parts.get_mut(id) {
-                part.unsaved = Some(part.unsaved.map_or(cursor, |before| before.min(cursor)));
+                part.unsaved = Some(part.unsaved.map_or(position, |before| before.min(position)));
             }
         }
         self.point_to(PartId::SIDE, &places);
@@ -151,8 +151,8 @@ impl<D: Disk> Topic<D> {
         };
         let is_copied = |Move { to, places }: &Move| {
             mutant!(FinishesCompactedEarly, return true);
-            let after = |cursor: Cursor| Cursor { seq: cursor.seq + 1, ..cursor };
-            let before = places.keys().map(|&(id, cursor)| copies_of(id, after(cursor))).max();
+            let after = |position: Position| Position { seq: position.seq + 1, ..position };
+            let before = places.keys().map(|&(id, position)| copies_of(id, after(position))).max();
             copies_of(to.part, to.end) >= before.flatten()
         };
         if !self.moving.as_ref().is_some_and(is_copied) {
@@ -242,7 +242,7 @@ impl<D: Disk> Topic<D> {
                 continue;
             }
             let heads = self.channels.values().filter_map(|it| Some(it.readings().get(id)?.next));
-            let head = heads.fold(part.released, Cursor::min);
+            let head = heads.fold(part.released, Position::min);
             let is_forced = !part.is_open() && too_many.contains(&id);
             // A writer takes back only its own parts, so its next messages would pass moved ones.
             let name = part.copies.as_ref().map(|copied| copied.name);
@@ -339,7 +339,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Appends records to a side part. Returns the new places of those before the first error.
-    fn unload(&mut self, to: PartId, cargo: Cargo) -> (BTreeMap<Spot, Cursor>, io::Result<()>) {
+    fn unload(&mut self, to: PartId, cargo: Cargo) -> (BTreeMap<Spot, Position>, io::Result<()>) {
         let mut places = BTreeMap::new();
         let Some(part) = self.parts.get_mut(to) else { return (places, Ok(())) };
         let result = cargo.records.into_iter().try_for_each(|(spot, mut batch)| {
@@ -355,7 +355,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Points all channels to the new places of their messages, also of those in flight.
-    fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Cursor>) {
+    fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Position>) {
         let mut needed = BTreeMap::new();
         for (name, channel) in self.channels.iter_mut().filter(|_| !places.is_empty()) {
             needed.insert(name.clone(), channel.point_to(to, places));
@@ -456,7 +456,7 @@ fn bytes_of(messages: u64, segment: &SegmentInfo) -> u64 {
 /// they are large. `is_forced`: all.
 pub(crate) fn behind<D: Disk>(
     log: &Log<D>,
-    head: Cursor,
+    head: Position,
     is_thorough: bool,
     is_forced: bool,
 ) -> Vec<SegmentInfo> {

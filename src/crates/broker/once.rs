@@ -13,7 +13,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use grapevine_storage::{Batch, Cursor, Disk, IdLine, Log, PartId, PartName};
+use grapevine_storage::{Batch, Position, Disk, IdLine, Log, PartId, PartName};
 use rustc_hash::FxHashSet;
 
 use self::originals::Index;
@@ -67,7 +67,7 @@ struct Set {
 struct Unsaved {
     ids: BTreeMap<Source, VecDeque<Noted>>,
     /// For each log: the files have, or need not have, all ids below this place.
-    covered: BTreeMap<Source, Cursor>,
+    covered: BTreeMap<Source, Position>,
     /// Whether the files must be told `covered`, although it has not moved.
     is_new: bool,
 }
@@ -188,12 +188,12 @@ impl Once {
 /// The ids in a log from `from` on, and the last `ids_max` of them at most.
 pub(crate) fn ids_from<D: Disk>(
     log: &mut Log<D>,
-    from: Cursor,
+    from: Position,
     ids_max: usize,
 ) -> io::Result<VecDeque<Noted>> {
     let mut all = VecDeque::new();
     log.read(from.min(log.end()), u64::MAX, &mut |record| {
-        all.extend(record.marks().id.map(|id| (record.cursor.seq, record.timestamp, id)));
+        all.extend(record.marks().id.map(|id| (record.position.seq, record.timestamp, id)));
         if all.len() > ids_max {
             all.pop_front();
         }
@@ -205,7 +205,7 @@ pub(crate) fn ids_from<D: Disk>(
 /// What a search for ids in one log needs. It runs without the topic's lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Search {
-    covered: Option<Cursor>,
+    covered: Option<Position>,
     /// The wall time at which the window begins.
     since: i64,
     ids_max: usize,
@@ -215,7 +215,7 @@ impl Search {
     pub(crate) fn run<D: Disk>(self, log: &mut Log<D>) -> io::Result<VecDeque<Noted>> {
         let mut firsts = log.segments().into_iter().map(|segment| segment.first).rev();
         let is_old =
-            |first: &Cursor| first_at(log, *first, &mut None).is_some_and(|it| it.1 < self.since);
+            |first: &Position| first_at(log, *first, &mut None).is_some_and(|it| it.1 < self.since);
         let from = self.covered.or_else(|| firsts.find(is_old)).unwrap_or_default();
         ids_from(log, from, self.ids_max)
     }
@@ -302,7 +302,7 @@ impl<D: Disk> Topic<D> {
             match self.part(found) {
                 Some((part, Role::Given)) => Some(Stored { part, name, end: self.end_of(part) }),
                 None if self.awaited.contains(&found) => {
-                    Some(Stored { part: PartId::OWN, name, end: Cursor { seq, offset: 0 } })
+                    Some(Stored { part: PartId::OWN, name, end: Position { seq, offset: 0 } })
                 }
                 Some(_) | None => None,
             }
@@ -311,7 +311,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Whether a part is on the device up to `end`.
-    pub fn is_synced(&self, part: PartId, end: Cursor) -> bool {
+    pub fn is_synced(&self, part: PartId, end: Position) -> bool {
         self.parts.get(part).is_none_or(|part| part.log.synced() >= end)
     }
 
@@ -320,7 +320,7 @@ impl<D: Disk> Topic<D> {
         let safe = |id| {
             self.parts
                 .get(id)
-                .map_or_else(Cursor::default, |it| it.log.synced())
+                .map_or_else(Position::default, |it| it.log.synced())
                 .max(self.floor(id))
         };
         let sources = self.sources().filter(|_| self.once.is_some());
@@ -339,7 +339,7 @@ impl<D: Disk> Topic<D> {
         files.covered.retain(|source, _| is_there(source));
         // A part that has left the topic is finished, or another node has it.
         let gone = Vec::from_iter(files.ids.keys().copied().filter(|source| !is_there(source)));
-        safe.extend(gone.into_iter().map(|source| (source, Cursor { seq: u64::MAX, offset: 0 })));
+        safe.extend(gone.into_iter().map(|source| (source, Position { seq: u64::MAX, offset: 0 })));
         let mut lines = Vec::new();
         for (part, safe) in safe {
             let covered = files.covered.entry(part).or_default();
@@ -351,7 +351,7 @@ impl<D: Disk> Topic<D> {
             let noted =
                 Vec::from_iter(unsaved.drain(..unsaved.partition_point(|it| it.0 < covered.seq)));
             let wall = noted.iter().map(|it| it.1).max().unwrap_or(now.wall);
-            let covered = if covered.seq == u64::MAX { Cursor::default() } else { *covered };
+            let covered = if covered.seq == u64::MAX { Position::default() } else { *covered };
             lines.push(IdLine { part, covered, wall, ids: noted.iter().map(|it| it.2).collect() });
         }
         files.is_new = false;

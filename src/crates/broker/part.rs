@@ -5,7 +5,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Cursor, Disk, Lock, Log, PartId, PartName, Record};
+use grapevine_storage::{Position, Disk, Lock, Log, PartId, PartName, Record};
 
 use crate::bounds::Oldest;
 use crate::clock::{Due, Now};
@@ -34,7 +34,7 @@ impl Age {
 pub(crate) struct Part<D: Disk> {
     pub(crate) log: Log<D>,
     /// Channels may read up to here. A new channel begins here.
-    pub(crate) released: Cursor,
+    pub(crate) released: Position,
     /// Deferred publishes at or above `released`.
     pub(crate) deferred: Vec<DeferredPublish>,
     /// The message at `released`.
@@ -45,7 +45,7 @@ pub(crate) struct Part<D: Disk> {
     pub(crate) emptying: Emptying,
     /// The first old position of messages moved since the last written checkpoint. These records
     /// must stay until the journal has the new positions.
-    pub(crate) unsaved: Option<Cursor>,
+    pub(crate) unsaved: Option<Position>,
     pub(crate) retention: Retention,
     /// Held during a sync until the log has the result. The system reports a failure only once, so
     /// a second sync would seem to succeed.
@@ -53,7 +53,7 @@ pub(crate) struct Part<D: Disk> {
 }
 
 impl<D: Disk> Part<D> {
-    pub(crate) fn new(log: Log<D>, released: Cursor, copies: Option<Copied>) -> Self {
+    pub(crate) fn new(log: Log<D>, released: Position, copies: Option<Copied>) -> Self {
         Self {
             log,
             released,
@@ -177,12 +177,12 @@ impl<D: Disk> Parts<D> {
     /// Whether another node may repair the record of a message, if that is damaged.
     pub(crate) fn may_repair(&self, pending: &PendingMessage) -> bool {
         mutant!(FinishesSkippedDamage, return false);
-        self.get(pending.part).is_some_and(|part| part.log.awaits_repair(pending.cursor))
+        self.get(pending.part).is_some_and(|part| part.log.awaits_repair(pending.position))
     }
 
     /// Whether readers wait for the repair of a message's record.
     pub(crate) fn waits_at(&self, pending: &PendingMessage) -> bool {
-        self.get(pending.part).is_some_and(|part| part.log.waits_at(pending.cursor))
+        self.get(pending.part).is_some_and(|part| part.log.waits_at(pending.position))
     }
 
     /// Passes the body of a pending message to `visit`. Returns `false` if its record is damaged.
@@ -205,7 +205,7 @@ impl<D: Disk> Parts<D> {
             return Ok(true);
         }
         let Some(part) = self.get_mut(pending.part) else { return Ok(false) };
-        part.log.read_one(pending.cursor, &mut |record| visit(record.body, record.marks().key))
+        part.log.read_one(pending.position, &mut |record| visit(record.body, record.marks().key))
     }
 }
 
@@ -227,7 +227,7 @@ impl DeferredPublish {
     /// All from `first` to the end of a log.
     pub(crate) fn all_from<D: Disk>(
         (part, log): (PartId, &mut Log<D>),
-        first: Cursor,
+        first: Position,
         now: Now,
     ) -> io::Result<Vec<Self>> {
         Self::all_in(part, log, first..log.end(), now)
@@ -237,7 +237,7 @@ impl DeferredPublish {
     pub(crate) fn all_in<D: Disk>(
         part: PartId,
         log: &mut Log<D>,
-        range: std::ops::Range<Cursor>,
+        range: std::ops::Range<Position>,
         now: Now,
     ) -> io::Result<Vec<Self>> {
         let mut all = Vec::new();

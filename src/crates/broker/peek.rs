@@ -149,12 +149,12 @@ impl<D: Disk> Topic<D> {
             let Some(part) = self.parts.get_mut(id) else { continue };
             let first = match state {
                 MessageState::Waiting => Some(part.released),
-                MessageState::Deferred => part.deferred.first().map(|it| it.pending.cursor),
+                MessageState::Deferred => part.deferred.first().map(|it| it.pending.position),
                 MessageState::InFlight => None,
             };
             let Some(first) = first else { continue };
             part.log.read(first, u64::MAX, &mut |record: Record<'_>| {
-                let bytes = (record.next.offset - record.cursor.offset) as usize;
+                let bytes = (record.next.offset - record.position.offset) as usize;
                 bytes_left = bytes_left.saturating_sub(bytes);
                 let is_deferred = record.deliver_at > now.wall;
                 let id = shown_id(record.id, record.origin);
@@ -197,9 +197,9 @@ fn peek_ahead<D: Disk>(
         let after = log.read(next, until, &mut |record: Record<'_>| {
             *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
             let is_shown = match record.deliver_at {
-                _ if reading.elsewhere.contains(record.cursor.seq) => false,
+                _ if reading.elsewhere.contains(record.position.seq) => false,
                 0 => !is_late,
-                due => record.cursor < reading.deferred_from && (due > now.wall) == is_late,
+                due => record.position < reading.deferred_from && (due > now.wall) == is_late,
             };
             if is_shown && wants(record.id, record.body) {
                 let mut seen = Seen::of(record.id, record.timestamp);

@@ -5,7 +5,7 @@ mod turns;
 use std::collections::{BTreeMap, VecDeque};
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, PartId};
+use grapevine_storage::{Position, PartId};
 
 use crate::checkpoint::{Changes, Slot};
 use crate::clock::{Due, Now};
@@ -241,21 +241,21 @@ impl PendingMessages {
     }
 
     /// Points the message at `place` to its new record. It is finished in its old place.
-    pub(crate) fn move_record(&mut self, place: Slot, part: PartId, cursor: Cursor) {
+    pub(crate) fn move_record(&mut self, place: Slot, part: PartId, position: Position) {
         if let Slot::Deferred(moment, old, seq) = place {
             let Some((pending, due)) = self.deferred.remove(&(moment, old, seq)) else { return };
             let pending = self.left(pending);
             self.updates.finish_one(&pending);
-            return self.add_deferred(PendingMessage { part, cursor, ..pending }, due);
+            return self.add_deferred(PendingMessage { part, position, ..pending }, due);
         }
         if let (Slot::Behind(key, id, old), Some(lines)) = (place, &mut self.lines) {
             let Some(pending) = lines.take(key, id, old) else { return };
             let pending = self.left(pending);
             self.updates.finish_one(&pending);
-            return self.add_behind(PendingMessage { part, cursor, ..pending });
+            return self.add_behind(PendingMessage { part, position, ..pending });
         }
         let Some(pending) = self.get_mut(place) else { return };
-        let moved = PendingMessage { part, cursor, is_saved: false, ..pending.clone() };
+        let moved = PendingMessage { part, position, is_saved: false, ..pending.clone() };
         let old = std::mem::replace(pending, moved.clone());
         let old = self.left(old);
         self.updates.finish_one(&old);
@@ -294,7 +294,7 @@ impl PendingMessages {
             lines.begin_turn(pending);
         }
         if pending.body.is_none() {
-            self.places.add(pending.part, pending.cursor);
+            self.places.add(pending.part, pending.position);
         }
         if pending.attempts >= FAILING_ATTEMPTS_MIN && self.failing.len() < FAILING_MAX {
             self.failing.insert(pending.id, pending.attempts);
@@ -306,7 +306,7 @@ impl PendingMessages {
             lines.end_turn(pending.key);
         }
         if pending.body.is_none() {
-            self.places.remove(pending.part, pending.cursor);
+            self.places.remove(pending.part, pending.position);
         }
         if !self.failing.is_empty() {
             self.failing.remove(&pending.id);
@@ -349,7 +349,7 @@ impl PendingMessages {
 }
 
 const fn key(pending: &PendingMessage, due: Due) -> (Moment, PartId, u64) {
-    (due.moment(), pending.part, pending.cursor.seq)
+    (due.moment(), pending.part, pending.position.seq)
 }
 
 /// First in, first out. Each message has a number to find it by.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_storage::{Cursor, PartId};
+use grapevine_storage::{Position, PartId};
 
 /// Bytes of the log per entry of [`Places`]: few entries, and small beside a segment.
 const STRETCH_BYTES: u64 = 64 * 1024;
@@ -17,12 +17,12 @@ pub(crate) struct Places(BTreeMap<(PartId, u64), Stretch>);
 struct Stretch {
     messages: u64,
     /// The lowest position added since the range was last empty.
-    first: Cursor,
+    first: Position,
 }
 
 impl Places {
     /// Counts a message at `place`.
-    pub(crate) fn add(&mut self, part: PartId, place: Cursor) {
+    pub(crate) fn add(&mut self, part: PartId, place: Position) {
         let empty = Stretch { messages: 0, first: place };
         let stretch = self.0.entry((part, place.offset / STRETCH_BYTES)).or_insert(empty);
         stretch.messages += 1;
@@ -30,7 +30,7 @@ impl Places {
     }
 
     /// Stops counting a message at `place`.
-    pub(crate) fn remove(&mut self, part: PartId, place: Cursor) {
+    pub(crate) fn remove(&mut self, part: PartId, place: Position) {
         let number = (part, place.offset / STRETCH_BYTES);
         let Some(stretch) = self.0.get_mut(&number) else { return };
         stretch.messages -= 1;
@@ -44,7 +44,7 @@ impl Places {
     }
 
     /// The first position needed, or one less than `STRETCH_BYTES` before it.
-    pub(crate) fn floor(&self, part: PartId) -> Option<Cursor> {
+    pub(crate) fn floor(&self, part: PartId) -> Option<Position> {
         self.of(part).next().map(|stretch| stretch.first)
     }
 
@@ -58,7 +58,7 @@ impl Places {
     }
 
     /// Bounds for the number of messages held from `first` to `end`: at least, and at most.
-    pub(crate) fn count(&self, part: PartId, first: Cursor, end: Cursor) -> (u64, u64) {
+    pub(crate) fn count(&self, part: PartId, first: Position, end: Position) -> (u64, u64) {
         let from = first.offset / STRETCH_BYTES;
         let to = end.offset / STRETCH_BYTES;
         let mut least = 0;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use grapevine_storage::{Cursor, Jump, PartId, PriorAttempts, Ranges, SavedReading};
+use grapevine_storage::{Position, Jump, PartId, PriorAttempts, Ranges, SavedReading};
 
 use crate::bounds::{Oldest, Waiting};
 use crate::part::Age;
@@ -11,17 +11,17 @@ use crate::part::Age;
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
     /// First message never handed out.
-    pub(crate) next: Cursor,
+    pub(crate) next: Position,
     /// The channel has got the part up to here.
-    pub(crate) end: Cursor,
+    pub(crate) end: Position,
     /// Ranges above `next` that the channel skips (emptied, or dropped when full).
     pub(crate) jumps: Jumps,
     /// Deferred publishes at or above `next`, which are not counted as waiting.
     pub(crate) deferred_ahead: u64,
     /// Below this place the channel may lack deferred publishes, because it has gone back.
-    pub(crate) deferred_from: Cursor,
+    pub(crate) deferred_from: Position,
     /// Messages below this place are a replay. Bounds do not count them.
-    pub(crate) new_from: Cursor,
+    pub(crate) new_from: Position,
     pub(crate) oldest: Oldest,
     /// Messages that are finished at other nodes.
     pub(crate) elsewhere: Ranges,
@@ -38,7 +38,7 @@ pub(crate) struct Reading {
 
 impl Reading {
     /// A reading that begins at `next`, and has got nothing yet.
-    pub(crate) fn new(age: Age, next: Cursor) -> Self {
+    pub(crate) fn new(age: Age, next: Position) -> Self {
         Self { next, end: next, age, ..Self::default() }
     }
 
@@ -67,7 +67,7 @@ impl Reading {
     }
 
     /// The first place from which on no message is part of a replay.
-    pub(crate) fn first_new(&self) -> Cursor {
+    pub(crate) fn first_new(&self) -> Position {
         self.next.max(self.new_from)
     }
 
@@ -78,7 +78,7 @@ impl Reading {
     }
 
     /// Skips all messages from `at` up to `to`.
-    pub(crate) fn skip(&mut self, at: u64, to: Cursor) {
+    pub(crate) fn skip(&mut self, at: u64, to: Position) {
         self.end = self.end.max(to);
         if at < to.seq {
             self.jumps.push(at, to);
@@ -142,7 +142,7 @@ pub(crate) struct Readings {
 
 impl Readings {
     /// The readings of a channel that begins the own log at `next`.
-    pub(crate) fn new(next: Cursor) -> Self {
+    pub(crate) fn new(next: Position) -> Self {
         Self { own: Reading::new(Age::default(), next), ..Self::default() }
     }
 
@@ -296,7 +296,7 @@ pub(crate) struct Jumps {
 
 impl Jumps {
     /// Skips all messages from `at` up to `to`.
-    pub(crate) fn push(&mut self, at: u64, to: Cursor) {
+    pub(crate) fn push(&mut self, at: u64, to: Position) {
         match self.jumps.back_mut() {
             Some(last) if last.to.seq == at => {
                 self.messages += to.seq - at;
@@ -310,7 +310,7 @@ impl Jumps {
     }
 
     /// Returns where reading continues from `next`. Drops the jumps that begin there or before.
-    pub(crate) fn take(&mut self, mut next: Cursor) -> Cursor {
+    pub(crate) fn take(&mut self, mut next: Position) -> Position {
         while let Some(jump) = self.jumps.front()
             && jump.at <= next.seq
         {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, Cursor, Disk, Found, Gap, Log, PartId, Record, SavedChannel, SavedMessage, SavedReading,
+    Batch, Position, Disk, Found, Gap, Log, PartId, Record, SavedChannel, SavedMessage, SavedReading,
 };
 
 use crate::Channel;
@@ -61,14 +61,14 @@ impl<D: Disk> Topic<D> {
         let released = if is_held_back { known.clamp(start, end) } else { end };
         let is_lost = states().count() < found.channels.len();
         let known_ends = own().map(|reading| reading.known_end).chain(is_lost.then_some(start));
-        let from = known_ends.fold(released, Cursor::min).max(start);
+        let from = known_ends.fold(released, Position::min).max(start);
         let own = &mut topic.parts.own;
         let skipped = found.undeferred.filter(|it| from < it.end).unwrap_or(end..end);
         let mut deferred =
             DeferredPublish::all_in(PartId::OWN, &mut own.log, from..skipped.start, now)?;
         deferred.extend(DeferredPublish::all_in(PartId::OWN, &mut own.log, skipped.end..end, now)?);
         own.deferred =
-            deferred.split_off(deferred.partition_point(|it| it.pending.cursor < released));
+            deferred.split_off(deferred.partition_point(|it| it.pending.position < released));
         own.released = released;
         topic.resting = found.parts;
 
@@ -98,20 +98,20 @@ impl<D: Disk> Topic<D> {
 
     /// The messages from `from` on in the side log that are in no older place any more. No saved
     /// state tells which channels need them.
-    fn only_in_side(&mut self, from: Cursor) -> io::Result<Vec<SavedMessage>> {
+    fn only_in_side(&mut self, from: Position) -> io::Result<Vec<SavedMessage>> {
         let side = self.parts.get_mut(PartId::SIDE).map(|side| &mut side.log);
         let Some(side) = side.filter(|side| from < side.end()) else { return Ok(Vec::new()) };
         let mut only = BTreeMap::new();
         let mut older = BTreeSet::new();
         side.read(side.start(), side.end().seq, &mut |record: Record<'_>| {
-            let Record { cursor, id, timestamp, deliver_at, .. } = record;
+            let Record { position, id, timestamp, deliver_at, .. } = record;
             let part = PartId::SIDE;
-            if cursor < from {
+            if position < from {
                 older.insert(id);
             } else if !older.contains(&id) {
                 only.insert(
                     id,
-                    SavedMessage { part, cursor, id, attempts: 0, timestamp, deliver_at },
+                    SavedMessage { part, position, id, attempts: 0, timestamp, deliver_at },
                 );
             }
             ControlFlow::Continue(())
@@ -131,7 +131,7 @@ impl<D: Disk> Topic<D> {
     /// Appends the messages that only the side log has to the own log. Without a saved state there
     /// is no channel that could hold them.
     fn bring_back_moved(&mut self) -> io::Result<()> {
-        for moved in self.only_in_side(Cursor::default())? {
+        for moved in self.only_in_side(Position::default())? {
             let pending = PendingMessage::saved(&moved);
             let mut batch = Batch::new();
             let stamp = (moved.id, moved.timestamp);
@@ -145,18 +145,18 @@ impl<D: Disk> Topic<D> {
 }
 
 /// Drops the messages that lost power has taken from the end of the own log.
-fn forget_from(state: &mut SavedChannel, end: Cursor) {
+fn forget_from(state: &mut SavedChannel, end: Position) {
     let Some(reading) = state.readings.get_mut(&PartId::OWN) else { return };
     for lost in
-        state.pending.extract_if(.., |pending| pending.part == PartId::OWN && pending.cursor >= end)
+        state.pending.extract_if(.., |pending| pending.part == PartId::OWN && pending.position >= end)
     {
-        let is_ahead = lost.cursor >= reading.next;
+        let is_ahead = lost.position >= reading.next;
         reading.deferred_ahead = reading.deferred_ahead.saturating_sub(u64::from(is_ahead));
     }
 }
 
 pub(crate) fn is_in<D: Disk>(log: &Log<D>, pending: &SavedMessage) -> bool {
-    (log.start().offset..log.end().offset).contains(&pending.cursor.offset)
+    (log.start().offset..log.end().offset).contains(&pending.position.offset)
 }
 
 /// Messages lost with a file.
@@ -184,10 +184,10 @@ pub fn missing<D: Disk>(
     let known: Vec<_> = known.collect();
     let released = found.topic.map(|topic| topic.released).filter(|_| found.channels.is_empty());
     let firsts =
-        known.iter().map(|(it, pending)| places(pending, PartId::OWN).fold(it.next, Cursor::min));
+        known.iter().map(|(it, pending)| places(pending, PartId::OWN).fold(it.next, Position::min));
     let wanted = firsts.chain(released).min();
     let ends = known.iter().map(|(reading, _)| reading.known_end.max(reading.next));
-    let end = ends.chain(released).fold(log.end(), Cursor::max);
+    let end = ends.chain(released).fold(log.end(), Position::max);
     let mut all = Vec::new();
     for gap in log.gaps(wanted.unwrap_or(end), end)? {
         let lacks = known.iter().map(|(reading, pending)| lacks(reading, pending, &gap));
@@ -196,14 +196,14 @@ pub fn missing<D: Disk>(
         all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
     }
     let moved = known.iter().flat_map(|(_, pending)| places(pending, PartId::SIDE));
-    let lost = moved.filter(|&cursor| !side.is_some_and(|side| side.holds(cursor)));
+    let lost = moved.filter(|&position| !side.is_some_and(|side| side.holds(position)));
     let messages = BTreeSet::from_iter(lost).len() as u64;
     all.extend((messages > 0).then(|| Missing { file: "the side log".to_owned(), messages }));
     Ok(all)
 }
 
-fn places(pending: &[SavedMessage], part: PartId) -> impl Iterator<Item = Cursor> {
-    pending.iter().filter(move |pending| pending.part == part).map(|pending| pending.cursor)
+fn places(pending: &[SavedMessage], part: PartId) -> impl Iterator<Item = Position> {
+    pending.iter().filter(move |pending| pending.part == part).map(|pending| pending.position)
 }
 
 /// Messages within the gap that the channel has not finished.

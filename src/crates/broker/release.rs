@@ -1,6 +1,6 @@
 //! Releasing a part's messages to the channels, or dropping them before that.
 
-use grapevine_storage::{Cursor, Disk, PartId};
+use grapevine_storage::{Position, Disk, PartId};
 
 use crate::clock::Now;
 use crate::topic::{Topic, Wakes};
@@ -39,13 +39,13 @@ impl<D: Disk> Topic<D> {
             if name.is_ephemeral() || self.name.is_ephemeral() {
                 // It may have read dead letters before their release (see `watchers`).
                 from = channel.readings().get(id).map_or(from, |reading| reading.end.max(from));
-                deferred = &deferred[deferred.partition_point(|it| it.pending.cursor < from)..];
+                deferred = &deferred[deferred.partition_point(|it| it.pending.position < from)..];
                 // With a queue of 0 only waiting consumers get messages, as in nsqd.
                 let room = self.settings.mem_queue_size.max(channel.waiting_room());
                 let mut room = room.saturating_sub(channel.depth());
                 // Deferred messages take no room in the queue.
                 for it in deferred.iter() {
-                    room += u64::from(it.pending.cursor.seq < from.seq + room);
+                    room += u64::from(it.pending.position.seq < from.seq + room);
                 }
                 kept = room.min(to.seq.saturating_sub(from.seq));
             }
@@ -63,10 +63,10 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Drops the backlog of a part up to `to`.
-    pub(crate) fn drop_backlog(&mut self, id: PartId, to: Cursor) {
+    pub(crate) fn drop_backlog(&mut self, id: PartId, to: Position) {
         let Some(part) = self.parts.get_mut(id).filter(|part| part.released < to) else { return };
         let from = std::mem::replace(&mut part.released, to);
-        part.deferred.retain(|publish| publish.pending.cursor >= to);
+        part.deferred.retain(|publish| publish.pending.position >= to);
         for channel in self.channels.values_mut() {
             // An ephemeral channel may have read dead letters before their release.
             let next = channel.readings().get(id).map_or(from, |reading| reading.next.max(from));

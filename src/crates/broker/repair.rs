@@ -44,17 +44,17 @@ impl<D: Disk> Topic<D> {
         // From `bytes` and not from the disk: an error now would leave skipped messages behind.
         let mut messages = Vec::new();
         span.visit(bytes, &mut |record| {
-            if repaired.iter().any(|it| (it.first..it.end).contains(&record.cursor)) {
+            if repaired.iter().any(|it| (it.first..it.end).contains(&record.position)) {
                 let due = now.due(record.deliver_at, record.timestamp);
                 let pending = PendingMessage::new(id, &record);
                 messages.push((DeferredPublish { pending, due }, record.deliver_at != 0));
             }
             ControlFlow::Continue(())
         });
-        let unreleased = messages.iter().filter(|(it, _)| it.pending.cursor >= part.released);
+        let unreleased = messages.iter().filter(|(it, _)| it.pending.position >= part.released);
         for (publish, _) in unreleased.filter(|(_, is_deferred)| *is_deferred) {
             let found =
-                part.deferred.binary_search_by_key(&publish.pending.cursor, |it| it.pending.cursor);
+                part.deferred.binary_search_by_key(&publish.pending.position, |it| it.pending.position);
             if let Err(at) = found {
                 part.deferred.insert(at, publish.clone());
             }

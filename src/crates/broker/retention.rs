@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Disk, PartId, Record, SegmentInfo};
+use grapevine_storage::{Position, Disk, PartId, Record, SegmentInfo};
 
 use crate::Topic;
 use crate::clock::{Now, Stamp};
@@ -14,13 +14,13 @@ use crate::part::Part;
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// Files before this place have made room for new messages.
-    given_up: Cursor,
+    given_up: Position,
     /// The last place whose publish time was read, and that time.
-    next: Option<(Cursor, Stamp)>,
+    next: Option<(Position, Stamp)>,
     /// Time of the last publish, or of the first look after a start.
     pub(crate) last: Option<Moment>,
     /// The first message that retention keeps, if there is a policy.
-    pub(crate) from: Option<Cursor>,
+    pub(crate) from: Option<Position>,
 }
 
 impl<D: Disk> Topic<D> {
@@ -28,7 +28,7 @@ impl<D: Disk> Topic<D> {
     ///
     /// A file is removed when the first message after it is too old. The newest file is removed
     /// when the last publish is too old.
-    pub(crate) fn retained_from(&mut self, id: PartId, floor: Cursor, now: Now) -> Cursor {
+    pub(crate) fn retained_from(&mut self, id: PartId, floor: Position, now: Now) -> Position {
         mutant!(IgnoresRetention, return floor);
         let Some(part) = self.parts.get_mut(id) else { return floor };
         let is_history = !id.is_side() && part.role() != Some(Role::Ceased);
@@ -102,7 +102,7 @@ impl<D: Disk> Topic<D> {
 
 impl<D: Disk> Part<D> {
     /// Id and timestamp of the first message from `place` on. `None`: no message can be read there.
-    fn published_at(&mut self, place: Cursor) -> Option<Stamp> {
+    fn published_at(&mut self, place: Position) -> Option<Stamp> {
         if let Some((known, at)) = self.retention.next
             && known == place
         {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Cursor, Disk, PartId, Ranges, Record};
+use grapevine_storage::{Position, Disk, PartId, Ranges, Record};
 
 use crate::Channel;
 use crate::clock::{Now, Stamp};
@@ -59,7 +59,7 @@ pub struct Seek {
 #[derive(Clone, Copy, Debug)]
 struct Search {
     /// All messages before this place come before the target.
-    from: Cursor,
+    from: Position,
     /// No file that begins at this seq or later begins before the target.
     until: u64,
     is_over: bool,
@@ -69,9 +69,9 @@ struct Search {
 
 /// Where a channel goes in one part, and where it is.
 pub(crate) struct Step {
-    to: Cursor,
-    next: Cursor,
-    end: Cursor,
+    to: Position,
+    next: Position,
+    end: Position,
 }
 
 impl Seek {
@@ -117,7 +117,7 @@ impl<D: Disk> Topic<D> {
         let released = part.released;
         let target = seek.target;
         let begun =
-            Search { from: Cursor::default(), until: u64::MAX, is_over: false, found: None };
+            Search { from: Position::default(), until: u64::MAX, is_over: false, found: None };
         let seek = seek.searches.entry(id).or_insert(begun);
         seek.from = match target {
             Target::Newest => released,
@@ -178,7 +178,7 @@ impl<D: Disk> Topic<D> {
             match steps.is_empty() || seek.keeps(pending, step) {
                 true => waiting += 1,
                 false => {
-                    dropped += u64::from(step.is_none_or(|it| pending.cursor < it.to.min(it.next)))
+                    dropped += u64::from(step.is_none_or(|it| pending.position < it.to.min(it.next)))
                 }
             }
         }
@@ -232,7 +232,7 @@ impl Seek {
     /// Later ones are read again.
     fn keeps(&self, pending: &PendingMessage, step: Option<&Step>) -> bool {
         match step {
-            Some(step) => !self.drops && pending.cursor < step.to,
+            Some(step) => !self.drops && pending.position < step.to,
             None => !(self.drops && self.target.is_after((pending.id, pending.timestamp))),
         }
     }

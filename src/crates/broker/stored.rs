@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    CHAPTER_STATE_FILE, Cursor, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, LockGuard, Log,
+    CHAPTER_STATE_FILE, Position, Damage, Disk, Flaw, Frame, IdFiles, Journal, Lock, LockGuard, Log,
     LogOptions, PartId, PartName, Recovery, TopicFiles, read_backlog_mark, write_backlog_mark,
 };
 
@@ -73,7 +73,7 @@ struct Files<D> {
     journal: Option<Journal<D>>,
     ids: IdFiles<D>,
     /// The end of the last backlog mark that this process has written.
-    marked_until: Cursor,
+    marked_until: Position,
     is_gone: bool,
 }
 
@@ -156,7 +156,7 @@ impl<D: Disk> StoredTopic<D> {
             files: Lock::new(Files {
                 journal,
                 ids,
-                marked_until: Cursor::default(),
+                marked_until: Position::default(),
                 is_gone: false,
             }),
             is_deleted: AtomicBool::new(false),

@@ -9,7 +9,7 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
-    BACKLOG, Cursor, Disk, Found, Log, PartId, PartName, PriorAttempts, Ranges, SavedMessage,
+    BACKLOG, Position, Disk, Found, Log, PartId, PartName, PriorAttempts, Ranges, SavedMessage,
     SavedPart, SavedReading,
 };
 
@@ -65,10 +65,10 @@ pub(crate) struct Resting {
 /// A part whose log was searched, outside the topic's lock.
 pub struct Searched<D: Disk> {
     log: Log<D>,
-    from: Cursor,
+    from: Position,
     deferred: Vec<DeferredPublish>,
     /// For some seqs: the place of that record, or of the next one.
-    places: BTreeMap<u64, Cursor>,
+    places: BTreeMap<u64, Position>,
     progress: Progress,
 }
 
@@ -78,7 +78,7 @@ impl<D: Disk> Searched<D> {
     /// # Errors
     ///
     /// When the log cannot be read.
-    pub fn new(mut log: Log<D>, from: Cursor, known: &KnownPart, now: Now) -> io::Result<Self> {
+    pub fn new(mut log: Log<D>, from: Position, known: &KnownPart, now: Now) -> io::Result<Self> {
         let firsts = known.channels.values().map(|done| done.first_missing(0));
         let mut wanted = Vec::from_iter(firsts.chain([known.backlog_from()]));
         wanted.sort_unstable_by(|a, b| b.cmp(a));
@@ -89,11 +89,11 @@ impl<D: Disk> Searched<D> {
         let mut last_end = from;
         if wanted.last().is_some_and(|&first| first < end.seq) || from > log.start() {
             log.read(from, end.seq, &mut |record| {
-                while let Some(seq) = wanted.pop_if(|seq| *seq <= record.cursor.seq) {
+                while let Some(seq) = wanted.pop_if(|seq| *seq <= record.position.seq) {
                     // The record may be damaged, and a channel must not begin behind it.
                     places.insert(
                         seq,
-                        if seq == record.cursor.seq { record.cursor } else { last_end },
+                        if seq == record.position.seq { record.position } else { last_end },
                     );
                 }
                 last_end = record.next;
@@ -109,7 +109,7 @@ impl<D: Disk> Searched<D> {
     pub(crate) fn catch_up(
         &mut self,
         known: &KnownPart,
-        saved: &BTreeMap<ChannelName, Cursor>,
+        saved: &BTreeMap<ChannelName, Position>,
     ) -> io::Result<()> {
         let Self { log, from, places, .. } = self;
         let start = log.start();
@@ -124,7 +124,7 @@ impl<D: Disk> Searched<D> {
 }
 
 /// The place of the record `seq` in a log with the places `all`, or an earlier one.
-fn place_of(places: &BTreeMap<u64, Cursor>, seq: u64, all: Range<Cursor>) -> Cursor {
+fn place_of(places: &BTreeMap<u64, Position>, seq: u64, all: Range<Position>) -> Position {
     match places.range(..=seq).next_back() {
         _ if seq >= all.end.seq => all.end,
         known => known.map_or(all.start, |(_, place)| *place),
@@ -133,11 +133,11 @@ fn place_of(places: &BTreeMap<u64, Cursor>, seq: u64, all: Range<Cursor>) -> Cur
 
 /// Where a channel without a saved position begins. `searched_from`: where `places` begin.
 fn first_unfinished(
-    places: &BTreeMap<u64, Cursor>,
+    places: &BTreeMap<u64, Position>,
     finished: &Ranges,
-    searched_from: Cursor,
-    all: Range<Cursor>,
-) -> Cursor {
+    searched_from: Position,
+    all: Range<Position>,
+) -> Position {
     let first = place_of(places, finished.first_missing(0), all.clone());
     // After a search that began later, the first place is not known.
     if first <= searched_from { all.start } else { first }
@@ -145,7 +145,7 @@ fn first_unfinished(
 
 impl<D: Disk> Topic<D> {
     /// The positions that the journal has for the channels of a resting part.
-    pub(crate) fn saved_positions(&self, name: PartName) -> BTreeMap<ChannelName, Cursor> {
+    pub(crate) fn saved_positions(&self, name: PartName) -> BTreeMap<ChannelName, Position> {
         let Some(id) = self.resting_id(name) else { return BTreeMap::new() };
         let all = self.channels.iter();
         all.filter_map(|(name, it)| Some((name.clone(), it.resting(id)?.reading.next))).collect()
@@ -238,8 +238,8 @@ impl<D: Disk> Topic<D> {
     }
 
     /// From where the log of a part must be searched for deferred publishes.
-    pub fn search_from(&self, name: PartName, known: &KnownPart) -> Cursor {
-        let Some(id) = self.resting_id(name) else { return Cursor::default() };
+    pub fn search_from(&self, name: PartName, known: &KnownPart) -> Position {
+        let Some(id) = self.resting_id(name) else { return Position::default() };
         let saved_end = |channel: &crate::Channel| Some(channel.resting(id)?.reading.known_end);
         let listed = known.channels.iter();
         let listed = listed.filter(|(name, done)| !name.is_ephemeral() && **done != Ranges::all());
@@ -284,7 +284,7 @@ impl<D: Disk> Topic<D> {
         log.set_replicated(copied.role != Role::Alone);
         let mut part = Part::new(log, released, Some(copied));
         part.deferred =
-            deferred.split_off(deferred.partition_point(|it| it.pending.cursor < released));
+            deferred.split_off(deferred.partition_point(|it| it.pending.position < released));
         self.parts.insert(id, part);
         self.has_new_parts = true;
 
@@ -302,7 +302,7 @@ impl<D: Disk> Topic<D> {
                 let fresh = Resting { reading: fresh, pending: Vec::new() };
                 let mut saved = channel.resting(id).cloned().unwrap_or(fresh);
                 if progress.advance((name, id), &mut saved, released) {
-                    let ahead = saved.pending.iter().filter(|it| it.cursor >= saved.reading.next);
+                    let ahead = saved.pending.iter().filter(|it| it.position >= saved.reading.next);
                     saved.reading.deferred_ahead = ahead.count() as u64;
                 }
                 let mut reading = Reading::new(age, released);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Batch, Cursor, Damage, Disk, Log, PartId, PartName, SavedPart};
+use grapevine_storage::{Batch, Position, Damage, Disk, Log, PartId, PartName, SavedPart};
 
 use crate::bounds::Bounds;
 use crate::checkpoint::WHOLE_BYTES_MAX;
@@ -114,7 +114,7 @@ pub struct Topic<D: Disk> {
     /// Lasting channels that were deleted, and that were created, since the last checkpoint.
     pub(crate) unsaved_names: (BTreeSet<ChannelName>, BTreeSet<ChannelName>),
     /// How far the own log was released at the last checkpoint.
-    pub(crate) known_released: Cursor,
+    pub(crate) known_released: Position,
     /// The number of segments that had been filled when the ends of all logs were last saved.
     pub(crate) known_segments: u64,
     /// Size up to which a channel's checkpoint is written whole each time.
@@ -181,7 +181,7 @@ impl<D: Disk> Topic<D> {
         ids: &IdSource,
         now: Now,
         wakes: &mut Wakes,
-    ) -> Result<Cursor, PublishError> {
+    ) -> Result<Position, PublishError> {
         self.accept(batch, now)?;
         self.store(PartId::OWN, batch, ids, now, wakes)
     }
@@ -211,7 +211,7 @@ impl<D: Disk> Topic<D> {
         ids: &IdSource,
         now: Now,
         wakes: &mut Wakes,
-    ) -> Result<Cursor, PublishError> {
+    ) -> Result<Position, PublishError> {
         let count = batch.len() as u64;
         let bytes = batch.body_bytes();
         let is_ephemeral = self.name.is_ephemeral();
@@ -265,8 +265,8 @@ impl<D: Disk> Topic<D> {
     }
 
     /// All channels have finished a part below this place.
-    pub(crate) fn floor(&self, id: PartId) -> Cursor {
-        let Some(part) = self.parts.get(id) else { return Cursor::default() };
+    pub(crate) fn floor(&self, id: PartId) -> Position {
+        let Some(part) = self.parts.get(id) else { return Position::default() };
         self.channels.values().fold(part.released, |floor, channel| {
             let next = channel.readings().get(id).map_or(floor, |reading| reading.next.min(floor));
             channel.floor(id, next)
@@ -348,7 +348,7 @@ impl<D: Disk> Topic<D> {
     }
 
     /// Where a part's log ends.
-    pub fn end_of(&self, part: PartId) -> Cursor {
+    pub fn end_of(&self, part: PartId) -> Position {
         self.parts.get(part).map(|part| part.log.end()).unwrap_or_default()
     }
 
@@ -459,7 +459,7 @@ impl<D: Disk> Topic<D> {
 /// The deferred publishes of a batch that was just appended at `first`.
 fn deferred(
     batch: &Batch,
-    (part, first): (PartId, Cursor),
+    (part, first): (PartId, Position),
     keeps_bodies: bool,
     now: Now,
 ) -> impl Iterator<Item = DeferredPublish> {
@@ -467,7 +467,7 @@ fn deferred(
         let seq = first.seq + message.index as u64;
         let pending = PendingMessage {
             part,
-            cursor: Cursor { seq, offset: first.offset + message.offset as u64 },
+            position: Position { seq, offset: first.offset + message.offset as u64 },
             id: message.id,
             attempts: 0,
             timestamp: message.timestamp,

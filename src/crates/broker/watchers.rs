@@ -42,7 +42,7 @@ impl<D: Disk> Topic<D> {
             }
             // `mem_queue_size` does not apply, since the topic keeps these messages anyway.
             let count = end.seq - from.seq;
-            let first_deferred = part.deferred.partition_point(|it| it.pending.cursor < from);
+            let first_deferred = part.deferred.partition_point(|it| it.pending.position < from);
             channel.receive(id, (from, end), count, &part.deferred[first_deferred..], now);
             channel.wake_for(count, wakes);
             self.next_due = self.next_due.min(channel.next_due());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use grapevine_broker::{KeptCopy, KnownPart, Role};
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_replication::{Chapter, Input, Report};
-use grapevine_storage::{CHAPTER_STATE_FILE, Cursor, Disk as _, Ranges};
+use grapevine_storage::{CHAPTER_STATE_FILE, Position, Disk as _, Ranges};
 use tracing::{error, info, warn};
 
 use crate::places::Place;
@@ -23,7 +23,7 @@ const NS_PER_MS: i64 = 1_000_000;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Deleted {
     /// It is not delivered. Its log ends here.
-    Withheld(Cursor),
+    Withheld(Position),
     /// An operator has asked for it.
     Wanted,
 }

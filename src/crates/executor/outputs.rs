@@ -6,7 +6,7 @@ use std::io;
 use grapevine_broker::KnownPart;
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_replication::{Chapter, Input, Output, SPAN_BYTES_MAX};
-use grapevine_storage::{CHAPTER_STATE_FILE, Cursor, Disk as _, Span};
+use grapevine_storage::{CHAPTER_STATE_FILE, Position, Disk as _, Span};
 use tracing::{error, warn};
 
 use crate::places::Place;
@@ -65,7 +65,7 @@ impl<H: Host> Executor<'_, H> {
         }
     }
 
-    fn read(self, chapter: &Chapter, to: NodeId, from: Cursor) {
+    fn read(self, chapter: &Chapter, to: NodeId, from: Position) {
         let mut bytes = Vec::new();
         let read = self.place(chapter).and_then(|place| {
             self.with_log(chapter, &place, |log| log.read_span(from, SPAN_BYTES_MAX, &mut bytes))
@@ -136,10 +136,10 @@ impl<H: Host> Executor<'_, H> {
     pub(crate) fn write(
         self,
         chapter: &Chapter,
-        after: Cursor,
+        after: Position,
         span: Span,
         bytes: &[u8],
-    ) -> io::Result<Cursor> {
+    ) -> io::Result<Position> {
         self.host().check_disk_space()?;
         let place = self.place(chapter)?;
         let end = match &place {

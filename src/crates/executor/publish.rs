@@ -9,7 +9,7 @@ use std::sync::Arc;
 use grapevine_broker::{Copier, NewPart, Now, PublishError, Stored, Topic, Wakes};
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, TooFew};
-use grapevine_storage::{Batch, Cursor, Log, PartName};
+use grapevine_storage::{Batch, Position, Log, PartName};
 
 use crate::host::DiskOf;
 use crate::{Executor, Host, HostedTopic};
@@ -22,7 +22,7 @@ pub struct TopicCopier<'a, H: Host> {
     executor: Executor<'a, H>,
     topic: &'a Arc<H::Topic>,
     now: Now,
-    appended: Option<(Chapter, Cursor)>,
+    appended: Option<(Chapter, Position)>,
     waiters: Option<Arc<WaitersOf<H>>>,
 }
 
@@ -75,7 +75,7 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
         let options = host.file_options(name);
         let options = if part.is_side { options.side } else { options.log };
         let opened = host.chapter_disk(&chapter).and_then(|disk| Log::open(disk, options));
-        let ended = Input::Ended { chapter: &chapter, end: Cursor::default() };
+        let ended = Input::Ended { chapter: &chapter, end: Position::default() };
         let (log, _) = opened.inspect_err(|_| self.executor.submit(ended))?;
         self.topic.flags().set_replicated();
         self.executor.places().begin(&chapter, self.topic);
@@ -90,13 +90,13 @@ impl<H: Host> Copier<DiskOf<H>> for TopicCopier<'_, H> {
         is_listed
     }
 
-    fn appended(&mut self, part: PartName, end: Cursor) {
+    fn appended(&mut self, part: PartName, end: Position) {
         let chapter = Chapter::of(self.topic.name(), part);
         self.waiters = self.executor.places().waiters(&chapter);
         self.appended = Some((chapter, end));
     }
 
-    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize> {
+    fn copies_of(&self, part: PartName, end: Position) -> Option<usize> {
         self.executor
             .host()
             .replicator()

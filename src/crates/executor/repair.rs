@@ -6,7 +6,7 @@ use std::ops::{ControlFlow, Range};
 
 use grapevine_gossip::NodeId;
 use grapevine_replication::{Chapter, Input, SPAN_BYTES_MAX};
-use grapevine_storage::{Cursor, Fingerprint, Log, Span};
+use grapevine_storage::{Position, Fingerprint, Log, Span};
 use tracing::{error, warn};
 
 use crate::host::DiskOf;
@@ -38,12 +38,12 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Reads the first good records within `range`, for a node that has them damaged.
-    pub(crate) fn fetch(self, chapter: &Chapter, to: NodeId, range: Range<Cursor>) {
+    pub(crate) fn fetch(self, chapter: &Chapter, to: NodeId, range: Range<Position>) {
         let mut bytes = Vec::new();
         let read = |log: &mut Log<DiskOf<H>>| {
             let mut first = None;
             log.read(range.start, range.end.seq, &mut |record| {
-                first = Some(record.cursor);
+                first = Some(record.position);
                 ControlFlow::Break(())
             })?;
             let Some(first) = first.filter(|it| it.offset < range.end.offset) else {

@@ -5,7 +5,7 @@ use std::io;
 
 use grapevine_broker::Stored;
 use grapevine_replication::Chapter;
-use grapevine_storage::Cursor;
+use grapevine_storage::Position;
 
 use crate::{Executor, Host, HostedTopic, Waiters as _};
 
@@ -38,7 +38,7 @@ impl<H: Host> Executor<'_, H> {
         let firsts = topic.stored().lock().firsts_of_repeats();
         // Otherwise the chapter is finished, or another node is its primary.
         let Some(now) = firsts.into_iter().find(|it| it.name == Some(name)) else {
-            return Ok(Originals::Durable(Stored { end: Cursor::default(), ..first }));
+            return Ok(Originals::Durable(Stored { end: Position::default(), ..first }));
         };
         if !now.part.has_copies() {
             return Ok(Originals::AwaitingDurability); // the topic still waits for the chapter

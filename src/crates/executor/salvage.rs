@@ -3,7 +3,7 @@
 use std::io;
 
 use grapevine_replication::{Chapter, Input, SalvageFiles, SalvageJob, SalvageRest, Salvaged};
-use grapevine_storage::{Cursor, Log, Span};
+use grapevine_storage::{Position, Log, Span};
 use tracing::{error, info, warn};
 
 use crate::host::DiskOf;
@@ -16,7 +16,7 @@ impl<H: Host> Executor<'_, H> {
         let closed = if was_diverged { self.close(chapter) } else { Ok(()) };
         let salvaged = match closed {
             Ok(()) => job.run(&mut self),
-            Err(error) => Salvaged { end: Cursor::default(), rest: Err(error), was_diverged },
+            Err(error) => Salvaged { end: Position::default(), rest: Err(error), was_diverged },
         };
         match &salvaged.rest {
             Ok(SalvageRest::Moved { chapter: new, end, .. }) if was_diverged => warn!(
@@ -50,7 +50,7 @@ impl<H: Host> SalvageFiles for Executor<'_, H> {
         self.host().chapter_disk(chapter)
     }
 
-    fn append(&mut self, to: &Chapter, end: Cursor, at: Span, bytes: &[u8]) -> io::Result<Cursor> {
+    fn append(&mut self, to: &Chapter, end: Position, at: Span, bytes: &[u8]) -> io::Result<Position> {
         self.write(to, end, at, bytes)
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use grapevine_gossip::mutant;
 use grapevine_protocol::Moment;
 use grapevine_replication::{Chapter, ChapterState, Input};
-use grapevine_storage::{Cursor, Disk as _, read_chapter_state};
+use grapevine_storage::{Position, Disk as _, read_chapter_state};
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 
@@ -47,10 +47,10 @@ pub(crate) struct Scrubber {
 #[derive(Debug, Default)]
 struct Progress {
     /// The place of the regular pass; `None` between two passes.
-    regular: Option<(Chapter, Cursor)>,
+    regular: Option<(Chapter, Position)>,
     pass_began: Option<Moment>,
     /// The place in a chapter that the replicator waits for.
-    urgent: Option<(Chapter, Cursor)>,
+    urgent: Option<(Chapter, Position)>,
     /// Bytes that the last call has read beyond its share.
     debt: u64,
 }
@@ -74,7 +74,7 @@ impl<H: Host> Executor<'_, H> {
         // That is part of a repair, which ends when the surplus replica is dropped.
         let mut spent = 0;
         while spent < config.repair_rate {
-            let next = || Some((scrubber.wanted.lock().pop_front()?, Cursor::default()));
+            let next = || Some((scrubber.wanted.lock().pop_front()?, Position::default()));
             let Some((chapter, from)) = progress.urgent.take().or_else(next) else { break };
             match self.scrub_step(&chapter, from, &mut spent) {
                 Some(next) => progress.urgent = Some((chapter, next)),
@@ -87,14 +87,14 @@ impl<H: Host> Executor<'_, H> {
             && progress.pass_began.is_none_or(|it| now.since(it) >= config.scrub_interval)
         {
             progress.regular =
-                self.host().replicator().chapter_after(None).map(|it| (it, Cursor::default()));
+                self.host().replicator().chapter_after(None).map(|it| (it, Position::default()));
             progress.pass_began = Some(now);
         }
         let mut spent = progress.debt;
         while spent < config.scrub_rate
             && let Some((chapter, from)) = progress.regular.take()
         {
-            if from == Cursor::default() {
+            if from == Position::default() {
                 spent += CHAPTER_COST;
                 self.scrub_state(&chapter);
             }
@@ -104,7 +104,7 @@ impl<H: Host> Executor<'_, H> {
                     .host()
                     .replicator()
                     .chapter_after(Some(&chapter))
-                    .map(|it| (it, Cursor::default())),
+                    .map(|it| (it, Position::default())),
             };
             scrubber.metrics.lock().passes += u64::from(progress.regular.is_none());
         }
@@ -129,7 +129,7 @@ impl<H: Host> Executor<'_, H> {
     }
 
     /// Checks some records from `from` on. Returns where to go on; `None` at the end of the log.
-    fn scrub_step(self, chapter: &Chapter, from: Cursor, spent: &mut u64) -> Option<Cursor> {
+    fn scrub_step(self, chapter: &Chapter, from: Position, spent: &mut u64) -> Option<Position> {
         *spent += STEP_COST_MIN;
         // A log that is not open has no records, or is being removed.
         let place = self.places().get(chapter)?;
@@ -144,9 +144,9 @@ impl<H: Host> Executor<'_, H> {
         self,
         chapter: &Chapter,
         place: &Place<H::Topic>,
-        from: Cursor,
+        from: Position,
         spent: &mut u64,
-    ) -> io::Result<Option<Cursor>> {
+    ) -> io::Result<Option<Position>> {
         let (step, disk) =
             self.with_log(chapter, place, |log| Ok((log.begin_scrub(from), log.disk().clone())))?;
         let Some(step) = step else {

@@ -9,7 +9,7 @@ use grapevine_broker::{Handover, KnownPart, Now, PartUpdates, Topic, Wakes};
 use grapevine_gossip::mutant;
 use grapevine_protocol::ChannelName;
 use grapevine_replication::{Chapter, Input, Leaving, Subject};
-use grapevine_storage::{Cursor, Log, Ranges, Span};
+use grapevine_storage::{Position, Log, Ranges, Span};
 use tracing::error;
 
 use crate::host::DiskOf;
@@ -167,8 +167,8 @@ impl<H: Host> Executor<'_, H> {
         self,
         chapter: &Chapter,
         topic: &Arc<H::Topic>,
-        records: (Cursor, Span, &[u8]),
-    ) -> io::Result<Cursor> {
+        records: (Position, Span, &[u8]),
+    ) -> io::Result<Position> {
         let (end, created) = self.change(topic, |core, now, wakes| {
             let appended = core.append_span(chapter.name(), records, now, wakes);
             if let Ok(log) = core.log_of(chapter.name()) {

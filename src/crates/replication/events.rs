@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, TopicName};
-use grapevine_storage::{Cursor, DamagedSpan, Fingerprint, PriorAttempts, Ranges, Span};
+use grapevine_storage::{Position, DamagedSpan, Fingerprint, PriorAttempts, Ranges, Span};
 
 use crate::chapter::{Chapter, ChapterState};
 use crate::replicator::settings::{FactorSetting, Setting, Subject};
@@ -117,7 +117,7 @@ pub enum Input<'a> {
         /// Its saved state.
         state: ChapterState,
         /// Where its log ends.
-        end: Cursor,
+        end: Position,
         /// Whether this node was away for longer than `-forget-after`. Then it becomes the primary
         /// only if another node knows the chapter, or if an operator asks for it.
         is_stale: bool,
@@ -159,7 +159,7 @@ pub enum Input<'a> {
         /// The node that has asked.
         to: NodeId,
         /// Where its damage begins.
-        from: Cursor,
+        from: Position,
         /// The first good records there, and their bytes; `None` if there are none.
         records: Option<(Span, &'a [u8])>,
     },
@@ -193,14 +193,14 @@ pub enum Input<'a> {
         /// The chapter.
         chapter: &'a Chapter,
         /// Where its log ends now.
-        end: Cursor,
+        end: Position,
     },
     /// This node has ended a chapter that it wrote.
     Ended {
         /// The chapter.
         chapter: &'a Chapter,
         /// Where its log ends.
-        end: Cursor,
+        end: Position,
     },
     /// The answer to [`Output::Read`].
     Read {
@@ -209,7 +209,7 @@ pub enum Input<'a> {
         /// The node that gets the records.
         to: NodeId,
         /// Where reading began.
-        from: Cursor,
+        from: Position,
         /// Records from there on, and their bytes; `None` if there are none, or on an error. A span
         /// without bytes is damage that no node within reach can repair.
         records: Option<(Span, &'a [u8])>,
@@ -221,7 +221,7 @@ pub enum Input<'a> {
         /// The node that sent the records.
         from: NodeId,
         /// Where the log ends now.
-        end: Cursor,
+        end: Position,
         /// Whether the records are written. If not, the disk is full or fails.
         is_written: bool,
     },
@@ -316,7 +316,7 @@ pub enum Output {
         /// The node that gets them.
         to: NodeId,
         /// Where to begin. Finished records may be gone.
-        from: Cursor,
+        from: Position,
     },
     /// Replace the state file of a chapter. Answer with [`Input::Saved`].
     Save {
@@ -339,7 +339,7 @@ pub enum Output {
         /// The log's end after all earlier writes. If the log ends before this place, an earlier
         /// write has failed. Then this write must fail too, or the replica lacks unfinished
         /// records.
-        after: Cursor,
+        after: Position,
         /// Their place.
         span: Span,
         /// Their bytes; none if they are damaged at the sender.
@@ -352,7 +352,7 @@ pub enum Output {
         /// The node.
         to: NodeId,
         /// The place of its damage.
-        range: Range<Cursor>,
+        range: Range<Position>,
     },
     /// Overwrite damage with the records of another node. Answer with [`Input::Repaired`].
     Repair {

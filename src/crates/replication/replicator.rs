@@ -38,7 +38,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{BACKLOG, Cursor, Ranges};
+use grapevine_storage::{BACKLOG, Position, Ranges};
 
 use self::diverge::Diverged;
 use self::idle::ActiveSet;
@@ -333,7 +333,7 @@ impl Replicator {
         }
     }
 
-    fn found(&mut self, now: Moment, chapter: Chapter, state: ChapterState, end: Cursor) {
+    fn found(&mut self, now: Moment, chapter: Chapter, state: ChapterState, end: Position) {
         let mut replica = Replica::new(state, end, now);
         replica.state_file = StateFile::found(replica.version);
         if chapter.writer == self.me {
@@ -525,7 +525,7 @@ impl Replicator {
             match output {
                 Output::Read { to, from, .. } => self.read(now, chapter, to, from, None),
                 Output::Write { from, .. } => {
-                    self.written(now, chapter, from, Cursor::default(), false);
+                    self.written(now, chapter, from, Position::default(), false);
                 }
                 _ => {}
             }

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use grapevine_gossip::mutant;
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Cursor, Disk, Log, Ranges, Salvage, Span, has_file_without_header,
+    Batch, CHAPTER_STATE_FILE, Position, Disk, Log, Ranges, Salvage, Span, has_file_without_header,
     readable_records, set_aside_behind_hole,
 };
 
@@ -57,7 +57,7 @@ pub trait SalvageFiles {
     /// # Errors
     ///
     /// The disk's error.
-    fn append(&mut self, to: &Chapter, end: Cursor, at: Span, bytes: &[u8]) -> io::Result<Cursor>;
+    fn append(&mut self, to: &Chapter, end: Position, at: Span, bytes: &[u8]) -> io::Result<Position>;
 
     /// Makes the log of a chapter durable.
     ///
@@ -83,7 +83,7 @@ pub struct SalvageJob {
     chapter: Chapter,
     state: ChapterState,
     /// Where the log ends.
-    end: Cursor,
+    end: Position,
     /// The new chapter for records that do not continue the log. `None`: they wait.
     new: Option<Chapter>,
     /// Whether the job is for the whole log, because another replica has another history.
@@ -94,7 +94,7 @@ pub struct SalvageJob {
 #[derive(Debug)]
 pub struct Salvaged {
     /// Where the log of the chapter ends now.
-    pub end: Cursor,
+    pub end: Position,
     /// What became of the records that did not continue it.
     pub rest: io::Result<SalvageRest>,
     /// See [`SalvageJob::is_diverged`].
@@ -115,7 +115,7 @@ pub enum SalvageRest {
         /// Its state, which is saved.
         state: Box<ChapterState>,
         /// Where its log ends.
-        end: Cursor,
+        end: Position,
     },
 }
 
@@ -123,7 +123,7 @@ impl SalvageJob {
     pub(crate) const fn new(
         chapter: Chapter,
         state: ChapterState,
-        end: Cursor,
+        end: Position,
         new: Option<Chapter>,
     ) -> Self {
         Self { chapter, state, end, new, is_diverged: false }
@@ -137,7 +137,7 @@ impl SalvageJob {
             *done = Ranges::new();
         }
         state.is_deleted = false;
-        Self { chapter, state, end: Cursor::default(), new: Some(new), is_diverged: true }
+        Self { chapter, state, end: Position::default(), new: Some(new), is_diverged: true }
     }
 
     /// Whether the job moves the whole log. No topic may write to it meanwhile.
@@ -169,7 +169,7 @@ impl SalvageJob {
     }
 
     /// Moves `end` only over records that are durable.
-    fn salvage(&self, files: &mut impl SalvageFiles, end: &mut Cursor) -> io::Result<SalvageRest> {
+    fn salvage(&self, files: &mut impl SalvageFiles, end: &mut Position) -> io::Result<SalvageRest> {
         let Some(salvage) = Salvage::find(files.disk(&self.chapter)?)? else {
             return Ok(SalvageRest::Nothing);
         };

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::disk::Disk;
 use crate::log::Log;
-use crate::record::Cursor;
+use crate::record::Position;
 
 const FILE: &str = "backlog-mark";
 const MAGIC: [u8; 4] = *b"gvbm";
@@ -19,18 +19,18 @@ const MAGIC: [u8; 4] = *b"gvbm";
 /// # Errors
 ///
 /// The disk's error.
-pub fn write_backlog_mark<D: Disk>(disk: &D, range: &Range<Cursor>) -> io::Result<()> {
+pub fn write_backlog_mark<D: Disk>(disk: &D, range: &Range<Position>) -> io::Result<()> {
     let mut out = Encoder::sealed(MAGIC);
-    out.cursor(range.start);
-    out.cursor(range.end);
+    out.position(range.start);
+    out.position(range.end);
     disk.replace(FILE, &out.seal(), false)
 }
 
 /// Reads the range, right after `log` was opened. `None` if there is none that can be trusted.
-pub fn read_backlog_mark<D: Disk>(log: &Log<D>) -> Option<Range<Cursor>> {
+pub fn read_backlog_mark<D: Disk>(log: &Log<D>) -> Option<Range<Position>> {
     let bytes = log.disk().read(FILE).ok()??;
     // While the segment after the range exists, no new record can get a place within it.
-    let is_fixed = |range: &Range<Cursor>| {
+    let is_fixed = |range: &Range<Position>| {
         log.segments().iter().any(|it| it.first == range.end && it.first < it.end)
     };
     let range = decode(&bytes).ok().filter(is_fixed);
@@ -40,7 +40,7 @@ pub fn read_backlog_mark<D: Disk>(log: &Log<D>) -> Option<Range<Cursor>> {
     range
 }
 
-fn decode(bytes: &[u8]) -> Result<Range<Cursor>, DecodeError> {
+fn decode(bytes: &[u8]) -> Result<Range<Position>, DecodeError> {
     let mut input = Decoder::sealed(bytes, MAGIC)?;
-    Ok(input.cursor()?..input.cursor()?)
+    Ok(input.position()?..input.position()?)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::budget::CacheBudget;
 use crate::disk::Disk;
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::run::Run;
 use crate::segment::{Segment, Stop, Walk, walk};
 
@@ -84,7 +84,7 @@ impl Blocks {
         &mut self,
         disk: &D,
         segment: &Segment,
-        from: Cursor,
+        from: Position,
         extent: Extent,
         floor_offset: u64,
     ) -> io::Result<Loaded> {
@@ -105,7 +105,7 @@ impl Blocks {
         loop {
             let block = &mut self.blocks[i];
             let buffer = &mut block.run.buffer[..wanted];
-            let there = disk.read_at(&name, segment.position(from.offset), buffer)?;
+            let there = disk.read_at(&name, segment.file_offset(from.offset), buffer)?;
             let end_offset =
                 if there < wanted { from.offset + there as u64 } else { segment.end.offset };
             let found = walk(&buffer[..there], from, segment.index_base, end_offset);

@@ -2,7 +2,7 @@
 
 use grapevine_protocol::is_valid_name;
 
-use crate::record::Cursor;
+use crate::record::Position;
 
 /// Why bytes are not a saved state.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -57,9 +57,9 @@ impl Encoder {
         self.0.extend_from_slice(&value.to_le_bytes());
     }
 
-    pub(crate) fn cursor(&mut self, cursor: Cursor) {
-        self.u64(cursor.seq);
-        self.u64(cursor.offset);
+    pub(crate) fn position(&mut self, position: Position) {
+        self.u64(position.seq);
+        self.u64(position.offset);
     }
 
     /// Writes a valid name of a channel, which has 64 bytes at most.
@@ -128,8 +128,8 @@ impl<'a> Decoder<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    pub(crate) fn cursor(&mut self) -> Result<Cursor, DecodeError> {
-        Ok(Cursor { seq: self.u64()?, offset: self.u64()? })
+    pub(crate) fn position(&mut self) -> Result<Position, DecodeError> {
+        Ok(Position { seq: self.u64()?, offset: self.u64()? })
     }
 
     pub(crate) fn name(&mut self) -> Result<String, DecodeError> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::run::Span;
 
 /// Most spans that are told apart. Beyond that, all damage in a segment counts as one span.
@@ -69,7 +69,7 @@ impl DamagedSpans {
     }
 
     /// Notes that the records from `first` up to `end`, which lie in one span, are repaired.
-    pub(crate) fn remove(&mut self, first: Cursor, end: Cursor) {
+    pub(crate) fn remove(&mut self, first: Position, end: Position) {
         let Some(DamagedSpan { span, is_skipped }) = self.at(first.offset) else { return };
         self.spans.remove(&span.first.offset);
         self.has_changed = true;

@@ -20,7 +20,7 @@ use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::disk::{Disk, of_file};
 use crate::part::PartId;
 use crate::ranges::Ranges;
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::saved::{
     Flaw, Found, FoundChannel, Jump, SavedChannel, SavedMessage, SavedReading, SavedTopic,
 };
@@ -37,7 +37,7 @@ const CHANGES_HEADER_BYTES: usize = 24;
 const MESSAGE_BYTES: usize = 43;
 
 /// These files do not say how far they know the side log. They are synced with it.
-const ALL_OF_SIDE: Cursor = Cursor { seq: u64::MAX, offset: u64::MAX };
+const ALL_OF_SIDE: Position = Position { seq: u64::MAX, offset: u64::MAX };
 
 /// Whether a file belongs to format 1.
 pub(crate) fn is_its_file(name: &str) -> bool {
@@ -76,7 +76,7 @@ pub fn read<D: Disk>(disk: &D, files: &[String]) -> io::Result<Found> {
                 applied => drop(sound(applied, &file, &mut found.flaws)),
             }
         }
-        let side_end = if state.is_some() { ALL_OF_SIDE } else { Cursor::default() };
+        let side_end = if state.is_some() { ALL_OF_SIDE } else { Position::default() };
         found.channels.insert(name.to_owned(), FoundChannel { state, side_end });
     }
     Ok(found)
@@ -102,7 +102,7 @@ pub fn write<'a, D: Disk>(
     }
     let mut out = Encoder::sealed(TOPIC_MAGIC);
     out.bool(topic.is_paused);
-    out.cursor(topic.released);
+    out.position(topic.released);
     disk.replace(STATE_FILE, &out.seal(), false)
 }
 
@@ -133,7 +133,7 @@ pub fn finished(state: &SavedChannel) -> Ranges {
     let Some(reading) = state.readings.get(&PartId::OWN) else { return Ranges::new() };
     let jumps = reading.jumps.iter().map(|jump| (jump.at, jump.to.seq));
     let passed: Ranges = jumps.chain([(0, reading.next.seq)]).collect();
-    let mut pending = Vec::from_iter(state.pending.iter().map(|pending| pending.cursor.seq));
+    let mut pending = Vec::from_iter(state.pending.iter().map(|pending| pending.position.seq));
     pending.sort_unstable();
     passed.without(&pending.into_iter().map(|seq| (seq, seq + 1)).collect())
 }
@@ -147,7 +147,7 @@ fn sound<T>(decoded: Result<T, DecodeError>, file: &str, flaws: &mut Vec<Flaw>) 
 fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
     let mut input = Decoder::sealed(bytes, TOPIC_MAGIC)?;
     let is_paused = input.bool()?;
-    let released = input.cursor()?;
+    let released = input.position()?;
     input.finish().map(|()| SavedTopic { is_paused, released, side_end: ALL_OF_SIDE })
 }
 
@@ -156,14 +156,14 @@ fn encode_channel(state: &SavedChannel, part: PartId) -> Option<Vec<u8>> {
     let reading = state.readings.get(&part)?;
     let mut out = Encoder::sealed(CHANNEL_MAGIC);
     out.bool(state.is_paused);
-    out.cursor(reading.next);
-    out.cursor(reading.known_end);
+    out.position(reading.next);
+    out.position(reading.known_end);
     out.u64(reading.deferred_ahead);
     out.list(reading.jumps.iter(), |out, jump| jump.encode(out));
     let is_of_part = |of: PartId| of == part || (of, part) == (PartId::SIDE, PartId::OWN);
     let pending = Vec::from_iter(state.pending.iter().filter(|pending| is_of_part(pending.part)));
     out.list(pending.iter(), |out, pending| {
-        out.cursor(pending.cursor);
+        out.position(pending.position);
         out.bool(pending.part == PartId::SIDE);
         pending.encode_figures(out);
     });
@@ -173,8 +173,8 @@ fn encode_channel(state: &SavedChannel, part: PartId) -> Option<Vec<u8>> {
 fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
     let input = &mut Decoder::sealed(bytes, CHANNEL_MAGIC)?;
     let is_paused = input.bool()?;
-    let next = input.cursor()?;
-    let known_end = input.cursor()?;
+    let next = input.position()?;
+    let known_end = input.position()?;
     let deferred_ahead = input.u64()?;
     let jumps = Jump::decode_all(input)?;
     let pending = decode_pending(input)?;
@@ -184,9 +184,9 @@ fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
 
 fn decode_pending(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeError> {
     input.list(MESSAGE_BYTES, |input| {
-        let cursor = input.cursor()?;
+        let position = input.position()?;
         let part = if input.bool()? { PartId::SIDE } else { PartId::OWN };
-        SavedMessage::decode_figures(part, cursor, input)
+        SavedMessage::decode_figures(part, position, input)
     })
 }
 
@@ -210,7 +210,7 @@ fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result
                 return Err(DecodeError::Checksum);
             }
             let input = &mut Decoder::new(content);
-            let places = (input.cursor()?, input.cursor()?, input.u64()?);
+            let places = (input.position()?, input.position()?, input.u64()?);
             let gone = input.list(8, Decoder::u64)?;
             let new = decode_pending(input)?;
             (reading.next, reading.known_end, reading.deferred_ahead) = places;
@@ -233,7 +233,7 @@ mod tests {
     use crate::{Frame, Journal, MemoryDisk};
 
     fn channel() -> SavedChannel {
-        let jumps = vec![Jump { at: 9, to: Cursor { seq: 12, offset: 600 } }];
+        let jumps = vec![Jump { at: 9, to: Position { seq: 12, offset: 600 } }];
         let reading = SavedReading { jumps, deferred_ahead: 2, ..SavedReading::default() };
         let pending = |part| SavedMessage { part, id: 7, attempts: 3, ..SavedMessage::default() };
         let pending = vec![pending(PartId::OWN), pending(PartId::SIDE)];

@@ -8,7 +8,7 @@ use std::io;
 
 use crate::disk::Disk;
 use crate::mend::copy_rest;
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::recovery::{Recovered, read_file_of, recover};
 use crate::salvage::unused_name;
 use crate::segment::{Segment, seq_in_name};
@@ -18,7 +18,7 @@ struct Cut {
     /// The last segment that stays, with its new end. `None`: no segment stays.
     last: Option<Segment>,
     /// The next good record in the file of that segment, if there is one.
-    rest: Option<Cursor>,
+    rest: Option<Position>,
 }
 
 /// Ends the log on `disk` before its first hole that matters, and sets aside the records behind it.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::disk::{Disk, SyncHandle as _, of_file};
 use crate::part::PartName;
-use crate::record::Cursor;
+use crate::record::Position;
 
 const PREFIX: &str = "once.";
 
@@ -26,7 +26,7 @@ pub struct IdLine {
     /// The part; `None`: the own log.
     pub part: Option<PartName>,
     /// This line and earlier ones have all ids below this place.
-    pub covered: Cursor,
+    pub covered: Position,
     /// When the last of these messages was published, wall clock, in nanoseconds since 1970.
     pub wall: i64,
     /// The ids.
@@ -41,7 +41,7 @@ impl IdLine {
         out.u64(part.epoch);
         out.u64(part.writer);
         out.u32(part.number);
-        out.cursor(self.covered);
+        out.position(self.covered);
         out.u64(self.wall.cast_unsigned());
         out.list(self.ids.iter(), |out, id| {
             for it in [*id, id >> 64] {
@@ -67,7 +67,7 @@ impl IdLine {
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let has_part = input.bool()?;
         let part = PartName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
-        let covered = input.cursor()?;
+        let covered = input.position()?;
         let wall = input.u64()?.cast_signed();
         let ids = input
             .list(16, |input| Ok(u128::from(input.u64()?) | u128::from(input.u64()?) << 64))?;

@@ -8,7 +8,7 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `record` | [`Cursor`], [`Record`], the 40-byte record header |
+//! | `record` | [`Position`], [`Record`], the 40-byte record header |
 //! | `batch` | [`Batch`]: messages encoded before the topic's lock is taken |
 //! | `segment` | segment files: header, name, and the walk over its records |
 //! | `segment_files` | appending to the last segment, and what has to be synced |
@@ -103,7 +103,7 @@ pub use open_files::{OpenFiles, lacks_handles};
 pub use part::{BACKLOG, PartId, PartName};
 pub use ranges::Ranges;
 pub use record::HEADER_BYTES as RECORD_HEADER_BYTES;
-pub use record::{Cursor, Fingerprint, Marks, ORIGIN_BYTES_MAX, Record};
+pub use record::{Position, Fingerprint, Marks, ORIGIN_BYTES_MAX, Record};
 pub use recovery::{Damage, Recovery};
 pub use reserve::{Reserve, lacks_room};
 pub use rewrite::{Rewrite, Rewritten};

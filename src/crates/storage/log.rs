@@ -9,7 +9,7 @@ use crate::blocks::{Blocks, Extent, Loaded};
 use crate::budget::CacheBudget;
 use crate::damaged_spans::DamagedSpans;
 use crate::disk::{Disk, of_file};
-use crate::record::{Cursor, Fingerprint, Record};
+use crate::record::{Position, Fingerprint, Record};
 use crate::recovery::{DAMAGE_REPORTS_MAX, Damage, Recovered, Recovery, recover};
 use crate::resync::resync;
 use crate::rewrite::EIO;
@@ -43,15 +43,15 @@ pub struct Log<D: Disk> {
     tail: Tail,
     blocks: Blocks,
     /// Where the next record goes.
-    end: Cursor,
+    end: Position,
     /// Everything below is on the disk, or was released before it was written.
-    written: Cursor,
+    written: Position,
     /// Everything below is finished.
-    floor: Cursor,
+    floor: Position,
     /// The segment of the next record, written or not. `None`: the next record starts a new one.
     current: Option<Current>,
     /// Known damage, ascending: its offset, and where reading continues.
-    skips: Vec<(u64, Cursor)>,
+    skips: Vec<(u64, Position)>,
     damage: Vec<Damage>,
     damaged_messages: u64,
     /// For a log with replicas, in place of `skips`: the damage that another node may repair.
@@ -104,7 +104,7 @@ impl<D: Disk> Log<D> {
             options,
             end,
             written: end,
-            floor: Cursor::default(),
+            floor: Position::default(),
             current,
             skips: Vec::new(),
             damage: Vec::new(),
@@ -122,7 +122,7 @@ impl<D: Disk> Log<D> {
 
     /// Makes new records start at or past `known`, a position that a checkpoint shows as used. The
     /// log's end may not have been written, or was lost with the power. No I/O.
-    pub fn advance_to(&mut self, known: Cursor) {
+    pub fn advance_to(&mut self, known: Position) {
         if known.seq <= self.end.seq && known.offset <= self.end.offset {
             return;
         }
@@ -147,13 +147,13 @@ impl<D: Disk> Log<D> {
         first_id: u64,
         id_step: u64,
         timestamp: i64,
-    ) -> io::Result<Cursor> {
+    ) -> io::Result<Position> {
         let first = self.end;
         if batch.is_empty() {
             return Ok(first);
         }
         let messages = batch.len() as u64;
-        let end = Cursor { seq: first.seq + messages, offset: first.offset + batch.bytes() as u64 };
+        let end = Position { seq: first.seq + messages, offset: first.offset + batch.bytes() as u64 };
         let current = self.segment_for(end);
         let index = u32::try_from(first.seq - current.index_base).unwrap_or(u32::MAX);
         batch.seal(index, first_id, id_step, timestamp);
@@ -193,10 +193,10 @@ impl<D: Disk> Log<D> {
     /// When the disk fails for another reason than damage. Records may have been visited already.
     pub fn read(
         &mut self,
-        from: Cursor,
+        from: Position,
         until_seq: u64,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
-    ) -> io::Result<Cursor> {
+    ) -> io::Result<Position> {
         self.read_by(from, until_seq, (Extent::Onwards, AtDamage::Skip), visit)
     }
 
@@ -208,10 +208,10 @@ impl<D: Disk> Log<D> {
     /// As [`read`](Self::read).
     pub fn read_gapless(
         &mut self,
-        from: Cursor,
+        from: Position,
         until_seq: u64,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
-    ) -> io::Result<Cursor> {
+    ) -> io::Result<Position> {
         self.read_by(from, until_seq, (Extent::Onwards, AtDamage::Wait), visit)
     }
 
@@ -220,10 +220,10 @@ impl<D: Disk> Log<D> {
     /// # Errors
     ///
     /// When the disk fails for another reason than damage.
-    pub fn read_one(&mut self, at: Cursor, visit: &mut dyn FnMut(Record<'_>)) -> io::Result<bool> {
+    pub fn read_one(&mut self, at: Position, visit: &mut dyn FnMut(Record<'_>)) -> io::Result<bool> {
         let mut is_found = false;
         self.read_by(at, at.seq.saturating_add(1), (Extent::One, AtDamage::Skip), &mut |record| {
-            is_found = record.cursor == at;
+            is_found = record.position == at;
             if is_found {
                 visit(record);
             }
@@ -238,7 +238,7 @@ impl<D: Disk> Log<D> {
     /// A large last segment goes too if it is finished, and after
     /// [`give_up_last`](Self::give_up_last) a small one. Only then this creates an empty file, so
     /// that numbers continue after a restart.
-    pub fn release(&mut self, floor: Cursor) -> Vec<String> {
+    pub fn release(&mut self, floor: Position) -> Vec<String> {
         self.floor = self.floor.max(floor);
         self.tail.release(self.floor.offset);
         self.skips.retain(|(_, to)| to.offset > self.floor.offset);
@@ -330,12 +330,12 @@ impl<D: Disk> Log<D> {
 
     /// Position of the first record that may still be read, or [`end`](Self::end) without one. No
     /// I/O.
-    pub fn start(&self) -> Cursor {
+    pub fn start(&self) -> Position {
         self.first_from(0).unwrap_or(self.end).max(self.floor).min(self.end)
     }
 
     /// Where the next record will be appended. No I/O.
-    pub fn end(&self) -> Cursor {
+    pub fn end(&self) -> Position {
         self.end
     }
 
@@ -369,7 +369,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// The segment that records from here to `end` go to.
-    fn segment_for(&self, end: Cursor) -> Current {
+    fn segment_for(&self, end: Position) -> Current {
         let due = Current { index_base: self.end.seq, first_offset: self.end.offset };
         self.current
             .filter(|current| {
@@ -412,69 +412,69 @@ impl<D: Disk> Log<D> {
 
     fn read_by(
         &mut self,
-        from: Cursor,
+        from: Position,
         until_seq: u64,
         (extent, at_damage): (Extent, AtDamage),
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
-    ) -> io::Result<Cursor> {
-        let mut cursor = from;
-        while cursor.seq < until_seq && cursor.offset < self.end.offset {
-            let run = if let Some(chunk) = self.tail.at(cursor.offset) {
+    ) -> io::Result<Position> {
+        let mut position = from;
+        while position.seq < until_seq && position.offset < self.end.offset {
+            let run = if let Some(chunk) = self.tail.at(position.offset) {
                 chunk
-            } else if let Some(segment) = self.files.at(cursor.offset).copied() {
-                if cursor.seq < segment.first.seq {
-                    cursor = segment.first; // seqs may grow without bytes
-                } else if cursor.seq >= segment.end.seq {
+            } else if let Some(segment) = self.files.at(position.offset).copied() {
+                if position.seq < segment.first.seq {
+                    position = segment.first; // seqs may grow without bytes
+                } else if position.seq >= segment.end.seq {
                     // A position from before a power loss, which `advance_to` was not given.
-                    cursor = self.first_for_seq(cursor.seq);
+                    position = self.first_for_seq(position.seq);
                     continue;
                 }
-                if !self.blocks.hold(cursor.offset)
-                    && let Some(skip_to) = self.load(&segment, cursor, extent)?
+                if !self.blocks.hold(position.offset)
+                    && let Some(skip_to) = self.load(&segment, position, extent)?
                 {
                     if at_damage == AtDamage::Stop
-                        || at_damage == AtDamage::Wait && self.waits_at(cursor)
+                        || at_damage == AtDamage::Wait && self.waits_at(position)
                     {
-                        return Ok(cursor);
+                        return Ok(position);
                     }
-                    cursor = skip_to;
+                    position = skip_to;
                     continue;
                 }
-                let Some(block) = self.blocks.at(cursor.offset) else { break };
+                let Some(block) = self.blocks.at(position.offset) else { break };
                 block
             } else {
-                let next = self.first_from(cursor.offset).unwrap_or(self.end);
-                cursor = Cursor { seq: next.seq.max(cursor.seq), ..next };
+                let next = self.first_from(position.offset).unwrap_or(self.end);
+                position = Position { seq: next.seq.max(position.seq), ..next };
                 continue;
             };
-            let (next, flow) = run.visit(cursor, from.seq..until_seq, visit);
-            if flow.is_break() || next == cursor {
+            let (next, flow) = run.visit(position, from.seq..until_seq, visit);
+            if flow.is_break() || next == position {
                 return Ok(next);
             }
-            cursor = next;
+            position = next;
         }
-        if cursor.seq < until_seq && cursor.offset >= self.end.offset {
+        if position.seq < until_seq && position.offset >= self.end.offset {
             // Missing seqs have no bytes.
-            cursor.seq = cursor.seq.max(self.end.seq);
+            position.seq = position.seq.max(self.end.seq);
         }
-        Ok(cursor)
+        Ok(position)
     }
 
-    /// Loads the record at `cursor` into a block. If it is damaged, returns where to continue.
+    /// Loads the record at `position` into a block. If it is damaged, returns where to continue.
     fn load(
         &mut self,
         segment: &Segment,
-        cursor: Cursor,
+        position: Position,
         extent: Extent,
-    ) -> io::Result<Option<Cursor>> {
-        if let Ok(i) = self.skips.binary_search_by_key(&cursor.offset, |(from, _)| *from) {
+    ) -> io::Result<Option<Position>> {
+        if let Ok(i) = self.skips.binary_search_by_key(&position.offset, |(from, _)| *from) {
             return Ok(Some(self.skips[i].1));
         }
-        if let Some(known) = self.damage_at(cursor) {
+        if let Some(known) = self.damage_at(position) {
             return Ok(Some(known.span.end));
         }
         let floor = self.floor.offset;
-        let reason = match self.blocks.load(&self.files.disk, segment, cursor, extent, floor) {
+        let reason = match self.blocks.load(&self.files.disk, segment, position, extent, floor) {
             Ok(Loaded::Good(_)) => return Ok(None),
             Ok(Loaded::Damaged(reason)) => reason,
             Err(error) if error.kind() == io::ErrorKind::NotFound => "the file is missing",
@@ -482,33 +482,33 @@ impl<D: Disk> Log<D> {
             Err(error) => return Err(of_file(&segment.name(), error)),
         };
         if self.is_replicated() {
-            return self.pass_damage(segment, cursor).map(Some);
+            return self.pass_damage(segment, position).map(Some);
         }
-        let found = match resync(&self.files.disk, segment, cursor) {
+        let found = match resync(&self.files.disk, segment, position) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             other => other?,
         };
         let next = found.unwrap_or(segment.end);
-        let damage = Damage::between(segment, cursor, next, reason);
+        let damage = Damage::between(segment, position, next, reason);
         self.damaged_messages += damage.messages;
         if self.damage.len() < DAMAGE_REPORTS_MAX {
             self.damage.push(damage);
         }
         if self.skips.len() < SKIPS_MAX {
-            let i = self.skips.partition_point(|(from, _)| *from < cursor.offset);
-            self.skips.insert(i, (cursor.offset, next));
+            let i = self.skips.partition_point(|(from, _)| *from < position.offset);
+            self.skips.insert(i, (position.offset, next));
         }
         Ok(Some(next))
     }
 
     /// The start of the segment or chunk in which `seq` would be, or of the first one after it.
-    fn first_for_seq(&self, seq: u64) -> Cursor {
+    fn first_for_seq(&self, seq: u64) -> Position {
         let in_memory = self.tail.first_for_seq(seq);
         self.files.first_for_seq(seq).into_iter().chain(in_memory).min().unwrap_or(self.end)
     }
 
     /// The first record, on disk or in memory, that begins at or after `offset`.
-    fn first_from(&self, offset: u64) -> Option<Cursor> {
+    fn first_from(&self, offset: u64) -> Option<Position> {
         self.files.first_from(offset).into_iter().chain(self.tail.first_from(offset)).min()
     }
 }

@@ -7,7 +7,7 @@
 use std::io;
 
 use crate::disk::{Disk, SyncHandle as _};
-use crate::record::{Cursor, HEADER_BYTES, Header};
+use crate::record::{Position, HEADER_BYTES, Header};
 use crate::recovery::Damage;
 use crate::rewrite::COPY_SUFFIX;
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment};
@@ -50,7 +50,7 @@ fn keep_rest<D: Disk>(disk: &D, segment: &Segment, part: &Damage) -> io::Result<
         return Ok(());
     }
     let Some(header) = Header::decode(&header) else { return Ok(()) };
-    let first = Cursor {
+    let first = Position {
         seq: segment.index_base + u64::from(header.index),
         offset: segment.first.offset + (from - SEGMENT_HEADER_BYTES),
     };
@@ -74,7 +74,7 @@ pub(crate) fn copy_rest<D: Disk>(
 
 fn copy_rest_to<D: Disk>(disk: &D, old: &Segment, rest: &Segment, to: &str) -> io::Result<()> {
     let source = old.name();
-    let from = old.position(rest.first.offset);
+    let from = old.file_offset(rest.first.offset);
     let end = disk.len(&source)?;
     disk.append(to, 0, &rest.encode_header())?;
     let mut at = from;
@@ -105,11 +105,11 @@ mod tests {
     }
 
     /// Bodies and places of all records, and the damage between them.
-    fn read<D: Disk>(disk: D) -> (Vec<(Cursor, Vec<u8>)>, Vec<Damage>) {
+    fn read<D: Disk>(disk: D) -> (Vec<(Position, Vec<u8>)>, Vec<Damage>) {
         let mut log = open(disk);
         let mut all = Vec::new();
-        log.read(Cursor::default(), u64::MAX, &mut |record| {
-            all.push((record.cursor, record.body.to_vec()));
+        log.read(Position::default(), u64::MAX, &mut |record| {
+            all.push((record.position, record.body.to_vec()));
             ControlFlow::Continue(())
         })
         .unwrap();

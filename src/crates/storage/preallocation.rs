@@ -58,8 +58,8 @@ pub(crate) fn is_preallocated<D: Disk>(disk: &D, segment: &Segment, from: u64) -
     }
     let name = segment.name();
     let mut page = [0; PAGE_BYTES as usize];
-    for position in (segment.position(from)..end).step_by(page.len()) {
-        let there = disk.read_at(&name, position, &mut page)?;
+    for file_offset in (segment.file_offset(from)..end).step_by(page.len()) {
+        let there = disk.read_at(&name, file_offset, &mut page)?;
         if page[..there].iter().any(|&byte| byte != 0) {
             return Ok(false);
         }

@@ -23,7 +23,7 @@ use crc32c::{crc32c, crc32c_append};
 ///
 /// Ordered by `seq`, then `offset`; within one log the two always agree.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Hash)]
-pub struct Cursor {
+pub struct Position {
     /// Number of the message within its topic, from 0.
     pub seq: u64,
     /// Logical byte offset in the topic's log. Grows for ever; never reused.
@@ -34,9 +34,9 @@ pub struct Cursor {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Record<'a> {
     /// Where this record begins.
-    pub cursor: Cursor,
+    pub position: Position,
     /// Where the one after it begins.
-    pub next: Cursor,
+    pub next: Position,
     /// The message id, as a number.
     pub id: u64,
     /// When it was published, wall clock, in nanoseconds since 1970.
@@ -57,7 +57,7 @@ pub struct Record<'a> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Fingerprint {
     /// Where the record begins.
-    pub at: Cursor,
+    pub at: Position,
     /// Its checksum.
     pub checksum: u32,
 }

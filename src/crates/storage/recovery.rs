@@ -9,7 +9,7 @@ use crate::blocks::{Blocks, Extent, Loaded, READ_BLOCK_BYTES};
 use crate::budget::CacheBudget;
 use crate::disk::{Disk, of_file};
 use crate::preallocation::is_preallocated;
-use crate::record::{Cursor, Fingerprint};
+use crate::record::{Position, Fingerprint};
 use crate::resync::resync;
 use crate::rewrite::{COPY_SUFFIX, DOUBT_MARK};
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, seq_in_name};
@@ -49,13 +49,13 @@ impl Damage {
     /// The damage between two positions of a segment.
     pub(crate) fn between(
         segment: &Segment,
-        at: Cursor,
-        next: Cursor,
+        at: Position,
+        next: Position,
         reason: &'static str,
     ) -> Self {
         Self {
             segment: segment.name(),
-            offset: segment.position(at.offset),
+            offset: segment.file_offset(at.offset),
             bytes: next.offset.saturating_sub(at.offset),
             messages: next.seq.saturating_sub(at.seq),
             reason,
@@ -68,7 +68,7 @@ impl Damage {
 pub(crate) struct Recovered {
     pub(crate) segments: VecDeque<Segment>,
     /// At or past every position that may be in use.
-    pub(crate) end: Cursor,
+    pub(crate) end: Position,
     /// Whether invalid bytes lie past the end of the last segment and could not be cut.
     pub(crate) is_torn: bool,
     /// Whether a sync had failed, and the last process ended before it had written the data again.
@@ -157,7 +157,7 @@ impl Recovered {
             return Ok(());
         };
         let file_end = last.end.offset;
-        let whole = Segment { end: Cursor { seq: u64::MAX, offset: file_end }, ..last };
+        let whole = Segment { end: Position { seq: u64::MAX, offset: file_end }, ..last };
         let read = read_all(disk, &whole)?;
         let end = read.end;
         self.report.damaged.extend(read.damaged);
@@ -168,7 +168,7 @@ impl Recovered {
             self.report.torn_bytes += file_end - end.offset;
         }
         if end.offset < file_end {
-            self.is_torn = disk.truncate(&last.name(), last.position(end.offset)).is_err();
+            self.is_torn = disk.truncate(&last.name(), last.file_offset(end.offset)).is_err();
         }
         if let Some(last) = self.segments.back_mut() {
             last.end = end;
@@ -197,7 +197,7 @@ impl Recovered {
 #[derive(Default)]
 pub(crate) struct ReadAll {
     /// Just past the last good record.
-    pub(crate) end: Cursor,
+    pub(crate) end: Position,
     records: u64,
     highest_id: u64,
     last: Option<Fingerprint>,
@@ -206,17 +206,17 @@ pub(crate) struct ReadAll {
     /// Damage between good records.
     damaged: Vec<Damage>,
     /// The same as places: the first bad record, and the next good one.
-    pub(crate) skipped: Vec<Range<Cursor>>,
+    pub(crate) skipped: Vec<Range<Position>>,
 }
 
 /// Just past the last good record in the file of a segment.
-pub(crate) fn end_of<D: Disk>(disk: &D, segment: &Segment) -> io::Result<Cursor> {
+pub(crate) fn end_of<D: Disk>(disk: &D, segment: &Segment) -> io::Result<Position> {
     Ok(read_file_of(disk, segment)?.end)
 }
 
 /// Reads all records in the file of a segment.
 pub(crate) fn read_file_of<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
-    read_all(disk, &Segment { end: Cursor { seq: u64::MAX, ..segment.end }, ..*segment })
+    read_all(disk, &Segment { end: Position { seq: u64::MAX, ..segment.end }, ..*segment })
 }
 
 fn read_all<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
@@ -227,27 +227,27 @@ fn read_records<D: Disk>(disk: &D, segment: &Segment) -> io::Result<ReadAll> {
     // A separate budget, since these blocks are freed at once.
     let mut blocks = Blocks::new(Arc::new(CacheBudget::new(2 * READ_BLOCK_BYTES as u64)));
     let mut read = ReadAll { end: segment.first, ..ReadAll::default() };
-    let mut cursor = segment.first;
-    while cursor.offset < segment.end.offset {
-        match blocks.load(disk, segment, cursor, Extent::Onwards, u64::MAX)? {
+    let mut position = segment.first;
+    while position.offset < segment.end.offset {
+        match blocks.load(disk, segment, position, Extent::Onwards, u64::MAX)? {
             Loaded::Good(found) => {
                 read.records += found.records;
                 read.highest_id = read.highest_id.max(found.highest_id);
                 read.last = found.last;
                 read.end = found.end;
-                cursor = found.end;
+                position = found.end;
             }
-            Loaded::Damaged(_) if is_preallocated(disk, segment, cursor.offset)? => {
+            Loaded::Damaged(_) if is_preallocated(disk, segment, position.offset)? => {
                 read.ends_in_preallocation = true;
                 break;
             }
             Loaded::Damaged(reason) => {
-                let Some(next) = resync(disk, segment, cursor)? else { break };
+                let Some(next) = resync(disk, segment, position)? else { break };
                 if read.damaged.len() < DAMAGE_REPORTS_MAX {
-                    read.damaged.push(Damage::between(segment, cursor, next, reason));
+                    read.damaged.push(Damage::between(segment, position, next, reason));
                 }
-                read.skipped.push(cursor..next);
-                cursor = next;
+                read.skipped.push(position..next);
+                position = next;
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::disk::Disk;
-use crate::record::{Cursor, HEADER_BYTES, Header, is_intact};
+use crate::record::{Position, HEADER_BYTES, Header, is_intact};
 use crate::segment::Segment;
 
 /// Finds the first good record after the bad one at `at`. Returns `None` if the rest of the segment
@@ -15,8 +15,8 @@ use crate::segment::Segment;
 pub(crate) fn resync<D: Disk>(
     disk: &D,
     segment: &Segment,
-    at: Cursor,
-) -> io::Result<Option<Cursor>> {
+    at: Position,
+) -> io::Result<Option<Position>> {
     resync_in(disk, &segment.name(), segment, at)
 }
 
@@ -25,8 +25,8 @@ pub(crate) fn resync_in<D: Disk>(
     disk: &D,
     name: &str,
     segment: &Segment,
-    at: Cursor,
-) -> io::Result<Option<Cursor>> {
+    at: Position,
+) -> io::Result<Option<Position>> {
     let mut search = Search::new(disk, name, segment, at);
     match search.after_believed_length(at)? {
         Believed::Good(found) => Ok(Some(found)),
@@ -40,13 +40,13 @@ pub(crate) fn first_record_in<D: Disk>(
     disk: &D,
     name: &str,
     segment: &Segment,
-) -> io::Result<Option<Cursor>> {
+) -> io::Result<Option<Position>> {
     let mut search = Search::new(disk, name, segment, segment.first);
     if let Some(header) = search.header_at(segment.first.offset)?
         && search.is_record(segment.first.offset, &header)?
     {
         let seq = segment.index_base + u64::from(header.index);
-        return Ok(Some(Cursor { seq, ..segment.first }));
+        return Ok(Some(Position { seq, ..segment.first }));
     }
     search.scan(segment.first, u32::MAX.into())
 }
@@ -62,13 +62,13 @@ struct Search<'a, D> {
 }
 
 enum Believed {
-    Good(Cursor),
+    Good(Position),
     End,
     Nothing,
 }
 
 impl<'a, D: Disk> Search<'a, D> {
-    fn new(disk: &'a D, name: &'a str, segment: &'a Segment, at: Cursor) -> Self {
+    fn new(disk: &'a D, name: &'a str, segment: &'a Segment, at: Position) -> Self {
         let checked_bytes_max = (segment.end.offset - at.offset)
             .saturating_mul(CHECKED_PER_BYTE)
             .saturating_add(CHECKED_BYTES_MIN);
@@ -77,12 +77,12 @@ impl<'a, D: Disk> Search<'a, D> {
 
     /// The bad record seems to be the last one. But a wrong bit in its length may lead to the end
     /// of the segment by chance. The checksum does not cover the length, so it tells.
-    fn after_wrong_length(&mut self, at: Cursor) -> io::Result<Option<Cursor>> {
+    fn after_wrong_length(&mut self, at: Position) -> io::Result<Option<Position>> {
         let Some(next) = self.scan(at, 0)? else { return Ok(None) };
         Ok(self.is_intact(at.offset, next.offset - at.offset)?.then_some(next))
     }
 
-    fn after_believed_length(&mut self, at: Cursor) -> io::Result<Believed> {
+    fn after_believed_length(&mut self, at: Position) -> io::Result<Believed> {
         let Some(header) = self.header_at(at.offset)? else { return Ok(Believed::Nothing) };
         let offset = at.offset + header.record_bytes();
         if offset == self.segment.end.offset {
@@ -91,22 +91,22 @@ impl<'a, D: Disk> Search<'a, D> {
         let expected = (at.seq - self.segment.index_base).saturating_add(1);
         match self.header_at(offset)? {
             Some(next) if u64::from(next.index) == expected && self.is_record(offset, &next)? => {
-                Ok(Believed::Good(Cursor { seq: at.seq + 1, offset }))
+                Ok(Believed::Good(Position { seq: at.seq + 1, offset }))
             }
             Some(_) | None => Ok(Believed::Nothing),
         }
     }
 
     /// Tries each byte after `at`. `index_unknown`: by how much the index of `at` may be too low.
-    fn scan(&mut self, at: Cursor, index_unknown: u64) -> io::Result<Option<Cursor>> {
+    fn scan(&mut self, at: Position, index_unknown: u64) -> io::Result<Option<Position>> {
         let lowest = at.seq - self.segment.index_base;
         let mut window = vec![0; WINDOW_BYTES];
         let mut start = at.offset + 1;
         loop {
             let left = self.segment.end.offset.saturating_sub(start);
             let wanted = window.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-            let position = self.segment.position(start);
-            let there = self.disk.read_at(self.name, position, &mut window[..wanted])?;
+            let file_offset = self.segment.file_offset(start);
+            let there = self.disk.read_at(self.name, file_offset, &mut window[..wanted])?;
             if there < HEADER_BYTES {
                 return Ok(None);
             }
@@ -124,7 +124,7 @@ impl<'a, D: Disk> Search<'a, D> {
                 let is_plausible =
                     (lowest..=highest).contains(&index) && seq < self.segment.end.seq;
                 if is_plausible && self.is_record(offset, &header)? {
-                    return Ok(Some(Cursor { seq, offset }));
+                    return Ok(Some(Position { seq, offset }));
                 }
             }
             start += (there - HEADER_BYTES + 1) as u64;
@@ -136,7 +136,7 @@ impl<'a, D: Disk> Search<'a, D> {
         if offset.saturating_add(HEADER_BYTES as u64) > self.segment.end.offset {
             return Ok(None);
         }
-        let there = self.disk.read_at(self.name, self.segment.position(offset), &mut bytes)?;
+        let there = self.disk.read_at(self.name, self.segment.file_offset(offset), &mut bytes)?;
         Ok(Header::decode(&bytes[..there]))
     }
 
@@ -164,8 +164,8 @@ impl<'a, D: Disk> Search<'a, D> {
         let Some(left) = self.checked_bytes_max.checked_sub(bytes) else { return Ok(false) };
         self.checked_bytes_max = left;
         self.scratch.resize(bytes as usize, 0);
-        let position = self.segment.position(offset);
-        let there = self.disk.read_at(self.name, position, &mut self.scratch)?;
+        let file_offset = self.segment.file_offset(offset);
+        let there = self.disk.read_at(self.name, file_offset, &mut self.scratch)?;
         Ok(there == self.scratch.len() && is_intact(&self.scratch))
     }
 }

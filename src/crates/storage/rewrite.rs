@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::disk::{Disk, SyncHandle as _};
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::segment::Segment;
 
 /// Copies a range of a log that may not be on the device to new files.
@@ -17,7 +17,7 @@ pub struct Rewrite<D> {
     /// Whether it is all that is in doubt. Finished messages are left out.
     pub(crate) is_whole: bool,
     /// Where the range begins.
-    pub(crate) from: Cursor,
+    pub(crate) from: Position,
     /// The old files that end after `from`.
     pub(crate) segments: Vec<Segment>,
     /// Records that are still in memory, by the offset of the first.
@@ -74,9 +74,9 @@ impl<D: Disk> Rewrite<D> {
             let bytes = (new.end.offset - offset).min(COPY_BYTES);
             buffer.clear();
             buffer.resize(bytes as usize, 0);
-            read_around_bad_pages(&self.disk, &name, old.position(offset), &mut buffer)?;
+            read_around_bad_pages(&self.disk, &name, old.file_offset(offset), &mut buffer)?;
             self.remember(offset, &mut buffer);
-            self.disk.append(temporary, new.position(offset), &buffer)?;
+            self.disk.append(temporary, new.file_offset(offset), &buffer)?;
             offset += bytes;
         }
         self.disk.sync_handle(&[temporary]).sync()?;
@@ -103,16 +103,16 @@ impl<D: Disk> Rewrite<D> {
 pub(crate) fn read_around_bad_pages<D: Disk>(
     disk: &D,
     name: &str,
-    position: u64,
+    file_offset: u64,
     buffer: &mut [u8],
 ) -> io::Result<usize> {
     let is_lost = |error: &io::Error| error.raw_os_error() == Some(EIO);
-    match disk.read_at(name, position, buffer) {
+    match disk.read_at(name, file_offset, buffer) {
         Err(error) if is_lost(&error) => {}
         other => return other,
     }
     let mut there = 0;
-    for (page, at) in buffer.chunks_mut(PAGE_BYTES).zip((position..).step_by(PAGE_BYTES)) {
+    for (page, at) in buffer.chunks_mut(PAGE_BYTES).zip((file_offset..).step_by(PAGE_BYTES)) {
         there += match disk.read_at(name, at, page) {
             Err(error) if is_lost(&error) => {
                 page.fill(0);

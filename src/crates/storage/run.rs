@@ -2,7 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use crate::record::{Cursor, Fingerprint, HEADER_BYTES, Header, Record};
+use crate::record::{Position, Fingerprint, HEADER_BYTES, Header, Record};
 
 /// Position of consecutive records of one segment.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -10,9 +10,9 @@ pub struct Span {
     /// The seq from which the records' `index` counts.
     pub index_base: u64,
     /// The first record.
-    pub first: Cursor,
+    pub first: Position,
     /// Just past the last one.
-    pub end: Cursor,
+    pub end: Position,
 }
 
 impl Span {
@@ -30,7 +30,7 @@ impl Span {
         let mut rest = bytes;
         while let Some(header) = Header::decode(rest) {
             last = Some(Fingerprint { at, checksum: header.crc });
-            at = Cursor { seq: at.seq + 1, offset: at.offset + header.record_bytes() };
+            at = Position { seq: at.seq + 1, offset: at.offset + header.record_bytes() };
             rest = rest.get(header.record_bytes() as usize..)?;
         }
         last
@@ -42,8 +42,8 @@ impl Span {
 pub(crate) struct Run {
     /// The seq from which the records' `index` counts.
     pub(crate) index_base: u64,
-    pub(crate) first: Cursor,
-    pub(crate) end: Cursor,
+    pub(crate) first: Position,
+    pub(crate) end: Position,
     /// The records are its first `end.offset - first.offset` bytes. The rest is stale.
     pub(crate) buffer: Vec<u8>,
 }
@@ -58,7 +58,7 @@ impl Run {
 
     /// Appends the encoded records from `first` on to `bytes`, at most `bytes_max` but at least
     /// one. Returns their place.
-    pub(crate) fn copy(&self, first: Cursor, bytes_max: usize, bytes: &mut Vec<u8>) -> Span {
+    pub(crate) fn copy(&self, first: Position, bytes_max: usize, bytes: &mut Vec<u8>) -> Span {
         let all = self.bytes_from(first.offset);
         let mut end = first;
         let mut length = 0;
@@ -67,7 +67,7 @@ impl Run {
             if next > all.len() || length > 0 && next > bytes_max {
                 break;
             }
-            end = Cursor { seq: end.seq + 1, offset: end.offset + header.record_bytes() };
+            end = Position { seq: end.seq + 1, offset: end.offset + header.record_bytes() };
             length = next;
         }
         bytes.extend_from_slice(&all[..length]);
@@ -82,22 +82,22 @@ impl Run {
     /// continue, and whether `visit` wants more.
     pub(crate) fn visit(
         &self,
-        from: Cursor,
+        from: Position,
         seqs: Range<u64>,
         visit: &mut dyn FnMut(Record<'_>) -> ControlFlow<()>,
-    ) -> (Cursor, ControlFlow<()>) {
-        let mut cursor = if self.begins_at(from) { from } else { self.first };
-        let mut rest = self.bytes_from(cursor.offset);
-        while cursor.seq < seqs.end
+    ) -> (Position, ControlFlow<()>) {
+        let mut position = if self.begins_at(from) { from } else { self.first };
+        let mut rest = self.bytes_from(position.offset);
+        while position.seq < seqs.end
             && let Some((head, after)) = rest.split_first_chunk::<HEADER_BYTES>()
             && let Some(header) = Header::decode(head)
             && let Some((content, after)) = after.split_at_checked(header.len as usize)
         {
             let next =
-                Cursor { seq: cursor.seq + 1, offset: cursor.offset + header.record_bytes() };
+                Position { seq: position.seq + 1, offset: position.offset + header.record_bytes() };
             let (prefix, body, origin) = header.split(content);
             let record = Record {
-                cursor,
+                position,
                 next,
                 id: header.id,
                 timestamp: header.timestamp,
@@ -107,22 +107,22 @@ impl Run {
                 prefix,
                 checksum: header.crc,
             };
-            let is_wanted = cursor.seq >= seqs.start;
-            cursor = next;
+            let is_wanted = position.seq >= seqs.start;
+            position = next;
             if is_wanted && visit(record).is_break() {
-                return (cursor, ControlFlow::Break(()));
+                return (position, ControlFlow::Break(()));
             }
             rest = after;
         }
-        (cursor, ControlFlow::Continue(()))
+        (position, ControlFlow::Continue(()))
     }
 
-    /// Whether a record begins at `cursor`. A cursor from before a power loss may not match later
+    /// Whether a record begins at `position`. A cursor from before a power loss may not match later
     /// records. Then the walk starts at the front and goes by seq.
-    fn begins_at(&self, cursor: Cursor) -> bool {
-        cursor == self.first
-            || Header::decode(self.bytes_from(cursor.offset)).is_some_and(|header| {
-                u64::from(header.index) == cursor.seq.wrapping_sub(self.index_base)
+    fn begins_at(&self, position: Position) -> bool {
+        position == self.first
+            || Header::decode(self.bytes_from(position.offset)).is_some_and(|header| {
+                u64::from(header.index) == position.seq.wrapping_sub(self.index_base)
             })
     }
 }

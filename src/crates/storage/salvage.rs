@@ -7,7 +7,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use crate::disk::{Disk, of_file};
-use crate::record::{Cursor, Record};
+use crate::record::{Position, Record};
 use crate::resync::{first_record_in, resync_in};
 use crate::run::{Run, Span};
 use crate::segment::{SEGMENT_HEADER_BYTES, Segment, Stop, seq_in_name, walk};
@@ -89,8 +89,8 @@ impl<D: Disk> Salvage<D> {
     /// The disk cannot be read, or the error of `append`.
     pub fn restore(
         &self,
-        end: &mut Cursor,
-        append: &mut impl FnMut(Cursor, Span, &[u8]) -> io::Result<Cursor>,
+        end: &mut Position,
+        append: &mut impl FnMut(Position, Span, &[u8]) -> io::Result<Position>,
     ) -> io::Result<()> {
         loop {
             let before = *end;
@@ -128,7 +128,7 @@ impl<D: Disk> Salvage<D> {
             file.read(&self.disk, &mut |run| {
                 let mut result = Ok(());
                 let _ = run.visit(run.first, 0..u64::MAX, &mut |record| {
-                    let seq = record.cursor.seq;
+                    let seq = record.position.seq;
                     let lowest = if file.has_header { seq } else { file.segment.first.seq };
                     result = visit(&record, lowest..seq + 1);
                     if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -156,9 +156,9 @@ impl File {
         let there = disk.read_at(name, 0, &mut head)?;
         let decoded = Segment::decode_header(&head[..there])
             .filter(|segment| segment.first.seq == seq && segment.index_base <= seq);
-        let mut segment = decoded.unwrap_or(Segment::empty(Cursor { seq, offset: 0 }, seq));
+        let mut segment = decoded.unwrap_or(Segment::empty(Position { seq, offset: 0 }, seq));
         let bytes = disk.len(name)?.saturating_sub(SEGMENT_HEADER_BYTES);
-        segment.end = Cursor { seq: u64::MAX, offset: segment.first.offset.saturating_add(bytes) };
+        segment.end = Position { seq: u64::MAX, offset: segment.first.offset.saturating_add(bytes) };
         Ok(Self { name: name.to_owned(), segment, has_header: decoded.is_some() })
     }
 
@@ -178,7 +178,7 @@ impl File {
         while let Some(first) = next {
             let bytes = wanted.min(segment.end.offset - first.offset) as usize;
             run.buffer.resize(bytes, 0);
-            if disk.read_at(name, segment.position(first.offset), &mut run.buffer)? < bytes {
+            if disk.read_at(name, segment.file_offset(first.offset), &mut run.buffer)? < bytes {
                 return Err(of_file(name, io::ErrorKind::UnexpectedEof.into()));
             }
             let walked = walk(&run.buffer, first, segment.index_base, segment.end.offset);
@@ -230,8 +230,8 @@ pub fn readable_records<D: Disk>(disk: &D) -> io::Result<Ranges> {
     let options = LogOptions { mode: Mode::WriteThrough, segment_bytes_max: u64::MAX, cache };
     let (mut log, _) = Log::open(DryDisk(disk.clone()), options)?;
     let mut seqs = Ranges::new();
-    log.read(Cursor::default(), u64::MAX, &mut |record| {
-        seqs.insert(record.cursor.seq, record.next.seq);
+    log.read(Position::default(), u64::MAX, &mut |record| {
+        seqs.insert(record.position.seq, record.next.seq);
         ControlFlow::Continue(())
     })?;
     Ok(seqs)

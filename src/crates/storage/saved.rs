@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::part::{PartId, PartName};
-use crate::record::Cursor;
+use crate::record::Position;
 
 /// The state of the topic itself. Each frame has it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -12,9 +12,9 @@ pub struct SavedTopic {
     /// Whether the topic is paused.
     pub is_paused: bool,
     /// Channels may read the own log up to here.
-    pub released: Cursor,
+    pub released: Position,
     /// The end of the side log.
-    pub side_end: Cursor,
+    pub side_end: Position,
 }
 
 /// A part with copies, as the node that delivers it knows it.
@@ -23,7 +23,7 @@ pub struct SavedPart {
     /// Its name.
     pub name: PartName,
     /// Where the topic's backlog begins, if the part may have any.
-    pub backlog_from: Option<Cursor>,
+    pub backlog_from: Option<Position>,
     /// Whether the other nodes have forgotten the part.
     pub is_alone: bool,
     /// Channels that were deleted before the release, and the number of records at that time.
@@ -34,10 +34,10 @@ pub struct SavedPart {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SavedReading {
     /// The first message never handed out.
-    pub next: Cursor,
+    pub next: Position,
     /// The channel holds the deferred publishes below this place. A log that is shorter after a
     /// restart must continue from here, see `Log::advance_to`.
-    pub known_end: Cursor,
+    pub known_end: Position,
     /// Deferred publishes at or above `next`, which the channel holds or has finished.
     pub deferred_ahead: u64,
     /// Ranges that the channel skips when `next` reaches them, ascending.
@@ -50,7 +50,7 @@ pub struct Jump {
     /// First seq skipped.
     pub at: u64,
     /// Where reading continues.
-    pub to: Cursor,
+    pub to: Position,
 }
 
 /// An unfinished message that a channel has handed out or deferred.
@@ -59,7 +59,7 @@ pub struct SavedMessage {
     /// The part that has its record.
     pub part: PartId,
     /// Its position there.
-    pub cursor: Cursor,
+    pub position: Position,
     /// The message id, as a number.
     pub id: u64,
     /// Number of deliveries so far.
@@ -125,14 +125,14 @@ impl ChannelEntry {
         out.bool(self.state.is_paused);
         out.list(self.state.readings.iter(), |out, (part, reading)| {
             out.u32(part.0);
-            out.cursor(reading.next);
-            out.cursor(reading.known_end);
+            out.position(reading.next);
+            out.position(reading.known_end);
             out.u64(reading.deferred_ahead);
             out.list(reading.jumps.iter(), |out, jump| jump.encode(out));
         });
         out.list(self.state.pending.iter(), |out, pending| {
             out.u32(pending.part.0);
-            out.cursor(pending.cursor);
+            out.position(pending.position);
             pending.encode_figures(out);
         });
         out.bool(self.left.is_some());
@@ -146,16 +146,16 @@ impl ChannelEntry {
         let is_paused = input.bool()?;
         let readings = input.list(READING_BYTES, |input| {
             let part = PartId(input.u32()?);
-            let next = input.cursor()?;
-            let known_end = input.cursor()?;
+            let next = input.position()?;
+            let known_end = input.position()?;
             let deferred_ahead = input.u64()?;
             let jumps = Jump::decode_all(input)?;
             Ok((part, SavedReading { next, known_end, deferred_ahead, jumps }))
         })?;
         let pending = input.list(MESSAGE_BYTES, |input| {
             let part = PartId(input.u32()?);
-            let cursor = input.cursor()?;
-            SavedMessage::decode_figures(part, cursor, input)
+            let position = input.position()?;
+            SavedMessage::decode_figures(part, position, input)
         })?;
         let has_left = input.bool()?;
         let left = input.list(LEFT_BYTES, |input| Ok((PartId(input.u32()?), input.u64()?)))?;
@@ -167,11 +167,11 @@ impl ChannelEntry {
 impl Jump {
     pub(crate) fn encode(&self, out: &mut Encoder) {
         out.u64(self.at);
-        out.cursor(self.to);
+        out.position(self.to);
     }
 
     pub(crate) fn decode_all(input: &mut Decoder<'_>) -> Result<Vec<Self>, DecodeError> {
-        input.list(JUMP_BYTES, |input| Ok(Self { at: input.u64()?, to: input.cursor()? }))
+        input.list(JUMP_BYTES, |input| Ok(Self { at: input.u64()?, to: input.position()? }))
     }
 }
 
@@ -186,14 +186,14 @@ impl SavedMessage {
 
     pub(crate) fn decode_figures(
         part: PartId,
-        cursor: Cursor,
+        position: Position,
         input: &mut Decoder<'_>,
     ) -> Result<Self, DecodeError> {
         let id = input.u64()?;
         let attempts = input.u16()?;
         let timestamp = input.u64()?.cast_signed();
         let deliver_at = input.u64()?.cast_signed();
-        Ok(Self { part, cursor, id, attempts, timestamp, deliver_at })
+        Ok(Self { part, position, id, attempts, timestamp, deliver_at })
     }
 }
 
@@ -203,7 +203,7 @@ impl SavedPart {
         out.u64(self.name.writer);
         out.u32(self.name.number);
         out.bool(self.backlog_from.is_some());
-        out.cursor(self.backlog_from.unwrap_or_default());
+        out.position(self.backlog_from.unwrap_or_default());
         out.bool(self.is_alone);
         out.list(self.deleted.iter(), |out, (channel, records)| {
             out.name(channel);
@@ -213,7 +213,7 @@ impl SavedPart {
 
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let name = PartName { epoch: input.u64()?, writer: input.u64()?, number: input.u32()? };
-        let backlog_from = input.bool()?.then_some(input.cursor()?);
+        let backlog_from = input.bool()?.then_some(input.position()?);
         let is_alone = input.bool()?;
         let deleted = input.list(NAME_BYTES, |input| Ok((input.name()?, input.u64()?)))?;
         Ok(Self { name, backlog_from, is_alone, deleted: deleted.into_iter().collect() })
@@ -225,8 +225,8 @@ impl Frame {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Encoder::default();
         out.bool(self.topic.is_paused);
-        out.cursor(self.topic.released);
-        out.cursor(self.topic.side_end);
+        out.position(self.topic.released);
+        out.position(self.topic.side_end);
         out.bool(self.parts.is_some());
         if let Some(parts) = &self.parts {
             out.list(parts.iter(), |out, (id, part)| {
@@ -252,8 +252,8 @@ impl Frame {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut Decoder::new(bytes);
         let is_paused = input.bool()?;
-        let released = input.cursor()?;
-        let side_end = input.cursor()?;
+        let released = input.position()?;
+        let side_end = input.position()?;
         let part = |input: &mut Decoder<'_>| Ok((PartId(input.u32()?), SavedPart::decode(input)?));
         let parts = if input.bool()? { Some(input.list(PART_BYTES, part)?) } else { None };
         let deleted = input.list(NAME_BYTES, Decoder::name)?;
@@ -272,7 +272,7 @@ pub struct FoundChannel {
     /// `None`: its state is lost, and it gets all that is left.
     pub state: Option<SavedChannel>,
     /// The state knows the side log up to here. Later records may be messages of this channel.
-    pub side_end: Cursor,
+    pub side_end: Position,
 }
 
 /// A topic as a start finds it.
@@ -287,7 +287,7 @@ pub struct Found {
     /// What is wrong with the files.
     pub flaws: Vec<Flaw>,
     /// A range of the own log that is known to have no deferred publish.
-    pub undeferred: Option<std::ops::Range<Cursor>>,
+    pub undeferred: Option<std::ops::Range<Position>>,
 }
 
 /// Something wrong with a file of saved state. No message is lost by it.

@@ -13,16 +13,16 @@
 
 use crc32c::crc32c;
 
-use crate::record::{Cursor, Fingerprint, HEADER_BYTES, Header, is_intact, u32_at, u64_at};
+use crate::record::{Position, Fingerprint, HEADER_BYTES, Header, is_intact, u32_at, u64_at};
 
 /// One segment, oldest first in [`Log::segments`](crate::Log::segments).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct SegmentInfo {
     /// Position of its first record.
-    pub first: Cursor,
+    pub first: Position,
     /// Just past its last one. For a segment that was not read at recovery, the `seq` is that of
     /// the next segment's first record.
-    pub end: Cursor,
+    pub end: Position,
     /// Bytes of the file.
     pub bytes: u64,
 }
@@ -32,14 +32,14 @@ pub struct SegmentInfo {
 pub(crate) struct Segment {
     /// The seq from which the records' `index` counts.
     pub(crate) index_base: u64,
-    pub(crate) first: Cursor,
+    pub(crate) first: Position,
     /// Just past the last record. Bytes beyond are invalid.
-    pub(crate) end: Cursor,
+    pub(crate) end: Position,
 }
 
 impl Segment {
     /// A segment without records.
-    pub(crate) const fn empty(first: Cursor, index_base: u64) -> Self {
+    pub(crate) const fn empty(first: Position, index_base: u64) -> Self {
         Self { index_base, first, end: first }
     }
 
@@ -48,7 +48,7 @@ impl Segment {
     }
 
     /// Where in the file the record at logical `offset` begins.
-    pub(crate) const fn position(&self, offset: u64) -> u64 {
+    pub(crate) const fn file_offset(&self, offset: u64) -> u64 {
         SEGMENT_HEADER_BYTES + (offset - self.first.offset)
     }
 
@@ -58,7 +58,7 @@ impl Segment {
 
     /// Bytes of the file.
     pub(crate) const fn bytes(&self) -> u64 {
-        self.position(self.end.offset)
+        self.file_offset(self.end.offset)
     }
 
     pub(crate) const fn info(&self) -> SegmentInfo {
@@ -84,7 +84,7 @@ impl Segment {
             let is_good = copy[0..4] == MAGIC
                 && u32_at(copy, 4) == VERSION
                 && u32_at(copy, 36) == crc32c(&copy[..36]);
-            let first = Cursor { seq: u64_at(copy, 16), offset: u64_at(copy, 24) };
+            let first = Position { seq: u64_at(copy, 16), offset: u64_at(copy, 24) };
             is_good.then(|| Self::empty(first, u64_at(copy, 8)))
         })
     }
@@ -106,7 +106,7 @@ pub(crate) fn seq_in_name(name: &str) -> Option<u64> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Walk {
     /// Just past the last good one.
-    pub(crate) end: Cursor,
+    pub(crate) end: Position,
     pub(crate) records: u64,
     pub(crate) highest_id: u64,
     pub(crate) last: Option<Fingerprint>,
@@ -126,7 +126,7 @@ pub(crate) enum Stop {
 }
 
 /// Checks the records in `bytes`, which begin at `from` in a segment that ends at `end_offset`.
-pub(crate) fn walk(bytes: &[u8], from: Cursor, index_base: u64, end_offset: u64) -> Walk {
+pub(crate) fn walk(bytes: &[u8], from: Position, index_base: u64, end_offset: u64) -> Walk {
     let mut walk = Walk { end: from, records: 0, highest_id: 0, last: None, stop: Stop::End };
     let mut rest = bytes;
     walk.stop = loop {
@@ -154,7 +154,7 @@ pub(crate) fn walk(bytes: &[u8], from: Cursor, index_base: u64, end_offset: u64)
             break Stop::Damaged("checksum does not match");
         }
         walk.last = Some(Fingerprint { at: walk.end, checksum: header.crc });
-        walk.end = Cursor { seq: walk.end.seq + 1, offset: walk.end.offset + record_bytes };
+        walk.end = Position { seq: walk.end.seq + 1, offset: walk.end.offset + record_bytes };
         walk.records += 1;
         walk.highest_id = walk.highest_id.max(header.id);
         rest = &rest[record.len()..];

@@ -6,7 +6,7 @@ use std::io;
 use crate::disk::Disk;
 use crate::log::Device;
 use crate::preallocation::Preallocation;
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::run::Span;
 use crate::segment::Segment;
 
@@ -70,13 +70,13 @@ impl<D: Disk> SegmentFiles<D> {
             self.written = (seq, segment.name());
         }
         let name = self.written.1.as_str();
-        let position = segment.position(span.first.offset);
+        let file_offset = segment.file_offset(span.first.offset);
         let written = match bytes.is_empty() && span.first.offset < span.end.offset {
-            true => self.disk.overwrite(name, segment.position(span.end.offset) - 1, &[0]),
-            false => self.disk.append(name, position, bytes),
+            true => self.disk.overwrite(name, segment.file_offset(span.end.offset) - 1, &[0]),
+            false => self.disk.append(name, file_offset, bytes),
         };
         if let Err(error) = written {
-            self.is_closed = self.disk.truncate(name, position).is_err();
+            self.is_closed = self.disk.truncate(name, file_offset).is_err();
             return Err(error);
         }
         segment.end = span.end;
@@ -84,7 +84,7 @@ impl<D: Disk> SegmentFiles<D> {
     }
 
     /// Starts a segment without records. On an error there is none.
-    pub(crate) fn start(&mut self, first: Cursor, index_base: u64) -> io::Result<()> {
+    pub(crate) fn start(&mut self, first: Position, index_base: u64) -> io::Result<()> {
         self.device.check()?;
         self.end_preallocation();
         let segment = Segment::empty(first, index_base);
@@ -124,7 +124,7 @@ impl<D: Disk> SegmentFiles<D> {
             let room = usize::try_from(segment.end.offset - offset).unwrap_or(usize::MAX);
             let (here, rest) = bytes.split_at(bytes.len().min(room));
             self.restore_header(&segment)?;
-            self.disk.overwrite(&segment.name(), segment.position(offset), here)?;
+            self.disk.overwrite(&segment.name(), segment.file_offset(offset), here)?;
             offset = segment.end.offset;
             bytes = rest;
         }
@@ -164,9 +164,9 @@ impl<D: Disk> SegmentFiles<D> {
             if old.first != copy.first {
                 old.end = copy.first;
                 let name = old.name();
-                let position = old.position(copy.first.offset);
+                let file_offset = old.file_offset(copy.first.offset);
                 // If this fails, the next start ignores the old end: the copy begins before it.
-                drop(self.disk.truncate(&name, position));
+                drop(self.disk.truncate(&name, file_offset));
                 self.segments.insert(i + 1, *copy);
             }
         }
@@ -194,14 +194,14 @@ impl<D: Disk> SegmentFiles<D> {
     }
 
     /// The first record of a segment that begins at or after `offset`.
-    pub(crate) fn first_from(&self, offset: u64) -> Option<Cursor> {
+    pub(crate) fn first_from(&self, offset: u64) -> Option<Position> {
         let i = self.segments.partition_point(|segment| segment.first.offset < offset);
         let next = self.segments.range(i..).find(|segment| !segment.is_empty());
         next.map(|segment| segment.first)
     }
 
     /// The start of the segment in which `seq` would be, or of the first one after it.
-    pub(crate) fn first_for_seq(&self, seq: u64) -> Option<Cursor> {
+    pub(crate) fn first_for_seq(&self, seq: u64) -> Option<Position> {
         let i = self.segments.partition_point(|segment| segment.end.seq <= seq);
         self.segments.get(i).map(|segment| segment.first)
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::budget::CacheBudget;
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::run::{Run, Span};
 
 /// The most recent records, in chunks, oldest first.
@@ -38,13 +38,13 @@ impl Tail {
     }
 
     /// The first record held that begins at or after `offset`.
-    pub(crate) fn first_from(&self, offset: u64) -> Option<Cursor> {
+    pub(crate) fn first_from(&self, offset: u64) -> Option<Position> {
         let i = self.chunks.partition_point(|chunk| chunk.first.offset < offset);
         self.chunks.get(i).map(|chunk| chunk.first)
     }
 
     /// The start of the chunk in which `seq` would be, or of the first one after it.
-    pub(crate) fn first_for_seq(&self, seq: u64) -> Option<Cursor> {
+    pub(crate) fn first_for_seq(&self, seq: u64) -> Option<Position> {
         let i = self.chunks.partition_point(|chunk| chunk.end.seq <= seq);
         self.chunks.get(i).map(|chunk| chunk.first)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grapevine_broker::Waited;
 use grapevine_executor::{Acknowledged, Waiters};
-use grapevine_storage::Cursor;
+use grapevine_storage::Position;
 use tokio::sync::watch;
 
 /// Longest wait of a publisher for the number of replicas. The core reports it earlier, unless the
@@ -26,7 +26,7 @@ impl ChapterWaiters {
     }
 
     /// Waits for the number of nodes that have all records below `end`.
-    pub(crate) async fn replica_count(&self, end: Cursor) -> usize {
+    pub(crate) async fn replica_count(&self, end: Position) -> usize {
         let mut acknowledged = self.acknowledged.subscribe();
         let known = acknowledged.wait_for(|it| it.replica_count(end.seq).is_some());
         match tokio::time::timeout(ACKNOWLEDGEMENT_WAIT_MAX, known).await {

@@ -7,7 +7,7 @@ use grapevine_broker::{Now, PublishError};
 use grapevine_executor::{TopicCopier, TopicFlags};
 use grapevine_protocol::documents::ReplicationStats;
 use grapevine_replication::{ReplicaTarget, Summary};
-use grapevine_storage::{Batch, Cursor, PartId};
+use grapevine_storage::{Batch, Position, PartId};
 use tracing::{info, warn};
 
 use super::{Core, StoreError, Topic, files};
@@ -21,7 +21,7 @@ pub(super) type NodeCopier<'a> = TopicCopier<'a, Registry>;
 #[derive(Clone)]
 pub struct Stored {
     part: PartId,
-    end: Cursor,
+    end: Position,
     /// `None`: the batch has no copies.
     awaited: Option<Arc<ChapterWaiters>>,
     /// If the batch had repeats: where the first messages with their ids may be.
@@ -31,7 +31,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    pub(super) const fn without_copies(part: PartId, end: Cursor) -> Self {
+    pub(super) const fn without_copies(part: PartId, end: Position) -> Self {
         Self { part, end, awaited: None, firsts: Vec::new(), repeated_ids: Vec::new() }
     }
 

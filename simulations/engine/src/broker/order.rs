@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grapevine_broker::{Gauge, Now};
-use grapevine_storage::{Cursor, PartId};
+use grapevine_storage::{Position, PartId};
 
 use super::process::Process;
 
@@ -29,7 +29,7 @@ impl Process {
     }
 
     /// The end of the own log, if a repeat must wait for a sync up to there.
-    pub(crate) fn unsynced_first(&self, topic: u32) -> Option<Cursor> {
+    pub(crate) fn unsynced_first(&self, topic: u32) -> Option<Position> {
         let core = self.topics.get(&topic)?.stored.lock();
         let firsts = core.firsts_of_repeats().into_iter();
         firsts

@@ -15,7 +15,7 @@ use grapevine_gossip::mutant;
 use grapevine_protocol::{ChannelName, Moment};
 use grapevine_replication::Chapter;
 use grapevine_storage::{
-    Batch, CacheBudget, Cursor, LogOptions, MemoryDisk, Mode, PartId, Syncing,
+    Batch, CacheBudget, Position, LogOptions, MemoryDisk, Mode, PartId, Syncing,
 };
 
 use super::names;
@@ -297,7 +297,7 @@ impl Process {
         topic: u32,
         batch: &mut Batch,
         now: Now,
-    ) -> Result<Cursor, PublishError> {
+    ) -> Result<Position, PublishError> {
         let Some(Hosted { stored, .. }) = self.topics.get(&topic) else {
             return Err(PublishError::Exiting);
         };
@@ -317,7 +317,7 @@ impl Process {
     }
 
     /// Lets publishers wait for a sync. Returns true if one must begin.
-    pub(crate) fn wait_for_device(&mut self, topic: u32, end: Cursor, numbers: Vec<u64>) -> bool {
+    pub(crate) fn wait_for_device(&mut self, topic: u32, end: Position, numbers: Vec<u64>) -> bool {
         let Some(hosted) = self.topics.get_mut(&topic) else { return false };
         hosted.waiting.push((end.offset, numbers));
         hosted.begin_sync()

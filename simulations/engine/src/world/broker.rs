@@ -8,7 +8,7 @@ use grapevine_executor::{Executor, Host as _};
 use grapevine_gossip::cluster::Cluster;
 use grapevine_gossip::{ProducerId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::Cursor;
+use grapevine_storage::Position;
 
 use self::messages::Messages;
 use super::queue::{Event, Task};
@@ -299,7 +299,7 @@ impl World<'_> {
         b: &mut Brokers,
         home: Home,
         numbers: Vec<u64>,
-        end: Cursor,
+        end: Position,
         deferral: Deferral,
     ) {
         let Home { node: index, topic } = home;

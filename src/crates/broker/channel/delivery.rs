@@ -118,7 +118,7 @@ impl Channel {
             && self
                 .readings
                 .get(pending.part)
-                .is_none_or(|it| it.elsewhere.contains(pending.cursor.seq))
+                .is_none_or(|it| it.elsewhere.contains(pending.position.seq))
     }
 
     /// Registers a delivery; the message is now in flight.
@@ -147,10 +147,10 @@ impl Channel {
     ) -> bool {
         let is_moved = |ids: &mut std::collections::BTreeSet<_>| {
             // Outside a replay, a message of another node may have the id of a moved one.
-            let is_known = !part.has_copies() || record.cursor < reading.new_from;
+            let is_known = !part.has_copies() || record.position < reading.new_from;
             is_known && ids.remove(&(part.has_copies(), record.id))
         };
-        !reading.elsewhere.is_empty() && reading.elsewhere.contains(record.cursor.seq)
+        !reading.elsewhere.is_empty() && reading.elsewhere.contains(record.position.seq)
             || !self.side_ids.is_empty() && is_moved(&mut self.side_ids)
             || record.deliver_at != 0 && self.pass_deferred((part, reading), record, now)
     }
@@ -163,7 +163,7 @@ impl Channel {
         record: &Record<'_>,
         now: Now,
     ) -> bool {
-        if record.cursor >= reading.deferred_from {
+        if record.position >= reading.deferred_from {
             // The deferred set has had this message since its release.
             reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
             self.pending.look_again(PendingMessage::new(part, record).key);
@@ -269,8 +269,8 @@ impl Channel {
             let until = reading.take_jumps();
             let from = reading.next;
             let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
-                cut.pass_lost(reading.first_new(), record.cursor);
-                let is_replayed = record.cursor < first_new;
+                cut.pass_lost(reading.first_new(), record.position);
+                let is_replayed = record.position < first_new;
                 is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
                 if is_over {
                     reading.oldest = Some((reading.next.seq, (record.id, record.timestamp)));
@@ -283,7 +283,7 @@ impl Channel {
                     return ControlFlow::Continue(());
                 }
                 // So do those that a consumer has had.
-                if let Some(tried) = reading.prior_attempts.remove(&record.cursor.seq) {
+                if let Some(tried) = reading.prior_attempts.remove(&record.position.seq) {
                     let pending = PendingMessage {
                         attempts: tried.attempts,
                         turn: Turn::Has,
@@ -291,7 +291,7 @@ impl Channel {
                     };
                     self.defer(pending, cut.now.due(tried.due, record.timestamp));
                 } else {
-                    self.pending.updates.finish(id, record.cursor.seq, record.next.seq);
+                    self.pending.updates.finish(id, record.position.seq, record.next.seq);
                     if is_replayed { cut.dropped.overflow += 1 } else { cut.count(&record) }
                 }
                 ControlFlow::Continue(())
@@ -487,11 +487,11 @@ impl Filling<'_> {
             // Its bytes count, so that a pull that passes many ends.
             self.bytes_left = self
                 .bytes_left
-                .saturating_sub((record.next.offset - record.cursor.offset) as usize);
+                .saturating_sub((record.next.offset - record.position.offset) as usize);
             return;
         }
         let has_prior_attempts = !reading.prior_attempts.is_empty();
-        let tried = has_prior_attempts.then(|| reading.prior_attempts.remove(&record.cursor.seq));
+        let tried = has_prior_attempts.then(|| reading.prior_attempts.remove(&record.position.seq));
         let tried = tried.flatten().unwrap_or_default();
         let body = self.keeps_bodies.then(|| record.body.into());
         let pending = PendingMessage {
@@ -503,7 +503,7 @@ impl Filling<'_> {
         if channel.is_ordered() && channel.must_wait(&pending, record, self.keys) {
             self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
             return channel
-                .pass(pending, record.deliver_at == 0 && record.cursor >= reading.new_from);
+                .pass(pending, record.deliver_at == 0 && record.position >= reading.new_from);
         }
         if tried.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);

@@ -236,7 +236,7 @@ impl Channel {
     ) -> io::Result<PendingMessage> {
         pending.key = UNREADABLE_KEY;
         let Some(part) = parts.get_mut(pending.part) else { return Ok(pending) };
-        let is_read = part.log.read_one(pending.cursor, &mut |record: Record<'_>| {
+        let is_read = part.log.read_one(pending.position, &mut |record: Record<'_>| {
             let PendingMessage { key, bytes, .. } = PendingMessage::new(pending.part, &record);
             pending.key = key;
             pending.bytes = bytes;
@@ -248,7 +248,7 @@ impl Channel {
                 self.pending.merge_lines_until(pending.id);
             }
         })?;
-        if !is_read && part.log.waits_at(pending.cursor) && self.wait_for_repair(pending.part) {
+        if !is_read && part.log.waits_at(pending.position) && self.wait_for_repair(pending.part) {
             pending.key = UNKNOWN_KEY;
         }
         Ok(pending)
@@ -281,7 +281,7 @@ impl Channel {
             // A deferred publish must not pass older messages that are not read yet.
             let is_ahead = readings
                 .get(pending.part)
-                .is_some_and(|it| pending.cursor >= it.next && it.has_unread());
+                .is_some_and(|it| pending.position >= it.next && it.has_unread());
             let is_expired = is_expired(pending, cut);
             expired.extend(is_expired.then_some(pending.key));
             !is_ahead && !is_expired
@@ -325,8 +325,8 @@ impl Channel {
                     .pending
                     .iter()
                     .find(|(_, it)| it.id == id)
-                    .map(|(_, it)| (it.part, it.cursor));
-                self.pending.take_waiting(|it| Some((it.part, it.cursor)) == first).pop()
+                    .map(|(_, it)| (it.part, it.position));
+                self.pending.take_waiting(|it| Some((it.part, it.position)) == first).pop()
             }
         };
         pending.map(|pending| self.set_aside(pending)).is_some()

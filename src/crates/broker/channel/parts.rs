@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Cursor, Disk, Log, PartId, PriorAttempts, Ranges, Record};
+use grapevine_storage::{Position, Disk, Log, PartId, PriorAttempts, Ranges, Record};
 
 use super::Channel;
 use crate::Wakes;
@@ -21,7 +21,7 @@ impl Channel {
     pub(crate) fn receive(
         &mut self,
         part: PartId,
-        (from, to): (Cursor, Cursor),
+        (from, to): (Position, Position),
         kept: u64,
         deferred: &[DeferredPublish],
         now: Now,
@@ -39,7 +39,7 @@ impl Channel {
             self.readings.change(part, extend);
         } else if let Some(mut reading) = self.readings.take(part) {
             extend(&mut reading);
-            for publish in deferred.iter().filter(|publish| publish.pending.cursor.seq < until) {
+            for publish in deferred.iter().filter(|publish| publish.pending.position.seq < until) {
                 self.defer_publish(&mut reading, publish, now);
             }
             self.readings.put(part, reading);
@@ -55,15 +55,15 @@ impl Channel {
     ) {
         let mut pending = publish.pending.clone();
         let mut due = publish.due.after_step(now);
-        if reading.elsewhere.contains(pending.cursor.seq) {
+        if reading.elsewhere.contains(pending.position.seq) {
             return;
         }
-        if let Some(tried) = reading.prior_attempts.remove(&pending.cursor.seq) {
+        if let Some(tried) = reading.prior_attempts.remove(&pending.position.seq) {
             pending.attempts = tried.attempts;
             due = now.due(tried.due, pending.timestamp);
             pending.turn = Turn::Has;
         }
-        reading.deferred_ahead += u64::from(pending.cursor.seq >= reading.next.seq);
+        reading.deferred_ahead += u64::from(pending.position.seq >= reading.next.seq);
         self.defer(pending, due);
     }
 
@@ -83,7 +83,7 @@ impl Channel {
     }
 
     /// Skips the records of a part from `from` up to `to`, which the channel never gets.
-    pub(crate) fn skip(&mut self, part: PartId, from: u64, to: Cursor) {
+    pub(crate) fn skip(&mut self, part: PartId, from: u64, to: Position) {
         self.is_dirty |= self.readings.change(part, |reading| reading.skip(from, to)).is_some();
     }
 
@@ -126,8 +126,8 @@ impl Channel {
     /// Notes messages that are finished at other nodes.
     pub(crate) fn finish_elsewhere(&mut self, part: PartId, done: &Ranges) {
         let Some(mut reading) = self.readings.take(part) else { return };
-        let dropped = self.drop_waiting(|it| it.part == part && done.contains(it.cursor.seq));
-        let ahead = dropped.iter().filter(|pending| pending.cursor >= reading.next).count();
+        let dropped = self.drop_waiting(|it| it.part == part && done.contains(it.position.seq));
+        let ahead = dropped.iter().filter(|pending| pending.position >= reading.next).count();
         reading.deferred_ahead = reading.deferred_ahead.saturating_sub(ahead as u64);
         reading.finish_elsewhere(done);
         self.readings.put(part, reading);
@@ -213,13 +213,13 @@ impl Channel {
 
     /// The records that a move must take along.
     pub(crate) fn movable(&self) -> impl Iterator<Item = Spot> {
-        self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| (it.part, it.cursor))
+        self.pending.iter().filter(|(_, it)| self.may_move(it)).map(|(_, it)| (it.part, it.position))
     }
 
     /// Points moved messages to their new places in part `to`. Returns the seqs of these.
-    pub(crate) fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Cursor>) -> Vec<u64> {
+    pub(crate) fn point_to(&mut self, to: PartId, places: &BTreeMap<Spot, Position>) -> Vec<u64> {
         let pending = self.pending.iter().filter(|(_, pending)| self.may_move(pending));
-        let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&(it.part, it.cursor))?)));
+        let moved = pending.filter_map(|(at, it)| Some((at, *places.get(&(it.part, it.position))?)));
         let moved = Vec::from_iter(moved);
         for &(slot, new) in moved.iter() {
             self.pending.move_record(slot, to, new);
@@ -238,7 +238,7 @@ impl Channel {
     pub(crate) fn keep<D: Disk>(
         &mut self,
         (id, log): (PartId, &mut Log<D>),
-        end: Cursor,
+        end: Position,
     ) -> io::Result<()> {
         let Some(mut reading) = self.readings.take(id) else { return Ok(()) };
         let kept = self.keep_from((id, log), &mut reading, end);
@@ -250,7 +250,7 @@ impl Channel {
         &mut self,
         (id, log): (PartId, &mut Log<D>),
         reading: &mut Reading,
-        end: Cursor,
+        end: Position,
     ) -> io::Result<()> {
         let mut left = MOVED_MESSAGES_MAX;
         let mut bytes_left = MOVED_BYTES_MAX;

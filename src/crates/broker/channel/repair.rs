@@ -35,17 +35,17 @@ impl Channel {
     ) {
         let Some(mut reading) = self.readings.take(part) else { return };
         let pending = self.pending.iter().filter(|(_, pending)| pending.part == part);
-        let pending = BTreeSet::from_iter(pending.map(|(_, pending)| pending.cursor.seq));
+        let pending = BTreeSet::from_iter(pending.map(|(_, pending)| pending.position.seq));
         for (message, is_deferred) in repaired {
-            let cursor = message.pending.cursor;
-            if cursor >= reading.end
-                || finished.contains(cursor.seq)
-                || pending.contains(&cursor.seq)
+            let position = message.pending.position;
+            if position >= reading.end
+                || finished.contains(position.seq)
+                || pending.contains(&position.seq)
             {
                 continue;
             }
-            let is_passed = cursor < reading.next;
-            if *is_deferred && (is_passed || cursor >= reading.deferred_from) {
+            let is_passed = position < reading.next;
+            if *is_deferred && (is_passed || position >= reading.deferred_from) {
                 self.defer_publish(&mut reading, message, now);
             } else if is_passed {
                 self.pending.add_ready(message.pending.clone());

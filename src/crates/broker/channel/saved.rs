@@ -97,7 +97,7 @@ impl Channel {
         // After a channel has gone back, a start searches deferred publishes from `next` on.
         let is_searched = |pending: &PendingMessage| {
             let reading = self.readings.get(pending.part);
-            reading.is_some_and(|it| it.is_behind_deferred() && pending.cursor >= it.next)
+            reading.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.next)
         };
         let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
         let pending =
@@ -224,9 +224,9 @@ impl Channel {
         reading.take_jumps();
         reading.finish_elsewhere(&finished);
         reading.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
-        pending.sort_unstable_by_key(|pending| pending.cursor);
+        pending.sort_unstable_by_key(|pending| pending.position);
         for mut pending in pending {
-            let seq = pending.cursor.seq;
+            let seq = pending.position.seq;
             if !is_in(log, &pending) || finished.contains(seq) {
                 self.is_dirty = true;
                 continue;
@@ -245,7 +245,7 @@ impl Channel {
             self.take_in(&pending, now);
         }
         let from = saved.known_end.max(reading.deferred_from);
-        for publish in deferred.iter().filter(|publish| publish.pending.cursor.seq >= from.seq) {
+        for publish in deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq) {
             if id.has_copies() || !self.side_ids.contains(&(false, publish.pending.id)) {
                 self.defer_publish(&mut reading, publish, now);
             }

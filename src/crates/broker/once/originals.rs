@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use grapevine_storage::{Cursor, Disk, PartName};
+use grapevine_storage::{Position, Disk, PartName};
 use rustc_hash::FxHashMap;
 
 use crate::Topic;
@@ -18,7 +18,7 @@ const STEP_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Index {
     /// The next record to index.
-    next: Cursor,
+    next: Position,
     seqs: FxHashMap<u128, u64>,
 }
 
@@ -32,7 +32,7 @@ impl<D: Disk> Topic<D> {
     pub fn find_originals(
         &mut self,
         name: PartName,
-        end: Cursor,
+        end: Position,
         ids: &[u128],
     ) -> io::Result<Option<Vec<u64>>> {
         let Some(id) = self.parts.id_of(name) else { return Ok(Some(Vec::new())) };
@@ -51,7 +51,7 @@ impl<D: Disk> Topic<D> {
         if from < end {
             index.next = part.log.read(from, end.seq, &mut |record| {
                 if let Some(id) = record.marks().id.filter(is_known) {
-                    index.seqs.insert(id, record.cursor.seq);
+                    index.seqs.insert(id, record.position.seq);
                 }
                 is_cut_short = record.next.offset - from.offset >= STEP_BYTES_MAX;
                 if is_cut_short { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -1,6 +1,6 @@
 //! Cases with parts that another node wrote.
 
-use grapevine_storage::{Cursor, MemoryDisk, PartName, Ranges};
+use grapevine_storage::{Position, MemoryDisk, PartName, Ranges};
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn send(from: &Twin, to: &Twin) {
     let (name, _) = first_part(from);
     let (id, _) = to.server.lock().part(name).expect("it has the part");
     loop {
-        let (end, mut bytes): (Cursor, _) = (to.server.lock().end_of(id), Vec::new());
+        let (end, mut bytes): (Position, _) = (to.server.lock().end_of(id), Vec::new());
         let mut core = from.server.lock();
         let span = core.log_of(name).and_then(|log| log.read_span(end, 60, &mut bytes));
         drop(core);

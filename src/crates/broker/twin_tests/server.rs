@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
-    Batch, CacheBudget, Cursor, LockGuard, Log, LogOptions, MemoryDisk, Mode, PartName, Ranges,
+    Batch, CacheBudget, Position, LockGuard, Log, LogOptions, MemoryDisk, Mode, PartName, Ranges,
     TopicFiles,
 };
 
@@ -29,10 +29,10 @@ fn options() -> FileOptions {
 pub(super) struct Part {
     pub(super) disk: MemoryDisk,
     pub(super) known: KnownPart,
-    end: Cursor,
+    end: Position,
     is_ended: bool,
     /// The part as the other nodes have it, while its last records are on their way.
-    shipped: Option<(MemoryDisk, Cursor)>,
+    shipped: Option<(MemoryDisk, Position)>,
 }
 
 #[derive(Clone, Default)]
@@ -64,11 +64,11 @@ impl Copier<MemoryDisk> for Copies {
         is_listed
     }
 
-    fn appended(&mut self, part: PartName, end: Cursor) {
+    fn appended(&mut self, part: PartName, end: Position) {
         self.parts.get_mut(&part).expect("it has begun").end = end;
     }
 
-    fn copies_of(&self, part: PartName, end: Cursor) -> Option<usize> {
+    fn copies_of(&self, part: PartName, end: Position) -> Option<usize> {
         let is_late = self.parts.get(&part)?.shipped.as_ref().is_some_and(|it| it.1.seq < end.seq);
         Some(if is_late { 1 } else { 2 })
     }

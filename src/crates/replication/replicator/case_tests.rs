@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_gossip::mutant::{IS_AVAILABLE, Mutant, plant};
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Attempt, BACKLOG, Cursor, PriorAttempts, Ranges, Span};
+use grapevine_storage::{Attempt, BACKLOG, Position, PriorAttempts, Ranges, Span};
 
 use super::replicate::RateLimiter;
 use crate::frame::{Frame, Payload, StatusKind};
@@ -21,8 +21,8 @@ const WRITER: NodeId = NodeId(1);
 const REPLICA: NodeId = NodeId(2);
 const RECORD_BYTES: u64 = 40;
 
-fn cursor(seq: u64) -> Cursor {
-    Cursor { seq, offset: seq * RECORD_BYTES }
+fn cursor(seq: u64) -> Position {
+    Position { seq, offset: seq * RECORD_BYTES }
 }
 
 fn member(node: NodeId) -> Member {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, DamagedSpan, Ranges, Span};
+use grapevine_storage::{Position, DamagedSpan, Ranges, Span};
 
 use super::Replicator;
 use super::replica::Role;
@@ -43,9 +43,9 @@ const VERIFIED_FOR: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Damage {
     /// By the place where the damage begins.
-    spans: BTreeMap<Cursor, Search>,
+    spans: BTreeMap<Position, Search>,
     /// The request that waits for its answer.
-    question: Option<(NodeId, Cursor, Moment)>,
+    question: Option<(NodeId, Position, Moment)>,
     verification: Verification,
 }
 
@@ -147,7 +147,7 @@ impl Replicator {
         &mut self,
         now: Moment,
         chapter: &Chapter,
-        first: Cursor,
+        first: Position,
         others: &[NodeId],
     ) {
         mutant!(GivesUpWithoutAsking, return);
@@ -177,7 +177,7 @@ impl Replicator {
 
     /// Lets readers skip a span that is not going to be repaired soon, and finishes its messages
     /// if it never will.
-    fn skip_records(&mut self, now: Moment, chapter: &Chapter, first: Cursor, others: &[NodeId]) {
+    fn skip_records(&mut self, now: Moment, chapter: &Chapter, first: Position, others: &[NodeId]) {
         let timeout = self.repair_timeout();
         let Some(replica) = self.replicas.get(chapter).filter(|_| self.members.is_some()) else {
             return;
@@ -231,7 +231,7 @@ impl Replicator {
     }
 
     /// Handles the request of another node for records that are damaged there.
-    pub(super) fn receive_fetch(&mut self, to: NodeId, chapter: Chapter, range: Range<Cursor>) {
+    pub(super) fn receive_fetch(&mut self, to: NodeId, chapter: Chapter, range: Range<Position>) {
         match self.replicas.get(&chapter) {
             None if self.diverged.contains_key(&chapter) => {}
             None => self.send(to, &chapter, Payload::Missing { first: range.start.into() }),
@@ -244,7 +244,7 @@ impl Replicator {
         now: Moment,
         chapter: &Chapter,
         to: NodeId,
-        from: Cursor,
+        from: Position,
         records: Option<(Span, &[u8])>,
     ) {
         // The stream may be another one by now.
@@ -275,7 +275,7 @@ impl Replicator {
         now: Moment,
         node: NodeId,
         chapter: &Chapter,
-        first: Cursor,
+        first: Position,
     ) {
         let Some(replica) = self.replicas.get_mut(chapter) else { return };
         replica.damage.question.take_if(|(asked, at, _)| (*asked, *at) == (node, first));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Fingerprint};
+use grapevine_storage::{Position, Fingerprint};
 
 use super::Replicator;
 use super::repair::RETRY_AFTER;
@@ -117,7 +117,7 @@ impl Replicator {
         now: Moment,
         node: NodeId,
         chapter: &Chapter,
-        end: Cursor,
+        end: Position,
     ) -> bool {
         let sent_end = self.replicas.get(chapter).and_then(|replica| replica.sent_end);
         if sent_end.is_some_and(|sent_end| end.seq > sent_end) && !mutant!(ComparesOnlyLengths) {
@@ -133,7 +133,7 @@ impl Replicator {
         &self,
         chapter: &Chapter,
         updates: &ChapterState,
-        end: Cursor,
+        end: Position,
     ) -> bool {
         let Some(replica) = self.replicas.get(chapter).filter(|it| it.sent_end.is_some()) else {
             return false;

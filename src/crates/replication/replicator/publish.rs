@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
-use grapevine_storage::{Cursor, Ranges};
+use grapevine_storage::{Position, Ranges};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
@@ -80,7 +80,7 @@ impl Replicator {
             factor: target.factor,
             is_deleted: false,
         };
-        let mut replica = Replica::new(state, Cursor::default(), now);
+        let mut replica = Replica::new(state, Position::default(), now);
         replica.role = Role::Primary;
         replica.is_open = true;
         replica.is_delivering = true;
@@ -88,7 +88,7 @@ impl Replicator {
         replica.sent_end = Some(0);
         for &node in &in_sync {
             let peer = replica.peer(node);
-            peer.has = Some(Cursor::default());
+            peer.has = Some(Position::default());
             peer.is_compared = true; // the chapter is new
             peer.is_from_start = true;
         }
@@ -173,7 +173,7 @@ impl Replicator {
         member.is_some_and(|member| member.is_same_zone)
     }
 
-    pub(super) fn appended(&mut self, now: Moment, chapter: &Chapter, end: Cursor) {
+    pub(super) fn appended(&mut self, now: Moment, chapter: &Chapter, end: Position) {
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.end = replica.end.max(end);
             replica.next = replica.end;
@@ -185,7 +185,7 @@ impl Replicator {
         }
     }
 
-    pub(super) fn ended(&mut self, now: Moment, chapter: &Chapter, end: Cursor) {
+    pub(super) fn ended(&mut self, now: Moment, chapter: &Chapter, end: Position) {
         self.appended(now, chapter, end);
         if let Some(replica) = self.replicas.get_mut(chapter) {
             replica.is_open = false;

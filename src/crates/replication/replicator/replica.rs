@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::{ChannelName, Moment};
-use grapevine_storage::{Cursor, Fingerprint, PriorAttempts, Ranges};
+use grapevine_storage::{Position, Fingerprint, PriorAttempts, Ranges};
 
 use super::damage::Damage;
 use super::handover::Handover;
@@ -57,8 +57,8 @@ pub(super) struct Replica {
     pub(super) unconfirmed: BTreeMap<NodeId, u64>,
     pub(super) handover: Handover,
     /// The end of the log, and its end after the writes in progress.
-    pub(super) end: Cursor,
-    pub(super) next: Cursor,
+    pub(super) end: Position,
+    pub(super) next: Position,
     /// The greatest end that another node has reported for its replica.
     pub(super) remote_end: u64,
     pub(super) role: Role,
@@ -106,9 +106,9 @@ pub(super) struct Replica {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     /// The end of the node's replica; `None` until the node reports it.
-    pub(super) has: Option<Cursor>,
+    pub(super) has: Option<Position>,
     /// Records below this position were sent.
-    pub(super) sent: Cursor,
+    pub(super) sent: Position,
     /// 1 + the end up to which the node needs no records, even after a crash. 0: not reported.
     pub(super) finished_mark: u64,
     /// Number of the last frame that may have changed what the node needs: records, or a request. 0
@@ -133,7 +133,7 @@ pub(super) struct Peer {
 }
 
 impl Replica {
-    pub(super) fn new(state: ChapterState, end: Cursor, now: Moment) -> Self {
+    pub(super) fn new(state: ChapterState, end: Position, now: Moment) -> Self {
         Self {
             state,
             version: 1,
@@ -343,14 +343,14 @@ impl Peer {
     /// Notes that the node has no replica, so that the next frame for it has the whole state.
     pub(super) fn note_no_replica(&mut self, seen: u64, now: Moment) {
         self.note_finished_mark(seen, u64::MAX);
-        self.ends_at(Cursor::default(), now);
+        self.ends_at(Position::default(), now);
         self.is_leaving = false;
         self.is_compared = false;
         self.sent_version = 0;
     }
 
     /// Notes the end of the node's replica. Records that were sent but not stored are sent again.
-    pub(super) fn ends_at(&mut self, end: Cursor, now: Moment) {
+    pub(super) fn ends_at(&mut self, end: Position, now: Moment) {
         let has_grown = self.has.is_none_or(|before| before.seq < end.seq);
         self.has = Some(end);
         if self.pending_frame == 0 || self.sent.seq < end.seq {
@@ -362,7 +362,7 @@ impl Peer {
     }
 
     /// Notes that the node has sent records up to `end`. It must not get them back.
-    pub(super) fn has_sent(&mut self, end: Cursor) {
+    pub(super) fn has_sent(&mut self, end: Position) {
         if let Some(has) = &mut self.has {
             *has = end.max(*has);
             self.sent = self.sent.max(end);

@@ -6,7 +6,7 @@
 
 use grapevine_gossip::{NodeId, mutant};
 use grapevine_protocol::Moment;
-use grapevine_storage::{Cursor, Span};
+use grapevine_storage::{Position, Span};
 
 use super::Replicator;
 use super::replica::{Replica, Role};
@@ -79,7 +79,7 @@ impl Replica {
     }
 
     /// Where to start reading for `to`; `None` if that node needs no records now.
-    fn lacks(&self, to: NodeId) -> Option<Cursor> {
+    fn lacks(&self, to: NodeId) -> Option<Position> {
         let peer = self.peers.get(&to).filter(|peer| !peer.is_reading && !peer.is_leaving)?;
         let is_behind =
             !self.state_file.is_refused() && peer.has.is_some() && peer.sent.seq < self.end.seq;
@@ -150,7 +150,7 @@ impl Replicator {
         now: Moment,
         chapter: &Chapter,
         to: NodeId,
-        from: Cursor,
+        from: Position,
         records: Option<(Span, &[u8])>,
     ) {
         let is_expected = self.replicas.get_mut(chapter).is_some_and(|replica| {

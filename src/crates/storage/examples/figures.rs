@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grapevine_storage::{Batch, CacheBudget, Cursor, DirDisk, Disk, Log, LogOptions, Mode};
+use grapevine_storage::{Batch, CacheBudget, Position, DirDisk, Disk, Log, LogOptions, Mode};
 
 const BATCH_MESSAGES: usize = 200;
 const BATCHES: usize = 10_000;
@@ -42,7 +42,7 @@ fn run(disk: &DirDisk, mode: Mode, lag_batches: usize) -> Result<(), Box<dyn Err
     let mut building = Duration::ZERO;
     let mut appending = Duration::ZERO;
     let mut reading = Duration::ZERO;
-    let mut cursor = Cursor::default();
+    let mut position = Position::default();
     let mut sum = 0_u64;
     for i in 0..BATCHES + lag_batches {
         if i < BATCHES {
@@ -58,12 +58,12 @@ fn run(disk: &DirDisk, mode: Mode, lag_batches: usize) -> Result<(), Box<dyn Err
         }
         if i >= lag_batches {
             let started = Instant::now();
-            let until = cursor.seq + BATCH_MESSAGES as u64;
-            cursor = log.read(cursor, until, &mut |record| {
+            let until = position.seq + BATCH_MESSAGES as u64;
+            position = log.read(position, until, &mut |record| {
                 sum += u64::from(record.body[0]) + record.id;
                 ControlFlow::Continue(())
             })?;
-            for name in log.release(cursor) {
+            for name in log.release(position) {
                 disk.remove(&name)?;
             }
             reading += started.elapsed();

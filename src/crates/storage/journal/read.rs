@@ -6,7 +6,7 @@ use std::io;
 use super::{FRAME_HEAD_BYTES, HEADER_BYTES, MAGIC};
 use crate::codec::{DecodeError, Decoder};
 use crate::part::PartId;
-use crate::record::{Cursor, u32_at, u64_at};
+use crate::record::{Position, u32_at, u64_at};
 use crate::saved::{ChannelEntry, Flaw, Found, FoundChannel, Frame, SavedChannel, SavedMessage};
 
 /// A channel while the frames are read.
@@ -17,7 +17,7 @@ struct Channel {
     pending: Option<BTreeMap<(PartId, u64), SavedMessage>>,
     /// Set if a frame is lost since the channel was written whole: the end of the side log before
     /// that frame. Later changes do not count, as they may build on the lost ones.
-    stale_from: Option<Cursor>,
+    stale_from: Option<Position>,
 }
 
 /// The state after the frames so far.
@@ -26,7 +26,7 @@ struct Replay {
     found: Found,
     channels: BTreeMap<String, Channel>,
     /// The greatest end of the side log before any damage.
-    side_end: Cursor,
+    side_end: Position,
 }
 
 /// Returns the number of the file, and its state. Without any good frame that has no topic.
@@ -122,7 +122,7 @@ impl Channel {
             return;
         };
         let Some(state) = self.state.as_mut().filter(|_| self.stale_from.is_none()) else { return };
-        let by_place = |pending: SavedMessage| ((pending.part, pending.cursor.seq), pending);
+        let by_place = |pending: SavedMessage| ((pending.part, pending.position.seq), pending);
         let pending =
             self.pending.get_or_insert_with(|| state.pending.drain(..).map(by_place).collect());
         for place in &left {

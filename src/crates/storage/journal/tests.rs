@@ -7,10 +7,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::saved::{ChannelEntry, Jump, SavedChannel, SavedMessage, SavedPart, SavedReading};
-use crate::{Cursor, MemoryDisk, PartId, PartName, SavedTopic};
+use crate::{Position, MemoryDisk, PartId, PartName, SavedTopic};
 
-fn place(seq: u64) -> Cursor {
-    Cursor { seq, offset: 50 * seq }
+fn place(seq: u64) -> Position {
+    Position { seq, offset: 50 * seq }
 }
 
 /// A channel that has read up to `next`.
@@ -18,7 +18,7 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
     let jumps = vec![Jump { at: 90, to: place(95) }];
     let reading =
         SavedReading { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
-    let message = |&id: &u64| SavedMessage { id, cursor: place(id), ..SavedMessage::default() };
+    let message = |&id: &u64| SavedMessage { id, position: place(id), ..SavedMessage::default() };
     let readings = [(PartId::OWN, reading)].into();
     let pending = pending.iter().map(message).collect();
     let left = left.map(|left| left.iter().map(|&seq| (PartId::OWN, seq)).collect());

@@ -11,7 +11,7 @@ use crate::damaged_spans::{DAMAGED_SPANS_MAX, DamagedSpan};
 use crate::disk::Disk;
 use crate::dry_disk::DryDisk;
 use crate::ranges::Ranges;
-use crate::record::{Cursor, Fingerprint, HEADER_BYTES, Header};
+use crate::record::{Position, Fingerprint, HEADER_BYTES, Header};
 use crate::recovery::read_file_of;
 use crate::resync::resync;
 use crate::run::Span;
@@ -28,19 +28,19 @@ impl<D: Disk> Log<D> {
         self.unrepaired.is_some()
     }
 
-    /// Whether the record at `cursor` is damaged, and readers must wait for its repair. No I/O.
-    pub fn waits_at(&self, cursor: Cursor) -> bool {
-        self.damage_at(cursor).is_some_and(|damaged| !damaged.is_skipped)
+    /// Whether the record at `position` is damaged, and readers must wait for its repair. No I/O.
+    pub fn waits_at(&self, position: Position) -> bool {
+        self.damage_at(position).is_some_and(|damaged| !damaged.is_skipped)
     }
 
-    /// Whether a reader has found the record at `cursor` damaged, and another node may repair it.
+    /// Whether a reader has found the record at `position` damaged, and another node may repair it.
     /// That is not so for records in no file. No I/O.
-    pub fn awaits_repair(&self, cursor: Cursor) -> bool {
-        self.damage_at(cursor).is_some()
+    pub fn awaits_repair(&self, position: Position) -> bool {
+        self.damage_at(position).is_some()
     }
 
-    pub(super) fn damage_at(&self, cursor: Cursor) -> Option<DamagedSpan> {
-        self.unrepaired.as_ref()?.at(cursor.offset)
+    pub(super) fn damage_at(&self, position: Position) -> Option<DamagedSpan> {
+        self.unrepaired.as_ref()?.at(position.offset)
     }
 
     /// All damage that is not repaired, if that has changed since the last call. No I/O.
@@ -55,10 +55,10 @@ impl<D: Disk> Log<D> {
         all.filter(|it| it.is_skipped).map(|it| (it.span.first.seq, it.span.end.seq)).collect()
     }
 
-    /// Lets readers skip the damage at `cursor`. It can still be repaired. No I/O.
-    pub fn skip_damage(&mut self, cursor: Cursor) {
+    /// Lets readers skip the damage at `position`. It can still be repaired. No I/O.
+    pub fn skip_damage(&mut self, position: Position) {
         for spans in self.unrepaired.iter_mut() {
-            spans.skip(cursor.offset);
+            spans.skip(position.offset);
         }
     }
 
@@ -82,15 +82,15 @@ impl<D: Disk> Log<D> {
             let from = boundary_at(damaged.first.offset.max(span.first.offset));
             let until = boundary_at(damaged.end.offset.min(span.end.offset));
             // Otherwise the other node has another history under the same name.
-            let fits = |(first, end): &(Cursor, Cursor)| {
+            let fits = |(first, end): &(Position, Position)| {
                 damaged.index_base == span.index_base
                     && (*first == damaged.first || first.offset > damaged.first.offset)
                     && (damaged.first.seq..damaged.end.seq).contains(&first.seq)
                     && end.seq <= damaged.end.seq
             };
             let Some((first, end)) = from.zip(until).filter(fits) else { continue };
-            let position = |cursor: Cursor| (cursor.offset - span.first.offset) as usize;
-            match self.files.overwrite(first.offset, &bytes[position(first)..position(end)]) {
+            let file_offset = |position: Position| (position.offset - span.first.offset) as usize;
+            match self.files.overwrite(first.offset, &bytes[file_offset(first)..file_offset(end)]) {
                 Ok(()) => {}
                 // The caller must hear of all records that readers have skipped, and may now read.
                 Err(_) if !repaired.is_empty() => break,
@@ -121,14 +121,14 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Notes the damage that a reader has met at `cursor`. Returns where the next record begins.
-    pub(super) fn pass_damage(&mut self, segment: &Segment, cursor: Cursor) -> io::Result<Cursor> {
+    /// Notes the damage that a reader has met at `position`. Returns where the next record begins.
+    pub(super) fn pass_damage(&mut self, segment: &Segment, position: Position) -> io::Result<Position> {
         self.find_damage(segment)?;
-        if let Some(damaged) = self.damage_at(cursor) {
+        if let Some(damaged) = self.damage_at(position) {
             return Ok(damaged.span.end);
         }
         // The position is not that of a record. It comes from a node with another history.
-        Ok(resync(&DryDisk(self.disk().clone()), segment, cursor)?.unwrap_or(segment.end))
+        Ok(resync(&DryDisk(self.disk().clone()), segment, position)?.unwrap_or(segment.end))
     }
 
     /// Reads a whole segment and notes all damage in it. Only a read from its beginning tells
@@ -175,8 +175,8 @@ impl<D: Disk> Log<D> {
     pub fn contradicts(&mut self, other: Fingerprint) -> io::Result<bool> {
         if let Some(segment) = self.files.at(other.at.offset) {
             let mut bytes = [0; HEADER_BYTES];
-            let position = segment.position(other.at.offset);
-            let there = self.disk().read_at(&segment.name(), position, &mut bytes).unwrap_or(0);
+            let file_offset = segment.file_offset(other.at.offset);
+            let there = self.disk().read_at(&segment.name(), file_offset, &mut bytes).unwrap_or(0);
             if Header::decode(&bytes[..there]).is_some_and(|it| it.crc == other.checksum) {
                 return Ok(false);
             }
@@ -185,7 +185,7 @@ impl<D: Disk> Log<D> {
         let mut differs = false;
         let from = self.first_for_seq(seq).max(self.start());
         self.read(from, seq.saturating_add(1), &mut |record| {
-            let own = Fingerprint { at: record.cursor, checksum: record.checksum };
+            let own = Fingerprint { at: record.position, checksum: record.checksum };
             differs = own.at.seq == seq && own != other;
             ControlFlow::Continue(())
         })?;
@@ -222,7 +222,7 @@ mod tests {
     }
 
     fn scrub(log: &mut Log<MemoryDisk>) -> Vec<DamagedSpan> {
-        let mut from = Cursor::default();
+        let mut from = Position::default();
         while let Some(step) = log.begin_scrub(from) {
             from = log.end_scrub(step.run(100).unwrap()).unwrap();
         }
@@ -235,7 +235,7 @@ mod tests {
             count += 1;
             ControlFlow::Continue(())
         };
-        log.read_gapless(Cursor::default(), u64::MAX, &mut visit).unwrap();
+        log.read_gapless(Position::default(), u64::MAX, &mut visit).unwrap();
         count
     }
 

@@ -8,7 +8,7 @@ use crate::blocks::{Blocks, Extent, Loaded, READ_BLOCK_BYTES};
 use crate::budget::CacheBudget;
 use crate::disk::Disk;
 use crate::dry_disk::DryDisk;
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::segment::Segment;
 
 /// One step of a scrub. It reads without the log's lock, and past the log's cache.
@@ -16,15 +16,15 @@ use crate::segment::Segment;
 pub struct Scrub<D> {
     disk: DryDisk<D>,
     segment: Segment,
-    from: Cursor,
+    from: Position,
 }
 
 /// What a [`Scrub`] has found, for [`Log::end_scrub`].
 #[derive(Clone, Copy, Debug)]
 pub struct Scrubbed {
-    from: Cursor,
+    from: Position,
     /// The end of the good records.
-    until: Cursor,
+    until: Position,
     has_bad_header: bool,
     /// Whether damage follows `until`.
     has_damage: bool,
@@ -81,7 +81,7 @@ impl<D: Disk> Scrub<D> {
 impl<D: Disk> Log<D> {
     /// The step that checks the first records in a file at or after `from`. `None`: there are none.
     /// No I/O.
-    pub fn begin_scrub(&self, from: Cursor) -> Option<Scrub<D>> {
+    pub fn begin_scrub(&self, from: Position) -> Option<Scrub<D>> {
         let from = match self.files.at(from.offset) {
             Some(_) => from,
             None => self.files.first_from(from.offset)?,
@@ -97,7 +97,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     ///
     /// The disk's error.
-    pub fn end_scrub(&mut self, found: Scrubbed) -> io::Result<Cursor> {
+    pub fn end_scrub(&mut self, found: Scrubbed) -> io::Result<Position> {
         // The file may have been removed during the step.
         let Some(segment) = self.files.at(found.from.offset).copied() else {
             return Ok(self.files.first_from(found.from.offset).unwrap_or(self.end));

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use super::{AtDamage, Log, Mode};
 use crate::blocks::Extent;
 use crate::disk::Disk;
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::recovery::end_of;
 use crate::run::Span;
 use crate::segment::{Segment, Stop, name_of, walk};
@@ -61,7 +61,7 @@ impl<D: Disk> Log<D> {
     /// When the disk fails for another reason than damage.
     pub fn read_span(
         &mut self,
-        from: Cursor,
+        from: Position,
         bytes_max: usize,
         bytes: &mut Vec<u8>,
     ) -> io::Result<Option<Span>> {
@@ -69,7 +69,7 @@ impl<D: Disk> Log<D> {
         let at_damage = if self.is_replicated() { AtDamage::Stop } else { AtDamage::Skip };
         // This loads the record into memory, and skips removed ones.
         let stop = self.read_by(from, u64::MAX, (Extent::Onwards, at_damage), &mut |record| {
-            first = Some(record.cursor);
+            first = Some(record.position);
             ControlFlow::Break(())
         })?;
         let Some(first) = first else {
@@ -115,7 +115,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     ///
     /// When the file before a gap cannot be read. Its end tells where the gap begins.
-    pub fn gaps(&self, from: Cursor, until: Cursor) -> io::Result<Vec<Gap>> {
+    pub fn gaps(&self, from: Position, until: Position) -> io::Result<Vec<Gap>> {
         let segments = self.files.list();
         let mut gaps = Vec::new();
         let mut add = |first: u64, last: u64, file: String| {
@@ -147,7 +147,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Whether a file holds this position. No I/O.
-    pub fn holds(&self, cursor: Cursor) -> bool {
-        self.files.at(cursor.offset).is_some_and(|segment: &Segment| cursor.seq < segment.end.seq)
+    pub fn holds(&self, position: Position) -> bool {
+        self.files.at(position.offset).is_some_and(|segment: &Segment| position.seq < segment.end.seq)
     }
 }

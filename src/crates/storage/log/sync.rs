@@ -10,7 +10,7 @@ use std::io;
 use super::Log;
 use crate::disk::{Disk, SyncHandle};
 use crate::open_files::lacks_handles;
-use crate::record::Cursor;
+use crate::record::Position;
 use crate::rewrite::{DOUBT_MARK, Rewrite, Rewritten};
 use crate::segment::Segment;
 
@@ -19,14 +19,14 @@ use crate::segment::Segment;
 pub struct Syncing<D: Disk> {
     disk: D,
     handle: D::Handle,
-    through: Cursor,
+    through: Position,
 }
 
 /// Result of a sync, for [`Log::end_sync`].
 #[derive(Debug)]
 #[must_use = "a failure that the log does not hear of is forgotten by the system as well"]
 pub struct Synced {
-    through: Cursor,
+    through: Position,
     result: io::Result<()>,
 }
 
@@ -160,7 +160,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// All records below this place are on the device.
-    pub const fn synced(&self) -> Cursor {
+    pub const fn synced(&self) -> Position {
         self.files.device.through
     }
 }
@@ -169,12 +169,12 @@ impl<D: Disk> Log<D> {
 #[derive(Debug)]
 pub(crate) struct Device {
     /// Everything below is synced.
-    through: Cursor,
+    through: Position,
     /// A position at or below `through`, which becomes the next `before`.
-    mark: Cursor,
+    mark: Position,
     /// A synced position at least one block before `through`. The block of `through` is written
     /// again with later records, and may be lost with them.
-    before: Cursor,
+    before: Position,
     doubt: Option<Doubt>,
     /// Whether the doubt is from the last process. It may have renamed some copies already, whose
     /// names are not on the device.
@@ -192,7 +192,7 @@ struct Doubt {
 
 impl Device {
     /// `through`: everything below was synced when the log was opened.
-    pub(crate) const fn new(through: Cursor) -> Self {
+    pub(crate) const fn new(through: Position) -> Self {
         Self {
             through,
             mark: through,
@@ -225,7 +225,7 @@ impl Device {
         self.is_rewriting || self.is_inherited
     }
 
-    fn synced(&mut self, through: Cursor) -> io::Result<()> {
+    fn synced(&mut self, through: Position) -> io::Result<()> {
         self.check()?;
         self.through = self.through.max(through);
         if self.through.offset - self.mark.offset >= BLOCK_BYTES {
@@ -243,13 +243,13 @@ impl Device {
     }
 
     /// Begins a rewrite. Returns where the doubt begins, if there is any.
-    fn begin_rewrite(&mut self) -> Option<Cursor> {
+    fn begin_rewrite(&mut self) -> Option<Position> {
         self.is_rewriting = self.doubt.is_some();
         self.is_rewriting.then_some(self.before)
     }
 
     /// Ends the doubt: everything below `through` is in new, synced files.
-    fn renewed(&mut self, through: Cursor) {
+    fn renewed(&mut self, through: Position) {
         *self = Self::new(through);
     }
 }

@@ -63,7 +63,7 @@ fn visit_messages(store: &Store, chapter: &Chapter, mut visit: impl FnMut(u64, u
     }
     let Ok(mut log) = open_to_read(disk) else { return };
     drop(log.read(log.start(), u64::MAX, &mut |record| {
-        visit(record.cursor.seq, number_of(&record));
+        visit(record.position.seq, number_of(&record));
         ControlFlow::Continue(())
     }));
 }

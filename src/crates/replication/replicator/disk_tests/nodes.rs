@@ -9,7 +9,7 @@ use std::time::Duration;
 use grapevine_gossip::NodeId;
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, CHAPTER_STATE_FILE, Cursor, Disk as _, Log, LogOptions, MemoryDisk, Mode, Salvage, Span,
+    Batch, CHAPTER_STATE_FILE, Position, Disk as _, Log, LogOptions, MemoryDisk, Mode, Salvage, Span,
 };
 
 use crate::{
@@ -46,7 +46,7 @@ impl SalvageFiles for Files {
         Ok(self.disks.entry(chapter.clone()).or_default().clone())
     }
 
-    fn append(&mut self, of: &Chapter, _: Cursor, span: Span, bytes: &[u8]) -> io::Result<Cursor> {
+    fn append(&mut self, of: &Chapter, _: Position, span: Span, bytes: &[u8]) -> io::Result<Position> {
         let log = self.log(of);
         log.append_span(span, bytes).map(|()| log.end())
     }
@@ -290,7 +290,7 @@ impl Nodes {
                 let finished = self.core(index).finished(chapter).unwrap()[&channel()].clone();
                 let log = self.nodes[index].files.log(chapter);
                 let read = log.read(log.start(), u64::MAX, &mut |record| {
-                    ids.extend((!finished.contains(record.cursor.seq)).then_some(record.id));
+                    ids.extend((!finished.contains(record.position.seq)).then_some(record.id));
                     ControlFlow::Continue(())
                 });
                 self.finish(index, chapter, &channel(), read.unwrap().seq);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use grapevine_gossip::NodeId;
 use grapevine_protocol::ChannelName;
-use grapevine_storage::{Cursor, Ranges};
+use grapevine_storage::{Position, Ranges};
 
 use crate::{Chapter, ChapterState, Leaving, Output, Replicator};
 
@@ -80,11 +80,11 @@ impl File {
         !state.is_finished(self.log.len() as u64)
     }
 
-    pub(super) fn end(&self) -> Cursor {
+    pub(super) fn end(&self) -> Position {
         cursor(self.log.len() as u64)
     }
 }
 
-pub(super) const fn cursor(seq: u64) -> Cursor {
-    Cursor { seq, offset: seq * RECORD_BYTES }
+pub(super) const fn cursor(seq: u64) -> Position {
+    Position { seq, offset: seq * RECORD_BYTES }
 }

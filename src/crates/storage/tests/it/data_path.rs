@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, Cursor, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogOptions, Mode,
+    Batch, Position, DataPath, DataPathError, DirDisk, Disk, Frame, Journal, Log, LogOptions, Mode,
     PartId, SavedChannel, SavedTopic, format_1,
 };
 
@@ -19,7 +19,7 @@ fn options() -> LogOptions {
     LogOptions { mode: Mode::WriteThrough, segment_bytes_max: 1_000, cache: Arc::default() }
 }
 
-fn append(log: &mut Log<DirDisk>, bodies: &[&[u8]]) -> Cursor {
+fn append(log: &mut Log<DirDisk>, bodies: &[&[u8]]) -> Position {
     let mut batch = Batch::new();
     for body in bodies.iter() {
         batch.push(body, 0);
@@ -157,7 +157,7 @@ fn a_log_in_a_directory_is_there_after_a_restart_and_idle_holds_no_file() {
     let (mut log, recovery) = Log::open(DirDisk::new(&at), options()).unwrap();
     assert_eq!((recovery.torn_bytes, recovery.damaged.len()), (0, 0));
     let mut bytes = 0;
-    let end = log.read(Cursor::default(), u64::MAX, &mut |record| {
+    let end = log.read(Position::default(), u64::MAX, &mut |record| {
         bytes += record.body.len();
         ControlFlow::Continue(())
     });
@@ -186,5 +186,5 @@ fn a_log_that_could_not_write_goes_on_when_it_can() {
     log.append(&mut batch, 1, 1, 1).unwrap_err();
 
     fs::remove_file(&at).unwrap();
-    assert_eq!(log.append(&mut batch, 1, 1, 1).unwrap(), Cursor::default());
+    assert_eq!(log.append(&mut batch, 1, 1, 1).unwrap(), Position::default());
 }

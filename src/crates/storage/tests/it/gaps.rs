@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, Cursor, Disk as _, Gap, Log, LogOptions, MemoryDisk, Mode};
+use grapevine_storage::{Batch, Position, Disk as _, Gap, Log, LogOptions, MemoryDisk, Mode};
 
 fn open(disk: &MemoryDisk, mode: Mode) -> Log<MemoryDisk> {
     let options = LogOptions { mode, segment_bytes_max: 1_000, cache: Arc::default() };
@@ -10,7 +10,7 @@ fn open(disk: &MemoryDisk, mode: Mode) -> Log<MemoryDisk> {
 }
 
 /// Writes five files of ten messages each. Returns the end of the log.
-fn five_files(disk: &MemoryDisk) -> Cursor {
+fn five_files(disk: &MemoryDisk) -> Position {
     let mut log = open(disk, Mode::WriteThrough);
     for i in 0..5 {
         let mut batch = Batch::new();
@@ -48,7 +48,7 @@ fn a_file_that_is_gone_is_named_with_its_messages() {
             disk.remove(&name(seq)).unwrap();
         }
         let log = open(&disk, Mode::WriteThrough);
-        let from = Cursor { seq: from, offset: from * (end.offset / 50) };
+        let from = Position { seq: from, offset: from * (end.offset / 50) };
         let gaps = log.gaps(from, end).unwrap();
         let expected = expected.into_iter().map(|(from, until, file)| Gap { from, until, file });
         assert_eq!(gaps, expected.collect::<Vec<_>>(), "without {gone:?}, from {from:?}");
@@ -65,7 +65,7 @@ fn a_file_emptied_by_a_power_loss_is_named() {
     let (log, recovery) = Log::open(disk, options).unwrap();
     assert_eq!(recovery.emptied, Some(name(40)));
     let gap = Gap { from: 40, until: 50, file: name(40) };
-    assert_eq!(log.gaps(Cursor::default(), end).unwrap(), [gap]);
+    assert_eq!(log.gaps(Position::default(), end).unwrap(), [gap]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, Cursor, Disk as _, Log, LogOptions, Marks, MemoryDisk, Mode, Salvage, SyncHandle as _,
+    Batch, Position, Disk as _, Log, LogOptions, Marks, MemoryDisk, Mode, Salvage, SyncHandle as _,
     set_aside_behind_hole,
 };
 
@@ -36,7 +36,7 @@ fn written() -> (MemoryDisk, Vec<String>) {
 fn records(disk: &MemoryDisk) -> Vec<u64> {
     let mut log = open(disk);
     let mut ids = Vec::new();
-    log.read(Cursor::default(), u64::MAX, &mut |record| {
+    log.read(Position::default(), u64::MAX, &mut |record| {
         ids.push(record.id);
         ControlFlow::Continue(())
     })
@@ -87,7 +87,7 @@ fn a_copy_without_its_beginning_begins_again() {
     disk.remove(&names[0]).unwrap();
     let all = records(&disk);
     assert!(set_aside_behind_hole(&disk, |_, _| true).unwrap());
-    assert_eq!(open(&disk).end(), Cursor::default());
+    assert_eq!(open(&disk).end(), Position::default());
     assert_eq!(set_aside(&disk), all);
 }
 

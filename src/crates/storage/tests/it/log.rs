@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use grapevine_storage::{
-    Batch, CacheBudget, Cursor, Disk, Log, LogOptions, MemoryDisk, Mode, Recovery,
+    Batch, CacheBudget, Position, Disk, Log, LogOptions, MemoryDisk, Mode, Recovery,
 };
 
 const SEGMENT_BYTES: u64 = 4_096;
@@ -25,7 +25,7 @@ fn body(i: u64) -> Vec<u8> {
     format!("message {i} {}", "x".repeat(i as usize % 50)).into_bytes()
 }
 
-fn append(log: &mut Log<MemoryDisk>, messages: std::ops::Range<u64>) -> io::Result<Cursor> {
+fn append(log: &mut Log<MemoryDisk>, messages: std::ops::Range<u64>) -> io::Result<Position> {
     let mut batch = Batch::new();
     for i in messages.clone() {
         batch.push(&body(i), 0);
@@ -34,12 +34,12 @@ fn append(log: &mut Log<MemoryDisk>, messages: std::ops::Range<u64>) -> io::Resu
 }
 
 /// The ids of all readable messages from `from` on. Checks each body.
-fn ids_from(log: &mut Log<MemoryDisk>, from: Cursor) -> Vec<u64> {
+fn ids_from(log: &mut Log<MemoryDisk>, from: Position) -> Vec<u64> {
     let mut ids = Vec::new();
     let mut last = from;
     log.read(from, u64::MAX, &mut |record| {
         assert_eq!(record.body, body(record.id));
-        assert!(record.cursor.seq >= last.seq, "seqs never go back");
+        assert!(record.position.seq >= last.seq, "seqs never go back");
         last = record.next;
         ids.push(record.id);
         ControlFlow::Continue(())
@@ -49,7 +49,7 @@ fn ids_from(log: &mut Log<MemoryDisk>, from: Cursor) -> Vec<u64> {
 }
 
 fn ids(log: &mut Log<MemoryDisk>) -> Vec<u64> {
-    ids_from(log, Cursor::default())
+    ids_from(log, Position::default())
 }
 
 fn ids_but(all: std::ops::Range<u64>, lost: u64) -> Vec<u64> {
@@ -89,7 +89,7 @@ fn a_stored_message_keeps_the_id_and_the_timestamp_it_came_with() {
     let (mut log, recovery) = open(&disk);
     assert_eq!((recovery.damaged.len(), recovery.highest_id), (0, 900));
     let mut found = Vec::new();
-    log.read(Cursor::default(), u64::MAX, &mut |record| {
+    log.read(Position::default(), u64::MAX, &mut |record| {
         assert_eq!(record.body, body(record.id));
         found.push((record.id, record.timestamp));
         ControlFlow::Continue(())
@@ -112,7 +112,7 @@ fn a_record_carries_what_it_was_appended_with() {
     let mut seen = Vec::new();
     log.read(first, 2, &mut |record| {
         seen.push((
-            record.cursor.seq,
+            record.position.seq,
             record.id,
             record.timestamp,
             record.deliver_at,
@@ -122,7 +122,7 @@ fn a_record_carries_what_it_was_appended_with() {
     })
     .unwrap();
     assert_eq!(seen, [(0, 100, 5, 0, b"now".to_vec()), (1, 107, 5, 77, b"later".to_vec())]);
-    assert_eq!(log.end(), Cursor { seq: 2, offset: 88 });
+    assert_eq!(log.end(), Position { seq: 2, offset: 88 });
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn reading_stops_at_the_bound_and_when_told_and_goes_on_from_there() {
     let (mut log, _) = open(&MemoryDisk::new());
     append(&mut log, 0..10).unwrap();
 
-    let third = log.read(Cursor::default(), 3, &mut |_| ControlFlow::Continue(())).unwrap();
+    let third = log.read(Position::default(), 3, &mut |_| ControlFlow::Continue(())).unwrap();
     let fourth = log.read(third, 10, &mut |_| ControlFlow::Break(())).unwrap();
 
     assert_eq!((third.seq, fourth.seq), (3, 4));
@@ -228,7 +228,7 @@ fn a_body_that_looks_like_a_record_is_never_delivered_as_one() {
 
     let (mut log, recovery) = open(&disk);
     let mut seen = Vec::new();
-    log.read(Cursor::default(), u64::MAX, &mut |record| {
+    log.read(Position::default(), u64::MAX, &mut |record| {
         seen.push((record.id, record.timestamp));
         ControlFlow::Continue(())
     })
@@ -415,7 +415,7 @@ fn what_was_released_before_it_had_to_be_written_never_is() {
     let disk = MemoryDisk::new();
     let behind = options(Mode::WriteBehind { messages_max: 20 });
     let (mut log, _) = Log::open(disk.clone(), behind.clone()).unwrap();
-    let mut read_to = Cursor::default();
+    let mut read_to = Position::default();
     for i in 0..100 {
         append(&mut log, i * 10..i * 10 + 10).unwrap();
         let until = read_to.seq + 10;
@@ -449,7 +449,7 @@ fn a_memory_log_never_touches_the_disk_and_frees_what_is_released() {
     assert_eq!(ids(&mut log), (0..10_000).collect::<Vec<_>>());
     let before = memory.cache.used();
 
-    let half = log.read(Cursor::default(), 5_000, &mut |_| ControlFlow::Continue(())).unwrap();
+    let half = log.read(Position::default(), 5_000, &mut |_| ControlFlow::Continue(())).unwrap();
     log.release(half);
     log.go_idle();
     assert!(memory.cache.used() < before * 3 / 4);
@@ -483,15 +483,15 @@ fn a_reader_at_the_tail_reads_no_file_and_a_lagging_one_reads_blocks() {
         batch.push(&[0; 200], 0);
     }
     let reads = disk.reads();
-    let mut at = Cursor::default();
+    let mut at = Position::default();
     for i in 0..500 {
         log.append(&mut batch, i * 100, 1, 0).unwrap();
         at = log.read(at, u64::MAX, &mut |_| ControlFlow::Continue(())).unwrap();
     }
     assert_eq!(disk.reads(), reads);
 
-    let mut first = Cursor::default();
-    let mut second = Cursor::default();
+    let mut first = Position::default();
+    let mut second = Position::default();
     while first < at {
         let until = first.seq + 7;
         first = log.read(first, until, &mut |_| ControlFlow::Continue(())).unwrap();
@@ -522,8 +522,8 @@ fn a_single_record_is_found_where_it_is_and_nowhere_else() {
         append(&mut log, i * 10..i * 10 + 10).unwrap();
     }
     let mut places = Vec::new();
-    log.read(Cursor::default(), u64::MAX, &mut |record| {
-        places.push(record.cursor);
+    log.read(Position::default(), u64::MAX, &mut |record| {
+        places.push(record.position);
         ControlFlow::Continue(())
     })
     .unwrap();
@@ -540,13 +540,13 @@ fn a_single_record_is_found_where_it_is_and_nowhere_else() {
 }
 
 /// A log whose 50,000 records are only in its file, and their places.
-fn cold_log(disk: &MemoryDisk) -> (Log<MemoryDisk>, Vec<Cursor>) {
+fn cold_log(disk: &MemoryDisk) -> (Log<MemoryDisk>, Vec<Position>) {
     let large = LogOptions { segment_bytes_max: 1 << 30, ..options(Mode::WriteThrough) };
     let (mut log, _) = Log::open(disk.clone(), large).expect("a memory disk works");
     append(&mut log, 0..50_000).expect("a memory disk works");
     let mut places = Vec::new();
-    log.read(Cursor::default(), u64::MAX, &mut |record| {
-        places.push(record.cursor);
+    log.read(Position::default(), u64::MAX, &mut |record| {
+        places.push(record.position);
         ControlFlow::Continue(())
     })
     .expect("a memory disk works");
@@ -571,7 +571,7 @@ fn scattered_records_come_in_small_reads_and_leave_a_reader_its_block() {
     let disk = MemoryDisk::new();
     let (mut log, places) = cold_log(&disk);
     let before = disk.bytes_read();
-    let mut at = Cursor::default();
+    let mut at = Position::default();
     for behind in places[10_000..].chunks(2_000) {
         at = log.read(at, at.seq + 1, &mut |_| ControlFlow::Continue(())).unwrap();
         for at in behind.iter().step_by(100) {

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, CacheBudget, Cursor, Disk, Log, LogOptions, MemoryDisk, Mode};
+use grapevine_storage::{Batch, CacheBudget, Position, Disk, Log, LogOptions, MemoryDisk, Mode};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -59,7 +59,7 @@ fn step() -> impl Strategy<Value = Step> {
 /// An appended message, and its position.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Message {
-    cursor: Cursor,
+    position: Position,
     id: u64,
     body: Vec<u8>,
 }
@@ -70,8 +70,8 @@ struct Model {
     log: Log<MemoryDisk>,
     /// The messages that must still be readable, unless they are below the floor.
     messages: Vec<Message>,
-    channels: [Cursor; CHANNELS],
-    floor: Cursor,
+    channels: [Position; CHANNELS],
+    floor: Position,
     next_id: u64,
 }
 
@@ -81,9 +81,9 @@ impl Model {
         let options = LogOptions { mode, segment_bytes_max: 8_192, cache };
         let disk = MemoryDisk::new();
         let (log, _) = Log::open(disk.clone(), options.clone()).expect("a memory disk can be read");
-        let channels = [Cursor::default(); CHANNELS];
+        let channels = [Position::default(); CHANNELS];
         let messages = Vec::new();
-        let floor = Cursor::default();
+        let floor = Position::default();
         Self { disk, options, log, messages, channels, floor, next_id: 1 }
     }
 
@@ -109,12 +109,12 @@ impl Model {
             Step::Reopen { is_clean } => self.reopen(is_clean),
             Step::AdvancePast { seqs, bytes } => {
                 let end = self.log.end();
-                let past = Cursor { seq: end.seq + seqs, offset: end.offset + bytes };
+                let past = Position { seq: end.seq + seqs, offset: end.offset + bytes };
                 self.log.advance_to(past);
                 assert_eq!(self.log.end(), past);
             }
         }
-        let unread = self.messages.iter().filter(|message| message.cursor >= self.floor).count();
+        let unread = self.messages.iter().filter(|message| message.position >= self.floor).count();
         assert!(self.log.unwritten_messages() <= self.log.end().seq);
         assert!(unread == 0 || self.log.start() <= self.log.end());
     }
@@ -122,18 +122,18 @@ impl Model {
     fn append(&mut self, messages: usize, body_bytes: usize) {
         let mut batch = Batch::new();
         let mut appended = Vec::new();
-        let mut cursor = self.log.end();
+        let mut position = self.log.end();
         for i in 0..messages {
             let id = self.next_id + i as u64;
             let body: Vec<u8> = (0..body_bytes).map(|at| (id as usize + at) as u8).collect();
             batch.push(&body, 0);
             let bytes = 40 + body.len() as u64;
-            appended.push(Message { cursor, id, body });
-            cursor = Cursor { seq: cursor.seq + 1, offset: cursor.offset + bytes };
+            appended.push(Message { position, id, body });
+            position = Position { seq: position.seq + 1, offset: position.offset + bytes };
         }
         let end = self.log.end();
         if self.log.append(&mut batch, self.next_id, 1, 0).is_ok() {
-            assert_eq!(self.log.end(), cursor);
+            assert_eq!(self.log.end(), position);
             self.messages.extend(appended);
         } else {
             assert_eq!(self.log.end(), end);
@@ -147,11 +147,11 @@ impl Model {
         let mut seen = Vec::new();
         let next = self.log.read(from, until, &mut |record| {
             let body = record.body.to_vec();
-            seen.push(Message { cursor: record.cursor, id: record.id, body });
+            seen.push(Message { position: record.position, id: record.id, body });
             ControlFlow::Continue(())
         });
         let next = next.expect("nothing is wrong with the disk");
-        let in_range = |message: &&Message| (from.seq..until).contains(&message.cursor.seq);
+        let in_range = |message: &&Message| (from.seq..until).contains(&message.position.seq);
         let expected: Vec<Message> = self.messages.iter().filter(in_range).cloned().collect();
         assert_eq!(seen, expected);
         assert!(next.seq >= from.seq && next.seq <= self.log.end().seq);
@@ -161,13 +161,13 @@ impl Model {
 
     fn read_one(&mut self, back: usize) {
         let Some(message) = self.messages.iter().rev().nth(back) else { return };
-        if message.cursor < self.floor {
+        if message.position < self.floor {
             return;
         }
         let mut seen = None;
-        let found = self.log.read_one(message.cursor, &mut |record| {
+        let found = self.log.read_one(message.position, &mut |record| {
             let body = record.body.to_vec();
-            seen = Some(Message { cursor: record.cursor, id: record.id, body });
+            seen = Some(Message { position: record.position, id: record.id, body });
         });
         assert!(found.expect("nothing is wrong with the disk"));
         assert_eq!(seen.as_ref(), Some(message));
@@ -185,7 +185,7 @@ impl Model {
         self.log = log;
         self.log.advance_to(end);
         // Messages that were only in memory are lost with the process.
-        self.messages.retain(|message| message.cursor.seq + unwritten < end.seq);
+        self.messages.retain(|message| message.position.seq + unwritten < end.seq);
         assert_eq!(self.log.unwritten_messages(), 0);
     }
 }
@@ -233,12 +233,12 @@ proptest! {
             model.apply(step);
         }
         let mut last = None;
-        model.log.read(Cursor { seq, offset }, u64::MAX, &mut |record| {
-            assert!(record.cursor.seq >= seq && last < Some(record.cursor.seq));
-            last = Some(record.cursor.seq);
+        model.log.read(Position { seq, offset }, u64::MAX, &mut |record| {
+            assert!(record.position.seq >= seq && last < Some(record.position.seq));
+            last = Some(record.position.seq);
             ControlFlow::Continue(())
         }).expect("nothing is wrong with the disk");
-        model.log.read_one(Cursor { seq, offset }, &mut |_| ()).expect("as above");
+        model.log.read_one(Position { seq, offset }, &mut |_| ()).expect("as above");
     }
 
     #[test]
@@ -258,7 +258,7 @@ proptest! {
 
         let (mut log, _) = Log::open(disk, model.options.clone()).expect("damage is passed over");
         let mut ids = Vec::new();
-        log.read(Cursor::default(), u64::MAX, &mut |record| {
+        log.read(Position::default(), u64::MAX, &mut |record| {
             ids.push(record.id);
             ControlFlow::Continue(())
         }).expect("damage is passed over");

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, Cursor, Disk, Log, LogOptions, MemoryDisk, Mode, Span};
+use grapevine_storage::{Batch, Position, Disk, Log, LogOptions, MemoryDisk, Mode, Span};
 
 fn open(disk: &MemoryDisk, mode: Mode) -> Log<MemoryDisk> {
     let options = LogOptions { mode, segment_bytes_max: 4_000, cache: Arc::default() };
@@ -31,8 +31,8 @@ fn ship(log: &mut Log<MemoryDisk>, copy: &mut Log<MemoryDisk>, bytes_max: usize)
 
 fn records(log: &mut Log<MemoryDisk>) -> Vec<(u64, u64, Vec<u8>)> {
     let mut all = Vec::new();
-    log.read(Cursor::default(), u64::MAX, &mut |record| {
-        all.push((record.cursor.seq, record.id, record.body.to_vec()));
+    log.read(Position::default(), u64::MAX, &mut |record| {
+        all.push((record.position.seq, record.id, record.body.to_vec()));
         ControlFlow::Continue(())
     })
     .expect("read");
@@ -109,7 +109,7 @@ fn records_that_were_damaged_or_do_not_fit_are_refused() {
     let mut copy = open(&copied, Mode::WriteThrough);
     append(&mut log, 0, 3);
     let mut bytes = Vec::new();
-    let span = log.read_span(Cursor::default(), 10_000, &mut bytes).unwrap().unwrap();
+    let span = log.read_span(Position::default(), 10_000, &mut bytes).unwrap().unwrap();
     let kind = |result: io::Result<()>| result.unwrap_err().kind();
     for at in [0, 9, 50, bytes.len() - 1] {
         let mut changed = bytes.clone();
@@ -118,7 +118,7 @@ fn records_that_were_damaged_or_do_not_fit_are_refused() {
     }
     let cut = &bytes[..bytes.len() - 1];
     assert_eq!(kind(copy.append_span(span, cut)), io::ErrorKind::InvalidData);
-    let moved = Span { index_base: 0, first: Cursor { seq: 1, ..span.first }, ..span };
+    let moved = Span { index_base: 0, first: Position { seq: 1, ..span.first }, ..span };
     assert_eq!(kind(copy.append_span(moved, &bytes)), io::ErrorKind::InvalidData);
     copy.append_span(span, &bytes).expect("appended");
     assert_eq!(records(&mut copy), records(&mut log));
@@ -126,7 +126,7 @@ fn records_that_were_damaged_or_do_not_fit_are_refused() {
     let mut other = open(&MemoryDisk::new(), Mode::WriteThrough);
     append(&mut other, 50, 9);
     let mut longer = Vec::new();
-    let span = other.read_span(Cursor::default(), 10_000, &mut longer).unwrap().unwrap();
+    let span = other.read_span(Position::default(), 10_000, &mut longer).unwrap().unwrap();
     assert_eq!(kind(copy.append_span(span, &longer)), io::ErrorKind::InvalidInput);
     assert_eq!(records(&mut copy), records(&mut log));
 }
@@ -142,7 +142,7 @@ fn records_that_are_here_already_are_passed_over() {
     append(&mut log, 3, 3);
     log.go_idle(); // all six are read together, from the disk
     let mut bytes = Vec::new();
-    let span = log.read_span(Cursor::default(), 10_000, &mut bytes).unwrap().unwrap();
+    let span = log.read_span(Position::default(), 10_000, &mut bytes).unwrap().unwrap();
     for _ in 0..2 {
         copy.append_span(span, &bytes).expect("the last three are new, then none");
         assert_eq!(copy.end(), log.end());

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use grapevine_storage::{Batch, CacheBudget, Cursor, Disk as _, Log, LogOptions, MemoryDisk, Mode};
+use grapevine_storage::{Batch, CacheBudget, Position, Disk as _, Log, LogOptions, MemoryDisk, Mode};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -14,7 +14,7 @@ fn open(disk: &MemoryDisk, segment_bytes_max: u64, cache_bytes: u64) -> Log<Memo
     Log::open(disk.clone(), options).expect("a memory disk can be read").0
 }
 
-fn append(log: &mut Log<MemoryDisk>, ids: std::ops::Range<u64>) -> io::Result<Cursor> {
+fn append(log: &mut Log<MemoryDisk>, ids: std::ops::Range<u64>) -> io::Result<Position> {
     let mut batch = Batch::new();
     for id in ids.clone() {
         batch.push(&vec![id as u8; 100 + id as usize % 900], 0);
@@ -24,7 +24,7 @@ fn append(log: &mut Log<MemoryDisk>, ids: std::ops::Range<u64>) -> io::Result<Cu
 
 fn ids(log: &mut Log<MemoryDisk>) -> Vec<u64> {
     let mut ids = Vec::new();
-    log.read(Cursor::default(), u64::MAX, &mut |record| {
+    log.read(Position::default(), u64::MAX, &mut |record| {
         ids.push(record.id);
         ControlFlow::Continue(())
     })
