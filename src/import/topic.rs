@@ -18,7 +18,7 @@ use grapevine_broker::IdSource;
 use grapevine_protocol::{ChannelName, TopicName};
 use grapevine_storage::{
     Batch, CacheBudget, Position, DirDisk, Journal, Jump, Log, LogOptions, Mode, PartId,
-    SavedChannel, SavedMessage, SavedReading, SavedTopic, TopicDir, format_1,
+    SavedChannel, SavedMessage, SavedCursor, SavedTopic, TopicDir, format_1,
 };
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -110,15 +110,15 @@ impl Written {
     fn checkpoint(self, own: Position, released: Position) -> SavedChannel {
         let (next, end) = self.new;
         let jump = Jump { at: end.seq, to: own };
-        let reading = SavedReading {
+        let cursor = SavedCursor {
             next,
             deferred_ahead: 0,
             jumps: if end < own { vec![jump] } else { Vec::new() },
             // Not the end of the log: messages that are not released yet would count too.
             known_end: released,
         };
-        let readings = [(PartId::OWN, reading)].into();
-        SavedChannel { is_paused: self.is_paused, readings, pending: self.entries }
+        let cursors = [(PartId::OWN, cursor)].into();
+        SavedChannel { is_paused: self.is_paused, cursors, pending: self.entries }
     }
 }
 

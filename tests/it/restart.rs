@@ -159,7 +159,7 @@ fn messages_finished_well_before_a_kill_do_not_come_again() {
     eventually(Duration::from_secs(10), "the checkpoint knows that all is finished", || {
         let found = Journal::open(DirDisk::new(folder.clone())).map(|(_, found)| found);
         let saved = found.ok().and_then(|mut found| found.channels.remove("c")?.state);
-        saved.is_some_and(|it| it.readings[&PartId::OWN].next.seq == 3 && it.pending.is_empty())
+        saved.is_some_and(|it| it.cursors[&PartId::OWN].next.seq == 3 && it.pending.is_empty())
     });
     node.kill();
     node.launch();

@@ -90,7 +90,7 @@ fn write_topic(data_path: &DataPath, name: &str) -> io::Result<()> {
         if dir.read_state()?.is_none() {
             continue; // only history, which older builds remove
         }
-        let ends = channels().filter_map(|(_, state)| Some(state.readings.get(&id)?.known_end));
+        let ends = channels().filter_map(|(_, state)| Some(state.cursors.get(&id)?.known_end));
         let released = part.backlog_from.or(ends.max()).unwrap_or_default();
         let is_paused = topic.is_paused && part.backlog_from.is_some();
         format_1::write(

@@ -135,14 +135,14 @@ impl Progress {
         saved: &mut Resting,
         end: Position,
     ) -> bool {
-        let from = saved.reading.next;
+        let from = saved.cursor.next;
         let position = self.positions.get(channel).filter(|to| from < **to && **to <= end);
         // Jumps belong to a replay or an emptied channel, which the journal knows better.
-        let Some(&to) = position.filter(|_| saved.reading.jumps.is_empty()) else { return false };
+        let Some(&to) = position.filter(|_| saved.cursor.jumps.is_empty()) else { return false };
         let first = self.unfinished.partition_point(|it| it.position < from);
         let passed = self.unfinished[first..].iter().take_while(|it| it.position < to);
         saved.pending.extend(passed.map(|message| SavedMessage { part: id, ..*message }));
-        saved.reading.next = to;
+        saved.cursor.next = to;
         true
     }
 }

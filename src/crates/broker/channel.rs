@@ -25,7 +25,7 @@ use crate::in_flight::PendingMessage;
 use crate::lines::Lines;
 use crate::part::Parts;
 use crate::pending_messages::PendingMessages;
-use crate::reading::Readings;
+use crate::cursor::ChannelCursors;
 use crate::stats::Latency;
 use crate::take_over::Resting;
 use crate::{ChannelStats, ConsumerId, ConsumerSettings, Rules, Settings, Unanswered, Wakes};
@@ -49,7 +49,7 @@ pub(crate) struct Counters {
 /// `pending`, or finished. A release puts deferred publishes into `pending`. A reading skips them
 /// when it reaches them.
 pub struct Channel {
-    readings: Readings,
+    cursors: ChannelCursors,
     /// Messages in flight, deferred or ready again.
     pending: PendingMessages,
     /// Its saved state in parts that the topic does not deliver yet.
@@ -80,7 +80,7 @@ impl Channel {
     /// A channel that begins the own log at `next`.
     pub(crate) fn new(next: Position, settings: &Settings, now: Now) -> Self {
         Self {
-            readings: Readings::new(next),
+            cursors: ChannelCursors::new(next),
             pending: PendingMessages::default(),
             resting: BTreeMap::new(),
             side_ids: BTreeSet::new(),
@@ -98,8 +98,8 @@ impl Channel {
         }
     }
 
-    pub(crate) const fn readings(&self) -> &Readings {
-        &self.readings
+    pub(crate) const fn cursors(&self) -> &ChannelCursors {
+        &self.cursors
     }
 
     pub(crate) const fn pending(&self) -> &PendingMessages {
@@ -141,12 +141,12 @@ impl Channel {
 
     /// Messages waiting: not yet handed out, or ready again.
     pub(crate) fn depth(&self) -> u64 {
-        self.readings.depth() + (self.pending.ready_len() + self.pending.behind_len()) as u64
+        self.cursors.depth() + (self.pending.ready_len() + self.pending.behind_len()) as u64
     }
 
     /// Messages that wait, are in flight or deferred.
     pub(crate) fn unfinished(&self) -> u64 {
-        self.readings.depth() + self.pending.len() as u64
+        self.cursors.depth() + self.pending.len() as u64
     }
 
     /// As [`depth`](Self::depth), but at least 1 while a log has unread messages.
@@ -157,8 +157,8 @@ impl Channel {
         if self.order.is_some() {
             return self.waiting_in_order();
         }
-        let depth = self.depth() - self.readings.stalled_depth();
-        depth.max(u64::from(self.readings.first_readable().is_some()))
+        let depth = self.depth() - self.cursors.stalled_depth();
+        depth.max(u64::from(self.cursors.first_readable().is_some()))
     }
 
     /// The lowest position in a part that this channel holds, or `next` if that is lower.
@@ -311,10 +311,10 @@ impl Channel {
 
     /// Drops all waiting, deferred and in-flight messages.
     pub(crate) fn empty(&mut self, wakes: &mut Wakes) {
-        for part in self.readings.parts() {
-            self.readings.change(part, |reading| {
-                reading.skip_all();
-                self.pending.updates.finish(part, 0, reading.end.seq);
+        for part in self.cursors.parts() {
+            self.cursors.change(part, |cursor| {
+                cursor.skip_all();
+                self.pending.updates.finish(part, 0, cursor.end.seq);
             });
         }
         self.clear_pending(wakes);
@@ -361,9 +361,9 @@ impl Channel {
 
     /// The figures of a [`Gauge`] that the channel has alone.
     pub(crate) fn gauge(&self) -> Gauge {
-        let copied = self.readings.iter().filter(|(part, _)| part.has_copies());
+        let copied = self.cursors.iter().filter(|(part, _)| part.has_copies());
         let copied =
-            copied.map(|(part, reading)| reading.depth() + self.pending.places().len(part));
+            copied.map(|(part, cursor)| cursor.depth() + self.pending.places().len(part));
         Gauge {
             waiting: self.depth(),
             in_flight: self.pending.in_flight().len() as u64,
@@ -382,10 +382,10 @@ impl Channel {
 
     /// The older of two messages: the first that comes again, and the first new one.
     pub(crate) fn first_waiting<D: Disk>(&mut self, parts: &mut Parts<D>) -> Option<Stamp> {
-        let unread = self.readings.first_unread().filter(|_| self.readings.depth() > 0);
+        let unread = self.cursors.first_unread().filter(|_| self.cursors.depth() > 0);
         let new = unread.and_then(|id| {
             let log = &mut parts.get_mut(id)?.log;
-            self.readings.change(id, |it| first_at(log, it.next, &mut it.oldest))?
+            self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?
         });
         let again = self
             .pending
@@ -418,6 +418,6 @@ impl Channel {
             }
             assert!(keys.iter().all(|(key, turns)| lines.turns(*key) == *turns), "turns add up");
         }
-        assert!(self.resting.keys().all(|&part| self.readings.get(part).is_none()));
+        assert!(self.resting.keys().all(|&part| self.cursors.get(part).is_none()));
     }
 }

@@ -13,7 +13,7 @@ use grapevine_storage::{
 use crate::copies::PartUpdates;
 use crate::handover::Handover;
 use crate::part::Part;
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 use crate::{Channel, Copier};
 
 /// What this node does with a part that began with copies.
@@ -267,15 +267,15 @@ impl<D: Disk> Part<D> {
             return false;
         }
         copied.list(name, from.seq);
-        match channel.readings().get(id).map(|reading| reading.end) {
+        match channel.cursors().get(id).map(|cursor| cursor.end) {
             Some(end) if end >= from => {}
             Some(end) => channel.skip(id, end.seq, from),
             None => {
                 let ListedChannel { finished, prior_attempts } = copied.take_known(name);
-                let mut reading = Reading::new(age, from);
-                reading.elsewhere = finished;
-                reading.prior_attempts = prior_attempts;
-                channel.set_reading(id, reading);
+                let mut cursor = ChannelCursor::new(age, from);
+                cursor.elsewhere = finished;
+                cursor.prior_attempts = prior_attempts;
+                channel.set_cursor(id, cursor);
             }
         }
         true

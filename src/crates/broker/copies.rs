@@ -16,7 +16,7 @@ use crate::copied::{Copied, Role};
 use crate::handover::Handover;
 use crate::in_flight::PendingMessage;
 use crate::part::{DeferredPublish, Part};
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 use crate::topic::{PublishError, Wakes};
 use crate::{IdSource, Topic};
 
@@ -211,7 +211,7 @@ impl<D: Disk> Topic<D> {
     pub fn unfinished_in(&self, name: PartName) -> u64 {
         let Some(id) = self.parts.id_of(name) else { return 0 };
         let of_channels = self.channels.values().map(|channel| {
-            channel.readings().get(id).map_or(0, Reading::depth)
+            channel.cursors().get(id).map_or(0, ChannelCursor::depth)
                 + channel.pending().places().len(id)
         });
         of_channels.max().unwrap_or(0) + self.parts.get(id).map_or(0, Part::backlog)
@@ -272,7 +272,7 @@ impl<D: Disk> Topic<D> {
             let Some(copied) = self.parts.get_mut(id).and_then(|it| it.copies.as_mut()) else {
                 break;
             };
-            let channel = self.channels.get_mut(name).filter(|it| it.readings().get(id).is_some());
+            let channel = self.channels.get_mut(name).filter(|it| it.cursors().get(id).is_some());
             match channel {
                 Some(channel) if copied.is_listed(name) => {
                     channel.finish_elsewhere(id, &done.without(&moving));
@@ -303,17 +303,17 @@ impl<D: Disk> Topic<D> {
         let released = part.released;
         let Some(copied) = part.copies.as_mut() else { return created };
         for name in Vec::from_iter(copied.with_something_left(released.seq).cloned()) {
-            let channel = self.channels.get_mut(&name).filter(|it| it.readings().get(id).is_none());
+            let channel = self.channels.get_mut(&name).filter(|it| it.cursors().get(id).is_none());
             let Some(channel) = channel else { continue };
             // A search for deferred publishes would read the whole part under the lock.
             let known = copied.take_known(&name);
-            let mut reading = Reading::new(age, start);
-            reading.end = released;
-            reading.deferred_from = released;
-            reading.prior_attempts = known.prior_attempts;
-            reading.finish_elsewhere(&known.finished);
-            reading.is_handed_over = copied.is_suspended;
-            channel.add_released(id, reading, wakes);
+            let mut cursor = ChannelCursor::new(age, start);
+            cursor.end = released;
+            cursor.deferred_from = released;
+            cursor.prior_attempts = known.prior_attempts;
+            cursor.finish_elsewhere(&known.finished);
+            cursor.is_handed_over = copied.is_suspended;
+            channel.add_released(id, cursor, wakes);
         }
         self.release(id, now, wakes);
         if !created.is_empty() {

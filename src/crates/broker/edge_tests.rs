@@ -489,7 +489,7 @@ fn what_did_not_change_since_a_clean_stop_is_not_written() {
     topic.touch_grown();
     let last = topic.checkpoint(NOW, false);
     let saved = &last.frame.as_ref().expect("it has grown").channels[0].1.state;
-    let known_end = saved.readings[&PartId::OWN].known_end;
+    let known_end = saved.cursors[&PartId::OWN].known_end;
     assert_eq!(known_end, topic.end_of(PartId::OWN), "the next start reads nothing again");
 
     let mut topic = recover(&disk, None, &last);

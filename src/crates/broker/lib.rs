@@ -49,7 +49,7 @@ mod pending_messages;
 mod places;
 mod policy;
 mod policy_change;
-mod reading;
+mod cursor;
 mod recovery;
 mod release;
 mod repair;

@@ -253,8 +253,8 @@ impl World {
                 pending.deliver_at = 0; // ready in both cases
             }
             state.pending.sort_by_key(|pending| pending.id);
-            for reading in state.readings.values_mut() {
-                reading.jumps.retain(|jump| jump.at > reading.next.seq);
+            for cursor in state.cursors.values_mut() {
+                cursor.jumps.retain(|jump| jump.at > cursor.next.seq);
             }
             state
         };

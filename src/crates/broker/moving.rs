@@ -14,7 +14,7 @@ use crate::copied::Role;
 use crate::copies::{Copier, Stored};
 use crate::in_flight::PendingMessage;
 use crate::part::Part;
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 use crate::topic::{PublishError, Wakes};
 use crate::{Channel, Letter, Topic};
 
@@ -241,7 +241,7 @@ impl<D: Disk> Topic<D> {
             if has_copies(part) != with_copies || Some(id) == self.moved_to {
                 continue;
             }
-            let heads = self.channels.values().filter_map(|it| Some(it.readings().get(id)?.next));
+            let heads = self.channels.values().filter_map(|it| Some(it.cursors().get(id)?.next));
             let head = heads.fold(part.released, Position::min);
             let is_forced = !part.is_open() && too_many.contains(&id);
             // A writer takes back only its own parts, so its next messages would pass moved ones.
@@ -383,7 +383,7 @@ impl<D: Disk> Topic<D> {
                 channel.needs_not(id, first, seq);
                 first = seq + 1;
             }
-            channel.set_reading(id, Reading::new(age, end));
+            channel.set_cursor(id, ChannelCursor::new(age, end));
         }
     }
 }

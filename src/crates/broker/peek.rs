@@ -10,7 +10,7 @@ use crate::checkpoint::Slot;
 use crate::clock::Now;
 use crate::in_flight::PendingMessage;
 use crate::pending_messages::PendingMessages;
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 use crate::topic::Topic;
 
 /// Most bytes of the log that one look reads. Many of the messages there may not be waiting.
@@ -108,13 +108,13 @@ impl<D: Disk> Topic<D> {
             })?;
         }
         let is_late = state == MessageState::Deferred;
-        for id in channel.readings().with_unread().filter(|_| state != MessageState::InFlight) {
+        for id in channel.cursors().with_unread().filter(|_| state != MessageState::InFlight) {
             // A channel that has gone back finds deferred messages only while it reads.
-            let reading =
-                channel.readings().get(id).filter(|it| !is_late || it.is_behind_deferred());
-            if let Some((reading, part)) = reading.zip(self.parts.get_mut(id)) {
+            let cursor =
+                channel.cursors().get(id).filter(|it| !is_late || it.is_behind_deferred());
+            if let Some((cursor, part)) = cursor.zip(self.parts.get_mut(id)) {
                 peek_ahead(
-                    reading,
+                    cursor,
                     &mut part.log,
                     (limits, wants, &mut bytes_left),
                     now,
@@ -176,16 +176,16 @@ impl<D: Disk> Topic<D> {
 /// Adds messages that the channel has not handed out yet: those that wait, or with `is_late` those
 /// whose delay is not over.
 fn peek_ahead<D: Disk>(
-    reading: &Reading,
+    cursor: &ChannelCursor,
     log: &mut Log<D>,
     (limits, wants, bytes_left): (PeekLimits, Wants<'_>, &mut usize),
     now: Now,
     is_late: bool,
     all: &mut Vec<Seen>,
 ) -> io::Result<()> {
-    let mut jumps = reading.jumps.iter().peekable();
-    let mut next = reading.next;
-    let released = reading.end;
+    let mut jumps = cursor.jumps.iter().peekable();
+    let mut next = cursor.next;
+    let released = cursor.end;
     while all.len() < limits.messages_max && *bytes_left > 0 {
         while let Some(jump) = jumps.next_if(|jump| jump.at <= next.seq) {
             next = next.max(jump.to);
@@ -197,9 +197,9 @@ fn peek_ahead<D: Disk>(
         let after = log.read(next, until, &mut |record: Record<'_>| {
             *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
             let is_shown = match record.deliver_at {
-                _ if reading.elsewhere.contains(record.position.seq) => false,
+                _ if cursor.elsewhere.contains(record.position.seq) => false,
                 0 => !is_late,
-                due => record.position < reading.deferred_from && (due > now.wall) == is_late,
+                due => record.position < cursor.deferred_from && (due > now.wall) == is_late,
             };
             if is_shown && wants(record.id, record.body) {
                 let mut seen = Seen::of(record.id, record.timestamp);

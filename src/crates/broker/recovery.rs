@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use grapevine_protocol::{ChannelName, Moment, TopicName};
 use grapevine_storage::{
-    Batch, Position, Disk, Found, Gap, Log, PartId, Record, SavedChannel, SavedMessage, SavedReading,
+    Batch, Position, Disk, Found, Gap, Log, PartId, Record, SavedChannel, SavedMessage, SavedCursor,
 };
 
 use crate::Channel;
@@ -39,15 +39,15 @@ impl<D: Disk> Topic<D> {
             forget_from(state, log.end());
         }
         let states = || found.channels.values().filter_map(|channel| channel.state.as_ref());
-        let own = || states().filter_map(|state| state.readings.get(&PartId::OWN));
-        let known = own().map(|reading| reading.known_end.max(reading.next));
+        let own = || states().filter_map(|state| state.cursors.get(&PartId::OWN));
+        let known = own().map(|cursor| cursor.known_end.max(cursor.next));
         let known = known.chain(found.topic.map(|topic| topic.released)).max().unwrap_or_default();
         log.advance_to(known);
         let mut topic = Self::new(name, log, settings);
         if let Some(side) = side {
             topic.parts.insert_side(side);
         }
-        let ids = states().flat_map(|state| state.readings.keys()).chain(found.parts.keys());
+        let ids = states().flat_map(|state| state.cursors.keys()).chain(found.parts.keys());
         topic.last_part = ids.copied().fold(topic.last_part, PartId::max);
         topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);
         topic.is_dirty = false;
@@ -60,7 +60,7 @@ impl<D: Disk> Topic<D> {
         let is_held_back = topic.is_paused || found.channels.is_empty();
         let released = if is_held_back { known.clamp(start, end) } else { end };
         let is_lost = states().count() < found.channels.len();
-        let known_ends = own().map(|reading| reading.known_end).chain(is_lost.then_some(start));
+        let known_ends = own().map(|cursor| cursor.known_end).chain(is_lost.then_some(start));
         let from = known_ends.fold(released, Position::min).max(start);
         let own = &mut topic.parts.own;
         let skipped = found.undeferred.filter(|it| from < it.end).unwrap_or(end..end);
@@ -146,12 +146,12 @@ impl<D: Disk> Topic<D> {
 
 /// Drops the messages that lost power has taken from the end of the own log.
 fn forget_from(state: &mut SavedChannel, end: Position) {
-    let Some(reading) = state.readings.get_mut(&PartId::OWN) else { return };
+    let Some(cursor) = state.cursors.get_mut(&PartId::OWN) else { return };
     for lost in
         state.pending.extract_if(.., |pending| pending.part == PartId::OWN && pending.position >= end)
     {
-        let is_ahead = lost.position >= reading.next;
-        reading.deferred_ahead = reading.deferred_ahead.saturating_sub(u64::from(is_ahead));
+        let is_ahead = lost.position >= cursor.next;
+        cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(u64::from(is_ahead));
     }
 }
 
@@ -180,17 +180,17 @@ pub fn missing<D: Disk>(
     found: &Found,
 ) -> io::Result<Vec<Missing>> {
     let states = found.channels.values().filter_map(|channel| channel.state.as_ref());
-    let known = states.filter_map(|it| Some((it.readings.get(&PartId::OWN)?, &it.pending[..])));
+    let known = states.filter_map(|it| Some((it.cursors.get(&PartId::OWN)?, &it.pending[..])));
     let known: Vec<_> = known.collect();
     let released = found.topic.map(|topic| topic.released).filter(|_| found.channels.is_empty());
     let firsts =
         known.iter().map(|(it, pending)| places(pending, PartId::OWN).fold(it.next, Position::min));
     let wanted = firsts.chain(released).min();
-    let ends = known.iter().map(|(reading, _)| reading.known_end.max(reading.next));
+    let ends = known.iter().map(|(cursor, _)| cursor.known_end.max(cursor.next));
     let end = ends.chain(released).fold(log.end(), Position::max);
     let mut all = Vec::new();
     for gap in log.gaps(wanted.unwrap_or(end), end)? {
-        let lacks = known.iter().map(|(reading, pending)| lacks(reading, pending, &gap));
+        let lacks = known.iter().map(|(cursor, pending)| lacks(cursor, pending, &gap));
         let backlog = released.map(|released| gap.until.saturating_sub(gap.from.max(released.seq)));
         let messages = lacks.chain(backlog).max().unwrap_or(0);
         all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
@@ -207,11 +207,11 @@ fn places(pending: &[SavedMessage], part: PartId) -> impl Iterator<Item = Positi
 }
 
 /// Messages within the gap that the channel has not finished.
-fn lacks(reading: &SavedReading, pending: &[SavedMessage], gap: &Gap) -> u64 {
-    let next = reading.next.seq;
+fn lacks(cursor: &SavedCursor, pending: &[SavedMessage], gap: &Gap) -> u64 {
+    let next = cursor.next.seq;
     let from = gap.from.max(next);
     let until = gap.until;
-    let jumps = reading.jumps.iter();
+    let jumps = cursor.jumps.iter();
     let skipped = jumps.map(|jump| jump.to.seq.min(until).saturating_sub(jump.at.max(from)));
     let ahead = until.saturating_sub(from).saturating_sub(skipped.sum());
     let pending =

@@ -38,7 +38,7 @@ impl<D: Disk> Topic<D> {
             let mut kept = to.seq - from.seq;
             if name.is_ephemeral() || self.name.is_ephemeral() {
                 // It may have read dead letters before their release (see `watchers`).
-                from = channel.readings().get(id).map_or(from, |reading| reading.end.max(from));
+                from = channel.cursors().get(id).map_or(from, |cursor| cursor.end.max(from));
                 deferred = &deferred[deferred.partition_point(|it| it.pending.position < from)..];
                 // With a queue of 0 only waiting consumers get messages, as in nsqd.
                 let room = self.settings.mem_queue_size.max(channel.waiting_room());
@@ -69,7 +69,7 @@ impl<D: Disk> Topic<D> {
         part.deferred.retain(|publish| publish.pending.position >= to);
         for channel in self.channels.values_mut() {
             // An ephemeral channel may have read dead letters before their release.
-            let next = channel.readings().get(id).map_or(from, |reading| reading.next.max(from));
+            let next = channel.cursors().get(id).map_or(from, |cursor| cursor.next.max(from));
             channel.skip(id, next.seq, to);
         }
         if let Some(copied) = &mut part.copies {

@@ -16,7 +16,7 @@ use crate::clock::{Now, Stamp};
 use crate::copied::Role;
 use crate::in_flight::PendingMessage;
 use crate::part::Part;
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 use crate::topic::{Topic, Wakes};
 
 /// The place to which a channel moves.
@@ -159,16 +159,16 @@ impl<D: Disk> Topic<D> {
         let channel = self.channels.get(channel).filter(|_| !self.is_exiting)?;
         let before = channel.unfinished();
         let steps = self.steps(channel, seek);
-        let mut waiting = channel.readings().depth();
+        let mut waiting = channel.cursors().depth();
         let mut dropped = 0;
         for (&id, step) in &steps {
             let mut passed = step.to.seq.saturating_sub(step.next.seq);
-            if let Some(reading) = channel.readings().get(id) {
+            if let Some(cursor) = channel.cursors().get(id) {
                 let of_jump = |at, to: u64| to.min(step.to.seq).saturating_sub(at);
-                let skipped: u64 = reading.jumps.iter().map(|it| of_jump(it.at, it.to.seq)).sum();
-                let finished = reading.elsewhere.count(step.next.seq, step.to.seq);
+                let skipped: u64 = cursor.jumps.iter().map(|it| of_jump(it.at, it.to.seq)).sum();
+                let finished = cursor.elsewhere.count(step.next.seq, step.to.seq);
                 passed = passed.saturating_sub(skipped + finished);
-                waiting -= reading.depth();
+                waiting -= cursor.depth();
             }
             waiting = waiting + step.end.seq - step.to.seq;
             dropped += passed;
@@ -202,7 +202,7 @@ impl<D: Disk> Topic<D> {
             let channel = self.channels.get_mut(channel)?;
             for (&id, step) in &steps {
                 let age = self.parts.get(id).map(Part::age).unwrap_or_default();
-                channel.go_to(id, Reading::new(age, step.end), step);
+                channel.go_to(id, ChannelCursor::new(age, step.end), step);
                 channel.needs_not(id, 0, if seek.drops { step.to.seq } else { 0 });
             }
             channel.keep_pending(|pending| seek.keeps(pending, steps.get(&pending.part)), wakes);
@@ -220,7 +220,7 @@ impl<D: Disk> Topic<D> {
             // Files may have been removed since the search.
             let to = search.from.max(part.log.start()).min(part.released);
             let end = part.released;
-            let next = channel.readings().get(id).map_or(end, |reading| reading.next);
+            let next = channel.cursors().get(id).map_or(end, |cursor| cursor.next);
             (seek.drops || to < next).then_some((id, Step { to, next, end }))
         });
         steps.collect()
@@ -238,7 +238,7 @@ impl Seek {
     }
 }
 
-impl Reading {
+impl ChannelCursor {
     pub(crate) fn go_to(&mut self, step: &Step) {
         self.new_from = self.new_from.max(self.next);
         self.end = step.end;

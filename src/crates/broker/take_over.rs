@@ -10,14 +10,14 @@ use std::ops::{ControlFlow, Range};
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{
     BACKLOG, Position, Disk, Found, Log, PartId, PartName, PriorAttempts, Ranges, SavedMessage,
-    SavedPart, SavedReading,
+    SavedPart, SavedCursor,
 };
 
 use crate::catch_up::Progress;
 use crate::clock::Now;
 use crate::copied::{Copied, ListedChannel, Role};
 use crate::part::{DeferredPublish, Part};
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 use crate::topic::{Topic, Wakes};
 
 /// What the nodes with copies know of a part.
@@ -58,7 +58,7 @@ impl KnownPart {
 /// A channel's saved state in a resting part.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Resting {
-    pub(crate) reading: SavedReading,
+    pub(crate) cursor: SavedCursor,
     pub(crate) pending: Vec<SavedMessage>,
 }
 
@@ -148,7 +148,7 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn saved_positions(&self, name: PartName) -> BTreeMap<ChannelName, Position> {
         let Some(id) = self.resting_id(name) else { return BTreeMap::new() };
         let all = self.channels.iter();
-        all.filter_map(|(name, it)| Some((name.clone(), it.resting(id)?.reading.next))).collect()
+        all.filter_map(|(name, it)| Some((name.clone(), it.resting(id)?.cursor.next))).collect()
     }
 
     fn resting_id(&self, name: PartName) -> Option<PartId> {
@@ -187,12 +187,12 @@ impl<D: Disk> Topic<D> {
             else {
                 continue;
             };
-            let reading = state.readings.remove(&PartId::OWN).unwrap_or_default();
-            released = released.max(reading.known_end);
+            let cursor = state.cursors.remove(&PartId::OWN).unwrap_or_default();
+            released = released.max(cursor.known_end);
             for pending in state.pending.iter_mut() {
                 pending.part = id;
             }
-            channel.set_resting(id, Some(Resting { reading, pending: state.pending }));
+            channel.set_resting(id, Some(Resting { cursor, pending: state.pending }));
         }
         let backlog_from = (topic.is_paused || !has_channels).then_some(released);
         self.resting.insert(id, SavedPart { name, backlog_from, ..SavedPart::default() });
@@ -240,7 +240,7 @@ impl<D: Disk> Topic<D> {
     /// From where the log of a part must be searched for deferred publishes.
     pub fn search_from(&self, name: PartName, known: &KnownPart) -> Position {
         let Some(id) = self.resting_id(name) else { return Position::default() };
-        let saved_end = |channel: &crate::Channel| Some(channel.resting(id)?.reading.known_end);
+        let saved_end = |channel: &crate::Channel| Some(channel.resting(id)?.cursor.known_end);
         let listed = known.channels.iter();
         let listed = listed.filter(|(name, done)| !name.is_ephemeral() && **done != Ranges::all());
         let of_listed = listed.map(|(name, _)| self.channels.get(name).and_then(saved_end));
@@ -294,23 +294,23 @@ impl<D: Disk> Topic<D> {
         let has_backlog = part.backlog() > 0;
         let Some(copied) = &mut part.copies else { return Ok(created) };
         for (name, channel) in &mut self.channels {
-            let saved_end = channel.resting(id).map(|saved| saved.reading.known_end);
+            let saved_end = channel.resting(id).map(|saved| saved.cursor.known_end);
             if saved_end.is_some() || copied.is_listed(name) {
                 let ListedChannel { finished, prior_attempts } = copied.take_known(name);
                 let first = first_unfinished(&places, &finished, from, start..end).min(released);
-                let fresh = SavedReading { next: first, known_end: first, ..Default::default() };
-                let fresh = Resting { reading: fresh, pending: Vec::new() };
+                let fresh = SavedCursor { next: first, known_end: first, ..Default::default() };
+                let fresh = Resting { cursor: fresh, pending: Vec::new() };
                 let mut saved = channel.resting(id).cloned().unwrap_or(fresh);
                 if progress.advance((name, id), &mut saved, released) {
-                    let ahead = saved.pending.iter().filter(|it| it.position >= saved.reading.next);
-                    saved.reading.deferred_ahead = ahead.count() as u64;
+                    let ahead = saved.pending.iter().filter(|it| it.position >= saved.cursor.next);
+                    saved.cursor.deferred_ahead = ahead.count() as u64;
                 }
-                let mut reading = Reading::new(age, released);
-                reading.elsewhere = finished;
-                reading.prior_attempts = prior_attempts;
-                reading.deferred_from =
+                let mut cursor = ChannelCursor::new(age, released);
+                cursor.elsewhere = finished;
+                cursor.prior_attempts = prior_attempts;
+                cursor.deferred_from =
                     if saved_end.unwrap_or(first) < from { from } else { start };
-                channel.add_part((id, &part.log), (reading, saved), &deferred, (now, wakes));
+                channel.add_part((id, &part.log), (cursor, saved), &deferred, (now, wakes));
                 self.next_due = self.next_due.min(channel.next_due());
             }
             if has_backlog {

@@ -268,7 +268,7 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn floor(&self, id: PartId) -> Position {
         let Some(part) = self.parts.get(id) else { return Position::default() };
         self.channels.values().fold(part.released, |floor, channel| {
-            let next = channel.readings().get(id).map_or(floor, |reading| reading.next.min(floor));
+            let next = channel.cursors().get(id).map_or(floor, |cursor| cursor.next.min(floor));
             channel.floor(id, next)
         })
     }

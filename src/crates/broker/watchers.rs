@@ -36,7 +36,7 @@ impl<D: Disk> Topic<D> {
             if !part.admit(id, (name, channel), released) {
                 continue;
             }
-            let from = channel.readings().get(id).map_or(released, |it| it.end.max(released));
+            let from = channel.cursors().get(id).map_or(released, |it| it.end.max(released));
             if from >= end {
                 continue;
             }

@@ -29,7 +29,7 @@ struct Shared {
     dir: PathBuf,
     open_files: Arc<OpenFiles>,
     appending: Arc<Slot>,
-    reading: Arc<Slot>,
+    cursor: Arc<Slot>,
     /// Whether names in the directory have changed since its last sync. Locked during a sync, so
     /// that `false` means that the sync is over.
     is_unsynced: Lock<bool>,
@@ -61,7 +61,7 @@ impl Drop for Shared {
 
 impl Shared {
     fn close_all(&self) {
-        for slot in [&self.appending, &self.reading] {
+        for slot in [&self.appending, &self.cursor] {
             self.open_files.close(slot, None);
         }
     }
@@ -80,7 +80,7 @@ impl DirDisk {
             dir,
             open_files,
             appending: Arc::default(),
-            reading: Arc::default(),
+            cursor: Arc::default(),
             is_unsynced: Lock::default(),
             synced: Mutex::default(),
             has_preallocated: AtomicBool::new(false),
@@ -125,11 +125,11 @@ impl DirDisk {
             return Ok(file);
         }
         let path = self.path(name);
-        self.shared.open_files.open(&self.shared.reading, name, || File::open(&path))
+        self.shared.open_files.open(&self.shared.cursor, name, || File::open(&path))
     }
 
     fn cached(&self, name: &str) -> Option<Arc<File>> {
-        self.shared.appending.get(name).or_else(|| self.shared.reading.get(name))
+        self.shared.appending.get(name).or_else(|| self.shared.cursor.get(name))
     }
 
     /// Syncs a file, unless it is synced already.
@@ -177,7 +177,7 @@ impl DirDisk {
 
     fn forget(&self, name: &str) {
         self.forget_synced(name);
-        for slot in [&self.shared.appending, &self.shared.reading] {
+        for slot in [&self.shared.appending, &self.shared.cursor] {
             self.shared.open_files.close(slot, Some(name));
         }
     }

@@ -22,7 +22,7 @@ use crate::part::PartId;
 use crate::ranges::Ranges;
 use crate::record::Position;
 use crate::saved::{
-    Flaw, Found, FoundChannel, Jump, SavedChannel, SavedMessage, SavedReading, SavedTopic,
+    Flaw, Found, FoundChannel, Jump, SavedChannel, SavedMessage, SavedCursor, SavedTopic,
 };
 
 const STATE_FILE: &str = "topic.state";
@@ -130,9 +130,9 @@ pub fn remove<D: Disk>(disk: &D) -> io::Result<()> {
 
 /// The records of a part with copies that a channel has finished, by the files in its folder.
 pub fn finished(state: &SavedChannel) -> Ranges {
-    let Some(reading) = state.readings.get(&PartId::OWN) else { return Ranges::new() };
-    let jumps = reading.jumps.iter().map(|jump| (jump.at, jump.to.seq));
-    let passed: Ranges = jumps.chain([(0, reading.next.seq)]).collect();
+    let Some(cursor) = state.cursors.get(&PartId::OWN) else { return Ranges::new() };
+    let jumps = cursor.jumps.iter().map(|jump| (jump.at, jump.to.seq));
+    let passed: Ranges = jumps.chain([(0, cursor.next.seq)]).collect();
     let mut pending = Vec::from_iter(state.pending.iter().map(|pending| pending.position.seq));
     pending.sort_unstable();
     passed.without(&pending.into_iter().map(|seq| (seq, seq + 1)).collect())
@@ -153,13 +153,13 @@ fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
 
 /// `None`: the channel does not read `part`.
 fn encode_channel(state: &SavedChannel, part: PartId) -> Option<Vec<u8>> {
-    let reading = state.readings.get(&part)?;
+    let cursor = state.cursors.get(&part)?;
     let mut out = Encoder::sealed(CHANNEL_MAGIC);
     out.bool(state.is_paused);
-    out.position(reading.next);
-    out.position(reading.known_end);
-    out.u64(reading.deferred_ahead);
-    out.list(reading.jumps.iter(), |out, jump| jump.encode(out));
+    out.position(cursor.next);
+    out.position(cursor.known_end);
+    out.u64(cursor.deferred_ahead);
+    out.list(cursor.jumps.iter(), |out, jump| jump.encode(out));
     let is_of_part = |of: PartId| of == part || (of, part) == (PartId::SIDE, PartId::OWN);
     let pending = Vec::from_iter(state.pending.iter().filter(|pending| is_of_part(pending.part)));
     out.list(pending.iter(), |out, pending| {
@@ -178,8 +178,8 @@ fn decode_channel(bytes: &[u8]) -> Result<SavedChannel, DecodeError> {
     let deferred_ahead = input.u64()?;
     let jumps = Jump::decode_all(input)?;
     let pending = decode_pending(input)?;
-    let readings = [(PartId::OWN, SavedReading { next, known_end, deferred_ahead, jumps })].into();
-    input.finish().map(|()| SavedChannel { is_paused, readings, pending })
+    let cursors = [(PartId::OWN, SavedCursor { next, known_end, deferred_ahead, jumps })].into();
+    input.finish().map(|()| SavedChannel { is_paused, cursors, pending })
 }
 
 fn decode_pending(input: &mut Decoder<'_>) -> Result<Vec<SavedMessage>, DecodeError> {
@@ -200,7 +200,7 @@ fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result
     }
     let mut pending =
         BTreeMap::from_iter(state.pending.drain(..).map(|pending| (pending.id, pending)));
-    let reading = state.readings.entry(PartId::OWN).or_default();
+    let cursor = state.cursors.entry(PartId::OWN).or_default();
     let mut apply_all = || {
         while let Some((frame, after)) = rest.split_first_chunk::<12>() {
             let mut frame = Decoder::new(frame);
@@ -213,7 +213,7 @@ fn apply_changes(state: &mut SavedChannel, whole: &[u8], bytes: &[u8]) -> Result
             let places = (input.position()?, input.position()?, input.u64()?);
             let gone = input.list(8, Decoder::u64)?;
             let new = decode_pending(input)?;
-            (reading.next, reading.known_end, reading.deferred_ahead) = places;
+            (cursor.next, cursor.known_end, cursor.deferred_ahead) = places;
             for id in &gone {
                 pending.remove(id);
             }
@@ -234,10 +234,10 @@ mod tests {
 
     fn channel() -> SavedChannel {
         let jumps = vec![Jump { at: 9, to: Position { seq: 12, offset: 600 } }];
-        let reading = SavedReading { jumps, deferred_ahead: 2, ..SavedReading::default() };
+        let cursor = SavedCursor { jumps, deferred_ahead: 2, ..SavedCursor::default() };
         let pending = |part| SavedMessage { part, id: 7, attempts: 3, ..SavedMessage::default() };
         let pending = vec![pending(PartId::OWN), pending(PartId::SIDE)];
-        SavedChannel { is_paused: true, readings: [(PartId::OWN, reading)].into(), pending }
+        SavedChannel { is_paused: true, cursors: [(PartId::OWN, cursor)].into(), pending }
     }
 
     fn written() -> MemoryDisk {

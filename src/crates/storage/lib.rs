@@ -111,7 +111,7 @@ pub use run::Span;
 pub use salvage::{Salvage, has_records, readable_records};
 pub use saved::{
     ChannelEntry, Flaw, Found, FoundChannel, Frame, Jump, SavedChannel, SavedMessage, SavedPart,
-    SavedReading, SavedTopic,
+    SavedCursor, SavedTopic,
 };
 pub use segment::SegmentInfo;
 pub use staging::Staging;

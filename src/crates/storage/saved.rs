@@ -32,7 +32,7 @@ pub struct SavedPart {
 
 /// How far a channel has read a part. Messages below `next` that it does not hold are finished.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct SavedReading {
+pub struct SavedCursor {
     /// The first message never handed out.
     pub next: Position,
     /// The channel holds the deferred publishes below this place. A log that is shorter after a
@@ -76,7 +76,7 @@ pub struct SavedChannel {
     /// Whether deliveries are stopped.
     pub is_paused: bool,
     /// How far it has read each part.
-    pub readings: BTreeMap<PartId, SavedReading>,
+    pub cursors: BTreeMap<PartId, SavedCursor>,
     /// The messages that it holds.
     pub pending: Vec<SavedMessage>,
 }
@@ -107,7 +107,7 @@ pub struct Frame {
 
 /// Encoded sizes: of a channel without readings and messages, and of each of these.
 const CHANNEL_BYTES: usize = 26;
-const READING_BYTES: usize = 52;
+const CURSOR_BYTES: usize = 52;
 const JUMP_BYTES: usize = 24;
 const MESSAGE_BYTES: usize = 46;
 const LEFT_BYTES: usize = 12;
@@ -116,19 +116,19 @@ const NAME_BYTES: usize = 2;
 
 impl ChannelEntry {
     /// About its size in a frame, from the numbers of readings, jumps and pending messages.
-    pub const fn bytes(readings: usize, jumps: usize, pending: usize) -> u64 {
-        let places = readings * READING_BYTES + jumps * JUMP_BYTES;
+    pub const fn bytes(cursors: usize, jumps: usize, pending: usize) -> u64 {
+        let places = cursors * CURSOR_BYTES + jumps * JUMP_BYTES;
         (CHANNEL_BYTES + places + pending * MESSAGE_BYTES) as u64
     }
 
     fn encode(&self, out: &mut Encoder) {
         out.bool(self.state.is_paused);
-        out.list(self.state.readings.iter(), |out, (part, reading)| {
+        out.list(self.state.cursors.iter(), |out, (part, cursor)| {
             out.u32(part.0);
-            out.position(reading.next);
-            out.position(reading.known_end);
-            out.u64(reading.deferred_ahead);
-            out.list(reading.jumps.iter(), |out, jump| jump.encode(out));
+            out.position(cursor.next);
+            out.position(cursor.known_end);
+            out.u64(cursor.deferred_ahead);
+            out.list(cursor.jumps.iter(), |out, jump| jump.encode(out));
         });
         out.list(self.state.pending.iter(), |out, pending| {
             out.u32(pending.part.0);
@@ -144,13 +144,13 @@ impl ChannelEntry {
 
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let is_paused = input.bool()?;
-        let readings = input.list(READING_BYTES, |input| {
+        let cursors = input.list(CURSOR_BYTES, |input| {
             let part = PartId(input.u32()?);
             let next = input.position()?;
             let known_end = input.position()?;
             let deferred_ahead = input.u64()?;
             let jumps = Jump::decode_all(input)?;
-            Ok((part, SavedReading { next, known_end, deferred_ahead, jumps }))
+            Ok((part, SavedCursor { next, known_end, deferred_ahead, jumps }))
         })?;
         let pending = input.list(MESSAGE_BYTES, |input| {
             let part = PartId(input.u32()?);
@@ -159,7 +159,7 @@ impl ChannelEntry {
         })?;
         let has_left = input.bool()?;
         let left = input.list(LEFT_BYTES, |input| Ok((PartId(input.u32()?), input.u64()?)))?;
-        let state = SavedChannel { is_paused, readings: readings.into_iter().collect(), pending };
+        let state = SavedChannel { is_paused, cursors: cursors.into_iter().collect(), pending };
         Ok(Self { state, left: has_left.then_some(left) })
     }
 }

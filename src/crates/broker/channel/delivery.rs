@@ -15,7 +15,7 @@ use crate::dead::{LETTERS_MAX, NO_CONSUMER};
 use crate::in_flight::{InFlightEntry, PendingMessage, Turn};
 use crate::order::KeyCheck;
 use crate::part::Parts;
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 use crate::{ConsumerId, Delivery, PullLimits, Pulled, Wakes};
 
 /// What a message that is set aside counts in a pull, in bytes.
@@ -116,7 +116,7 @@ impl Channel {
     pub(super) fn is_elsewhere(&self, pending: &PendingMessage) -> bool {
         pending.part.has_copies()
             && self
-                .readings
+                .cursors
                 .get(pending.part)
                 .is_none_or(|it| it.elsewhere.contains(pending.position.seq))
     }
@@ -141,31 +141,31 @@ impl Channel {
     #[inline] // for each delivery
     fn passes(
         &mut self,
-        (part, reading): (PartId, &mut Reading),
+        (part, cursor): (PartId, &mut ChannelCursor),
         record: &Record<'_>,
         now: Now,
     ) -> bool {
         let is_moved = |ids: &mut std::collections::BTreeSet<_>| {
             // Outside a replay, a message of another node may have the id of a moved one.
-            let is_known = !part.has_copies() || record.position < reading.new_from;
+            let is_known = !part.has_copies() || record.position < cursor.new_from;
             is_known && ids.remove(&(part.has_copies(), record.id))
         };
-        !reading.elsewhere.is_empty() && reading.elsewhere.contains(record.position.seq)
+        !cursor.elsewhere.is_empty() && cursor.elsewhere.contains(record.position.seq)
             || !self.side_ids.is_empty() && is_moved(&mut self.side_ids)
-            || record.deliver_at != 0 && self.pass_deferred((part, reading), record, now)
+            || record.deliver_at != 0 && self.pass_deferred((part, cursor), record, now)
     }
 
     /// Passes a deferred publish that was read from the log. Returns `false` if it must be
     /// delivered at once: the channel has gone back, and the delay is over.
     fn pass_deferred(
         &mut self,
-        (part, reading): (PartId, &mut Reading),
+        (part, cursor): (PartId, &mut ChannelCursor),
         record: &Record<'_>,
         now: Now,
     ) -> bool {
-        if record.position >= reading.deferred_from {
+        if record.position >= cursor.deferred_from {
             // The deferred set has had this message since its release.
-            reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
+            cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
             self.pending.look_again(PendingMessage::new(part, record).key);
             return true;
         }
@@ -234,14 +234,14 @@ impl Channel {
     ) -> io::Result<()> {
         // The oldest part loses first. Any part may have messages that are too old.
         let mut newer = self.bounded();
-        for id in Vec::from_iter(self.readings.with_unread()) {
+        for id in Vec::from_iter(self.cursors.with_unread()) {
             let Some(part) = parts.get_mut(id) else { continue };
-            let Some(mut reading) = self.readings.take(id) else { continue };
-            newer = newer.without(reading.unread());
-            let cut = Cut::new(self.rules, (reading.unread(), newer), reading.end, now, steps);
-            let dropped = self.drop_from((id, &mut part.log), &mut reading, cut, bytes_left);
-            let keeps_some = reading.has_unread();
-            self.readings.put(id, reading);
+            let Some(mut cursor) = self.cursors.take(id) else { continue };
+            newer = newer.without(cursor.unread());
+            let cut = Cut::new(self.rules, (cursor.unread(), newer), cursor.end, now, steps);
+            let dropped = self.drop_from((id, &mut part.log), &mut cursor, cut, bytes_left);
+            let keeps_some = cursor.has_unread();
+            self.cursors.put(id, cursor);
             dropped?;
             if keeps_some && self.rules.message_ttl.is_none() {
                 break;
@@ -254,36 +254,36 @@ impl Channel {
     fn drop_from<D: Disk>(
         &mut self,
         (id, log): (PartId, &mut Log<D>),
-        reading: &mut Reading,
+        cursor: &mut ChannelCursor,
         mut cut: Cut<'_>,
         bytes_left: &mut usize,
     ) -> io::Result<()> {
-        let before = reading.next;
-        let first_new = reading.first_new();
+        let before = cursor.next;
+        let first_new = cursor.first_new();
         let has_replay = before < first_new;
-        if !cut.is_too_long(first_new) && (has_replay || !cut.may_expire(before, reading.oldest)) {
+        if !cut.is_too_long(first_new) && (has_replay || !cut.may_expire(before, cursor.oldest)) {
             return Ok(());
         }
         let mut is_over = false;
         while *bytes_left > 0 && !is_over {
-            let until = reading.take_jumps();
-            let from = reading.next;
+            let until = cursor.take_jumps();
+            let from = cursor.next;
             let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
-                cut.pass_lost(reading.first_new(), record.position);
+                cut.pass_lost(cursor.first_new(), record.position);
                 let is_replayed = record.position < first_new;
                 is_over = *bytes_left == 0 || !(is_replayed || cut.is_due(&record));
                 if is_over {
-                    reading.oldest = Some((reading.next.seq, (record.id, record.timestamp)));
+                    cursor.oldest = Some((cursor.next.seq, (record.id, record.timestamp)));
                     return ControlFlow::Break(());
                 }
                 *bytes_left = bytes_left.saturating_sub(record.body.len() + 1);
-                reading.next = record.next;
+                cursor.next = record.next;
                 // Deferred messages stay in the channel.
-                if self.passes((id, reading), &record, cut.now) {
+                if self.passes((id, cursor), &record, cut.now) {
                     return ControlFlow::Continue(());
                 }
                 // So do those that a consumer has had.
-                if let Some(tried) = reading.prior_attempts.remove(&record.position.seq) {
+                if let Some(tried) = cursor.prior_attempts.remove(&record.position.seq) {
                     let pending = PendingMessage {
                         attempts: tried.attempts,
                         turn: Turn::Has,
@@ -298,11 +298,11 @@ impl Channel {
             })?;
             if !is_over {
                 // This passes damaged records too.
-                reading.next = reading.next.max(after);
-                is_over = reading.next == from;
+                cursor.next = cursor.next.max(after);
+                is_over = cursor.next == from;
             }
         }
-        self.is_dirty |= reading.next != before;
+        self.is_dirty |= cursor.next != before;
         self.counters.dropped.add(cut.dropped);
         Ok(())
     }
@@ -346,7 +346,7 @@ impl Filling<'_> {
         while let Some(side) = channel.unread_side() {
             if !self.wants_more()
                 || !self.read_part(channel, parts, (side, 0), deliver)?
-                || channel.readings.wait_for_repair()
+                || channel.cursors.wait_for_repair()
             {
                 return Ok(());
             }
@@ -366,7 +366,7 @@ impl Filling<'_> {
             self.redeliver(channel, parts, deliver)?;
         }
         while self.wants_more()
-            && !channel.readings.wait_for_repair()
+            && !channel.cursors.wait_for_repair()
             && !channel.reads_no_further()
             && let Some((part, until_id)) = channel.oldest_unread(parts)
         {
@@ -406,7 +406,7 @@ impl Filling<'_> {
         let stop_at = self.left.saturating_sub(count);
         while self.wants_more()
             && self.left > stop_at
-            && let Some(id) = channel.readings.first_readable()
+            && let Some(id) = channel.cursors.first_readable()
             && self.read_part(channel, parts, (id, stop_at), deliver)?
         {}
         Ok(())
@@ -421,16 +421,16 @@ impl Filling<'_> {
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<bool> {
         let Some(part) = parts.get_mut(id) else { return Ok(false) };
-        let Some(mut reading) = channel.readings.take(id) else { return Ok(false) };
-        let from = reading.next;
+        let Some(mut cursor) = channel.cursors.take(id) else { return Ok(false) };
+        let from = cursor.next;
         let before = self.count;
-        let read = self.read(channel, (id, &mut part.log), &mut reading, stop_at, deliver);
-        reading.waits_for_repair |= reading.has_unread() && part.log.waits_at(reading.next);
-        let has_moved = reading.next != from || reading.waits_for_repair;
-        channel.readings.put(id, reading);
+        let read = self.read(channel, (id, &mut part.log), &mut cursor, stop_at, deliver);
+        cursor.waits_for_repair |= cursor.has_unread() && part.log.waits_at(cursor.next);
+        let has_moved = cursor.next != from || cursor.waits_for_repair;
+        channel.cursors.put(id, cursor);
         channel.is_dirty = true;
         self.fresh += self.count - before;
-        if !channel.side_ids.is_empty() && channel.readings.first_unread().is_none() {
+        if !channel.side_ids.is_empty() && channel.cursors.first_unread().is_none() {
             channel.side_ids.clear();
         }
         read.map(|()| has_moved)
@@ -441,22 +441,22 @@ impl Filling<'_> {
         &mut self,
         channel: &mut Channel,
         (id, log): (PartId, &mut Log<D>),
-        reading: &mut Reading,
+        cursor: &mut ChannelCursor,
         stop_at: u64,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) -> io::Result<()> {
-        let until = reading.take_jumps();
-        let from = reading.next;
+        let until = cursor.take_jumps();
+        let from = cursor.next;
         let mut is_early = false;
         let after = log.read_gapless(from, until, &mut |record: Record<'_>| {
-            if channel.is_ordered() && reading.next > from && !id.is_side() {
+            if channel.is_ordered() && cursor.next > from && !id.is_side() {
                 is_early = record.id > self.until_id || channel.reads_no_further();
                 if is_early {
-                    mutant!(DropsOnKeyQueueOverflow, reading.next = record.next);
+                    mutant!(DropsOnKeyQueueOverflow, cursor.next = record.next);
                     return ControlFlow::Break(());
                 }
             }
-            self.visit(channel, (id, reading), &record, deliver);
+            self.visit(channel, (id, cursor), &record, deliver);
             match self.wants_more() && self.left > stop_at {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
@@ -464,9 +464,9 @@ impl Filling<'_> {
         })?;
         if !is_early {
             // This passes damaged records too, unless they wait for their repair.
-            reading.next = reading.next.max(after);
+            cursor.next = cursor.next.max(after);
         }
-        reading.take_jumps();
+        cursor.take_jumps();
         Ok(())
     }
 
@@ -478,20 +478,20 @@ impl Filling<'_> {
     fn visit(
         &mut self,
         channel: &mut Channel,
-        (part, reading): (PartId, &mut Reading),
+        (part, cursor): (PartId, &mut ChannelCursor),
         record: &Record<'_>,
         deliver: &mut dyn FnMut(Delivery<'_>),
     ) {
-        reading.next = record.next;
-        if channel.passes((part, reading), record, self.now) {
+        cursor.next = record.next;
+        if channel.passes((part, cursor), record, self.now) {
             // Its bytes count, so that a pull that passes many ends.
             self.bytes_left = self
                 .bytes_left
                 .saturating_sub((record.next.offset - record.position.offset) as usize);
             return;
         }
-        let has_prior_attempts = !reading.prior_attempts.is_empty();
-        let tried = has_prior_attempts.then(|| reading.prior_attempts.remove(&record.position.seq));
+        let has_prior_attempts = !cursor.prior_attempts.is_empty();
+        let tried = has_prior_attempts.then(|| cursor.prior_attempts.remove(&record.position.seq));
         let tried = tried.flatten().unwrap_or_default();
         let body = self.keeps_bodies.then(|| record.body.into());
         let pending = PendingMessage {
@@ -503,7 +503,7 @@ impl Filling<'_> {
         if channel.is_ordered() && channel.must_wait(&pending, record, self.keys) {
             self.bytes_left = self.bytes_left.saturating_sub(pending.bytes as usize);
             return channel
-                .pass(pending, record.deliver_at == 0 && record.position >= reading.new_from);
+                .pass(pending, record.deliver_at == 0 && record.position >= cursor.new_from);
         }
         if tried.due > self.now.wall {
             self.bytes_left = self.bytes_left.saturating_sub(record.body.len() + 1);
@@ -562,7 +562,7 @@ impl Filling<'_> {
             channel.pending.take_ready();
             return Ok(());
         }
-        let is_handed_over = channel.readings.is_handed_over(pending.part);
+        let is_handed_over = channel.cursors.is_handed_over(pending.part);
         if !is_handed_over
             && parts.body_of(&pending, &mut |body| self.take_ready(channel, body, deliver))?
         {

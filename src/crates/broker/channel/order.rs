@@ -80,7 +80,7 @@ impl Channel {
 
     /// The messages that bounds count.
     pub(crate) fn bounded(&self) -> Waiting {
-        self.readings.unread().and(self.pending.lines().map(Lines::fresh).unwrap_or_default())
+        self.cursors.unread().and(self.pending.lines().map(Lines::fresh).unwrap_or_default())
     }
 
     /// Brings the node's count of messages in lines up to date.
@@ -114,18 +114,18 @@ impl Channel {
     pub(super) fn lacks_older_messages(&self) -> bool {
         let is_pending =
             |part: PartId| !part.is_side() && self.pending.places().floor(part).is_some();
-        self.readings.has_unread_before(is_pending)
+        self.cursors.has_unread_before(is_pending)
     }
 
     /// Whether messages that the channel cannot read now may be older than those that it can.
     fn waits_for_part(&self) -> bool {
-        self.readings.wait_for_repair() || self.readings.would_pass_handed_over()
+        self.cursors.wait_for_repair() || self.cursors.would_pass_handed_over()
     }
 
     pub(super) fn waiting_in_order(&self) -> u64 {
         let Some((order, lines)) = self.order.as_ref().zip(self.pending.lines()) else { return 0 };
-        let may_read = self.readings.first_readable().is_some() && !self.reads_no_further();
-        let readable = self.readings.depth() - self.readings.stalled_depth();
+        let may_read = self.cursors.first_readable().is_some() && !self.reads_no_further();
+        let readable = self.cursors.depth() - self.cursors.stalled_depth();
         let unread = if may_read { readable.max(1) } else { 0 };
         let has_chores = lines.is_busy(UNKNOWN_KEY) || self.unread_side().is_some();
         match order.is_held_up || self.waits_for_part() {
@@ -175,19 +175,19 @@ impl Channel {
 
     /// A part with moved messages that is not read yet. These are old, and in no order.
     pub(super) fn unread_side(&self) -> Option<PartId> {
-        self.readings.readable().find(|part| part.is_side())
+        self.cursors.readable().find(|part| part.is_side())
     }
 
     /// The part with the oldest unread message, and the id at which another part is older.
     pub(super) fn oldest_unread<D: Disk>(&mut self, parts: &mut Parts<D>) -> Option<(PartId, u64)> {
-        if self.readings.readable().nth(1).is_none() {
-            return Some((self.readings.first_readable()?, u64::MAX));
+        if self.cursors.readable().nth(1).is_none() {
+            return Some((self.cursors.first_readable()?, u64::MAX));
         }
         let mut firsts =
-            Vec::from_iter(Vec::from_iter(self.readings.readable()).into_iter().filter_map(|id| {
+            Vec::from_iter(Vec::from_iter(self.cursors.readable()).into_iter().filter_map(|id| {
                 let log = &mut parts.get_mut(id)?.log;
                 let first =
-                    self.readings.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
+                    self.cursors.change(id, |it| first_at(log, it.next, &mut it.oldest))?;
                 Some((first.map_or(0, |(message, _)| message), id))
             }));
         firsts.sort_unstable();
@@ -275,11 +275,11 @@ impl Channel {
     /// Makes the first message of a free key ready. Returns whether there was one. Messages that
     /// are too old by `cut` go instead.
     pub(super) fn give_turn(&mut self, cut: &Cut<'_>) -> bool {
-        let readings = &self.readings;
+        let cursors = &self.cursors;
         let mut expired = Vec::new();
         let has_given = self.pending.give_turn(|pending| {
             // A deferred publish must not pass older messages that are not read yet.
-            let is_ahead = readings
+            let is_ahead = cursors
                 .get(pending.part)
                 .is_some_and(|it| pending.position >= it.next && it.has_unread());
             let is_expired = is_expired(pending, cut);

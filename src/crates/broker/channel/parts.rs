@@ -13,7 +13,7 @@ use crate::copies::Updates;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::moving::{MOVED_BYTES_MAX, MOVED_MESSAGES_MAX, Spot};
 use crate::part::DeferredPublish;
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 
 impl Channel {
     /// Takes the messages from `from` up to `to` of a part. Only the first `kept` fit.
@@ -29,62 +29,62 @@ impl Channel {
         self.counters.messages += to.seq - from.seq;
         self.has_grown = true;
         let until = from.seq + kept;
-        let extend = |reading: &mut Reading| {
-            reading.end = to;
+        let extend = |cursor: &mut ChannelCursor| {
+            cursor.end = to;
             if until < to.seq {
-                reading.skip(until, to);
+                cursor.skip(until, to);
             }
         };
         if deferred.is_empty() {
-            self.readings.change(part, extend);
-        } else if let Some(mut reading) = self.readings.take(part) {
-            extend(&mut reading);
+            self.cursors.change(part, extend);
+        } else if let Some(mut cursor) = self.cursors.take(part) {
+            extend(&mut cursor);
             for publish in deferred.iter().filter(|publish| publish.pending.position.seq < until) {
-                self.defer_publish(&mut reading, publish, now);
+                self.defer_publish(&mut cursor, publish, now);
             }
-            self.readings.put(part, reading);
+            self.cursors.put(part, cursor);
         }
     }
 
     /// Holds a deferred publish, unless it is finished at another node.
     pub(crate) fn defer_publish(
         &mut self,
-        reading: &mut Reading,
+        cursor: &mut ChannelCursor,
         publish: &DeferredPublish,
         now: Now,
     ) {
         let mut pending = publish.pending.clone();
         let mut due = publish.due.after_step(now);
-        if reading.elsewhere.contains(pending.position.seq) {
+        if cursor.elsewhere.contains(pending.position.seq) {
             return;
         }
-        if let Some(tried) = reading.prior_attempts.remove(&pending.position.seq) {
+        if let Some(tried) = cursor.prior_attempts.remove(&pending.position.seq) {
             pending.attempts = tried.attempts;
             due = now.due(tried.due, pending.timestamp);
             pending.turn = Turn::Has;
         }
-        reading.deferred_ahead += u64::from(pending.position.seq >= reading.next.seq);
+        cursor.deferred_ahead += u64::from(pending.position.seq >= cursor.next.seq);
         self.defer(pending, due);
     }
 
     /// Begins to read a part, or reads it in another way.
-    pub(crate) fn set_reading(&mut self, part: PartId, reading: Reading) {
-        self.readings.take(part);
-        self.readings.put(part, reading);
+    pub(crate) fn set_cursor(&mut self, part: PartId, cursor: ChannelCursor) {
+        self.cursors.take(part);
+        self.cursors.put(part, cursor);
         self.is_dirty = true;
     }
 
     /// Begins to read a part whose records were released before.
-    pub(crate) fn add_released(&mut self, part: PartId, reading: Reading, wakes: &mut Wakes) {
-        self.counters.messages += reading.depth();
-        self.readings.put(part, reading);
+    pub(crate) fn add_released(&mut self, part: PartId, cursor: ChannelCursor, wakes: &mut Wakes) {
+        self.counters.messages += cursor.depth();
+        self.cursors.put(part, cursor);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
     }
 
     /// Skips the records of a part from `from` up to `to`, which the channel never gets.
     pub(crate) fn skip(&mut self, part: PartId, from: u64, to: Position) {
-        self.is_dirty |= self.readings.change(part, |reading| reading.skip(from, to)).is_some();
+        self.is_dirty |= self.cursors.change(part, |cursor| cursor.skip(from, to)).is_some();
     }
 
     /// Tells the copies that the channel does not need these records.
@@ -99,7 +99,7 @@ impl Channel {
         is_handed_over: bool,
         wakes: &mut Wakes,
     ) {
-        self.readings.change(part, |reading| reading.is_handed_over = is_handed_over);
+        self.cursors.change(part, |cursor| cursor.is_handed_over = is_handed_over);
         if !is_handed_over {
             return self.wake_for(self.waiting(), wakes);
         }
@@ -118,27 +118,27 @@ impl Channel {
 
     /// Stops reading a part that another node delivers. Its messages in flight stay.
     pub(crate) fn cease(&mut self, part: PartId) {
-        self.readings.take(part);
+        self.cursors.take(part);
         self.drop_waiting(|pending| pending.part == part);
         self.write_whole();
     }
 
     /// Notes messages that are finished at other nodes.
     pub(crate) fn finish_elsewhere(&mut self, part: PartId, done: &Ranges) {
-        let Some(mut reading) = self.readings.take(part) else { return };
+        let Some(mut cursor) = self.cursors.take(part) else { return };
         let dropped = self.drop_waiting(|it| it.part == part && done.contains(it.position.seq));
-        let ahead = dropped.iter().filter(|pending| pending.position >= reading.next).count();
-        reading.deferred_ahead = reading.deferred_ahead.saturating_sub(ahead as u64);
-        reading.finish_elsewhere(done);
-        self.readings.put(part, reading);
+        let ahead = dropped.iter().filter(|pending| pending.position >= cursor.next).count();
+        cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(ahead as u64);
+        cursor.finish_elsewhere(done);
+        self.cursors.put(part, cursor);
         self.is_dirty = true;
     }
 
     /// Whether the channel has messages in a part. Drops those that another node delivers.
     pub(crate) fn needs(&mut self, part: PartId) -> bool {
         let is_pending = |channel: &Self| channel.pending.places().floor(part).is_some();
-        match self.readings.get(part) {
-            Some(reading) => reading.has_unread() || is_pending(self),
+        match self.cursors.get(part) {
+            Some(cursor) => cursor.has_unread() || is_pending(self),
             None if is_pending(self) => {
                 self.drop_waiting(|pending| pending.part == part);
                 is_pending(self)
@@ -149,7 +149,7 @@ impl Channel {
 
     /// Forgets a part. Answers to its messages in flight are refused.
     pub(crate) fn leave_part(&mut self, part: PartId, wakes: &mut Wakes) {
-        if self.readings.take(part).is_some() {
+        if self.cursors.take(part).is_some() {
             self.is_dirty = true;
         }
         if self.pending.places().floor(part).is_none() {
@@ -175,15 +175,15 @@ impl Channel {
     ) -> BTreeMap<PartId, (Ranges, PriorAttempts)> {
         let Updates { mut finished, tried } = std::mem::take(&mut self.pending.updates);
         // All before the first unfinished message is finished, except for what nobody could read.
-        let behind = self.readings.iter().filter(|(part, it)| {
+        let behind = self.cursors.iter().filter(|(part, it)| {
             part.has_copies() && it.told < it.end.seq && it.told < self.floor(*part, it.next).seq
         });
         for part in Vec::from_iter(behind.map(|(part, _)| part)) {
             let pending = self.pending.places().floor(part);
-            self.readings.change(part, |reading| {
-                reading.told =
-                    pending.map_or(reading.next, |pending| pending.min(reading.next)).seq;
-                let passed = Ranges::below(reading.told).without(&skipped(part));
+            self.cursors.change(part, |cursor| {
+                cursor.told =
+                    pending.map_or(cursor.next, |pending| pending.min(cursor.next)).seq;
+                let passed = Ranges::below(cursor.told).without(&skipped(part));
                 finished.extend(passed.iter().map(|(from, until)| (part, from, until)));
             });
         }
@@ -240,42 +240,42 @@ impl Channel {
         (id, log): (PartId, &mut Log<D>),
         end: Position,
     ) -> io::Result<()> {
-        let Some(mut reading) = self.readings.take(id) else { return Ok(()) };
-        let kept = self.keep_from((id, log), &mut reading, end);
-        self.readings.put(id, reading);
+        let Some(mut cursor) = self.cursors.take(id) else { return Ok(()) };
+        let kept = self.keep_from((id, log), &mut cursor, end);
+        self.cursors.put(id, cursor);
         kept
     }
 
     fn keep_from<D: Disk>(
         &mut self,
         (id, log): (PartId, &mut Log<D>),
-        reading: &mut Reading,
+        cursor: &mut ChannelCursor,
         end: Position,
     ) -> io::Result<()> {
         let mut left = MOVED_MESSAGES_MAX;
         let mut bytes_left = MOVED_BYTES_MAX;
-        let mut until = reading.take_jumps();
-        while left > 0 && bytes_left > 0 && reading.next < end {
-            let from = reading.next;
+        let mut until = cursor.take_jumps();
+        while left > 0 && bytes_left > 0 && cursor.next < end {
+            let from = cursor.next;
             let after = log.read(from, until, &mut |record: Record<'_>| {
                 left -= 1;
                 bytes_left = bytes_left.saturating_sub(record.body.len() as u64);
-                reading.next = record.next;
+                cursor.next = record.next;
                 if record.deliver_at == 0 {
                     let body = Some(record.body.into());
                     self.pending
                         .add_ready(PendingMessage { body, ..PendingMessage::new(id, &record) });
                 } else {
-                    reading.deferred_ahead = reading.deferred_ahead.saturating_sub(1);
+                    cursor.deferred_ahead = cursor.deferred_ahead.saturating_sub(1);
                 }
                 match left > 0 && bytes_left > 0 {
                     true => ControlFlow::Continue(()),
                     false => ControlFlow::Break(()),
                 }
             })?;
-            reading.next = reading.next.max(after);
-            until = reading.take_jumps();
-            if reading.next == from {
+            cursor.next = cursor.next.max(after);
+            until = cursor.take_jumps();
+            if cursor.next == from {
                 break;
             }
         }
@@ -283,10 +283,10 @@ impl Channel {
     }
 
     /// Moves the place in a part. `fresh` is the reading for a part that the channel has finished.
-    pub(crate) fn go_to(&mut self, part: PartId, fresh: Reading, step: &crate::seek::Step) {
-        let mut reading = self.readings.take(part).unwrap_or(fresh);
-        reading.go_to(step);
-        self.readings.put(part, reading);
+    pub(crate) fn go_to(&mut self, part: PartId, fresh: ChannelCursor, step: &crate::seek::Step) {
+        let mut cursor = self.cursors.take(part).unwrap_or(fresh);
+        cursor.go_to(step);
+        self.cursors.put(part, cursor);
     }
 
     /// Forgets the messages that it holds, but for some. Those in flight are ready again.

@@ -12,14 +12,14 @@ impl Channel {
     /// Stops reading a part until its damage is repaired or skipped. Returns `false` if the channel
     /// does not read the part.
     pub(super) fn wait_for_repair(&mut self, part: PartId) -> bool {
-        self.readings.change(part, |reading| reading.waits_for_repair = true).is_some()
+        self.cursors.change(part, |cursor| cursor.waits_for_repair = true).is_some()
     }
 
     /// Lets the channel try a damaged part again.
     pub(crate) fn end_wait_for_repair(&mut self, part: PartId, wakes: &mut Wakes) {
         let end =
-            |reading: &mut crate::reading::Reading| std::mem::take(&mut reading.waits_for_repair);
-        if self.readings.change(part, end) == Some(true) {
+            |cursor: &mut crate::cursor::ChannelCursor| std::mem::take(&mut cursor.waits_for_repair);
+        if self.cursors.change(part, end) == Some(true) {
             self.wake_for(self.waiting(), wakes);
         }
     }
@@ -33,25 +33,25 @@ impl Channel {
         finished: &Ranges,
         (now, wakes): (Now, &mut Wakes),
     ) {
-        let Some(mut reading) = self.readings.take(part) else { return };
+        let Some(mut cursor) = self.cursors.take(part) else { return };
         let pending = self.pending.iter().filter(|(_, pending)| pending.part == part);
         let pending = BTreeSet::from_iter(pending.map(|(_, pending)| pending.position.seq));
         for (message, is_deferred) in repaired {
             let position = message.pending.position;
-            if position >= reading.end
+            if position >= cursor.end
                 || finished.contains(position.seq)
                 || pending.contains(&position.seq)
             {
                 continue;
             }
-            let is_passed = position < reading.next;
-            if *is_deferred && (is_passed || position >= reading.deferred_from) {
-                self.defer_publish(&mut reading, message, now);
+            let is_passed = position < cursor.next;
+            if *is_deferred && (is_passed || position >= cursor.deferred_from) {
+                self.defer_publish(&mut cursor, message, now);
             } else if is_passed {
                 self.pending.add_ready(message.pending.clone());
             }
         }
-        self.readings.put(part, reading);
+        self.cursors.put(part, cursor);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
     }

@@ -9,7 +9,7 @@ use crate::checkpoint::remembered;
 use crate::clock::Now;
 use crate::in_flight::{PendingMessage, Turn};
 use crate::part::{Age, DeferredPublish, Parts};
-use crate::reading::Reading;
+use crate::cursor::ChannelCursor;
 use crate::recovery::is_in;
 use crate::take_over::Resting;
 use crate::{Settings, Wakes};
@@ -37,7 +37,7 @@ impl Channel {
         let mut entry =
             self.save(now, if with_skips.is_empty() { whole_bytes_max } else { u64::MAX });
         if !with_skips.is_empty() {
-            entry.state.readings.retain(|part, _| !with_skips.contains(part));
+            entry.state.cursors.retain(|part, _| !with_skips.contains(part));
             entry.state.pending.retain(|pending| !with_skips.contains(&pending.part));
         }
         Some(entry)
@@ -66,10 +66,10 @@ impl Channel {
     }
 
     pub(crate) fn saved_bytes(&self) -> u64 {
-        let readings =
-            self.readings.iter().map(|(_, it)| ChannelEntry::bytes(1, it.jumps.len(), 0));
+        let cursors =
+            self.cursors.iter().map(|(_, it)| ChannelEntry::bytes(1, it.jumps.len(), 0));
         let resting = self.resting.values().map(|it| ChannelEntry::bytes(1, 0, it.pending.len()));
-        readings.chain(resting).sum::<u64>() + ChannelEntry::bytes(0, 0, self.pending.len())
+        cursors.chain(resting).sum::<u64>() + ChannelEntry::bytes(0, 0, self.pending.len())
     }
 
     /// Returns what to write: only the changes, if the channel is large and few have changed.
@@ -78,7 +78,7 @@ impl Channel {
         if self.pending.changes.is_noting() {
             self.pending.sweep_changes();
         }
-        let is_behind = self.readings.iter().any(|(_, reading)| reading.is_behind_deferred());
+        let is_behind = self.cursors.iter().any(|(_, cursor)| cursor.is_behind_deferred());
         let is_large = self.saved_bytes() > whole_bytes_max && !is_behind;
         if is_large && self.pending.changes.is_noting() {
             return self.changes(now);
@@ -96,8 +96,8 @@ impl Channel {
     pub(crate) fn saved(&self, now: Now) -> SavedChannel {
         // After a channel has gone back, a start searches deferred publishes from `next` on.
         let is_searched = |pending: &PendingMessage| {
-            let reading = self.readings.get(pending.part);
-            reading.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.next)
+            let cursor = self.cursors.get(pending.part);
+            cursor.is_some_and(|it| it.is_behind_deferred() && pending.position >= it.next)
         };
         let pending = self.pending.iter().filter(|(_, pending)| !is_searched(pending));
         let pending =
@@ -107,11 +107,11 @@ impl Channel {
     }
 
     fn saved_with(&self, pending: Vec<SavedMessage>) -> SavedChannel {
-        let readings = self.readings.iter().map(|(id, reading)| (id, reading.saved()));
-        let resting = self.resting.iter().map(|(&id, resting)| (id, resting.reading.clone()));
+        let cursors = self.cursors.iter().map(|(id, cursor)| (id, cursor.saved()));
+        let resting = self.resting.iter().map(|(&id, resting)| (id, resting.cursor.clone()));
         SavedChannel {
             is_paused: self.is_paused,
-            readings: readings.chain(resting).collect(),
+            cursors: cursors.chain(resting).collect(),
             pending,
         }
     }
@@ -143,10 +143,10 @@ impl Channel {
     ) -> Self {
         let mut channel = Self::new(parts.own.released, settings, now);
         channel.is_dirty = state.is_none();
-        let SavedChannel { is_paused, readings, pending } = state.unwrap_or_default();
+        let SavedChannel { is_paused, cursors, pending } = state.unwrap_or_default();
         channel.is_paused = is_paused;
-        let rest = |(id, reading)| (id, Resting { reading, pending: Vec::new() });
-        channel.resting = readings.into_iter().map(rest).collect();
+        let rest = |(id, cursor)| (id, Resting { cursor, pending: Vec::new() });
+        channel.resting = cursors.into_iter().map(rest).collect();
         let mut of_own = channel.resting.remove(&PartId::OWN).unwrap_or_default();
         channel.resting.retain(|id, _| is_resting(id));
         for pending in pending {
@@ -164,8 +164,8 @@ impl Channel {
             }
         }
         channel.note_side_ids();
-        let reading = Reading::new(Age::default(), parts.own.released);
-        channel.restore((PartId::OWN, &parts.own.log), reading, of_own, deferred, now);
+        let cursor = ChannelCursor::new(Age::default(), parts.own.released);
+        channel.restore((PartId::OWN, &parts.own.log), cursor, of_own, deferred, now);
         channel
     }
 
@@ -194,36 +194,36 @@ impl Channel {
     pub(crate) fn add_part<D: Disk>(
         &mut self,
         (id, log): (PartId, &Log<D>),
-        (reading, saved): (Reading, Resting),
+        (cursor, saved): (ChannelCursor, Resting),
         deferred: &[DeferredPublish],
         (now, wakes): (Now, &mut Wakes),
     ) {
         self.resting.remove(&id);
-        self.restore((id, log), reading, saved, deferred, now);
+        self.restore((id, log), cursor, saved, deferred, now);
         self.write_whole();
         self.wake_for(self.waiting(), wakes);
     }
 
-    /// Goes on with a part where `saved` says. `reading` has the end of the part, and what other
+    /// Goes on with a part where `saved` says. `cursor` has the end of the part, and what other
     /// nodes know. `deferred`: publishes that the saved state may lack.
     fn restore<D: Disk>(
         &mut self,
         (id, log): (PartId, &Log<D>),
-        mut reading: Reading,
-        Resting { reading: saved, mut pending }: Resting,
+        mut cursor: ChannelCursor,
+        Resting { cursor: saved, mut pending }: Resting,
         deferred: &[DeferredPublish],
         now: Now,
     ) {
         // After lost power a part with copies may be shorter. The copies bring the rest.
-        let end = reading.end;
-        let finished = std::mem::take(&mut reading.elsewhere);
-        reading.next = saved.next.max(log.start()).min(end);
-        self.is_dirty |= reading.next != saved.next;
+        let end = cursor.end;
+        let finished = std::mem::take(&mut cursor.elsewhere);
+        cursor.next = saved.next.max(log.start()).min(end);
+        self.is_dirty |= cursor.next != saved.next;
         self.has_grown |= saved.known_end != end;
-        reading.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= end).collect();
-        reading.take_jumps();
-        reading.finish_elsewhere(&finished);
-        reading.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
+        cursor.jumps = saved.jumps.into_iter().filter(|jump| jump.to <= end).collect();
+        cursor.take_jumps();
+        cursor.finish_elsewhere(&finished);
+        cursor.deferred_ahead = if finished.is_empty() { saved.deferred_ahead } else { 0 };
         pending.sort_unstable_by_key(|pending| pending.position);
         for mut pending in pending {
             let seq = pending.position.seq;
@@ -232,8 +232,8 @@ impl Channel {
                 continue;
             }
             // `elsewhere` counts the deferred publishes that are finished.
-            reading.deferred_ahead += u64::from(!finished.is_empty() && seq >= reading.next.seq);
-            let tried = reading.prior_attempts.remove(&seq).unwrap_or_default();
+            cursor.deferred_ahead += u64::from(!finished.is_empty() && seq >= cursor.next.seq);
+            let tried = cursor.prior_attempts.remove(&seq).unwrap_or_default();
             if tried
                 .is_after(Some(&Attempt { attempts: pending.attempts, due: pending.deliver_at }))
             {
@@ -244,14 +244,14 @@ impl Channel {
             }
             self.take_in(&pending, now);
         }
-        let from = saved.known_end.max(reading.deferred_from);
+        let from = saved.known_end.max(cursor.deferred_from);
         for publish in deferred.iter().filter(|publish| publish.pending.position.seq >= from.seq) {
             if id.has_copies() || !self.side_ids.contains(&(false, publish.pending.id)) {
-                self.defer_publish(&mut reading, publish, now);
+                self.defer_publish(&mut cursor, publish, now);
             }
         }
-        reading.prior_attempts = reading.prior_attempts.split_off(&reading.next.seq);
-        self.readings.put(id, reading);
+        cursor.prior_attempts = cursor.prior_attempts.split_off(&cursor.next.seq);
+        self.cursors.put(id, cursor);
     }
 
     /// Takes in messages of the side log that the saved state does not know.

@@ -41,7 +41,7 @@ fn run(disk: &DirDisk, mode: Mode, lag_batches: usize) -> Result<(), Box<dyn Err
     let mut batch = Batch::new();
     let mut building = Duration::ZERO;
     let mut appending = Duration::ZERO;
-    let mut reading = Duration::ZERO;
+    let mut cursor = Duration::ZERO;
     let mut position = Position::default();
     let mut sum = 0_u64;
     for i in 0..BATCHES + lag_batches {
@@ -66,7 +66,7 @@ fn run(disk: &DirDisk, mode: Mode, lag_batches: usize) -> Result<(), Box<dyn Err
             for name in log.release(position) {
                 disk.remove(&name)?;
             }
-            reading += started.elapsed();
+            cursor += started.elapsed();
         }
     }
     let messages = (BATCHES * BATCH_MESSAGES) as f64;
@@ -78,7 +78,7 @@ fn run(disk: &DirDisk, mode: Mode, lag_batches: usize) -> Result<(), Box<dyn Err
         lag_batches,
         each(building),
         each(appending),
-        each(reading),
+        each(cursor),
         cache.used() / 1024,
         sum % 10,
     );

@@ -130,6 +130,6 @@ impl Channel {
         }
         pending.extend(new.pending.into_iter().map(by_place));
         state.is_paused = new.is_paused;
-        state.readings = new.readings;
+        state.cursors = new.cursors;
     }
 }

@@ -6,7 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::saved::{ChannelEntry, Jump, SavedChannel, SavedMessage, SavedPart, SavedReading};
+use crate::saved::{ChannelEntry, Jump, SavedChannel, SavedMessage, SavedPart, SavedCursor};
 use crate::{Position, MemoryDisk, PartId, PartName, SavedTopic};
 
 fn place(seq: u64) -> Position {
@@ -16,13 +16,13 @@ fn place(seq: u64) -> Position {
 /// A channel that has read up to `next`.
 fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
     let jumps = vec![Jump { at: 90, to: place(95) }];
-    let reading =
-        SavedReading { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
+    let cursor =
+        SavedCursor { next: place(next), known_end: place(99), deferred_ahead: 1, jumps };
     let message = |&id: &u64| SavedMessage { id, position: place(id), ..SavedMessage::default() };
-    let readings = [(PartId::OWN, reading)].into();
+    let cursors = [(PartId::OWN, cursor)].into();
     let pending = pending.iter().map(message).collect();
     let left = left.map(|left| left.iter().map(|&seq| (PartId::OWN, seq)).collect());
-    ChannelEntry { state: SavedChannel { is_paused: false, readings, pending }, left }
+    ChannelEntry { state: SavedChannel { is_paused: false, cursors, pending }, left }
 }
 
 fn frame(number: u64, channel: &str, entry: ChannelEntry) -> Frame {
@@ -57,7 +57,7 @@ fn history() -> (MemoryDisk, Vec<u64>) {
 fn unfinished(disk: &MemoryDisk) -> BTreeMap<String, Vec<u64>> {
     let channels = Journal::open(disk.clone()).unwrap().1.channels.into_iter();
     let of = |state: SavedChannel| {
-        let next = state.readings[&PartId::OWN].next.seq;
+        let next = state.cursors[&PartId::OWN].next.seq;
         state.pending.iter().map(|pending| pending.id).chain(next..50).collect()
     };
     channels.map(|(name, it)| (name, it.state.map_or_else(|| (0..50).collect(), of))).collect()

@@ -40,7 +40,7 @@ fn open_files(below: &Path) -> usize {
 }
 
 fn channel() -> SavedChannel {
-    SavedChannel { readings: [(PartId::OWN, Default::default())].into(), ..Default::default() }
+    SavedChannel { cursors: [(PartId::OWN, Default::default())].into(), ..Default::default() }
 }
 
 #[test]

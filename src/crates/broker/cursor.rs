@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use grapevine_storage::{Position, Jump, PartId, PriorAttempts, Ranges, SavedReading};
+use grapevine_storage::{Position, Jump, PartId, PriorAttempts, Ranges, SavedCursor};
 
 use crate::bounds::{Oldest, Waiting};
 use crate::part::Age;
 
 /// A channel's place in one part.
 #[derive(Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct ChannelCursor {
     /// First message never handed out.
     pub(crate) next: Position,
     /// The channel has got the part up to here.
@@ -36,7 +36,7 @@ pub(crate) struct Reading {
     age: Age,
 }
 
-impl Reading {
+impl ChannelCursor {
     /// A reading that begins at `next`, and has got nothing yet.
     pub(crate) fn new(age: Age, next: Position) -> Self {
         Self { next, end: next, age, ..Self::default() }
@@ -111,10 +111,10 @@ impl Reading {
     }
 
     /// The reading for the journal.
-    pub(crate) fn saved(&self) -> SavedReading {
+    pub(crate) fn saved(&self) -> SavedCursor {
         // After a channel has gone back, a start searches deferred publishes from `next` on.
         let is_behind = self.is_behind_deferred();
-        SavedReading {
+        SavedCursor {
             next: self.next,
             known_end: if is_behind { self.next } else { self.end },
             deferred_ahead: if is_behind { 0 } else { self.deferred_ahead },
@@ -125,9 +125,9 @@ impl Reading {
 
 /// The readings of one channel. The sums cost the same for any number of parts.
 #[derive(Debug, Default)]
-pub(crate) struct Readings {
-    own: Reading,
-    others: BTreeMap<PartId, Reading>,
+pub(crate) struct ChannelCursors {
+    own: ChannelCursor,
+    others: BTreeMap<PartId, ChannelCursor>,
     /// Those of `others` that have unread records, oldest first.
     unread: BTreeSet<(Age, PartId)>,
     /// Sums over `others`.
@@ -140,54 +140,54 @@ pub(crate) struct Readings {
     awaited_repairs: usize,
 }
 
-impl Readings {
+impl ChannelCursors {
     /// The readings of a channel that begins the own log at `next`.
     pub(crate) fn new(next: Position) -> Self {
-        Self { own: Reading::new(Age::default(), next), ..Self::default() }
+        Self { own: ChannelCursor::new(Age::default(), next), ..Self::default() }
     }
 
-    pub(crate) fn get(&self, part: PartId) -> Option<&Reading> {
+    pub(crate) fn get(&self, part: PartId) -> Option<&ChannelCursor> {
         if part == PartId::OWN { Some(&self.own) } else { self.others.get(&part) }
     }
 
     /// Takes a reading out. After a change, [`put`](Self::put) it back.
-    pub(crate) fn take(&mut self, part: PartId) -> Option<Reading> {
+    pub(crate) fn take(&mut self, part: PartId) -> Option<ChannelCursor> {
         if part == PartId::OWN {
             return Some(std::mem::take(&mut self.own));
         }
-        let reading = self.others.remove(&part)?;
-        self.unread.remove(&(reading.age, part));
-        self.depth -= reading.depth();
-        if reading.is_stalled() {
+        let cursor = self.others.remove(&part)?;
+        self.unread.remove(&(cursor.age, part));
+        self.depth -= cursor.depth();
+        if cursor.is_stalled() {
             self.stalled.remove(&part);
-            self.stalled_depth -= reading.depth();
-            self.awaited_repairs -= usize::from(reading.waits_for_repair);
+            self.stalled_depth -= cursor.depth();
+            self.awaited_repairs -= usize::from(cursor.waits_for_repair);
         }
-        self.waiting = self.waiting.without(reading.unread());
-        Some(reading)
+        self.waiting = self.waiting.without(cursor.unread());
+        Some(cursor)
     }
 
     /// Adds the reading of a part that has none.
-    pub(crate) fn put(&mut self, part: PartId, mut reading: Reading) {
-        if !reading.has_unread() {
+    pub(crate) fn put(&mut self, part: PartId, mut cursor: ChannelCursor) {
+        if !cursor.has_unread() {
             // Deferred publishes that were damaged or lost have been passed as well.
-            reading.deferred_ahead = 0;
+            cursor.deferred_ahead = 0;
         }
         if part == PartId::OWN {
-            self.own = reading;
+            self.own = cursor;
             return;
         }
-        if reading.has_unread() {
-            self.unread.insert((reading.age, part));
+        if cursor.has_unread() {
+            self.unread.insert((cursor.age, part));
         }
-        self.depth += reading.depth();
-        if reading.is_stalled() {
+        self.depth += cursor.depth();
+        if cursor.is_stalled() {
             self.stalled.insert(part);
-            self.stalled_depth += reading.depth();
-            self.awaited_repairs += usize::from(reading.waits_for_repair);
+            self.stalled_depth += cursor.depth();
+            self.awaited_repairs += usize::from(cursor.waits_for_repair);
         }
-        self.waiting = self.waiting.and(reading.unread());
-        self.others.insert(part, reading);
+        self.waiting = self.waiting.and(cursor.unread());
+        self.others.insert(part, cursor);
     }
 
     /// Changes the reading of a part, if there is one.
@@ -195,20 +195,20 @@ impl Readings {
     pub(crate) fn change<R>(
         &mut self,
         part: PartId,
-        change: impl FnOnce(&mut Reading) -> R,
+        change: impl FnOnce(&mut ChannelCursor) -> R,
     ) -> Option<R> {
         if part == PartId::OWN {
             return Some(change(&mut self.own));
         }
-        let mut reading = self.take(part)?;
-        let result = change(&mut reading);
-        self.put(part, reading);
+        let mut cursor = self.take(part)?;
+        let result = change(&mut cursor);
+        self.put(part, cursor);
         Some(result)
     }
 
     /// All readings, by the numbers of their parts.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartId, &Reading)> {
-        let others = self.others.iter().map(|(&part, reading)| (part, reading));
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (PartId, &ChannelCursor)> {
+        let others = self.others.iter().map(|(&part, cursor)| (part, cursor));
         std::iter::once((PartId::OWN, &self.own)).chain(others)
     }
 
