@@ -272,7 +272,7 @@ mod tests {
             batch.push(&[b'x'; 50], 0);
         }
         log.append(&mut batch, 1 << 16, 1 << 16, 1).unwrap();
-        let topic = SavedTopic { released: log.end(), ..SavedTopic::default() };
+        let topic = SavedTopic { high_watermark: log.end(), ..SavedTopic::default() };
         Journal::new(files.journal.clone())
             .rewrite(&Frame { topic, ..Frame::default() }, false)
             .unwrap();

@@ -77,12 +77,12 @@ pub(super) fn import_topic(
     writer.flush()?;
     let end = writer.end();
     let is_open = !topic.is_paused && !topic.channels.is_empty();
-    let released = if is_open { end } else { own };
+    let high_watermark = if is_open { end } else { own };
     let checkpoints: Vec<(&ChannelName, SavedChannel)> = channels
         .into_iter()
-        .map(|(name, channel)| (name, channel.checkpoint(own, released)))
+        .map(|(name, channel)| (name, channel.checkpoint(own, high_watermark)))
         .collect();
-    let state = SavedTopic { is_paused: topic.is_paused, released, ..SavedTopic::default() };
+    let state = SavedTopic { is_paused: topic.is_paused, high_watermark, ..SavedTopic::default() };
     // In format 1, which any build can finish after a crash. The start converts it.
     let channels = checkpoints.iter().map(|(name, state)| (&***name, state));
     format_1::write(&dir.disk(), (PartId::OWN, &state), channels).map_err(at())?;
@@ -107,7 +107,7 @@ struct Written {
 
 impl Written {
     /// The checkpoint of the channel. `own`: where the topic's own queue begins.
-    fn checkpoint(self, own: Position, released: Position) -> SavedChannel {
+    fn checkpoint(self, own: Position, high_watermark: Position) -> SavedChannel {
         let (next, end) = self.new;
         let jump = Jump { at: end.seq, to: own };
         let cursor = SavedCursor {
@@ -115,7 +115,7 @@ impl Written {
             deferred_ahead: 0,
             jumps: if end < own { vec![jump] } else { Vec::new() },
             // Not the end of the log: messages that are not released yet would count too.
-            known_end: released,
+            known_end: high_watermark,
         };
         let cursors = [(PartId::OWN, cursor)].into();
         SavedChannel { is_paused: self.is_paused, cursors, pending: self.entries }
@@ -308,8 +308,8 @@ fn read_back_states(
 ) -> Result<(), ImportError> {
     let at = || ImportError::at(dir.path());
     let (_, found) = Journal::open(dir.disk()).map_err(at())?;
-    let read = found.topic.map(|topic| (topic.is_paused, topic.released));
-    let is_same = read == Some((state.is_paused, state.released))
+    let read = found.topic.map(|topic| (topic.is_paused, topic.high_watermark));
+    let is_same = read == Some((state.is_paused, state.high_watermark))
         && checkpoints.iter().all(|(name, state)| {
             found.channels.get(&***name).is_some_and(|found| found.state.as_ref() == Some(state))
         });

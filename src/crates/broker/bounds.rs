@@ -224,7 +224,7 @@ impl<D: Disk> Topic<D> {
         let mut newer = self.backlog();
         for id in self.parts.with_backlog() {
             let Some(part) = self.parts.get_mut(id) else { continue };
-            let from = part.released;
+            let from = part.high_watermark;
             let end = part.log.end();
             let waiting = part.waiting();
             newer = newer.without(waiting);
@@ -288,7 +288,7 @@ impl<D: Disk> Part<D> {
     fn waiting(&self) -> Waiting {
         match self.backlog() {
             0 => Waiting::default(),
-            messages => Waiting::between(self.released, self.log.end(), messages),
+            messages => Waiting::between(self.high_watermark, self.log.end(), messages),
         }
     }
 }

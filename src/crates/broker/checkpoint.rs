@@ -44,7 +44,7 @@ impl<D: Disk> Topic<D> {
     /// Marks as changed what has grown since its last checkpoint. Call it before the last one of a
     /// process: the next start reads the log from the end saved there.
     pub fn touch_grown(&mut self) {
-        self.is_dirty |= self.known_released != self.parts.own.released;
+        self.is_dirty |= self.saved_high_watermark != self.parts.own.high_watermark;
         for channel in self.channels.values_mut() {
             channel.touch_grown();
         }
@@ -68,7 +68,7 @@ impl<D: Disk> Topic<D> {
         let until = own.deferred.first().map_or(own.log.end(), |publish| publish.pending.position);
         let mut segments = own.log.segments().into_iter();
         let next = segments.rfind(|it| it.first <= until && it.first < it.end)?;
-        (own.released < next.first).then_some(own.released..next.first)
+        (own.high_watermark < next.first).then_some(own.high_watermark..next.first)
     }
 
     /// The bug `ForgetsAttemptsOnStop`.
@@ -112,11 +112,11 @@ impl<D: Disk> Topic<D> {
         frame.created = created.iter().map(ToString::to_string).collect();
         frame.parts = (std::mem::take(&mut self.has_new_parts) || all).then(|| self.saved_parts());
         let is_changed = std::mem::take(&mut self.is_dirty) || frame != Frame::default();
-        let released = self.parts.own.released;
+        let high_watermark = self.parts.own.high_watermark;
         let side_end = self.parts.get(PartId::SIDE).map(|side| side.log.end()).unwrap_or_default();
-        frame.topic = SavedTopic { is_paused: self.is_paused, released, side_end };
+        frame.topic = SavedTopic { is_paused: self.is_paused, high_watermark, side_end };
         if is_changed {
-            self.known_released = released;
+            self.saved_high_watermark = high_watermark;
         }
         let ids = Vec::from_iter(self.parts.iter().map(|(id, _)| id));
         let floors = ids.into_iter().map(|id| (id, self.retained_from(id, self.floor(id), now)));
@@ -128,7 +128,7 @@ impl<D: Disk> Topic<D> {
     fn saved_parts(&self) -> BTreeMap<PartId, SavedPart> {
         let given = self.parts.iter().filter_map(|(id, part)| {
             let copied = part.copies.as_ref().filter(|copied| copied.role != Role::Ceased)?;
-            Some((id, copied.saved(part.released)))
+            Some((id, copied.saved(part.high_watermark)))
         });
         given.chain(self.resting.clone()).collect()
     }

@@ -100,10 +100,10 @@ impl Copied {
     }
 
     /// The part for the journal.
-    pub(crate) fn saved(&self, released: Position) -> SavedPart {
+    pub(crate) fn saved(&self, high_watermark: Position) -> SavedPart {
         SavedPart {
             name: self.name,
-            backlog_from: self.is_early.then_some(released),
+            backlog_from: self.is_early.then_some(high_watermark),
             is_alone: self.role == Role::Alone,
             deleted: self.deleted.iter().map(|(name, end)| (name.to_string(), *end)).collect(),
         }
@@ -180,15 +180,15 @@ impl Copied {
 
     /// Rule K4: a deletion covers the records that this node has, and no later ones. For a backlog
     /// it counts from the release on, since a channel of that name may be there again by then.
-    pub(crate) fn delete(&mut self, channel: &ChannelName, released: u64, end: u64) {
+    pub(crate) fn delete(&mut self, channel: &ChannelName, high_watermark: u64, end: u64) {
         if !self.is_listed(channel) {
             return;
         }
         let covers_all = self.is_of_this_process;
         mutant!(DeletionCoversLaterRecords, return self.finish_for_good(channel, Ranges::all()));
-        if released < end && self.is_early {
+        if high_watermark < end && self.is_early {
             self.deleted.insert(channel.clone(), end);
-            return self.finish_for_good(channel, Ranges::below(released));
+            return self.finish_for_good(channel, Ranges::below(high_watermark));
         }
         self.finish_for_good(channel, if covers_all { Ranges::all() } else { Ranges::below(end) });
     }
@@ -233,15 +233,15 @@ impl Copied {
         }
     }
 
-    /// Takes the updates. `released`: how far the part is released.
-    pub(crate) fn take_updates(&mut self, released: Position) -> PartUpdates {
+    /// Takes the updates. `high_watermark`: how far the part is released.
+    pub(crate) fn take_updates(&mut self, high_watermark: Position) -> PartUpdates {
         let mut updates = std::mem::take(&mut self.updates);
         updates.finished.splice(..0, self.newly_listed.drain(..));
         if std::mem::take(&mut self.has_less_backlog)
-            && released.seq > 0
+            && high_watermark.seq > 0
             && let Ok(backlog) = ChannelName::new(BACKLOG)
         {
-            updates.finished.push((backlog, Ranges::below(released.seq)));
+            updates.finished.push((backlog, Ranges::below(high_watermark.seq)));
         }
         updates
     }

@@ -178,7 +178,7 @@ impl<D: Disk> Topic<D> {
         }
         for (_, part) in self.parts.iter_mut().filter(|(_, part)| part.backlog() > 0) {
             if let Some(copied) = &mut part.copies {
-                copied.list(channel, part.released.seq);
+                copied.list(channel, part.high_watermark.seq);
                 self.has_new_parts = true;
             }
         }
@@ -189,7 +189,7 @@ impl<D: Disk> Topic<D> {
         self.end_parts();
         for (_, part) in self.parts.iter_mut() {
             if let Some(copied) = part.copies.as_mut().filter(|it| it.role == Role::Given) {
-                copied.delete(channel, part.released.seq, part.log.end().seq);
+                copied.delete(channel, part.high_watermark.seq, part.log.end().seq);
                 self.has_new_parts = true;
             }
         }
@@ -300,16 +300,16 @@ impl<D: Disk> Topic<D> {
         let Some(part) = self.parts.get_mut(id) else { return created };
         let age = part.age();
         let start = part.log.start();
-        let released = part.released;
+        let high_watermark = part.high_watermark;
         let Some(copied) = part.copies.as_mut() else { return created };
-        for name in Vec::from_iter(copied.with_something_left(released.seq).cloned()) {
+        for name in Vec::from_iter(copied.with_something_left(high_watermark.seq).cloned()) {
             let channel = self.channels.get_mut(&name).filter(|it| it.cursors().get(id).is_none());
             let Some(channel) = channel else { continue };
             // A search for deferred publishes would read the whole part under the lock.
             let known = copied.take_known(&name);
             let mut cursor = ChannelCursor::new(age, start);
-            cursor.end = released;
-            cursor.deferred_from = released;
+            cursor.end = high_watermark;
+            cursor.deferred_from = high_watermark;
             cursor.prior_attempts = known.prior_attempts;
             cursor.finish_elsewhere(&known.finished);
             cursor.is_handed_over = copied.is_suspended;
@@ -485,7 +485,7 @@ impl<D: Disk> Topic<D> {
         let durable = || self.channels.iter().filter(|(name, _)| !name.is_ephemeral());
         let updates = self.parts.iter_mut().filter_map(|(id, part)| {
             let copied = part.copies.as_mut()?;
-            let mut updates = copied.take_updates(part.released);
+            let mut updates = copied.take_updates(part.high_watermark);
             updates.damage = part.log.take_unrepaired();
             let is_answered = |handover: &mut Handover| {
                 !durable().any(|(_, it)| handover.waits_for(it) && it.has_in_flight(id))

@@ -185,7 +185,7 @@ impl<D: Disk> Topic<D> {
         let mut end = from.unwrap_or_default();
         for id in parts {
             let Some(part) = self.parts.get_mut(id).filter(|_| letters.is_empty()) else { break };
-            let first = if end.part == id { end.position.max(part.released) } else { part.released };
+            let first = if end.part == id { end.position.max(part.high_watermark) } else { part.high_watermark };
             // The caller drops all before the end, so that must not pass letters that may return.
             let copied = part.copies.as_ref();
             let awaited =
@@ -221,7 +221,7 @@ impl<D: Disk> Topic<D> {
     /// whether it did.
     pub fn drop_kept(&mut self, KeptEnd { part: id, position }: KeptEnd) -> bool {
         let part = self.parts.get(id).filter(|part| self.waits_for_channel() && part.backlog() > 0);
-        let may_drop = part.is_some_and(|part| part.released < position && position <= part.log.end());
+        let may_drop = part.is_some_and(|part| part.high_watermark < position && position <= part.log.end());
         if may_drop {
             self.drop_backlog(id, position);
         }

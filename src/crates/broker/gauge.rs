@@ -63,7 +63,7 @@ impl<D: Disk> Topic<D> {
             own.waiting += part.backlog();
             own.without_copies += if id.has_copies() { 0 } else { part.backlog() };
             if own.oldest.is_none() {
-                let first = first_at(&mut part.log, part.released, &mut part.oldest);
+                let first = first_at(&mut part.log, part.high_watermark, &mut part.oldest);
                 own.oldest = first.map(|stamp| steps.published(stamp, now));
             }
         }

@@ -242,7 +242,7 @@ impl<D: Disk> Topic<D> {
                 continue;
             }
             let heads = self.channels.values().filter_map(|it| Some(it.cursors().get(id)?.next));
-            let head = heads.fold(part.released, Position::min);
+            let head = heads.fold(part.high_watermark, Position::min);
             let is_forced = !part.is_open() && too_many.contains(&id);
             // A writer takes back only its own parts, so its next messages would pass moved ones.
             let name = part.copies.as_ref().map(|copied| copied.name);
@@ -369,7 +369,7 @@ impl<D: Disk> Topic<D> {
         let Some(part) = self.parts.get_mut(id) else { return };
         let age = part.age();
         let end = part.log.end();
-        let from = std::mem::replace(&mut part.released, end);
+        let from = std::mem::replace(&mut part.high_watermark, end);
         if !id.has_copies() {
             self.has_unsaved_side = true;
             self.is_dirty = true;
@@ -489,7 +489,7 @@ impl<D: Disk> Topic<D> {
             newer -= if id.has_copies() { part.log.segments().len() } else { 0 };
             let is_thorough = !part.is_open() && newer >= SEGMENTS_BEHIND_MAX;
             let is_forced = !part.is_open() && ids.len() - index > LINGERING_MAX;
-            let old = behind(&part.log, part.released, is_thorough, is_forced);
+            let old = behind(&part.log, part.high_watermark, is_thorough, is_forced);
             let Some(oldest) = old.first() else { continue };
             for (_, channel) in self.channels.iter_mut().filter(|(name, _)| name.is_ephemeral()) {
                 channel.keep((id, &mut part.log), oldest.end)?;

@@ -34,10 +34,10 @@ impl Age {
 pub(crate) struct Part<D: Disk> {
     pub(crate) log: Log<D>,
     /// Channels may read up to here. A new channel begins here.
-    pub(crate) released: Position,
-    /// Deferred publishes at or above `released`.
+    pub(crate) high_watermark: Position,
+    /// Deferred publishes at or above `high_watermark`.
     pub(crate) deferred: Vec<DeferredPublish>,
-    /// The message at `released`.
+    /// The message at `high_watermark`.
     pub(crate) oldest: Oldest,
     /// `None`: the part never had copies.
     pub(crate) copies: Option<Copied>,
@@ -53,10 +53,10 @@ pub(crate) struct Part<D: Disk> {
 }
 
 impl<D: Disk> Part<D> {
-    pub(crate) fn new(log: Log<D>, released: Position, copies: Option<Copied>) -> Self {
+    pub(crate) fn new(log: Log<D>, high_watermark: Position, copies: Option<Copied>) -> Self {
         Self {
             log,
-            released,
+            high_watermark,
             deferred: Vec::new(),
             oldest: None,
             copies,
@@ -86,7 +86,7 @@ impl<D: Disk> Part<D> {
 
     /// Messages that wait for their release.
     pub(crate) fn backlog(&self) -> u64 {
-        if self.may_hold_back() { self.log.end().seq - self.released.seq } else { 0 }
+        if self.may_hold_back() { self.log.end().seq - self.high_watermark.seq } else { 0 }
     }
 
     /// Whether new records may come.
@@ -104,8 +104,8 @@ pub(crate) struct Parts<D: Disk> {
 
 impl<D: Disk> Parts<D> {
     pub(crate) fn new(own: Log<D>) -> Self {
-        let released = own.start();
-        let own = Part::new(own, released, None);
+        let high_watermark = own.start();
+        let own = Part::new(own, high_watermark, None);
         Self { own, others: BTreeMap::new(), by_name: BTreeMap::new() }
     }
 

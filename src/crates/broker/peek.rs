@@ -148,7 +148,7 @@ impl<D: Disk> Topic<D> {
             }
             let Some(part) = self.parts.get_mut(id) else { continue };
             let first = match state {
-                MessageState::Waiting => Some(part.released),
+                MessageState::Waiting => Some(part.high_watermark),
                 MessageState::Deferred => part.deferred.first().map(|it| it.pending.position),
                 MessageState::InFlight => None,
             };
@@ -185,12 +185,12 @@ fn peek_ahead<D: Disk>(
 ) -> io::Result<()> {
     let mut jumps = cursor.jumps.iter().peekable();
     let mut next = cursor.next;
-    let released = cursor.end;
+    let high_watermark = cursor.end;
     while all.len() < limits.messages_max && *bytes_left > 0 {
         while let Some(jump) = jumps.next_if(|jump| jump.at <= next.seq) {
             next = next.max(jump.to);
         }
-        let until = jumps.peek().map_or(released.seq, |jump| jump.at.min(released.seq));
+        let until = jumps.peek().map_or(high_watermark.seq, |jump| jump.at.min(high_watermark.seq));
         if next.seq >= until {
             break;
         }

@@ -41,7 +41,7 @@ impl<D: Disk> Topic<D> {
         let states = || found.channels.values().filter_map(|channel| channel.state.as_ref());
         let own = || states().filter_map(|state| state.cursors.get(&PartId::OWN));
         let known = own().map(|cursor| cursor.known_end.max(cursor.next));
-        let known = known.chain(found.topic.map(|topic| topic.released)).max().unwrap_or_default();
+        let known = known.chain(found.topic.map(|topic| topic.high_watermark)).max().unwrap_or_default();
         log.advance_to(known);
         let mut topic = Self::new(name, log, settings);
         if let Some(side) = side {
@@ -51,25 +51,25 @@ impl<D: Disk> Topic<D> {
         topic.last_part = ids.copied().fold(topic.last_part, PartId::max);
         topic.is_paused = found.topic.is_some_and(|topic| topic.is_paused);
         topic.is_dirty = false;
-        topic.known_released = known;
+        topic.saved_high_watermark = known;
         if found.topic.is_none() && found.channels.is_empty() {
             topic.bring_back_moved()?;
         }
         let start = topic.parts.own.log.start();
         let end = topic.parts.own.log.end();
         let is_held_back = topic.is_paused || found.channels.is_empty();
-        let released = if is_held_back { known.clamp(start, end) } else { end };
+        let high_watermark = if is_held_back { known.clamp(start, end) } else { end };
         let is_lost = states().count() < found.channels.len();
         let known_ends = own().map(|cursor| cursor.known_end).chain(is_lost.then_some(start));
-        let from = known_ends.fold(released, Position::min).max(start);
+        let from = known_ends.fold(high_watermark, Position::min).max(start);
         let own = &mut topic.parts.own;
         let skipped = found.undeferred.filter(|it| from < it.end).unwrap_or(end..end);
         let mut deferred =
             DeferredPublish::all_in(PartId::OWN, &mut own.log, from..skipped.start, now)?;
         deferred.extend(DeferredPublish::all_in(PartId::OWN, &mut own.log, skipped.end..end, now)?);
         own.deferred =
-            deferred.split_off(deferred.partition_point(|it| it.pending.position < released));
-        own.released = released;
+            deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
+        own.high_watermark = high_watermark;
         topic.resting = found.parts;
 
         let mut moved = BTreeMap::new();
@@ -182,16 +182,16 @@ pub fn missing<D: Disk>(
     let states = found.channels.values().filter_map(|channel| channel.state.as_ref());
     let known = states.filter_map(|it| Some((it.cursors.get(&PartId::OWN)?, &it.pending[..])));
     let known: Vec<_> = known.collect();
-    let released = found.topic.map(|topic| topic.released).filter(|_| found.channels.is_empty());
+    let high_watermark = found.topic.map(|topic| topic.high_watermark).filter(|_| found.channels.is_empty());
     let firsts =
         known.iter().map(|(it, pending)| places(pending, PartId::OWN).fold(it.next, Position::min));
-    let wanted = firsts.chain(released).min();
+    let wanted = firsts.chain(high_watermark).min();
     let ends = known.iter().map(|(cursor, _)| cursor.known_end.max(cursor.next));
-    let end = ends.chain(released).fold(log.end(), Position::max);
+    let end = ends.chain(high_watermark).fold(log.end(), Position::max);
     let mut all = Vec::new();
     for gap in log.gaps(wanted.unwrap_or(end), end)? {
         let lacks = known.iter().map(|(cursor, pending)| lacks(cursor, pending, &gap));
-        let backlog = released.map(|released| gap.until.saturating_sub(gap.from.max(released.seq)));
+        let backlog = high_watermark.map(|high_watermark| gap.until.saturating_sub(gap.from.max(high_watermark.seq)));
         let messages = lacks.chain(backlog).max().unwrap_or(0);
         all.extend((messages > 0).then_some(Missing { file: gap.file, messages }));
     }

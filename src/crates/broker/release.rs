@@ -19,7 +19,7 @@ impl<D: Disk> Topic<D> {
     pub(crate) fn release(&mut self, id: PartId, now: Now, wakes: &mut Wakes) {
         let is_held_back = self.is_held_back();
         let Some(part) = self.parts.get_mut(id) else { return };
-        let from = part.released;
+        let from = part.high_watermark;
         let to = part.log.end();
         if from == to {
             return;
@@ -27,7 +27,7 @@ impl<D: Disk> Topic<D> {
         if is_held_back && part.may_hold_back() {
             return self.show_backlog(id, now, wakes);
         }
-        part.released = to;
+        part.high_watermark = to;
         let deferred = std::mem::take(&mut part.deferred);
         for (name, channel) in &mut self.channels {
             if part.copies.is_some() && !part.admit(id, (name, channel), from) {
@@ -64,8 +64,8 @@ impl<D: Disk> Topic<D> {
 
     /// Drops the backlog of a part up to `to`.
     pub(crate) fn drop_backlog(&mut self, id: PartId, to: Position) {
-        let Some(part) = self.parts.get_mut(id).filter(|part| part.released < to) else { return };
-        let from = std::mem::replace(&mut part.released, to);
+        let Some(part) = self.parts.get_mut(id).filter(|part| part.high_watermark < to) else { return };
+        let from = std::mem::replace(&mut part.high_watermark, to);
         part.deferred.retain(|publish| publish.pending.position >= to);
         for channel in self.channels.values_mut() {
             // An ephemeral channel may have read dead letters before their release.

@@ -51,7 +51,7 @@ impl<D: Disk> Topic<D> {
             }
             ControlFlow::Continue(())
         });
-        let unreleased = messages.iter().filter(|(it, _)| it.pending.position >= part.released);
+        let unreleased = messages.iter().filter(|(it, _)| it.pending.position >= part.high_watermark);
         for (publish, _) in unreleased.filter(|(_, is_deferred)| *is_deferred) {
             let found =
                 part.deferred.binary_search_by_key(&publish.pending.position, |it| it.pending.position);

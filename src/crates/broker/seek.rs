@@ -114,25 +114,25 @@ impl<D: Disk> Topic<D> {
         else {
             return Ok(true);
         };
-        let released = part.released;
+        let high_watermark = part.high_watermark;
         let target = seek.target;
         let begun =
             Search { from: Position::default(), until: u64::MAX, is_over: false, found: None };
         let seek = seek.searches.entry(id).or_insert(begun);
         seek.from = match target {
-            Target::Newest => released,
-            _ => seek.from.max(part.log.start()).min(released),
+            Target::Newest => high_watermark,
+            _ => seek.from.max(part.log.start()).min(high_watermark),
         };
         // First the files are halved, by their first messages. Then one of them is read.
         let mut files = part.log.segments();
         files
-            .retain(|file| file.first > seek.from && file.first.seq < seek.until.min(released.seq));
+            .retain(|file| file.first > seek.from && file.first.seq < seek.until.min(high_watermark.seq));
         let middle = files.get(files.len() / 2).map(|file| file.first);
         let (from, bytes_max) = middle.map_or((seek.from, STEP_BYTES_MAX), |first| (first, 0));
         let steps = &self.settings.clock_steps;
         let mut found = None;
         let mut has_passed = false;
-        part.log.read(from, released.seq, &mut |record: Record<'_>| {
+        part.log.read(from, high_watermark.seq, &mut |record: Record<'_>| {
             let stamp = (record.id, steps.published((record.id, record.timestamp), now));
             if !target.is_after(stamp) {
                 found = Some(stamp);
@@ -218,8 +218,8 @@ impl<D: Disk> Topic<D> {
         let steps = seek.searches.iter().filter_map(|(&id, search)| {
             let part = self.parts.get(id).filter(|part| part.role() != Some(Role::Ceased))?;
             // Files may have been removed since the search.
-            let to = search.from.max(part.log.start()).min(part.released);
-            let end = part.released;
+            let to = search.from.max(part.log.start()).min(part.high_watermark);
+            let end = part.high_watermark;
             let next = channel.cursors().get(id).map_or(end, |cursor| cursor.next);
             (seek.drops || to < next).then_some((id, Step { to, next, end }))
         });

@@ -47,7 +47,7 @@ impl KnownPart {
     /// The first record of an early part that its last server had not released.
     fn backlog_from(&self) -> u64 {
         match self.channels.get(BACKLOG) {
-            Some(released) => released.first_missing(0),
+            Some(high_watermark) => high_watermark.first_missing(0),
             // Older builds do not tell. They release a part whole.
             None if self.channels.values().any(|done| !done.is_empty()) => u64::MAX,
             None => 0,
@@ -180,7 +180,7 @@ impl<D: Disk> Topic<D> {
         }
         let id = self.next_part_id(false);
         let topic = found.topic.unwrap_or_default();
-        let mut released = topic.released;
+        let mut high_watermark = topic.high_watermark;
         let has_channels = !found.channels.is_empty();
         for (name, found) in found.channels {
             let (Some(channel), Some(mut state)) = (self.channels.get_mut(&*name), found.state)
@@ -188,13 +188,13 @@ impl<D: Disk> Topic<D> {
                 continue;
             };
             let cursor = state.cursors.remove(&PartId::OWN).unwrap_or_default();
-            released = released.max(cursor.known_end);
+            high_watermark = high_watermark.max(cursor.known_end);
             for pending in state.pending.iter_mut() {
                 pending.part = id;
             }
             channel.set_resting(id, Some(Resting { cursor, pending: state.pending }));
         }
-        let backlog_from = (topic.is_paused || !has_channels).then_some(released);
+        let backlog_from = (topic.is_paused || !has_channels).then_some(high_watermark);
         self.resting.insert(id, SavedPart { name, backlog_from, ..SavedPart::default() });
     }
 
@@ -279,12 +279,12 @@ impl<D: Disk> Topic<D> {
             Some(own) => Some(own),
             None => known.is_early.then_some(told),
         };
-        let released = backlog_from.map_or(end, |from| from.clamp(start, end));
-        let copied = copied(name, known, saved, backlog_from.map(|_| released.seq), end.seq);
+        let high_watermark = backlog_from.map_or(end, |from| from.clamp(start, end));
+        let copied = copied(name, known, saved, backlog_from.map(|_| high_watermark.seq), end.seq);
         log.set_replicated(copied.role != Role::Alone);
-        let mut part = Part::new(log, released, Some(copied));
+        let mut part = Part::new(log, high_watermark, Some(copied));
         part.deferred =
-            deferred.split_off(deferred.partition_point(|it| it.pending.position < released));
+            deferred.split_off(deferred.partition_point(|it| it.pending.position < high_watermark));
         self.parts.insert(id, part);
         self.has_new_parts = true;
 
@@ -297,15 +297,15 @@ impl<D: Disk> Topic<D> {
             let saved_end = channel.resting(id).map(|saved| saved.cursor.known_end);
             if saved_end.is_some() || copied.is_listed(name) {
                 let ListedChannel { finished, prior_attempts } = copied.take_known(name);
-                let first = first_unfinished(&places, &finished, from, start..end).min(released);
+                let first = first_unfinished(&places, &finished, from, start..end).min(high_watermark);
                 let fresh = SavedCursor { next: first, known_end: first, ..Default::default() };
                 let fresh = Resting { cursor: fresh, pending: Vec::new() };
                 let mut saved = channel.resting(id).cloned().unwrap_or(fresh);
-                if progress.advance((name, id), &mut saved, released) {
+                if progress.advance((name, id), &mut saved, high_watermark) {
                     let ahead = saved.pending.iter().filter(|it| it.position >= saved.cursor.next);
                     saved.cursor.deferred_ahead = ahead.count() as u64;
                 }
-                let mut cursor = ChannelCursor::new(age, released);
+                let mut cursor = ChannelCursor::new(age, high_watermark);
                 cursor.elsewhere = finished;
                 cursor.prior_attempts = prior_attempts;
                 cursor.deferred_from =
@@ -314,7 +314,7 @@ impl<D: Disk> Topic<D> {
                 self.next_due = self.next_due.min(channel.next_due());
             }
             if has_backlog {
-                copied.list(name, released.seq);
+                copied.list(name, high_watermark.seq);
             }
         }
         self.release_all(now, wakes);
@@ -322,12 +322,12 @@ impl<D: Disk> Topic<D> {
     }
 }
 
-/// The state of a part that is added. `released`: where its backlog begins, if it may have any.
+/// The state of a part that is added. `high_watermark`: where its backlog begins, if it may have any.
 fn copied(
     name: PartName,
     KnownPart { channels, mut prior_attempts, .. }: KnownPart,
     saved: Option<SavedPart>,
-    released: Option<u64>,
+    high_watermark: Option<u64>,
     end: u64,
 ) -> Copied {
     let real = channels.into_iter().filter(|(name, _)| !name.is_ephemeral());
@@ -335,14 +335,14 @@ fn copied(
         let prior_attempts = prior_attempts.remove(&name).unwrap_or_default();
         (name, ListedChannel { finished, prior_attempts })
     });
-    let mut copied = Copied::found(name, listed.collect(), released.is_some());
+    let mut copied = Copied::found(name, listed.collect(), high_watermark.is_some());
     let saved = saved.unwrap_or_default();
     if saved.is_alone && !copied.has_listed() {
         copied.role = Role::Alone;
     }
     for (channel, records) in saved.deleted {
         if let Ok(channel) = ChannelName::new(channel) {
-            copied.delete(&channel, released.unwrap_or(end), records.min(end));
+            copied.delete(&channel, high_watermark.unwrap_or(end), records.min(end));
         }
     }
     copied

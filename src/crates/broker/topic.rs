@@ -114,7 +114,7 @@ pub struct Topic<D: Disk> {
     /// Lasting channels that were deleted, and that were created, since the last checkpoint.
     pub(crate) unsaved_names: (BTreeSet<ChannelName>, BTreeSet<ChannelName>),
     /// How far the own log was released at the last checkpoint.
-    pub(crate) known_released: Position,
+    pub(crate) saved_high_watermark: Position,
     /// The number of segments that had been filled when the ends of all logs were last saved.
     pub(crate) known_segments: u64,
     /// Size up to which a channel's checkpoint is written whole each time.
@@ -136,7 +136,7 @@ impl<D: Disk> Topic<D> {
         Self {
             name,
             settings,
-            known_released: log.start(),
+            saved_high_watermark: log.start(),
             known_segments: 0,
             parts: Parts::new(log),
             written: None,
@@ -267,7 +267,7 @@ impl<D: Disk> Topic<D> {
     /// All channels have finished a part below this place.
     pub(crate) fn floor(&self, id: PartId) -> Position {
         let Some(part) = self.parts.get(id) else { return Position::default() };
-        self.channels.values().fold(part.released, |floor, channel| {
+        self.channels.values().fold(part.high_watermark, |floor, channel| {
             let next = channel.cursors().get(id).map_or(floor, |cursor| cursor.next.min(floor));
             channel.floor(id, next)
         })
@@ -312,7 +312,7 @@ impl<D: Disk> Topic<D> {
 
     /// Adds a channel, and releases nothing.
     pub(crate) fn insert_channel(&mut self, name: &ChannelName, now: Now) {
-        let mut created = Channel::new(self.parts.own.released, &self.settings, now);
+        let mut created = Channel::new(self.parts.own.high_watermark, &self.settings, now);
         created.set_rules(self.rules_for(name), &self.settings, !self.awaited.is_empty());
         self.channels.insert(name.clone(), created);
         self.is_dirty = true;

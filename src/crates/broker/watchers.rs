@@ -2,7 +2,7 @@
 //!
 //! On other topics the first channel takes the backlog, as in NSQ. A look with `nsq_tail` would
 //! thus destroy all dead letters. So such a topic holds its letters back until it has a durable
-//! channel, and its ephemeral channels read ahead of `released` meanwhile.
+//! channel, and its ephemeral channels read ahead of `high_watermark` meanwhile.
 
 use grapevine_protocol::ChannelName;
 use grapevine_storage::{Disk, PartId};
@@ -29,14 +29,14 @@ impl<D: Disk> Topic<D> {
             return;
         }
         let Some(part) = self.parts.get_mut(id) else { return };
-        let released = part.released;
+        let high_watermark = part.high_watermark;
         let end = part.log.end();
         for (name, channel) in &mut self.channels {
             debug_assert!(name.is_ephemeral(), "a durable channel gets the backlog released");
-            if !part.admit(id, (name, channel), released) {
+            if !part.admit(id, (name, channel), high_watermark) {
                 continue;
             }
-            let from = channel.cursors().get(id).map_or(released, |it| it.end.max(released));
+            let from = channel.cursors().get(id).map_or(high_watermark, |it| it.end.max(high_watermark));
             if from >= end {
                 continue;
             }

@@ -102,7 +102,7 @@ pub fn write<'a, D: Disk>(
     }
     let mut out = Encoder::sealed(TOPIC_MAGIC);
     out.bool(topic.is_paused);
-    out.position(topic.released);
+    out.position(topic.high_watermark);
     disk.replace(STATE_FILE, &out.seal(), false)
 }
 
@@ -147,8 +147,8 @@ fn sound<T>(decoded: Result<T, DecodeError>, file: &str, flaws: &mut Vec<Flaw>) 
 fn decode_topic(bytes: &[u8]) -> Result<SavedTopic, DecodeError> {
     let mut input = Decoder::sealed(bytes, TOPIC_MAGIC)?;
     let is_paused = input.bool()?;
-    let released = input.position()?;
-    input.finish().map(|()| SavedTopic { is_paused, released, side_end: ALL_OF_SIDE })
+    let high_watermark = input.position()?;
+    input.finish().map(|()| SavedTopic { is_paused, high_watermark, side_end: ALL_OF_SIDE })
 }
 
 /// `None`: the channel does not read `part`.

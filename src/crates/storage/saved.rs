@@ -12,7 +12,7 @@ pub struct SavedTopic {
     /// Whether the topic is paused.
     pub is_paused: bool,
     /// Channels may read the own log up to here.
-    pub released: Position,
+    pub high_watermark: Position,
     /// The end of the side log.
     pub side_end: Position,
 }
@@ -225,7 +225,7 @@ impl Frame {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Encoder::default();
         out.bool(self.topic.is_paused);
-        out.position(self.topic.released);
+        out.position(self.topic.high_watermark);
         out.position(self.topic.side_end);
         out.bool(self.parts.is_some());
         if let Some(parts) = &self.parts {
@@ -252,7 +252,7 @@ impl Frame {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut Decoder::new(bytes);
         let is_paused = input.bool()?;
-        let released = input.position()?;
+        let high_watermark = input.position()?;
         let side_end = input.position()?;
         let part = |input: &mut Decoder<'_>| Ok((PartId(input.u32()?), SavedPart::decode(input)?));
         let parts = if input.bool()? { Some(input.list(PART_BYTES, part)?) } else { None };
@@ -261,7 +261,7 @@ impl Frame {
         let channels =
             input.list(CHANNEL_BYTES, |input| Ok((input.name()?, ChannelEntry::decode(input)?)))?;
         input.finish()?;
-        let topic = SavedTopic { is_paused, released, side_end };
+        let topic = SavedTopic { is_paused, high_watermark, side_end };
         Ok(Self { topic, parts: parts.map(BTreeMap::from_iter), deleted, created, channels })
     }
 }

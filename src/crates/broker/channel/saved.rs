@@ -141,7 +141,7 @@ impl Channel {
         settings: &Settings,
         now: Now,
     ) -> Self {
-        let mut channel = Self::new(parts.own.released, settings, now);
+        let mut channel = Self::new(parts.own.high_watermark, settings, now);
         channel.is_dirty = state.is_none();
         let SavedChannel { is_paused, cursors, pending } = state.unwrap_or_default();
         channel.is_paused = is_paused;
@@ -164,7 +164,7 @@ impl Channel {
             }
         }
         channel.note_side_ids();
-        let cursor = ChannelCursor::new(Age::default(), parts.own.released);
+        let cursor = ChannelCursor::new(Age::default(), parts.own.high_watermark);
         channel.restore((PartId::OWN, &parts.own.log), cursor, of_own, deferred, now);
         channel
     }

@@ -26,7 +26,7 @@ fn entry(next: u64, pending: &[u64], left: Option<&[u64]>) -> ChannelEntry {
 }
 
 fn frame(number: u64, channel: &str, entry: ChannelEntry) -> Frame {
-    let topic = SavedTopic { is_paused: false, released: place(99), side_end: place(number) };
+    let topic = SavedTopic { is_paused: false, high_watermark: place(99), side_end: place(number) };
     Frame { topic, channels: vec![(channel.to_owned(), entry)], ..Frame::default() }
 }
 

@@ -187,7 +187,7 @@ proptest! {
         let disk = MemoryDisk::new();
         let mut log = open(&disk, segment_bytes_max, cache_bytes);
         let mut next = 0;
-        let mut released = 0;
+        let mut high_watermark = 0;
         let mut safe = Vec::new();
         let mut appended = Vec::new();
         for step in steps {
@@ -214,7 +214,7 @@ proptest! {
                     let mut to = log.start();
                     log.read(to, to.seq + count, &mut |record| {
                         to = record.next;
-                        released = released.max(record.id + 1);
+                        high_watermark = high_watermark.max(record.id + 1);
                         ControlFlow::Continue(())
                     }).unwrap();
                     for name in log.release(to) {
@@ -228,7 +228,7 @@ proptest! {
                     disk.crash(&mut |unsynced| unsynced * u64::from(keep) / 255);
                     log = open(&disk, segment_bytes_max, cache_bytes);
                     appended = ids(&mut log);
-                    let lost = safe.iter().filter(|id| **id >= released && !appended.contains(id));
+                    let lost = safe.iter().filter(|id| **id >= high_watermark && !appended.contains(id));
                     prop_assert_eq!(lost.collect::<Vec<_>>(), Vec::<&u64>::new());
                     safe.clear();
                 }
